@@ -1,7 +1,7 @@
-//! What bound state costs, and what it costs to keep replies until they are acknowledged.
+//! Benchmarks bound state, and the cost of keeping replies until they are acknowledged.
 //!
-//! Owns the budgets below, for one core of about 3 GHz with nothing else to do. Invariant: what is compared is measured in
-//! one run, on keyspaces that differ in nothing else.
+//! The budgets are for one idle core of about 3 GHz. Compared cases are measured in one run, on
+//! otherwise identical keyspaces.
 //!
 //! ```text
 //!                                             budget    measured (least of 100 samples; SET, INCR, HSET, SADD)
@@ -30,10 +30,9 @@ use quorate::time::Timestamp;
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 const SESSION: SessionId = SessionId(1);
 
-/// How many keys the measured requests go to.
+/// Number of distinct keys that the measured requests use.
 const KEY_COUNT: usize = 4_096;
 
-/// How many requests a batch has.
 const BATCH_LEN: usize = 16;
 
 fn request(binding: Binding, words: &[&str]) -> Request {
@@ -57,7 +56,7 @@ impl Log {
         Self { keyspace, serial: 0 }
     }
 
-    /// Applies a batch that acknowledges all but the last `lag` before it.
+    /// Applies a batch that acknowledges all earlier batches except the last `lag`.
     fn apply_batch(&mut self, requests: &Arc<[Request]>, lag: u64) {
         self.serial += 1;
         let action = Action::Batch {
@@ -70,7 +69,7 @@ impl Log {
     }
 }
 
-/// Batches of one request each to keys spread over all.
+/// Builds one request per key, in scattered order, and groups the requests into batches.
 fn batches(binding: Binding, make: impl Fn(&str) -> Vec<String>) -> Vec<Arc<[Request]>> {
     let request_for = |number: usize| {
         let words = make(&format!("key:{number:08}"));

@@ -1,8 +1,7 @@
-//! What a command costs on the bare keyspace, and what a snapshot costs.
+//! Benchmarks commands and snapshots on the bare keyspace, without parsing, log or network.
 //!
-//! Owns the budgets below, for one core of about 3 GHz with nothing else to do: a node that applies 500,000 commands a
-//! second has 2 µs for each, of which the keyspace may take a fifth. Does not measure parsing, the log or the wire.
-//! Invariant: each measurement runs against a keyspace of 1 key and one of 1,000,000.
+//! The budgets are for one idle core of about 3 GHz. A node that applies 500,000 commands a second
+//! has 2 µs for each, of which the keyspace may take a fifth.
 //!
 //! ```text
 //! budget                        1 key    1,000,000 keys (each step in memory rather than in the cache)
@@ -28,7 +27,7 @@ use quorate::time::Timestamp;
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 const SIZES: [u64; 2] = [1, 1_000_000];
 
-/// How many different keys the measured requests go to, at most.
+/// Maximum number of distinct keys that the measured requests use.
 const KEY_COUNT: u64 = 4_096;
 
 fn operation(words: &[&str]) -> Operation {
@@ -46,7 +45,7 @@ fn filled_keyspace(size: u64) -> Keyspace {
     keyspace
 }
 
-/// The same request to keys spread over the whole keyspace.
+/// Builds one request per key, for keys spread over the whole keyspace.
 fn spread_requests(size: u64, make: impl Fn(&str) -> Operation) -> Vec<Request> {
     let count = size.min(KEY_COUNT);
     (0..count)

@@ -1,8 +1,8 @@
-//! For how long single commands keep the keyspace busy: nothing else happens on a node meanwhile.
+//! Measures how long single commands block the keyspace, and with it the whole node.
 //!
-//! Owns the budget below, for one core of about 3 GHz. Does not measure parsing, the log or the wire. Each step is repeated with
-//! the same data, and its shortest time counts, so that other programs on the machine do not show. Invariant: no step that a
-//! client can ask for in one small request is left out because it is slow.
+//! The budget is for one core of about 3 GHz, without parsing, log or network. Each step is
+//! repeated and its shortest time counts, which filters out noise from other programs. No step that
+//! a small request can trigger is omitted for being slow.
 //!
 //! ```text
 //! budget                                            4,000,000 elements
@@ -27,7 +27,7 @@ use tokio::time::Instant;
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 const ROUNDS: usize = 3;
 
-/// The program's own allocator, so that memory and the time to free it are those of a node.
+/// The allocator of the `quorate` program, so that memory use and free times match a node's.
 #[cfg(all(feature = "jemalloc", not(target_env = "msvc")))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -50,7 +50,6 @@ fn request(words: &[&str]) -> Request {
     Request::One(Operation::new(0, command))
 }
 
-/// A request of one line, its words apart by spaces.
 fn parse_line(text: &str) -> Request {
     request(&text.split(' ').collect::<Vec<_>>())
 }
@@ -63,7 +62,7 @@ fn time_write(keyspace: &mut Keyspace, request: &Request) -> Duration {
     time
 }
 
-/// Reads as a node does: gives the time during which nothing can be written, and that of the longest piece of the rest.
+/// Reads as a node does. Returns how long writes are blocked, and the longest later step.
 fn time_read(keyspace: &Keyspace, request: &Request) -> (Duration, Duration) {
     let start = Instant::now();
     let mut answer = keyspace.answer(NOW, request, &mut Seen::default());
@@ -79,7 +78,7 @@ fn time_read(keyspace: &Keyspace, request: &Request) -> (Duration, Duration) {
     }
 }
 
-/// Adds elements one by one, and tells the longest step.
+/// Adds elements one by one, and prints the longest step.
 fn growth(size: usize) {
     for (name, verb, value) in
         [("set", "SADD", None), ("hash", "HSET", Some("v")), ("list", "RPUSH", None)]
@@ -103,7 +102,7 @@ fn growth(size: usize) {
     }
 }
 
-/// Puts `size` elements behind a key, a thousand at once.
+/// Adds `size` elements to `key`, 1,000 per request.
 fn fill(keyspace: &mut Keyspace, verb: &str, key: &str, size: usize, prefix: &str) {
     for first in (0..size).step_by(1000) {
         let elements: Vec<_> =
@@ -122,7 +121,7 @@ fn fill(keyspace: &mut Keyspace, verb: &str, key: &str, size: usize, prefix: &st
     }
 }
 
-/// Writes to a collection that a snapshot shares.
+/// Times the first write to a collection that a snapshot shares.
 fn copy_on_write(size: usize) {
     for (verb, write) in
         [("SADD", "SADD key new"), ("HSET", "HSET key element:7 new"), ("RPUSH", "LPUSH key new")]
@@ -139,7 +138,7 @@ fn copy_on_write(size: usize) {
     }
 }
 
-/// Times single commands on large collections: `a` and `b` of the type that the verb makes, half of their elements in both.
+/// Times single commands on a large collection `a`. The set `b` overlaps `a` by half.
 fn commands(size: usize) {
     let half = format!("SPOP a {}", size / 2);
     let all = format!("SPOP a {size}");
@@ -190,7 +189,7 @@ fn commands(size: usize) {
     }
 }
 
-/// Times one command on collections that `verb` makes.
+/// Times one command on collections filled with `verb`.
 fn time_one(verb: &str, command: &str, size: usize) {
     let timed = parse_line(command);
     let (mut shortest, mut longest_piece) = (Duration::MAX, Duration::MAX);
@@ -218,7 +217,7 @@ fn time_one(verb: &str, command: &str, size: usize) {
     println!();
 }
 
-/// Tells what many small collections take.
+/// Prints the memory use of many small collections.
 fn memory(size: usize) {
     let kinds = [
         ("hashes of 1 field", "HSET {} f v"),
@@ -240,13 +239,13 @@ fn memory(size: usize) {
         let bytes = resident_bytes().saturating_sub(before) / size.max(1);
         let mean = spent.as_nanos() / size.max(1) as u128;
         println!("{size} {name}: {bytes} bytes and {mean} ns each");
-        // Given back, its memory would hide that of the next.
+        // The next case would reuse freed memory, which would hide its cost.
         keyspaces.push(keyspace);
     }
     std::process::exit(0);
 }
 
-/// How many bytes of this process are in memory; 0 where the system does not tell.
+/// Returns the resident size of this process in bytes, or 0 if it is unavailable.
 fn resident_bytes() -> usize {
     const PAGE_SIZE: usize = 4096;
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();

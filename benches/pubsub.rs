@@ -1,10 +1,11 @@
-//! Publishing on one node: the table, the queues and the payload, without a network.
+//! Benchmarks publishing on one node, without a network.
 //!
-//! Owns the measurement. Does not measure peer streams. Budget, back of the envelope for one core: with no subscriber one lock
-//! and two lookups, 200 ns; with one subscriber also a copy of the payload, a queue and its receiving end, 400 ns; with 100
-//! of them 100 × 60 ns to queue and 100 × 40 ns to receive, 10 µs. 10,000 patterns with other beginnings must cost one lookup
-//! more, not 10,000. For comparison, Redis 7.0 on the same kind of machine publishes 93,000 messages a second to one
-//! subscriber and 23,000 to a hundred (2.3 million deliveries), its sockets included.
+//! Rough budget for one core: 200 ns with no subscriber (one lock, two lookups); 400 ns with one
+//! (also a payload copy and a queue); 10 µs with 100 (60 ns to queue and 40 ns to receive, each).
+//! 10,000 patterns with other prefixes must cost one more lookup, not 10,000.
+//!
+//! On similar hardware, Redis 7.0 publishes 93,000 messages a second to one subscriber and 23,000
+//! to a hundred (2.3 million deliveries), including its sockets.
 
 use std::hint::black_box;
 
@@ -13,7 +14,7 @@ use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
 use quorate::command::glob;
 use quorate::pubsub::{Config, Kind, PubSub, Subscriber};
 
-/// Where patterns are in the way: it looks like what they match, and none does.
+/// A channel that resembles the subscribed patterns but matches none of them.
 const NEAR_MISS: &[u8] = b"room:lobby:77777:x:chat";
 const PAYLOAD: Bytes = Bytes::from_static(&[7; 64]);
 
@@ -55,8 +56,7 @@ fn fan_out(criterion: &mut Criterion) {
     }
 }
 
-/// 10,000 patterns of each class, none of which matches what is published, and for comparison what it takes to hold each of
-/// them against the channel.
+/// Publishes beside 10,000 non-matching patterns of each class, and compares with a linear scan.
 fn patterns(criterion: &mut Criterion) {
     for (class, template) in [
         ("of which there are none", ""),

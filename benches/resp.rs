@@ -1,10 +1,9 @@
-//! How long the Redis protocol takes: a request decoded, a reply encoded.
+//! Benchmarks decoding of RESP requests and encoding of replies.
 //!
-//! Budget, on one core of a 3 GHz machine: a SET of three words has 3 arguments and so 3 allocations of about 20 ns, one for
-//! the list of words, four searches for the end of a line of 5 ns and some copying, together at most 150 ns; a pipeline of 16
-//! of them 16 times that, 2.4 µs. A reply is a few bytes written into a buffer that is large enough: 10 ns an integer, 20 ns
-//! a short bulk. A value of 64 KiB that arrives in 16 pieces is read into its place at 10 GB/s, 7 µs; the doublings of the
-//! buffer and its fresh pages cost twice that again: 20 µs.
+//! Budget for one 3 GHz core: 150 ns to decode a SET (four allocations of 20 ns, four line searches
+//! of 5 ns, some copying), so 2.4 µs for a pipeline of 16. Encoding into a large enough buffer
+//! takes 10 ns per integer and 20 ns per short bulk string. A 64 KiB value that arrives in 16
+//! pieces takes 20 µs: 7 µs to copy at 10 GB/s, and twice that for buffer growth and page faults.
 
 use std::hint::black_box;
 

@@ -1,11 +1,12 @@
-//! A write from the caller to its reply, and a read beside it, through three whole nodes with real QUIC on loopback.
+//! Benchmarks writes and reads end to end, on up to three nodes with real QUIC on loopback.
 //!
-//! Budget, on two shared cores where all three nodes and the clients run: one write alone about two round trips of
-//! loopback QUIC (0.1 to 0.2 ms); 64 and 256 at once at least 100,000 writes a second, because they share log entries;
-//! a linearizable read alone no slower than a write, and 64 at once at least as many reads as writes.
+//! Budget, with all nodes and clients on two shared cores: a single write takes about two round
+//! trips (0.1 to 0.2 ms). 64 or 256 concurrent writers reach at least 100,000 writes a second,
+//! because they share log entries. Linearizable reads are no slower than writes, alone or 64 at
+//! once.
 //!
-//! Durable nodes: all share one disk here, so that a write alone costs at least two syncs in turn (0.1 to 0.2 ms each), and 256
-//! at once should still reach a third of what memory gives, because they share frames.
+//! Durable nodes share one disk here, so a single write costs at least two sequential syncs (0.1 to
+//! 0.2 ms each). 256 writers share frames and should reach a third of the in-memory rate.
 //!
 //! Compare only within one run: the machine is shared.
 
@@ -37,7 +38,7 @@ fn disk(folders: &TempDir, number: u8) -> Arc<dyn Disk> {
     Arc::new(RealDisk::open(&folder).expect("a folder of its own"))
 }
 
-/// Starts `count` nodes that form one cluster, the leader first; with `folders` each keeps its log on disk.
+/// Starts `count` nodes and returns them, leader first. With `folders`, the nodes are durable.
 async fn cluster(count: u16, folders: Option<&TempDir>) -> Vec<Node> {
     let secret = Secret::generate([7; 32]);
     let sockets: Vec<_> = (0..count)
@@ -71,7 +72,7 @@ async fn cluster(count: u16, folders: Option<&TempDir>) -> Vec<Node> {
     nodes
 }
 
-/// Runs `total` requests from `clients` tasks and gives the time.
+/// Runs `total` requests from `clients` tasks and returns the elapsed time.
 async fn time_write(node: &Node, clients: usize, total: u64, request: &Request) -> Duration {
     let per_client = total.div_ceil(clients as u64);
     let start = Instant::now();

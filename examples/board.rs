@@ -1,13 +1,13 @@
-//! A board of who is online and what he does, over processes of one machine, with no server and no configuration. In each of
-//! several terminals:
+//! A status board shared by the processes of one machine, with no server and no configuration. Run
+//! in several terminals:
 //!
 //! ```sh
 //! cargo run --example board -- ann     # then type what you do, and change it as often as you like
 //! ```
 //!
-//! Owns the lines on the terminal. Each entry is bound to the process that wrote it: `kill -9` one, and it is off the
-//! board in all other terminals at once; stop one for some seconds (Ctrl-Z, then `fg`), and it is off and on again.
-//! Invariant: every terminal shows one and the same board.
+//! Every terminal shows the same board. Each entry is bound to its process: after `kill -9` it
+//! disappears at once, and after a pause of a few seconds (Ctrl-Z, then `fg`) it disappears and
+//! returns.
 #![expect(clippy::print_stdout, reason = "this is a program for a terminal")]
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use quorate::{Config, Node};
 use tokio::sync::mpsc;
 
 const BOARD: &str = "board";
-/// Where the cluster itself tells of each change of the board.
+/// The keyspace notification channel for the board.
 const BOARD_CHANGES: &str = "__keyspace@0__:board";
 
 #[tokio::main]
@@ -48,7 +48,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// What is typed. A read of the terminal cannot be called off, so it has a thread that ends with the process.
+/// Returns the lines of stdin. Reads cannot be cancelled, so they run on a detached thread.
 fn lines() -> mpsc::Receiver<String> {
     let (typed, lines) = mpsc::channel(16);
     std::thread::spawn(move || {

@@ -1,11 +1,12 @@
-//! A chat between terminals of one machine, with no server and no configuration. In each of several terminals:
+//! A chat between terminals of one machine, with no server and no configuration. In each of several
+//! terminals:
 //!
 //! ```sh
 //! cargo run --example chat -- ann
 //! ```
 //!
-//! Owns the lines on the terminal. Who dies need not say so: the cluster takes his name off the list of those who are
-//! here, and the others see it. Invariant: what is said after `hears all` is shown in every terminal.
+//! When a process dies, the cluster removes its user from the online list. Every message sent after
+//! a terminal prints `hears all` is shown there.
 #![expect(clippy::print_stdout, reason = "this is a program for a terminal")]
 
 use quorate::{Config, Node};
@@ -13,7 +14,7 @@ use tokio::sync::mpsc;
 
 const ONLINE: &str = "here";
 const ROOM: &str = "room";
-/// Where the cluster itself tells of each change of those who are here.
+/// The keyspace notification channel for the online list.
 const ONLINE_CHANGES: &str = "__keyspace@0__:here";
 
 #[tokio::main]
@@ -45,7 +46,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// What is typed. A read of the terminal cannot be called off, so it has a thread that ends with the process.
+/// Returns the lines of stdin. Reads cannot be cancelled, so they run on a detached thread.
 fn lines() -> mpsc::Receiver<String> {
     let (typed, lines) = mpsc::channel(16);
     std::thread::spawn(move || {

@@ -1,4 +1,5 @@
-//! An embedded cluster for game servers: shared state and messages inside the game processes, with no server to run.
+//! An embedded cluster for game servers: shared state and messages inside the game processes, with
+//! no server to run.
 //!
 //! ```
 //! #[tokio::main]
@@ -28,11 +29,11 @@
 //! | use a node from a loop that is not async | [`TickHandle`] |
 //! | list rooms as Colyseus does | [`presence`] |
 //!
-//! In the repository, `docs/rust.md` is the guide, `config/node.toml` explains each key of [`Config`], and `examples/four-in-a-row` is a
-//! whole game.
+//! In the repository, `docs/rust.md` is the guide, `config/node.toml` explains each key of
+//! [`Config`], and `examples/four-in-a-row` is a whole game.
 
-// The reference shows what a game needs. Hidden modules stay public for older programs. Clippy still checks the docs of those marked
-// by `cfg_attr`.
+// The reference shows what a game needs. Hidden modules stay public for older programs. Clippy
+// still checks the docs of those marked by `cfg_attr`.
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod adapters;
 #[cfg(feature = "admin")]
@@ -87,7 +88,7 @@ pub use self::consensus::Receipt;
 #[doc(inline)]
 pub use self::node::{Config, Node};
 
-/// The examples of the manual, which are tested with those of the code.
+/// Runs the manual's examples as doctests.
 #[cfg(doctest)]
 mod manual {
     #[doc = include_str!("../README.md")]

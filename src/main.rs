@@ -14,12 +14,13 @@ use clap::Parser;
 use crate::cli::Failure;
 use crate::cli::arguments::{Arguments, Command};
 
-/// glibc's keeps much of what snapshots and cuts have it take for a moment, and a node that runs for long grows by that.
+/// glibc's allocator retains much of the transient memory of snapshots and log compaction, so a
+/// long-running node would keep growing.
 #[cfg(all(feature = "jemalloc", not(windows)))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Has the allocator give memory back by itself: threads that rest would keep what they have freed.
+/// Lets jemalloc return freed memory in the background. Idle threads would otherwise keep it.
 fn enable_background_purge() {
     #[cfg(all(feature = "jemalloc", not(windows)))]
     if let Err(error) = tikv_jemalloc_ctl::background_thread::write(true) {
@@ -51,11 +52,11 @@ fn main() -> ExitCode {
     result.map_or_else(|failure| ExitCode::from(failure.report()), |()| ExitCode::SUCCESS)
 }
 
-/// What `info` means: these tell much at that level that only their developers need. `openraft::raft` logs each call that
-/// meets a planned restart of the engine.
+/// The filter for `info`, which quiets verbose dependencies. `openraft::raft` would log every call
+/// that hits a planned engine restart.
 const INFO_FILTER: &str = "info,openraft=error,openraft::raft=off,chitchat=warn";
 
-/// The default of `quorate dev`, whose few lines the logs of several nodes would bury.
+/// The default for `quorate dev`, so that the logs of several nodes do not bury its output.
 const WARN_FILTER: &str = "warn,openraft=error,openraft::raft=off";
 
 /// Sends logs to standard error, filtered by `QUORATE_LOG` or else by `default`.

@@ -1,6 +1,4 @@
-//! State that goes with a connection of the Redis port, from outside: `QUORATE.BIND`, patterns, and every way to end.
-//!
-//! Owns a node with its port on free ports, and clients that speak the protocol. Invariant: every wait has a deadline.
+//! End-to-end tests of state bound to a Redis connection, by `QUORATE.BIND` or by key pattern.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -30,7 +28,7 @@ impl Client {
         line.trim_end().to_owned()
     }
 
-    /// Sends one request; gives the reply on one line, its parts divided by spaces.
+    /// Sends a request and returns the reply on one line, with array items separated by spaces.
     async fn call(&mut self, request: &str) -> String {
         let sent = self.0.get_mut().write_all(format!("{request}\r\n").as_bytes()).await;
         sent.expect("an open connection");
@@ -61,7 +59,7 @@ impl Client {
         String::from_utf8(bytes).expect("a text")
     }
 
-    /// Asks until the answer is the expected one.
+    /// Repeats `request` until the reply is `expected`.
     async fn wait_for(&mut self, request: &str, expected: &str) {
         let deadline = Instant::now() + READY_TIMEOUT;
         loop {
@@ -185,7 +183,7 @@ async fn bind_patterns_and_notifications_work_for_unmodified_clients() {
         "__keyspace@0__:roomcount hincrby",
     ];
     assert_eq!(events, expected);
-    // What the watcher has written goes when the port closes.
+    // Closing the port removes the watcher's bound state.
     server.shutdown().await;
     let words = ["EXISTS".into(), "roomcaches".into()];
     let exists = quorate::command::Command::parse(&words).unwrap();

@@ -1,7 +1,6 @@
-//! Membership over the real transport: gossip, QUIC and TLS over the memory network, with a paused clock.
-//!
-//! Owns the joining of the two modules for the tests' sake. Does not test either alone. Invariant: no test waits for real time.
-#![expect(clippy::unwrap_used, reason = "a test tells by failing")]
+//! Membership over the real transport: gossip, QUIC and TLS over the memory network, with a paused
+//! clock.
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,7 +26,7 @@ fn id(number: u8) -> NodeId {
     NodeId::from_random(number.into())
 }
 
-/// Starts node `number`, which seeks node 1.
+/// Starts node `number` with node 1 as its seed.
 async fn start(network: &MemoryNetwork, number: u8, secret: u8) -> Node {
     start_as(network, number, id(number), secret).await
 }
@@ -75,7 +74,7 @@ fn alive(view: &View) -> Vec<NodeId> {
 }
 
 impl Node {
-    /// Waits until this node sees exactly these alive, and tells after how long.
+    /// Waits until this node sees exactly `expected` alive, and returns the time waited.
     async fn wait_for_alive(&self, expected: &[NodeId]) -> Duration {
         let before = tokio::time::Instant::now();
         let mut changes = self.membership.changes();

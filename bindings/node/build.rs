@@ -1,4 +1,4 @@
-//! Tells the linker that the symbols of Node-API come from the process that loads the addon.
+//! Configures the linker to resolve Node-API symbols from the process that loads the addon.
 
 fn main() {
     napi_build::setup();

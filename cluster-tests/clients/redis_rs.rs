@@ -1,7 +1,8 @@
-//! redis-rs with its default handshake, on three connections to three nodes; run by `compat clients`.
+//! redis-rs with its default handshake, on three connections to three nodes; run by
+//! `compat clients`.
 //!
-//! Owns: what game servers do with it. Does not own: starting servers; `QUORATE_TEST_RESP` names them.
-//! Invariant: only default options; what the client sends unasked is part of the test.
+//! `QUORATE_TEST_RESP` lists the servers. Only default options are used, so the commands that the
+//! client sends on its own are part of the test.
 
 use std::collections::BTreeMap;
 

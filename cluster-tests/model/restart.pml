@@ -3,7 +3,7 @@
  *
  * Properties:
  * - A node that serves has every acknowledged write of which a copy exists.
- * - Only the newest incarnation serves.
+ * - Only the newest formation serves.
  * - No branch and no empty cluster begins unless a folder was wiped.
  * - When all machines are back and no step is left, all of them serve.
  *
@@ -219,7 +219,7 @@ inline confirm(m) {
     fi
 }
 
-inline begin_incarnation(m) {
+inline begin_formation(m) {
     k = BASE(m);
     check_has_all(k);
     is_over = plan[m] != RESUME;
@@ -240,7 +240,7 @@ inline whole_round(m) {
     :: else -> break
     od;
     confirm(m);
-    IF(begins[m] != 0) begin_incarnation(m) END
+    IF(begins[m] != 0) begin_formation(m) END
 }
 
 /* The leader commits an entry. `chosen` are the next voters, or 0 for a plain write. With `is_late`, only the leader applies it. */
@@ -284,7 +284,7 @@ inline wipe(m) {
     :: d_step { verdict[m] != 0 -> begin_round(m) } \
     :: d_step { unasked[m] != 0 -> ask_next(m) } \
     :: d_step { plan[m] != 0 && unasked[m] == 0 && begins[m] == 0 -> confirm(m) } \
-    :: d_step { begins[m] != 0 -> begin_incarnation(m) }
+    :: d_step { begins[m] != 0 -> begin_formation(m) }
 #else
 #define ROUND(m) :: d_step { verdict[m] != 0 -> whole_round(m) }
 #endif

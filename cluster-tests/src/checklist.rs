@@ -1,7 +1,6 @@
-//! Checks the list of what a cluster must survive, `docs/checklist.md`, against the tests and mutants that exist.
+//! Checks that the tests and mutants named in `docs/checklist.md` exist.
 //!
-//! Owns: looking up the names of tests and mutants. Does not judge whether a test is enough. Invariant: an item without a place
-//! says why, and a name that is gone fails here.
+//! An item that no test covers must give a reason.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,7 +8,6 @@ use std::path::Path;
 const CHECKLIST: &str = include_str!("../docs/checklist.md");
 const MUTANTS: &str = include_str!("../mutants/mutants.toml");
 
-/// Gives the rows of the list as their cells.
 fn rows() -> Vec<Vec<&'static str>> {
     let rows = CHECKLIST.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| |"));
     rows.map(|row| row.trim_matches('|').split('|').map(str::trim).collect()).collect()

@@ -1,7 +1,7 @@
-//! The tools of this folder as one program; see `README.md`. Part of the library, so that each tool is compiled once.
+//! The command line of `cluster-tests`; see `README.md`.
 //!
-//! Owns: the command line. Does not own: what the tools do. Invariant: exit code 0 means that everything
-//! asked for was done and passed.
+//! This module is in the library so that each tool is compiled once. Exit code 0 means that
+//! everything requested ran and passed.
 #![expect(clippy::print_stderr, reason = "this is a program for a terminal")]
 
 use std::ffi::OsString;
@@ -35,7 +35,7 @@ enum Verb {
         #[command(flatten)]
         line: sim::SimArgs,
     },
-    /// Runs real processes under one family of faults, and judges what their clients saw
+    /// Runs real processes under one family of faults, and checks their clients' history
     #[command(args_conflicts_with_subcommands = true)]
     Jepsen {
         #[command(subcommand)]
@@ -43,22 +43,22 @@ enum Verb {
         #[command(flatten)]
         line: jepsen::Line,
     },
-    /// Plays one planned course of events on real processes
+    /// Runs a scripted scenario on real processes
     #[command(subcommand)]
     Scenario(Scenario),
     /// Runs clients and programs that were written for Redis
     #[command(subcommand)]
     Compat(Compat),
-    /// Measures what things cost
+    /// Runs benchmarks
     #[command(subcommand)]
     Bench(Bench),
-    /// Runs a command with servers at hand, and stops them when it ends
+    /// Starts servers, runs a command, and stops the servers when it exits
     With(WithLine),
-    /// One seed in this process; a part of `sim`
+    /// Runs one seed in this process; used by `sim`
     #[command(hide = true)]
     #[cfg(target_os = "linux")]
     SimSeed(sim::SeedArgs),
-    /// The program with a node inside
+    /// Runs a test program with an embedded node
     #[command(hide = true)]
     Embedded(embedded::Line),
     /// A client that binds state and holds it; a part of `scenario bound`
@@ -69,13 +69,13 @@ enum Verb {
 #[derive(Debug, Subcommand)]
 #[cfg(target_os = "linux")]
 enum Sim {
-    /// Repeats a seed, and prints what happens
+    /// Replays a seed and prints its events
     Replay(sim::ReplayArgs),
     /// Plants known bugs in a copy of the sources, and counts the seeds that it takes to catch each
     Mutants(sim::mutants::MutantsArgs),
     /// Checks the formal models with spin
     Model {
-        /// Only the checks whose line has this word
+        /// Run only the checks whose line contains this word
         word: Option<OsString>,
     },
 }
@@ -84,7 +84,7 @@ enum Sim {
 enum Jepsen {
     /// Runs for hours; memory and log must stay flat
     Soak(jepsen::SoakLine),
-    /// Judges a history that a run has left behind
+    /// Checks a recorded history
     Check(check::ProgramLine),
     /// Shows a history as a page with plots
     Report(report::Line),
@@ -109,7 +109,7 @@ struct WithLine {
     command: Vec<String>,
 }
 
-/// Replaces an earlier name of a verb by the words that it stands for.
+/// Expands the verb if it is an alias.
 fn expand_alias(mut words: Vec<OsString>) -> Vec<OsString> {
     let mut rows = ALIASES.lines().filter(|row| !row.starts_with('#')).map(str::split_whitespace);
     if let Some(row) =
@@ -120,7 +120,7 @@ fn expand_alias(mut words: Vec<OsString>) -> Vec<OsString> {
     words
 }
 
-/// Does what the command line asks for.
+/// Parses the command line and runs the verb.
 #[must_use]
 pub fn main() -> ExitCode {
     run(Verb::parse_from(expand_alias(std::env::args_os().collect()))).unwrap_or_else(|failure| {
@@ -138,7 +138,8 @@ fn run(verb: Verb) -> Outcome<ExitCode> {
     match verb {
         #[cfg(target_os = "linux")]
         Verb::Sim { other: None, line } => block_on(sim::run_seeds(&line)),
-        // A process that repeats a seed has no other runtime: tokio's generators count the threads of the whole process.
+        // Create no other runtime when replaying a seed: tokio seeds its generators from a
+        // process-wide counter.
         #[cfg(target_os = "linux")]
         Verb::SimSeed(line) => sim::seed(&line),
         #[cfg(target_os = "linux")]
@@ -162,7 +163,7 @@ fn run(verb: Verb) -> Outcome<ExitCode> {
     }
 }
 
-/// Plays a scenario, in network namespaces if it needs them.
+/// Runs a scenario, in network namespaces if it needs them.
 async fn run_scenario(scenario: &Scenario) -> Outcome<ExitCode> {
     let mut namespace = None;
     if let Some(part) = scenario.needs_network() {

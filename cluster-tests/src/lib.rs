@@ -1,8 +1,8 @@
 //! Tests of whole clusters from outside, as one program with few verbs; see `README.md`.
 //!
-//! Each verb has a module: `sim`, `jepsen`, `scenario`, `compat` and `bench`. They share `harness`, `check` and `embedded`.
-//! Tests of single modules stand beside their code. Invariant: a check that cannot run on this machine says so, and never
-//! counts as passed.
+//! Each verb has a module: `sim`, `jepsen`, `scenario`, `compat` and `bench`. They share `harness`,
+//! `check` and `embedded`. A check that cannot run on this machine reports that, and never counts
+//! as passed.
 
 pub mod bench;
 pub mod check;
@@ -16,6 +16,6 @@ pub mod jepsen;
 #[cfg(test)]
 mod links;
 pub mod scenario;
-// It replaces the clocks and the random source of the C library.
+// Linux only, because the simulator overrides libc's clocks and random source.
 #[cfg(target_os = "linux")]
 pub mod sim;

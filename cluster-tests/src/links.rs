@@ -1,6 +1,4 @@
-//! Checks the links of all pages: that each file and each heading exists.
-//!
-//! Owns: finding pages, links and headings. Does not look at addresses of the web. Invariant: a finding names page and link.
+//! Checks that every relative link in the Markdown pages points to an existing file and heading.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -17,12 +15,12 @@ fn collect_pages(folder: &Path, pages: &mut Vec<PathBuf>) {
     }
 }
 
-/// Gives the lines of a page outside of its examples.
+/// Returns the lines outside code blocks.
 fn prose(text: &str) -> impl Iterator<Item = &str> {
     text.split("```").step_by(2).flat_map(str::lines)
 }
 
-/// What the headings of a page are called in links.
+/// Returns the link anchors of a page's headings.
 fn anchors(text: &str) -> BTreeSet<String> {
     let headings = prose(text).filter(|line| line.starts_with('#'));
     let name = |heading: &str| -> String {
@@ -33,7 +31,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
     headings.map(name).collect()
 }
 
-/// Gives the links of `text` that lead nowhere; `read` gives the text of a file beside the page.
+/// Returns the broken links in `text`. `read` loads a file relative to the page.
 fn broken_links(text: &str, read: impl Fn(&str) -> Option<String>) -> Vec<&str> {
     let links = prose(text).flat_map(|line| line.split("](").skip(1));
     let links = links.filter_map(|rest| rest.split(')').next());

@@ -1,4 +1,4 @@
-//! The program of this folder; see `cli.rs`.
+//! Entry point of `cluster-tests`; see `cli.rs`.
 
 fn main() -> std::process::ExitCode {
     cluster_tests::cli::main()

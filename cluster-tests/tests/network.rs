@@ -1,7 +1,7 @@
-//! Cuts and bad links in a network of the test's own: what is told to be there must be measured.
+//! Verifies with plain UDP packets that the test network's cuts and link faults take effect.
 //!
-//! Owns: packets of its own between the namespaces. Does not own: nodes; none is started. Invariant: counts have wide bounds,
-//! nothing is judged by how long it took, and what this machine cannot do is named.
+//! No node is started. Bounds are wide, no check depends on timing, and skipped checks are
+//! reported.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a test program of its own")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +62,7 @@ fn require(condition: bool, text: impl Into<String>) -> Outcome {
     if condition { Ok(()) } else { Err(Failure::new(text)) }
 }
 
-/// Each cut is there in its direction, and gone afterwards.
+/// Checks that each cut blocks only its own direction and can be removed.
 async fn check_cuts(network: &Network) -> Outcome {
     let all = network.pairs();
     for cuts in [BTreeSet::from([(1, 2), (3, 1)]), network::isolate(2, &[1, 3]), BTreeSet::new()] {
@@ -75,7 +75,7 @@ async fn check_cuts(network: &Network) -> Outcome {
     Ok(())
 }
 
-/// A thousand packets of a length from one place to another, and what has arrived.
+/// A pair of sockets that measures one direction of a link.
 struct LinkProbe {
     from: UdpSocket,
     to: UdpSocket,
@@ -94,17 +94,17 @@ impl LinkProbe {
         Ok(Self { from, to: to_socket })
     }
 
-    /// Gives the numbers of the packets that arrived, in their order, and `None` for one that was changed.
+    /// Sends 1,000 packets. Returns their numbers in arrival order, with `None` for corrupted ones.
     async fn measure(&self, length: usize) -> Vec<Option<u64>> {
         let mut arrived = Vec::new();
         for batch in 0..50_u64 {
             for number in 20 * batch..20 * (batch + 1) {
-                // The queue of the device may be full: then it is lost, and the count tells.
+                // A full device queue drops the packet, which shows in the count.
                 drop(self.from.send(&packet(number, length)));
             }
             self.receive(&mut arrived, length, Duration::from_millis(4)).await;
         }
-        // Until nothing has come for a while.
+        // Drain until no packet has arrived for a while.
         while self.receive(&mut arrived, length, Duration::from_millis(250)).await > 0 {}
         arrived
     }
@@ -137,7 +137,7 @@ fn packet(number: u64, length: usize) -> Vec<u8> {
     packet
 }
 
-/// Each fault is measured as often as told, in its direction only, and never by the test's own clients.
+/// Checks that faults occur at the configured rate, in one direction, and never affect clients.
 async fn check_link_faults(network: &Network) -> Outcome {
     let switch = network.switch(&mut Rng::new(Some(3)))?;
     let forward = LinkProbe::new(Some(1), 2)?;

@@ -1,8 +1,8 @@
-//! Runs every script of `cluster-tests/scripts` on every target, one test for each script and target.
+//! Runs every script of `cluster-tests/scripts` on every target, one test for each script and
+//! target.
 //!
-//! Owns: the list of tests, which is the listing of the folder, and the names `target::script`. Does not own:
-//! the meaning of scripts. Arguments are as for any test program: words choose tests by their names, `--exact`
-//! and `--list` work. Invariant: a target that this machine lacks is named in the output.
+//! Tests are named `target::script`. Name filters, `--exact` and `--list` work as in libtest.
+//! Targets that this machine lacks are reported as left out.
 #![expect(clippy::print_stdout, reason = "this is a test program; its output is its result")]
 
 use std::net::SocketAddr;
@@ -14,10 +14,10 @@ use cluster_tests::harness::failure::Outcome;
 use cluster_tests::harness::process::{Cluster, RedisServer, redis_server};
 use cluster_tests::harness::reply::Reply;
 
-/// The scripts together hold at least this many steps; a script that went missing shows here.
+/// Lower bound on the total number of steps, to catch a script that went missing.
 const STEPS_MIN: usize = 3000;
 
-/// Words that choose tests, from the command line.
+/// The test selection from the command line.
 struct TestFilter {
     patterns: Vec<String>,
     exact: bool,
@@ -141,14 +141,14 @@ async fn on_redis(report: &mut Report, scripts: &[&Script]) {
     }
 }
 
-/// Tells whether a server has a command.
 async fn supports_command(address: SocketAddr, command: &str) -> Outcome<bool> {
     let reply = Client::connect(address).await?.ask(&format!("COMMAND INFO {command}")).await?;
     let Reply::Array(rows) = reply else { return Ok(false) };
     Ok(rows.iter().all(|row| matches!(row, Reply::Array(_))))
 }
 
-/// Runs the scripts through each of three nodes, each time on another cluster, and all at once: most of the time they wait.
+/// Runs the scripts through each of three nodes, on separate clusters. The runs are concurrent
+/// because they mostly wait.
 async fn on_clusters(report: &mut Report, scripts: &[&Script]) {
     let [one, two, three] =
         [1, 2, 3].map(|node| report.select(&format!("cluster::node{node}"), scripts));

@@ -1,7 +1,7 @@
 //! The listeners through which other programs use a node.
 //!
-//! `http` and `resp` each speak one protocol and do not know each other. [`Ports`] opens both for an embedded node. Invariant: whatever
-//! a client sends is bounded before it reaches the node.
+//! `http` and `resp` each implement one protocol and are independent. [`Ports`] opens both for an
+//! embedded node. Invariant: all client input is bounded before it reaches the node.
 
 pub mod http;
 mod ports;

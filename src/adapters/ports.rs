@@ -1,7 +1,7 @@
 //! The HTTP port and the Redis port of an embedded node, shared by the processes of a machine.
 //!
-//! Owns which process listens. The first one to bind an address serves it; the others keep trying, and one of them takes over when that
-//! process leaves or dies. Does not know either protocol. Invariant: a port that stays with a program outside the cluster is logged.
+//! The first process to bind an address serves it. The others retry, and one takes over when that
+//! process exits. A port held by a program outside the cluster is logged.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,15 +15,14 @@ use crate::node::config::{self, Extended, File};
 use crate::node::{Config, Node};
 use crate::time::beat;
 
-/// How often a process tries to bind a port that is in use.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a port may be in use without a member that announces it. Gossip needs a few rounds.
+/// Time for gossip to announce the member that holds a busy port, before a warning is logged.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The ports that an embedded node opens. By default there are none.
 ///
-/// All processes of a machine may name the same address. One of them serves it, and another takes over within 200 ms when that one
-/// leaves or dies. With port 0, each process gets a port of its own.
+/// All processes on a machine may use the same address. One process serves it, and another takes
+/// over within 200 ms of its exit. With port 0, each process gets its own port.
 ///
 /// ```
 /// use quorate::adapters::Ports;
@@ -41,7 +40,7 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Ports {
-    /// The port of the page, the health checks and the metrics.
+    /// The HTTP port, which serves the status page, health checks and metrics.
     pub http: Option<http::Config>,
     /// The Redis port.
     pub resp: Option<resp::Config>,
@@ -51,24 +50,25 @@ pub struct Ports {
     pub resp_access: resp::Access,
 }
 
-/// Why a port cannot be opened. Change the configuration.
+/// An error opening a port. Requires a configuration change.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PortError {
-    /// The HTTP port.
+    /// The HTTP port could not be opened.
     #[error(transparent)]
     Http(#[from] http::Error),
-    /// The Redis port.
+    /// The Redis port could not be opened.
     #[error(transparent)]
     Resp(#[from] resp::Error),
 }
 
 impl Ports {
-    /// Reads the configuration file of an embedded node. A table `[http]` or `[resp]` opens its port, unless it has `enabled = false`.
-    /// Logs a warning for `[bridge]`, which only the program acts on.
+    /// Parses the configuration file of an embedded node. An `[http]` or `[resp]` table enables its
+    /// port, unless it has `enabled = false`. Logs a warning for `[bridge]`, which only the
+    /// `quorate` binary supports.
     ///
     /// # Errors
-    /// When the text is no TOML, names an unknown key, or gives a key a value of another kind.
+    /// Fails on invalid TOML, an unknown key, or a value of the wrong type.
     pub fn read(text: &str) -> Result<(Config, Self), config::Error> {
         let (config, resp, http) =
             File::<Option<resp::Table>, Option<http::Table>>::read(text)?.split();
@@ -80,7 +80,8 @@ impl Ports {
         Ok((config, Self { http, resp, http_access, resp_access }))
     }
 
-    /// Opens the page, the health checks and the metrics at `address`. The other keys of `[http]` stay.
+    /// Serves the status page, health checks and metrics at `address`. Keeps other `[http]`
+    /// settings.
     #[must_use]
     pub fn http(mut self, address: SocketAddr) -> Self {
         let config = self.http.get_or_insert_default();
@@ -88,7 +89,8 @@ impl Ports {
         self
     }
 
-    /// Opens the Redis port at `address`. The other keys of `[resp]` stay. An address that other machines reach needs a password.
+    /// Opens the Redis port at `address`. Keeps other `[resp]` settings. An address reachable from
+    /// other machines requires a password.
     #[must_use]
     pub fn redis(mut self, address: SocketAddr) -> Self {
         let config = self.resp.get_or_insert_default();
@@ -96,22 +98,24 @@ impl Ports {
         self
     }
 
-    /// Checks the passwords and the TLS files, so that a mistake shows before a node is started.
+    /// Validates the password and TLS files without starting a node.
     ///
     /// # Errors
-    /// When one of those files cannot be used, or other machines would reach the Redis port without a password.
+    /// Fails if a file is unusable, or if other machines could reach the Redis port without a
+    /// password.
     pub fn check(&self) -> Result<(), PortError> {
         self.http.iter().try_for_each(http::Config::check)?;
         self.http.iter().try_for_each(|config| self.http_access.check(config))?;
         Ok(self.resp.iter().try_for_each(|config| self.resp_access.check(config))?)
     }
 
-    /// Opens the ports of `node`. They close when it leaves or stops. An address that is in use is no error: the node waits for it, and
-    /// logs a warning if no member of its cluster has it.
+    /// Opens the ports until `node` leaves or stops. An address in use is not an error: the node
+    /// waits for it, and logs a warning if no cluster member holds it.
     ///
     /// # Errors
-    /// As [`Ports::check`], and when an address is not of this machine or not allowed to this user. No port is open then.
-    // A plain function, so that the servers are compiled here once and not again in each program.
+    /// Fails like [`Ports::check`], or if an address is not local or permission is denied. No port
+    /// is left open on failure.
+    // Not an `async fn`, so that the servers are compiled once rather than in each dependent crate.
     pub fn open<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<(), PortError>> {
         Box::pin(async move {
             let http = self.http.clone().filter(|config| config.enabled);
@@ -120,6 +124,7 @@ impl Ports {
             let resp = self.resp.clone().filter(|config| config.enabled);
             let resp =
                 resp.map(|base| Port::Resp(Extended { base, extension: self.resp_access.clone() }));
+            // Bind all ports before spawning any task, so that an error leaves none open.
             let mut bound = Vec::new();
             for port in http.into_iter().chain(resp) {
                 bound.push((port.bind(node).await?, port));
@@ -137,9 +142,11 @@ impl Ports {
     }
 }
 
-/// A Redis port for the clients inside this process: on loopback, with a random password, and not announced to other nodes.
+/// A Redis port for the clients inside this process: on loopback, with a random password, and not
+/// announced to other nodes.
 ///
-/// Such clients use the node of their own process, so the death of another process never disconnects them.
+/// Such clients use the node of their own process, so the death of another process never
+/// disconnects them.
 #[derive(Debug)]
 pub struct PrivateRedis {
     listener: std::net::TcpListener,
@@ -148,10 +155,11 @@ pub struct PrivateRedis {
 }
 
 impl PrivateRedis {
-    /// Binds a free port. Clients can connect at once; they are answered from [`PrivateRedis::serve`] on.
+    /// Binds a free port. Clients can connect at once, but get no reply until
+    /// [`PrivateRedis::serve`] runs.
     ///
     /// # Errors
-    /// When the system gives no port or no random bytes.
+    /// Fails if the OS cannot provide a port or random bytes.
     pub fn bind() -> io::Result<Self> {
         let random = crate::node::random().map_err(io::Error::other)?;
         let password = random.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -160,13 +168,13 @@ impl PrivateRedis {
         Ok(Self { address: listener.local_addr()?, listener, password })
     }
 
-    /// Gives the address for the clients.
+    /// Returns the address that clients connect to.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Gives the password for the clients.
+    /// Returns the password that clients must send.
     #[must_use]
     pub fn password(&self) -> &str {
         &self.password
@@ -175,7 +183,7 @@ impl PrivateRedis {
     /// Serves the port until `node` leaves or stops. Takes only the limits from `config`.
     ///
     /// # Errors
-    /// When the runtime cannot watch the port.
+    /// Fails if the listener cannot be registered with the runtime.
     pub fn serve(self, node: Node, config: resp::Config) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
             let listener = tokio::net::TcpListener::from_std(self.listener)?;
@@ -188,14 +196,13 @@ impl PrivateRedis {
     }
 }
 
-/// One port, by its settings.
 #[expect(clippy::large_enum_variant, reason = "a node has two of them at most")]
 enum Port {
     Http(http::Table),
     Resp(resp::Table),
 }
 
-/// One port while this process listens on it.
+/// A port on which this process is listening.
 enum Server {
     Http(http::Server),
     Resp(resp::Server),
@@ -225,7 +232,7 @@ impl Port {
         }
     }
 
-    /// Gives none while the address is in use.
+    /// Returns `None` if the address is in use.
     async fn bind(&self, node: &Node) -> Result<Option<Server>, PortError> {
         let bound: Result<Server, PortError> = match self {
             Self::Http(Extended { base, extension }) => {
@@ -297,7 +304,7 @@ impl Port {
         }
     }
 
-    /// Tells whether a living member on this machine announces the port.
+    /// Returns `true` if a live member on this machine announces the port.
     fn is_announced(&self, node: &Node) -> bool {
         match self {
             Self::Http(config) => {
@@ -346,7 +353,7 @@ mod tests {
         timeout(Duration::from_secs(60), wait).await.unwrap();
     }
 
-    /// Gives the id of the node that serves the HTTP port.
+    /// Returns the id of the node that serves the HTTP port.
     async fn served_by(address: SocketAddr) -> Option<String> {
         let mut stream = TcpStream::connect(address).await.ok()?;
         stream.write_all(b"GET /status HTTP/1.0\r\n\r\n").await.ok()?;
@@ -357,7 +364,7 @@ mod tests {
         Some(status["node"]["id"].as_str()?.to_owned())
     }
 
-    /// Sends inline commands on one connection, and gives the reply to the last one.
+    /// Sends inline commands on one connection and returns the last reply.
     async fn reply(address: SocketAddr, commands: &[&str]) -> Option<String> {
         let mut stream = BufReader::new(TcpStream::connect(address).await.ok()?);
         let mut line = String::new();

@@ -1,6 +1,4 @@
-//! An operator's commands as data: their flags, and the help that lists them.
-//!
-//! Owns the shape of the arguments. Does not read the environment. Invariant: the commands that ask a node choose it by the same flags.
+//! Command-line arguments and help texts of the operator commands.
 
 use std::path::PathBuf;
 
@@ -34,7 +32,8 @@ pub struct Restore {
     /// A file of `quorate backup`, or an RDB file
     #[arg(value_name = "FILE")]
     pub(super) file: PathBuf,
-    /// The URL of a fleet. Other users can read a command line, so prefer the environment variable [default: QUORATE_URL]
+    /// The URL of a fleet. Other users can read a command line, so prefer the environment variable
+    /// [default: QUORATE_URL]
     #[arg(long, value_name = "URL")]
     pub(super) url: Option<String>,
     /// The name of a cluster on this machine, or that of the fleet if its URL has none
@@ -50,7 +49,8 @@ pub struct Restore {
 pub enum Command {
     /// Print a new cluster secret, or a whole QUORATE_URL
     Keygen(Keygen),
-    /// Check a QUORATE_URL from this machine: DNS, UDP both ways, packet size, secret, versions, round trips
+    /// Check a QUORATE_URL from this machine: DNS, UDP both ways, packet size, secret, versions,
+    /// round trips
     Doctor(Doctor),
     /// Show members, voters, leader, sessions and lag of a running cluster
     #[command(after_help = NODE_SELECTION_HELP)]
@@ -66,21 +66,24 @@ pub enum Command {
 /// The flags that choose a node.
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct NodeSelector {
-    /// The HTTP port of a node, as IP:PORT or as a URL. It takes `recover` and `backup` from its own machine only
+    /// The HTTP port of a node, as IP:PORT or as a URL. It takes `recover` and `backup` from its
+    /// own machine only
     #[arg(long, value_name = "ADDRESS", value_parser = http_url, conflicts_with_all = ["url", "cluster", "node"])]
     pub(super) http: Option<String>,
-    /// The URL of a fleet. Other users can read a command line, so prefer the environment variable [default: QUORATE_URL]
+    /// The URL of a fleet. Other users can read a command line, so prefer the environment variable
+    /// [default: QUORATE_URL]
     #[arg(long, value_name = "URL")]
     pub(super) url: Option<String>,
     /// The name of a cluster on this machine, or that of the fleet if its URL has none
     #[arg(long, value_name = "NAME", alias = "rendezvous")]
     pub(super) cluster: Option<Label>,
-    /// The name or id of the node to ask [default: a ready node, or else the one with the newest log]
+    /// The name or id of the node to ask [default: a ready node, or else the one with the newest
+    /// log]
     #[arg(long, value_name = "NAME")]
     pub(super) node: Option<String>,
 }
 
-/// Reads `HOST:PORT` or a URL as a URL without a slash at its end.
+/// Normalizes `HOST:PORT` or a URL to an `http://` URL without a trailing slash.
 fn http_url(text: &str) -> Result<String, String> {
     let rest = match text.split_once("://") {
         None => text,
@@ -112,7 +115,7 @@ pub struct Doctor {
     /// The URL to check [default: QUORATE_URL, or else the one cluster that runs on this machine]
     #[arg(value_name = "URL")]
     pub(super) url: Option<String>,
-    /// The same as a flag
+    /// The URL to check, given as a flag
     #[arg(id = "flag", long = "url", value_name = "URL", conflicts_with = "url")]
     pub(super) flag: Option<String>,
     /// The name of a cluster on this machine, or that of the fleet if its URL has none

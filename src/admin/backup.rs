@@ -1,7 +1,7 @@
-//! `quorate backup`: the whole state of a running cluster in one file.
+//! `quorate backup`: writes the whole state of a running cluster to one file.
 //!
-//! Owns the file: it is written under another name, read back with every byte checked, and only then renamed.
-//! Invariant: the named file is either a complete backup or unchanged.
+//! The backup is written under a temporary name, read back and verified, and only then renamed. The
+//! target file is therefore either a complete backup or unchanged.
 
 use std::fs::File;
 use std::io::{BufReader, BufWriter};
@@ -18,7 +18,7 @@ use crate::storage::{BackupFile, open_foreign};
 
 const EXPIRING_FIELDS_NOTE: &str = "It has hash fields that expire, which need Redis 7.4 or later. For Valkey, use --format valkey.\n";
 
-/// Takes a backup; gives the text that says what is in the file.
+/// Takes a backup and returns a summary of the file's contents.
 pub(super) fn backup(arguments: &Backup) -> Result<String, Failure> {
     write(
         &Connection::open(&arguments.choice, NodePreference::Any, &Environment::read())?,
@@ -46,7 +46,7 @@ pub(super) fn write(connection: &Connection, arguments: &Backup) -> Result<Strin
         Ok(format!("{}: {bytes} bytes in {contents}, verified\n{note}", path.display()))
     });
     if result.is_err() {
-        // What is wrong is told already.
+        // Best-effort cleanup: the caller needs the original error.
         let _removed = std::fs::remove_file(&temp_path);
     }
     result
@@ -56,7 +56,7 @@ fn file_error(path: &Path, error: &dyn std::fmt::Display) -> Failure {
     Failure::Fatal(format!("{}: {error}", path.display()))
 }
 
-/// Writes what the node sends to `part`; gives how many bytes that are.
+/// Downloads the backup to `temp_path` and returns the file size in bytes.
 fn download(connection: &Connection, format: Format, temp_path: &Path) -> Result<u64, Failure> {
     let request = if format == Format::Quorate { Request::Backup } else { Request::Rdb };
     let mut body = connection.request(request)?;
@@ -72,7 +72,7 @@ fn download(connection: &Connection, format: Format, temp_path: &Path) -> Result
     Ok(synced.map_err(|error| file_error(temp_path, &error))?.len())
 }
 
-/// Reads a backup and checks every byte; gives how many chunks it has.
+/// Verifies every byte of a backup and returns its number of chunks.
 fn verify(temp_path: &Path) -> Result<usize, Failure> {
     let pieces = BackupFile::open(temp_path).map_err(|error| Failure::Fatal(error.to_string()))?;
     pieces.skip(1).try_fold(0_usize, |count, piece| match piece {
@@ -81,7 +81,7 @@ fn verify(temp_path: &Path) -> Result<usize, Failure> {
     })
 }
 
-/// The same for an RDB file; gives how many keys it has, and whether a hash has fields that expire.
+/// Verifies an RDB file. Returns its key count and whether any hash has expiring fields.
 fn verify_rdb(temp_path: &Path) -> Result<(usize, bool), Failure> {
     let to_failure = |error: rdb::Error| file_error(temp_path, &error);
     let file = open_foreign(temp_path).map_err(|error| Failure::Fatal(error.to_string()))?;
@@ -94,7 +94,7 @@ fn verify_rdb(temp_path: &Path) -> Result<(usize, bool), Failure> {
     Ok((keys, has_expiring_fields))
 }
 
-/// Makes the new name durable.
+/// Syncs the parent folder to make a rename durable.
 fn sync_folder(path: &Path) -> std::io::Result<()> {
     // Windows cannot open a folder as a file.
     if cfg!(windows) {

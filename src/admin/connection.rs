@@ -1,6 +1,4 @@
-//! The way from a command to one node: its HTTP port or its cluster port.
-//!
-//! Owns the choice between the two. Invariant: a command gets the same answers either way.
+//! An operator command's connection to a node, over either its HTTP port or its cluster port.
 
 use std::fmt;
 use std::io::Read;
@@ -20,7 +18,7 @@ pub(super) enum Connection {
 }
 
 impl Connection {
-    /// Finds the node that the flags choose. `wanted` applies where they name a cluster and no node.
+    /// Connects to the node that the flags select. `preference` applies if they name no node.
     pub(super) fn open(
         selector: &NodeSelector,
         preference: NodePreference<'_>,
@@ -46,7 +44,7 @@ impl Connection {
         Ok(Self::Fleet(Box::new(FleetConnection::open(&target, preference)?)))
     }
 
-    /// Gives the body of the node's answer.
+    /// Sends `request` and returns the response body.
     pub(super) fn request(&self, request: Request) -> Result<Box<dyn Read + '_>, Failure> {
         Ok(match self {
             Self::Http(base) => Box::new(http::request(base, request)?),
@@ -54,7 +52,7 @@ impl Connection {
         })
     }
 
-    /// Gives an answer that is JSON.
+    /// Sends `request` and parses the response as JSON.
     pub(super) fn json(&self, request: Request) -> Result<Value, Failure> {
         let mut bytes = Vec::new();
         let read = self.request(request)?.take(STATUS_BYTES_MAX).read_to_end(&mut bytes);
@@ -64,7 +62,6 @@ impl Connection {
     }
 }
 
-/// Names the node.
 impl fmt::Display for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

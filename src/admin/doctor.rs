@@ -1,6 +1,6 @@
-//! `quorate doctor`: checks a fleet's URL, or a cluster of this machine, from here.
+//! `quorate doctor`: checks a fleet's URL or a local cluster from this machine.
 //!
-//! Owns the layout of the findings; `rendezvous` makes them. Invariant: the exit code is 1 if any check has failed.
+//! Prints the findings of `rendezvous`. The exit code is 1 if any check fails.
 
 use super::arguments::Doctor;
 use super::target::{self, Environment, Target};
@@ -14,7 +14,7 @@ pub(super) fn doctor(arguments: &Doctor) -> Result<(), Failure> {
         target::find(url, arguments.cluster.as_ref(), &Environment::read())?;
     let findings = runtime()?.block_on(examine(&url));
     let mut findings = findings.map_err(|error| Failure::of_meeting(&error))?;
-    // Without a URL, a process takes any free port.
+    // Without a URL a process binds any free port, so a passed port check says nothing.
     findings
         .retain(|it| is_fleet || it.verdict != Verdict::Good || !it.text.starts_with(OWN_ADDRESS));
     for finding in &findings {

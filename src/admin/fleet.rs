@@ -1,7 +1,7 @@
-//! Asks a node on its cluster port, with the cluster's secret and without joining.
+//! Sends operator requests to a node's cluster port, using the secret but without joining.
 //!
-//! Owns the choice of the node; `node/operator.rs` answers. Invariants: the caller opens no session and does not gossip, so it never gets a
-//! vote; a node of release 0.2.0 sees only a handshake, because the transport opens no byte stream to it.
+//! `node/operator.rs` is the server side. The client opens no session and does not gossip, so it
+//! never becomes a voter. A 0.2.0 node sees only a handshake: no byte stream is opened to it.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -24,34 +24,33 @@ use crate::rendezvous::{guest_transport, lookup};
 use crate::transport::{Incoming, Remote, Transport};
 use crate::tunnel::{ByteStream, Tunnels};
 
-/// How long a node may take to begin an answer, or to continue it.
+/// Timeout for the start of a response and for each later read.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a node may take to send its status while the nodes are compared.
+/// Timeout for fetching one node's status while choosing a node.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a command that changes nothing waits for a ready node, once another one has answered.
+/// How long a read-only command waits for a ready node after an unready node has replied.
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The largest status, and the longest reason for a refusal.
+/// Size limit of a status response.
 pub(super) const STATUS_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const REASON_BYTES_MAX: u64 = 4_096;
-/// How many addresses are dialled, and how many failures an error names.
+/// Maximum number of addresses to dial.
 const ADDRESSES_MAX: usize = 1_024;
 const REPORTED_FAILURES_MAX: usize = 3;
 
-/// Which node a command needs.
+/// The rule for choosing the node that serves a command.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum NodePreference<'a> {
-    /// The one with this name or id.
+    /// The node with this name or id.
     Named(&'a str),
-    /// A ready one if there is one; others do too.
+    /// Any node, preferably a ready one.
     Any,
-    /// A ready one, or else the one with the newest log among all that are alive.
+    /// A ready node, or else the live node with the newest log.
     Newest,
 }
 
-/// Why an address gave no status.
 struct StatusError {
     reason: String,
-    /// Whether a node answered the handshake there.
+    /// Whether a node completed the handshake at the address.
     is_alive: bool,
 }
 
@@ -97,7 +96,7 @@ impl FleetConnection {
         Ok(Self { node, client, runtime })
     }
 
-    /// Gives the body of the node's answer.
+    /// Sends `request` and returns the response body.
     pub(super) fn request(&self, request: Request) -> Result<impl Read + use<'_>, Failure> {
         let stream = self.runtime.block_on(self.client.request(&self.node, request));
         let stream = stream.map_err(|reason| Failure::Fatal(plain(&reason)))?;
@@ -127,7 +126,7 @@ async fn resolve_seeds(target: &Target) -> Result<Vec<SocketAddr>, Failure> {
 }
 
 impl Client {
-    /// Asks the seeds for their status, and then the members that they name, until the wanted node has answered.
+    /// Fetches the status of the seeds, then of the members they list, until a node matches.
     async fn choose(
         &self,
         seeds: Vec<SocketAddr>,
@@ -210,7 +209,7 @@ impl Client {
         result.map_err(|reason| StatusError { reason, is_alive })
     }
 
-    /// Gives the stream at the start of the body, or else why there is none.
+    /// Sends `request`. Returns the stream positioned at the response body, or an error message.
     async fn request(&self, node: &Remote, request: Request) -> Result<ByteStream, String> {
         let stream = self.tunnels.connect(node.id, &node.peer(), SERVICE).await;
         let mut stream = stream.map_err(|error| error.to_string())?;
@@ -238,15 +237,15 @@ fn members(status: &Value) -> impl Iterator<Item = SocketAddr> {
     members.filter_map(|member| member["address"].as_str()?.parse().ok())
 }
 
-/// How much of the cluster's history a node has; more is greater. Logs are compared as Raft compares them in an election.
-/// Of two equal logs, that of a voter is greater: an observer may have been started with `--no-vote`.
+/// Returns a sort key for how up to date a node's log is, compared as in a Raft election. A voter
+/// wins a tie, because an observer may have been started with `--no-vote`.
 pub(super) fn progress(status: &Value) -> ([Option<u64>; 3], bool) {
     let raft = &status["raft"];
     let log = [&status["cluster"]["epoch"], &raft["last_log_term"], &raft["last_log"]];
     (log.map(Value::as_u64), raft["role"] != "observer")
 }
 
-/// The body of an answer, for a reader that blocks.
+/// A blocking reader over a response body.
 struct Body<'a> {
     stream: ByteStream,
     runtime: &'a Runtime,

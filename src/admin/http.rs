@@ -1,6 +1,6 @@
-//! An operator's request to the HTTP port of a node.
+//! HTTP client for operator requests to a node.
 //!
-//! Owns its limits. Invariant: a refusal is shown in the node's own words, and none of them can move the terminal's cursor.
+//! A refusal is reported with the node's own message, with terminal control characters replaced.
 
 use std::io::{self, Read};
 use std::time::Duration;
@@ -15,15 +15,15 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES_MAX: u64 = 64 * 1024;
 
-/// Gives the text of the answer. With the header of an `order` the request is a `POST`.
+/// Requests `url` and returns the response text. Uses `POST` if `header` is given, else `GET`.
 ///
 /// # Errors
-/// When the node does not answer, or refuses.
+/// Fails if the node does not respond or refuses the request.
 pub fn ask(url: &str, header: Option<(&str, &str)>) -> Result<String, Failure> {
     read_text(url, &mut send_checked(url, header, Some(TIMEOUT))?)
 }
 
-/// Gives the body of the answer from the port at `base`.
+/// Sends `request` to the HTTP port at `base` and returns the response body.
 pub(super) fn request(base: &str, request: Request) -> Result<impl Read + use<>, Failure> {
     let (path, header, timeout) = match request {
         Request::Status => ("status", None, Some(STATUS_TIMEOUT)),
@@ -34,13 +34,13 @@ pub(super) fn request(base: &str, request: Request) -> Result<impl Read + use<>,
     Ok(send_checked(&format!("{base}/{path}"), header, timeout)?.into_body().into_reader())
 }
 
-/// Tells whether nothing listens at `base`.
+/// Returns `true` if nothing listens at `base`.
 pub(super) fn is_closed(base: &str) -> bool {
     let result = send(&format!("{base}/healthz"), None, Some(STATUS_TIMEOUT));
     matches!(result, Err(ureq::Error::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-/// `timeout` is for the whole exchange. Without one, only the wait for its beginning is limited.
+/// `timeout` covers the whole exchange. With `None`, only the wait for the headers is limited.
 fn send(
     url: &str,
     header: Option<(&str, &str)>,

@@ -1,7 +1,7 @@
-//! An operator's commands: `status`, `doctor`, `keygen`, `backup`, `restore` and `recover`.
+//! Operator commands: `status`, `doctor`, `keygen`, `backup`, `restore` and `recover`.
 //!
-//! Owns them for both the `quorate` program and `npx quorate`. Only `restore` starts a node. Invariant: wrong usage is [`Failure::Usage`], whatever
-//! else goes wrong is [`Failure::Fatal`], and each is one line on standard error.
+//! Shared by the `quorate` program and `npx quorate`. Only `restore` starts a node. Usage errors
+//! are [`Failure::Usage`], all others [`Failure::Fatal`]; each prints one line to standard error.
 
 mod arguments;
 mod backup;
@@ -26,7 +26,7 @@ use crate::node::config::Url;
 use crate::rendezvous;
 use crate::transport::Secret;
 
-/// Why a command ends without having done what was asked.
+/// The reason a command failed.
 #[derive(Debug)]
 pub enum Failure {
     /// The user must change a flag or a file, or free an address. Exit code 2.
@@ -36,24 +36,24 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Classifies an error of a node's start.
+    /// Classifies an error from starting a node.
     #[must_use]
     pub fn of_node(error: &StartError) -> Self {
         let text = error.to_string();
         if error.is_configuration() { Self::Usage(text) } else { Self::Fatal(text) }
     }
 
-    /// Classifies an error of a start by rendezvous or by URL.
+    /// Classifies an error from starting a node by rendezvous or by URL.
     #[must_use]
     pub fn of_meeting(error: &rendezvous::Error) -> Self {
         let text = error.to_string();
         if error.is_configuration() { Self::Usage(text) } else { Self::Fatal(text) }
     }
 
-    /// Writes the failure to standard error, and gives the exit code.
+    /// Writes the failure to standard error and returns the exit code.
     #[must_use]
     pub fn report(&self) -> u8 {
-        // When standard error is closed, the exit code still tells.
+        // If standard error is closed, the exit code still reports the failure.
         drop(writeln!(io::stderr().lock(), "quorate: {}", self.text()));
         if matches!(self, Self::Usage(_)) { 2 } else { 1 }
     }
@@ -65,10 +65,10 @@ impl Failure {
 }
 
 impl Command {
-    /// Runs the command, and writes its answer to standard output. Blocks, so it must not be called on a Tokio runtime.
+    /// Runs the command and prints its output. Blocks, so do not call it on a Tokio runtime.
     ///
     /// # Errors
-    /// When the command has not done what was asked.
+    /// Returns a [`Failure`] if the usage is wrong or the command fails.
     pub fn run(&self) -> Result<(), Failure> {
         match self {
             Self::Keygen(flags) => answer(&keygen(flags.url.as_deref())?),
@@ -90,28 +90,29 @@ impl arguments::AnyCommand {
     }
 }
 
-/// Runs a command line that may have only these commands, and gives the exit code. `words` has no program name.
+/// Runs an operator command line and returns the exit code. `words` excludes the program name.
 #[must_use]
 pub fn main(words: Vec<String>) -> u8 {
     match arguments::Arguments::try_parse_from(["quorate".to_owned()].into_iter().chain(words)) {
         Ok(arguments) => arguments.command.run().map_or_else(|failure| failure.report(), |()| 0),
         Err(error) => {
-            // The help and the version come this way too. When the output is closed, the exit code still tells.
+            // clap reports `--help` and `--version` as errors too. If printing fails, the exit code
+            // is enough.
             drop(error.print());
             if error.use_stderr() { 2 } else { 0 }
         }
     }
 }
 
-/// Makes a new cluster secret.
+/// Generates a new cluster secret.
 ///
 /// # Errors
-/// When the system gives no random bytes.
+/// Fails if the operating system cannot provide random bytes.
 pub fn new_secret() -> Result<Secret, Failure> {
     crate::node::random().map(Secret::generate).map_err(|error| Failure::of_node(&error))
 }
 
-/// Gives a new cluster secret as 64 hexadecimal digits and a line end. With `hosts`, a URL that has it.
+/// Returns a line with a new secret in hex or, if `hosts` is given, a URL containing the secret.
 fn keygen(hosts: Option<&str>) -> Result<String, Failure> {
     let secret = new_secret()?.to_text();
     let Some(hosts) = hosts else { return Ok(format!("{secret}\n")) };
@@ -119,23 +120,23 @@ fn keygen(hosts: Option<&str>) -> Result<String, Failure> {
     url.parse::<Url>().map(|_| url).map_err(|error| Failure::Usage(error.to_string()))
 }
 
-/// Writes an answer to standard output.
+/// Writes `text` to standard output and flushes it.
 ///
 /// # Errors
-/// When that is closed.
+/// Fails if standard output cannot be written to.
 pub fn answer(text: &str) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     let result = out.write_all(text.as_bytes()).and_then(|()| out.flush());
     result.map_err(|error| Failure::Fatal(format!("cannot write to standard output: {error}")))
 }
 
-/// Replaces the characters that control a terminal.
+/// Replaces terminal control characters with `?`.
 #[must_use]
 pub fn plain(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '?' } else { c }).collect()
 }
 
-/// Makes a runtime whose worker keeps links alive while the calling thread blocks.
+/// Creates a runtime whose worker keeps links alive while the calling thread blocks.
 fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     let result = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     result.map_err(|error| Failure::Fatal(format!("cannot start the runtime: {error}")))

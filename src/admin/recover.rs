@@ -1,7 +1,4 @@
-//! `quorate recover`: continues the cluster from one node, when the majority is gone for good.
-//!
-//! Owns the text that says what was done and what may be lost. Invariant: a refusal is shown in the node's
-//! own words, and nothing in an answer can move the terminal's cursor.
+//! `quorate recover`: continues the cluster from one node after a permanent loss of the majority.
 
 use serde_json::Value;
 
@@ -12,7 +9,7 @@ use super::target::Environment;
 use super::{Failure, plain};
 use crate::node::operator::Request;
 
-/// Gives the text that answers `quorate recover`.
+/// Runs `quorate recover` and returns its output.
 pub(super) fn recover(arguments: &Recover) -> Result<String, Failure> {
     execute(&Connection::open(&arguments.choice, NodePreference::Newest, &Environment::read())?)
 }

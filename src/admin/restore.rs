@@ -1,7 +1,7 @@
 //! `quorate restore`: replaces the stored state of a stopped cluster with a backup.
 //!
-//! Starts a node from the file and lets it leave, which stores the state for the next process.
-//! Invariant: it succeeds only if the state is stored, or another node has taken it over.
+//! Starts a node from the file and makes it leave, which stores the state for the next process.
+//! Succeeds only if the state was stored or another node took it over.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -15,11 +15,10 @@ use crate::node::Config;
 use crate::rendezvous::{Options, lookup};
 
 impl Restore {
-    /// Runs the command, and writes its answer to standard output. Blocks, so it must not be called
-    /// on a Tokio runtime.
+    /// Runs the command and prints its output. Blocks, so do not call it on a Tokio runtime.
     ///
     /// # Errors
-    /// When the file cannot be read, the cluster is running, or the state cannot be stored.
+    /// Fails if the file cannot be read, the cluster is running, or the state cannot be stored.
     pub fn run(&self) -> Result<(), Failure> {
         answer(&self.restore(&Environment::read())?)
     }
@@ -27,7 +26,7 @@ impl Restore {
     pub(super) fn restore(&self, environment: &Environment) -> Result<String, Failure> {
         let mut config = self.config.as_deref().map(read_config).transpose()?.unwrap_or_default();
         config.node.restore = Some(self.file.clone());
-        // The locks then lie beside the state, which shows where that is.
+        // `lock_dir` then defaults to the state folder, which is how that folder is found below.
         config.node.lock_dir = None;
         let is_durable = config.node.data_dir.is_some();
         let options = self.options(environment, is_durable)?;

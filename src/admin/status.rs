@@ -1,7 +1,7 @@
-//! `quorate status`: what a running node says of itself and its cluster, as a table for people or as JSON.
+//! `quorate status`: prints a node's view of itself and its cluster, as a table or as JSON.
 //!
-//! Owns the table. Reads only the node's JSON, so it works across versions: a missing field
-//! shows as `-`. Invariant: the answer is bounded in time and size, and nothing in it can move the terminal's cursor.
+//! Depends only on the node's JSON, so it works across versions: a missing field shows as `-`. The
+//! response is bounded in time and size, and terminal control characters are replaced.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -15,20 +15,18 @@ use super::target::Environment;
 use super::{Failure, answer, plain};
 use crate::node::operator::Request;
 
-/// How often `--watch` asks.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
-/// Puts the cursor at the top left, and clears what was below it.
+/// ANSI sequence that moves the cursor to the top left and clears the screen.
 const CLEAR_SCREEN: &str = "\u{1b}[H\u{1b}[J";
 
-/// Gives the text that answers `quorate status`.
+/// Runs `quorate status` and returns its output.
 pub(super) fn status(arguments: &Status) -> Result<String, Failure> {
     let response = connect(arguments)?.json(Request::Status)?;
     Ok(if arguments.json { format!("{response:#}\n") } else { format_table(&response) })
 }
 
-/// Prints the status repeatedly, of the same node for as long as that answers. Returns when standard output is closed.
+/// Prints the status repeatedly until standard output closes. Reconnects only after a failure.
 pub(super) fn watch(arguments: &Status) -> Result<(), Failure> {
-    // What is not read by a person is not cleared.
     let clear = if io::stdout().is_terminal() { CLEAR_SCREEN } else { "\n" };
     let mut cached = None;
     loop {
@@ -42,7 +40,7 @@ pub(super) fn watch(arguments: &Status) -> Result<(), Failure> {
             Err(usage) => return Err(usage),
         };
         answer(&format!("{clear}{text}"))?;
-        // Nothing unparks this thread; if something did, the answer would come early.
+        // A spurious wakeup only causes an early refresh.
         std::thread::park_timeout(WATCH_INTERVAL);
     }
 }
@@ -51,7 +49,7 @@ fn connect(arguments: &Status) -> Result<Connection, Failure> {
     Connection::open(&arguments.choice, NodePreference::Any, &Environment::read())
 }
 
-/// Lays the answer out: a line for each fact of this node, then the members in columns.
+/// Formats a status as one line per property of the node, followed by a table of members.
 fn format_table(response: &Value) -> String {
     let field = |pointer: &str| format_value(response.pointer(pointer));
     let mut text = String::new();
@@ -120,7 +118,7 @@ fn format_list(value: Option<&Value>) -> String {
     }
 }
 
-/// Shows one value on one line; characters that steer a terminal become `?`.
+/// Formats a value on one line, replacing terminal control characters with `?`.
 fn format_value(value: Option<&Value>) -> String {
     let text = match value {
         None | Some(Value::Null) => "-".to_owned(),

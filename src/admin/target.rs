@@ -1,6 +1,6 @@
-//! Which cluster a command means, by its flags, the environment and the clusters that run on this machine.
+//! Selects the target cluster from the flags, the environment and the locally running clusters.
 //!
-//! Owns that choice. Does not dial. Invariant: it never guesses between two clusters; the error lists their names.
+//! Never guesses between several clusters: the error lists their names.
 
 use std::path::PathBuf;
 
@@ -9,12 +9,12 @@ use crate::ids::Label;
 use crate::node::config::Url;
 use crate::rendezvous::lookup::{LocalCluster, SecretInfo, running_clusters};
 
-/// What a command knows apart from its flags.
+/// A command's inputs other than its flags.
 #[derive(Clone, Debug)]
 pub(super) struct Environment {
-    /// The text of `QUORATE_URL`.
+    /// The value of `QUORATE_URL`.
     pub(super) url: Option<String>,
-    /// The folder in which the processes of this machine meet.
+    /// The rendezvous folder of this machine.
     pub(super) folder: PathBuf,
     /// The HTTP port that the program opens by default.
     pub(super) http: String,
@@ -23,7 +23,7 @@ pub(super) struct Environment {
 impl Environment {
     pub(super) fn read() -> Self {
         let url = std::env::var(Url::VARIABLE).ok().filter(|text| !text.trim().is_empty());
-        // No cluster of this machine runs where there is no such folder.
+        // Without a rendezvous folder there are no local clusters to find.
         let folder = crate::rendezvous::default_folder().unwrap_or_default();
         Self { url, folder, http: "http://127.0.0.1:7380".to_owned() }
     }
@@ -32,15 +32,15 @@ impl Environment {
 /// A cluster that can be dialled.
 #[derive(Debug)]
 pub(super) struct Target {
-    /// Its secret, name and seeds.
+    /// The cluster's secret, name and seeds.
     pub(super) url: Url,
-    /// The addresses of its processes on this machine.
+    /// Addresses of the cluster's processes on this machine.
     pub(super) local_addresses: Vec<String>,
-    /// Whether its processes have a URL, as opposed to a name on this machine.
+    /// Whether the cluster is identified by a URL rather than by a local name.
     pub(super) is_fleet: bool,
 }
 
-/// Finds the cluster that the flags `--url` and `--cluster` mean.
+/// Finds the cluster selected by `--url` and `--cluster`.
 pub(super) fn find(
     url: Option<&str>,
     name: Option<&Label>,
@@ -71,7 +71,8 @@ pub(super) fn find(
     Ok(Target { url: parse(&url)?, local_addresses, is_fleet: false })
 }
 
-/// A game may name its cluster in its code and not in the URL. Its processes on this machine tell that name.
+/// Resolves a fleet's URL. A game may name its cluster in code rather than in the URL, so the name
+/// is also looked up among local processes that share the secret.
 fn find_fleet(
     url: &str,
     name: Option<&Label>,

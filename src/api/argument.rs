@@ -1,7 +1,6 @@
-//! Rust values as the words of a command.
+//! Converts Rust values into command arguments.
 //!
-//! Owns the text form of numbers and flags, and how tuples and collections are flattened. Pure. Invariant: what [`Arg`] writes,
-//! [`FromValue`](super::FromValue) reads back as the same value.
+//! Invariant: a value written by [`Arg`] round-trips through [`FromValue`](super::FromValue).
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -13,21 +12,23 @@ use super::{Error, Json, Result};
 use crate::command::StreamId;
 use crate::ids::NodeId;
 
-/// One word of a command: a key, a field or a value. Text, bytes, numbers, `bool` and [`Json`] are words.
+/// A single command argument, such as a key, field or value. Implemented for strings, bytes,
+/// numbers, `bool` and [`Json`].
 pub trait Arg {
-    /// Gives the bytes of the word.
+    /// Encodes the argument as bytes.
     ///
     /// # Errors
-    /// When the value cannot be encoded.
+    /// Fails if the value cannot be encoded.
     fn to_bytes(&self) -> Result<Bytes>;
 }
 
-/// Any number of words: one [`Arg`], or a tuple, an array, a slice, a `Vec`, an `Option` or a borrowed map of them. `()` is no word.
+/// Zero or more arguments: an [`Arg`], or a tuple, array, slice, `Vec`, `Option` or borrowed map of
+/// them. `()` is empty.
 pub trait Args {
-    /// Appends the words.
+    /// Appends the encoded arguments to `words`.
     ///
     /// # Errors
-    /// When a value cannot be encoded.
+    /// Fails if a value cannot be encoded.
     fn append_to(&self, words: &mut Vec<Bytes>) -> Result<()>;
 }
 
@@ -46,7 +47,7 @@ impl_arg!(|text| Bytes::copy_from_slice(text.as_bytes()), str, String, Cow<'_, s
 impl_arg!(|bytes| Bytes::copy_from_slice(bytes), [u8], Vec<u8>);
 impl_arg!(|bytes| bytes.clone(), Bytes);
 impl_arg!(|flag| Bytes::from(if *flag { "1" } else { "0" }), bool);
-// Not `u8`: a slice of it is one word.
+// `u8` is omitted so that a byte slice is a single argument.
 impl_arg!(|number| number.to_string().into(), i8, i16, i32, i64, isize, u16, u32, u64, usize);
 impl_arg!(|value| value.to_string().into(), f32, f64, StreamId, NodeId);
 

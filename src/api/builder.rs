@@ -1,7 +1,7 @@
 //! Starts a node inside a program.
 //!
-//! Owns the choice between a fleet, the processes of this machine, and a configured cluster. `rendezvous` finds the others, and `adapters`
-//! opens the ports. Invariant: a setting that cannot take effect is an error, and a start that fails leaves no node behind.
+//! Invariant: a setting that cannot take effect is an error, and a failed start leaves no node
+//! running.
 
 use std::fmt::Display;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -16,7 +16,7 @@ use crate::node::config::Url;
 use crate::node::{Config, Node};
 use crate::rendezvous;
 
-/// Starts a [`Node`]. Mistakes in the options are reported by [`Builder::start`].
+/// Configures and starts a [`Node`]. Invalid options are reported by [`Builder::start`].
 ///
 /// | given | the node joins |
 /// |---|---|
@@ -56,7 +56,7 @@ pub struct Builder {
 }
 
 impl Node {
-    /// Begins to start a node; see [`Builder`].
+    /// Returns a [`Builder`] for starting a node.
     pub fn builder() -> Builder {
         Builder::default()
     }
@@ -66,7 +66,7 @@ fn config_error(text: impl Display) -> Error {
     Error::new(ErrorKind::Config, text)
 }
 
-/// Prefers IPv4, which all clients of `localhost` reach.
+/// Resolves `address`, preferring IPv4, which every client of `localhost` can reach.
 fn resolve(option: &str, address: impl ToSocketAddrs) -> Result<SocketAddr> {
     let invalid =
         |why: &dyn Display| config_error(format_args!("{option}: {why}; the form is IP:PORT"));
@@ -75,14 +75,15 @@ fn resolve(option: &str, address: impl ToSocketAddrs) -> Result<SocketAddr> {
 }
 
 impl Builder {
-    /// Names the cluster, with 1 to 63 of `a-z`, `0-9` and `-`. Name it, or all programs on a machine share the cluster `quorate`.
-    /// A name in the URL takes precedence.
+    /// Sets the cluster name: 1 to 63 characters from `a-z`, `0-9` and `-`. Programs without one
+    /// share the cluster `quorate`. A name in the URL takes precedence.
     pub fn cluster(mut self, name: impl Into<String>) -> Self {
         self.cluster = Some(name.into());
         self
     }
 
-    /// Joins the fleet of a URL such as `quorate://SECRET@game.internal`, and ignores `QUORATE_URL`.
+    /// Joins the fleet of a URL such as `quorate://SECRET@game.internal`, and ignores
+    /// `QUORATE_URL`.
     pub fn url(mut self, url: &str) -> Self {
         self.url = self.defer_error(url.parse::<Url>().map_err(Error::from));
         self
@@ -94,15 +95,18 @@ impl Builder {
         self
     }
 
-    /// Serves the page, the health checks and the metrics at `address`. All processes of a machine may name the same one: one serves it,
-    /// and another takes over when that one ends. [`Node::http_address`] tells which port 0 has become.
+    /// Serves the status page, health checks and metrics at `address`.
+    ///
+    /// The processes of a machine may share an address: one serves it, and another takes over when
+    /// it exits. With port 0, [`Node::http_address`] returns the assigned port.
     pub fn http(mut self, address: impl ToSocketAddrs) -> Self {
         self.http = self.defer_error(resolve("http", address));
         self
     }
 
-    /// Serves the Redis protocol at `address`, shared as with [`Builder::http`]. An address that other machines reach needs a password
-    /// under `[resp]` in the [configuration file](Builder::config_file).
+    /// Serves the Redis protocol at `address`, shared as with [`Builder::http`]. An address that
+    /// other machines reach needs a password under `[resp]` in the [configuration
+    /// file](Builder::config_file).
     pub fn redis(mut self, address: impl ToSocketAddrs) -> Self {
         self.redis = self.defer_error(resolve("redis", address));
         self
@@ -120,7 +124,7 @@ impl Builder {
         self
     }
 
-    /// Serves a unix socket beside the port of [`Builder::redis`].
+    /// Also serves the protocol of [`Builder::redis`] on a Unix socket.
     pub fn redis_socket(mut self, path: impl Into<PathBuf>) -> Self {
         self.redis_socket = Some(path.into());
         self
@@ -132,7 +136,8 @@ impl Builder {
         self
     }
 
-    /// Reads all other settings from a TOML file, in place of [`Builder::config`]. A table `[http]` or `[resp]` opens its port.
+    /// Reads all other settings from a TOML file, in place of [`Builder::config`]. A table `[http]`
+    /// or `[resp]` opens its port.
     pub fn config_file(mut self, path: impl AsRef<Path>) -> Self {
         let path = path.as_ref();
         let invalid = |why: &dyn Display| config_error(format_args!("{}: {why}", path.display()));
@@ -142,13 +147,15 @@ impl Builder {
         self
     }
 
-    /// Sets the folder in which the processes of this machine meet, in place of `QUORATE_RENDEZVOUS`. It must be on a local disk.
+    /// Sets the folder in which the processes of this machine meet, in place of
+    /// `QUORATE_RENDEZVOUS`. It must be on a local disk.
     pub fn folder(mut self, folder: impl Into<PathBuf>) -> Self {
         self.folder = Some(folder.into());
         self
     }
 
-    /// Sets how long the state outlives the last process of this machine. The default is ten minutes. With zero, nothing is saved.
+    /// Sets how long the state outlives the last process of this machine. The default is ten
+    /// minutes. With zero, nothing is saved.
     pub const fn keep_state(mut self, time: Duration) -> Self {
         self.keep_state = Some(time);
         self
@@ -163,16 +170,19 @@ impl Builder {
         self
     }
 
-    /// Starts the node, and returns when it is ready. A node of a fleet waits until it finds the others; meanwhile its log and its
-    /// page say what it waits for. End it with [`Node::leave`], which also closes its ports.
+    /// Starts the node and waits until it is ready.
+    ///
+    /// A fleet node waits until it finds its peers, and reports the reason in its log and status
+    /// page. Stop the node with [`Node::leave`], which also closes its ports.
     ///
     /// # Errors
-    /// [`ErrorKind::Config`] when an option, a file or a port cannot be used. [`ErrorKind::Unavailable`] when the processes of this
-    /// machine do not answer within 30 s, or the node stops before it is ready.
+    /// Returns [`ErrorKind::Config`] if an option, file or port is unusable, and
+    /// [`ErrorKind::Unavailable`] if this machine's processes do not reply within 30 s or the node
+    /// stops before it is ready.
     ///
     /// # Cancel safety
-    /// Not safe: a node that was started keeps running.
-    // A plain function, so that the start is compiled here once and not again in each program.
+    /// This method is not cancel safe: a node that has started keeps running.
+    // Not an `async fn`, so that the body is compiled once here instead of in each dependent crate.
     pub fn start(mut self) -> BoxFuture<'static, Result<Node>> {
         Box::pin(async move {
             let mut ports = std::mem::take(&mut self.ports);
@@ -189,13 +199,13 @@ impl Builder {
         })
     }
 
-    /// Starts the node on threads of its own, for a program that is not async. Blocks until it is ready.
+    /// Starts the node on its own runtime and blocks until it is ready. For synchronous programs.
     ///
     /// # Errors
-    /// As [`Builder::start`], and when the system gives no thread.
+    /// Fails like [`Builder::start`], or if the runtime cannot be created.
     ///
     /// # Panics
-    /// When async code calls it.
+    /// Panics if called from an async context.
     pub fn start_blocking(self) -> Result<TickHandle> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).thread_name("quorate").enable_all().build();
@@ -205,7 +215,7 @@ impl Builder {
         Ok(TickHandle::owning(runtime.block_on(self.start())?, runtime))
     }
 
-    /// Keeps the first mistake for the start.
+    /// Stores the first error, for `start` to return.
     fn defer_error<T>(&mut self, outcome: Result<T>) -> Option<T> {
         outcome.map_err(|error| self.first_error.get_or_insert(error)).ok()
     }

@@ -1,7 +1,6 @@
-//! A call that is not sent yet, with the type of its reply.
+//! A typed call that has not been sent yet.
 //!
-//! Owns the step from a reply to that type, and the effect of an error in that step. `job.rs` sends the call. Invariant: a refusal is never
-//! converted to a value.
+//! Invariant: an error reply is never converted to a value.
 
 use std::fmt;
 
@@ -13,16 +12,17 @@ use crate::command::{Command, Operation, Reply, Request, ScriptCommand};
 use crate::consensus::Receipt;
 use crate::node::{Consistency, Node};
 
-/// Turns a reply into what the caller gets.
+/// Converts a reply into the call's result.
 pub(super) type ReplyDecoder<T> = Box<dyn FnOnce(Reply) -> Result<T> + Send>;
 
-/// A call of [`Db`](super::Db) that gives a `T`. It does nothing until you await it, put it into a
-/// [transaction](super::Db::transaction), or give it to a [`TickHandle`](super::TickHandle).
+/// A [`Db`](super::Db) call that resolves to a `T`. It does nothing until it is awaited, added to a
+/// [transaction](super::Db::transaction), or sent through a [`TickHandle`](super::TickHandle).
 ///
-/// While the cluster has no leader, the node retries for `consensus.request_timeout` (10 s). Its retries never count twice.
+/// While the cluster has no leader, the node retries for `consensus.request_timeout` (10 s). A
+/// retried write is applied at most once.
 ///
 /// # Cancel safety
-/// A write that is dropped may still take effect. A blocking pop that is dropped gives its element back.
+/// A dropped write may still take effect. A dropped blocking pop puts its element back.
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Call<T> {
     pub(super) node: Node,
@@ -46,7 +46,7 @@ impl<T: FromValue> Call<T> {
 }
 
 impl<T: Send + 'static> Call<T> {
-    /// Takes the call apart, so that `node` can run it with others.
+    /// Splits the call so that `node` can batch it. Fails if it was created on another node.
     pub(super) fn into_parts(self, node: &Node) -> Result<(Job, ReplyDecoder<T>)> {
         if self.node.id() != node.id() {
             let text =
@@ -56,7 +56,7 @@ impl<T: Send + 'static> Call<T> {
         self.plan
     }
 
-    /// Changes what the call gives.
+    /// Maps the call's result with `f`.
     pub fn map<U>(self, f: impl FnOnce(T) -> U + Send + 'static) -> Call<U> {
         let plan = self.plan.map(|(job, decode)| {
             let decode: ReplyDecoder<U> = Box::new(|reply| decode(reply).map(f));
@@ -65,18 +65,21 @@ impl<T: Send + 'static> Call<T> {
         Call { node: self.node, plan }
     }
 
-    /// Runs a blocking pop, and gives a receipt with the element. Confirm the receipt when the work is done. If it is dropped, or the
-    /// process dies first, the element goes back. Other calls give no receipt.
+    /// Runs a blocking pop, and returns the element with a receipt. Other calls return no receipt.
+    ///
+    /// Confirm the receipt when the work is done. If it is dropped or the process dies first, the
+    /// element is put back.
     ///
     /// # Errors
-    /// As the call itself.
+    /// Fails in the same cases as awaiting the call.
     pub async fn with_receipt(self) -> Result<(T, Option<Receipt>)> {
         let (job, decode) = self.plan?;
         let (reply, receipt) = job.run(&self.node).await?;
         match decode(reply) {
             Ok(value) => Ok((value, receipt)),
             Err(error) => {
-                // An element that went back would fail each later worker too.
+                // Consume an undecodable element: if put back, it would fail every later worker
+                // too.
                 receipt.into_iter().for_each(Receipt::confirm);
                 Err(error)
             }
@@ -103,10 +106,10 @@ impl<T> fmt::Debug for Call<T> {
     }
 }
 
-/// What a command has changed if its reply is an error, and if it is not.
+/// Returns a command's effect after an error reply, and after a successful one.
 fn effects(command: &Command) -> (Effect, Effect) {
     if let Command::Script(ScriptCommand::Run(run)) = command {
-        // What a script wrote before its error stays.
+        // A script's writes before an error are not rolled back.
         let if_it_writes = |effect| if run.is_read_only { Effect::None } else { effect };
         return (if_it_writes(Effect::Unknown), if_it_writes(Effect::Applied));
     }

@@ -1,7 +1,6 @@
 //! The handle through which a program uses the shared state.
 //!
-//! Owns the choices that hold for all calls of a handle, and the checks of a call's words. `commands` has one method for each common
-//! command. Invariant: a call has the limits that it would have at the Redis port.
+//! Invariant: a call is subject to the same limits as on the Redis port.
 
 use bytes::Bytes;
 
@@ -16,7 +15,8 @@ use crate::pubsub::{Draft, Kind};
 
 /// The shared state and messages of a cluster, with Redis' commands as typed calls. Cheap to clone.
 ///
-/// Each method gives a [`Call`]. Reads are linearizable. [`Db::call`] sends any command that has no method.
+/// Each command method returns a [`Call`]. Reads are linearizable. Use [`Db::call`] for commands
+/// without a method.
 ///
 /// ```no_run
 /// # async fn example(node: quorate::Node) -> quorate::Result<()> {
@@ -37,7 +37,7 @@ pub struct Db {
 }
 
 impl Node {
-    /// Gives the typed calls on the shared state.
+    /// Returns a typed handle to the shared state.
     #[must_use]
     pub fn db(&self) -> Db {
         let (consistency, binding) = (Consistency::Linearizable, Binding::None);
@@ -46,37 +46,43 @@ impl Node {
 }
 
 impl Db {
-    /// Gives the node.
+    /// Returns the underlying node.
     #[must_use]
     pub const fn node(&self) -> &Node {
         &self.node
     }
 
-    /// Gives a handle whose writes end with this process. When it leaves or dies, its keys, fields and members are removed on all nodes,
-    /// and counters are lowered by what it added. Lists, entries of streams and float increments are not bound.
+    /// Returns a handle whose writes are bound to this process.
+    ///
+    /// When the process leaves or dies, its keys, fields and members are removed on all nodes, and
+    /// its increments are subtracted from counters. Lists, stream entries and float increments are
+    /// not bound.
     #[must_use]
     pub fn bound(&self) -> Self {
         Self { binding: Binding::Node, ..self.clone() }
     }
 
-    /// Gives a handle whose reads use this node's copy of the state. They need no leader, and may miss the latest writes of other nodes.
+    /// Returns a handle that reads this node's copy of the state. Its reads need no leader, but may
+    /// miss the latest writes of other nodes.
     #[must_use]
     pub fn local(&self) -> Self {
         Self { consistency: Consistency::Local, ..self.clone() }
     }
 
-    /// Gives a handle for one of the databases 0 to 15. With another number, its calls fail.
+    /// Returns a handle for `database`. Its calls fail unless the number is 0 to 15.
     #[must_use]
     pub fn select(&self, database: u8) -> Self {
         Self { database, ..self.clone() }
     }
 
-    /// Sends any command on keys, given as its words: `db.call(("ZRANGE", "wins", 0, 9, "REV"))`. A blocking command waits.
+    /// Sends any keyspace command, as in `db.call(("ZRANGE", "wins", 0, 9, "REV"))`. A blocking
+    /// command waits.
     pub fn call<T: FromValue>(&self, words: impl Args) -> Call<T> {
         self.prepare(encode_args(&words).and_then(|words| self.parse(&words)))
     }
 
-    /// Runs a Lua script as one step. It finds `keys` in `KEYS` and `arguments` in `ARGV`. What it wrote before an error stays.
+    /// Runs a Lua script atomically, with `keys` as `KEYS` and `arguments` as `ARGV`. Writes before
+    /// an error are not rolled back.
     pub fn eval<T: FromValue>(
         &self,
         script: &str,
@@ -89,8 +95,10 @@ impl Db {
         }
     }
 
-    /// Publishes a message, behind all that this node has published before. It does not wait for other nodes; [`Node::publish`] counts
-    /// the receivers. In a transaction, the message is sent only if the transaction takes effect.
+    /// Publishes a message, ordered after this node's earlier messages.
+    ///
+    /// This does not wait for other nodes; use [`Node::publish`] to count receivers. In a
+    /// transaction, the message is sent only if the transaction takes effect.
     pub fn publish(&self, channel: impl Arg, payload: impl Arg) -> Call<()> {
         let command = || {
             let (channel, payload) = (channel.to_bytes()?, payload.to_bytes()?);

@@ -1,7 +1,6 @@
-//! The one error of the typed API.
+//! The error type of the typed API.
 //!
-//! Owns the kinds, and what the errors of lower modules mean to a caller. Those modules own the texts. Invariant: the effect is
-//! [`Effect::None`] only where it is certain.
+//! Invariant: the effect is [`Effect::None`] only if that is certain.
 
 use std::fmt::Display;
 
@@ -12,7 +11,8 @@ use crate::{command, rendezvous, tunnel};
 /// A result with quorate's [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a call failed, and whether it had an effect. `?` also converts the errors of claims, requests and byte streams.
+/// The error of a call, including whether it took effect. Errors of claims, requests and byte
+/// streams convert into it.
 ///
 /// ```no_run
 /// # async fn example(db: quorate::Db) {
@@ -31,7 +31,7 @@ pub struct Error {
     text: String,
 }
 
-/// What went wrong, by what the caller can do about it.
+/// The category of an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
@@ -41,9 +41,10 @@ pub enum ErrorKind {
     Invalid,
     /// The cluster refused the call, as with `WRONGTYPE` or `OOM`. See [`Error::code`].
     Refused,
-    /// A value does not fit the Rust type that was asked for.
+    /// A value cannot be converted to or from the requested Rust type.
     Conversion,
-    /// No answer came in time, or a queue is full. A later try can succeed. Look at [`Error::effect`] first.
+    /// The call timed out, or a queue is full. A retry may succeed, but check [`Error::effect`]
+    /// first.
     Unavailable,
     /// This node has left or stopped.
     Stopped,
@@ -53,15 +54,16 @@ pub enum ErrorKind {
     MessagesLost,
 }
 
-/// What a failed call has changed.
+/// Whether a failed call changed the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Effect {
-    /// Nothing, for certain. It is safe to call again.
+    /// The call had no effect, and is safe to retry.
     None,
-    /// It may have taken effect: no outcome came in time, or a script failed after it may have written.
+    /// The call may have taken effect: it timed out, or a script failed after it may have written.
     Unknown,
-    /// It was executed. Its reply did not fit the type, or one command of a transaction was refused while the others took effect.
+    /// The call was executed, but its reply could not be converted, or one command of its
+    /// transaction failed.
     Applied,
 }
 
@@ -79,30 +81,31 @@ impl Error {
         Self::new(if is_configuration { ErrorKind::Config } else { ErrorKind::Unavailable }, text)
     }
 
-    /// Makes an error of the kind [`ErrorKind::Conversion`], for your own [`FromValue`](super::FromValue) or [`Arg`](super::Arg).
+    /// Creates an [`ErrorKind::Conversion`] error, for implementations of
+    /// [`FromValue`](super::FromValue) or [`Arg`](super::Arg).
     pub fn conversion(text: impl Display) -> Self {
         Self::new(ErrorKind::Conversion, text)
     }
 
-    /// Tells what went wrong.
+    /// Returns the category of this error.
     #[must_use]
     pub const fn kind(&self) -> ErrorKind {
         self.kind
     }
 
-    /// Tells what the call has changed.
+    /// Returns the effect of the failed call.
     #[must_use]
     pub const fn effect(&self) -> Effect {
         self.effect
     }
 
-    /// Tells whether the call surely changed nothing.
+    /// Returns `true` if the call definitely had no effect.
     #[must_use]
     pub const fn effect_is_none(&self) -> bool {
         matches!(self.effect, Effect::None)
     }
 
-    /// Gives the code word with which the text begins, such as `WRONGTYPE`, if it has one.
+    /// Returns the Redis error code at the start of the message, such as `WRONGTYPE`.
     #[must_use]
     pub fn code(&self) -> Option<&str> {
         let word = self.text.split(' ').next()?;

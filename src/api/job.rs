@@ -1,7 +1,7 @@
-//! How a parsed call reaches the node: through the log, as a read, as a wait, or as a message.
+//! Dispatches a parsed call as a write, a read, a blocking wait or a publish.
 //!
-//! Owns that choice. Knows no Rust type of a reply, so it is compiled once. Invariant: nothing is asked before the node is ready, and
-//! nothing is sent twice.
+//! This code is not generic, so it is compiled once. Invariant: no request is sent twice, or before
+//! the node is ready.
 
 use std::future::pending;
 
@@ -19,7 +19,7 @@ use crate::pubsub::Kind;
 #[derive(Debug)]
 pub(super) struct Job {
     pub(super) request: Request,
-    /// Counts only if the request does not write.
+    /// Ignored for writes.
     pub(super) consistency: Consistency,
 }
 
@@ -32,7 +32,7 @@ impl Job {
         self.consistency == Consistency::Local && !self.request.is_write()
     }
 
-    /// Tells whether [`execute`] takes it, together with others.
+    /// Returns `true` if the job can share an [`execute`] call with others.
     pub(super) fn can_be_batched(&self, node: &Node) -> bool {
         let publishes_directly = match &self.request {
             Request::One(operation) => message_of(operation).is_some(),
@@ -43,7 +43,7 @@ impl Job {
         !(publishes_directly || self.is_blocking() || self.is_local())
     }
 
-    /// Gives the reply, and the receipt for what a blocking pop has taken.
+    /// Runs the job. Returns its reply, with a receipt for a blocking pop.
     pub(super) async fn run(self, node: &Node) -> Result<(Reply, Option<Receipt>)> {
         ready(node).await?;
         if self.can_be_batched(node) {
@@ -59,7 +59,8 @@ impl Job {
                 None => wait(node, operation).await,
             },
             Request::Transaction { watched, operations } => {
-                // Below feature level 3 the log takes no messages, so they follow the writes.
+                // Below feature level 3 the log cannot carry messages, so publish them after the
+                // writes.
                 let indexed = operations.iter().map(|it| message_of(it).cloned()).enumerate();
                 let messages: Vec<_> =
                     indexed.filter_map(|(index, it)| Some((index, it?))).collect();
@@ -79,7 +80,7 @@ impl Job {
     }
 }
 
-/// Waits until the node is ready, but no longer than for a request.
+/// Waits up to the request timeout for the node to be ready.
 pub(super) async fn ready(node: &Node) -> Result<()> {
     if node.ready().now_or_never().is_some() {
         return Ok(());
@@ -92,7 +93,7 @@ pub(super) async fn ready(node: &Node) -> Result<()> {
     })
 }
 
-/// Executes requests in their order, and answers each.
+/// Executes requests in order, and returns one result for each.
 pub(super) async fn execute(node: &Node, requests: Vec<Request>) -> Vec<Result<Reply>> {
     let writes: Vec<bool> = requests.iter().map(Request::is_write).collect();
     let replies = node.execute(requests).await.into_iter().zip(writes);
@@ -128,7 +129,7 @@ const fn message_of(operation: &Operation) -> Option<&Message> {
     Some(message)
 }
 
-/// A read has no effect, even when it shared a log entry whose outcome is unknown.
+/// Converts `error`. A read has no effect, even if it shared a log entry whose outcome is unknown.
 fn request_error(error: node::Error, is_write: bool) -> Error {
     if error == node::Error::Unknown && !is_write { node::Error::TryAgain } else { error }.into()
 }

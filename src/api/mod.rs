@@ -1,7 +1,7 @@
 //! The typed API for programs that embed a node. The root of the crate exports it.
 //!
-//! Owns the builder, typed calls and their one error. Does not know what a command does: a call is parsed from Redis' words, as at the
-//! Redis port. Invariant: a refused command is an `Err`, and each error says whether the call had an effect.
+//! Calls are parsed from Redis arguments, as on the Redis port. Invariant: a rejected command is an
+//! `Err`, and each error says whether the call took effect.
 //!
 //! ```text
 //! Db ─► Args ─► Call ─► Job ─► Node ─► Reply ─► Value ─► FromValue

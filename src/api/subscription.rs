@@ -1,6 +1,6 @@
 //! Messages as a typed stream.
 //!
-//! Owns the step from a subscriber of `pubsub` to a `Stream`. Invariant: missed messages are reported as an error, and the stream goes on.
+//! Invariant: lost messages are reported as an error, and the stream continues.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -21,8 +21,8 @@ type ReceiveResult = Result<Delivery, pubsub::Error>;
 
 /// A [`Stream`] of messages whose payload is a `T`. Dropping it unsubscribes.
 ///
-/// An error says that messages were lost, or that a payload is no `T`. The stream goes on after either, and ends when the node has left.
-/// The oldest messages are dropped when the reader is too slow.
+/// An error means that messages were lost or a payload is not a valid `T`. The stream continues
+/// after either, and ends when the node leaves. A slow reader loses the oldest messages.
 ///
 /// ```no_run
 /// # async fn example(db: quorate::Db) -> quorate::Result<()> {
@@ -49,16 +49,18 @@ pub struct Subscription<T = Bytes> {
 pub struct Message<T = Bytes> {
     /// The channel. Bytes that are not UTF-8 are replaced.
     pub channel: String,
-    /// What was published.
+    /// The decoded payload.
     pub payload: T,
 }
 
 /// # Subscriptions
 impl Db {
-    /// Subscribes to channels. Once this returns, every later message from any node arrives, or is reported as lost.
+    /// Subscribes to channels. Once this returns, every later message from any node arrives, or is
+    /// reported as lost.
     ///
     /// # Errors
-    /// When no channel is given, a limit of `[pubsub]` is reached, or the node is not ready or has stopped.
+    /// Fails if no channel is given, a `[pubsub]` limit is reached, or the node is not ready or has
+    /// stopped.
     pub async fn subscribe<T: FromValue>(&self, channels: impl Args) -> Result<Subscription<T>> {
         self.listen(Kind::Channel, encode_args(&channels)?).await.map(Subscription::from)
     }
@@ -66,7 +68,7 @@ impl Db {
     /// Subscribes to the channels that match glob patterns, such as `room:*`.
     ///
     /// # Errors
-    /// As [`Db::subscribe`].
+    /// See [`Db::subscribe`].
     pub async fn psubscribe<T: FromValue>(&self, patterns: impl Args) -> Result<Subscription<T>> {
         self.listen(Kind::Pattern, encode_args(&patterns)?).await.map(Subscription::from)
     }
@@ -87,15 +89,15 @@ impl Db {
 }
 
 impl<T: FromValue> Subscription<T> {
-    /// Waits for the next message. Gives none when the node has left.
+    /// Waits for the next message. Returns `None` once the node has left.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<Message<T>>> {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
 
-    /// Takes the next message if one is there. It never waits, and needs no runtime.
+    /// Returns the next queued message, if any. Never blocks, and needs no runtime.
     pub fn try_receive(&mut self) -> Option<Result<Message<T>>> {
         if self.is_ended {
             return None;
@@ -104,7 +106,7 @@ impl<T: FromValue> Subscription<T> {
         self.decode(received)
     }
 
-    /// Gives the subscriber behind the stream, which can add and remove channels, choose a policy, and be made causal.
+    /// Returns the underlying subscriber, for changing channels, policies or causal delivery.
     #[must_use]
     pub fn subscriber(&self) -> &Subscriber {
         &self.subscriber
@@ -137,7 +139,7 @@ fn loss_error(Lost { cause, count }: Lost) -> Error {
     Error::new(ErrorKind::MessagesLost, format_args!("{summary}: {why}"))
 }
 
-/// Under [`Policy::Disconnect`], the stream also ends after the error that its reader was too slow.
+/// With [`Policy::Disconnect`], the stream ends after reporting that its reader was too slow.
 impl<T> From<Subscriber> for Subscription<T> {
     fn from(subscriber: Subscriber) -> Self {
         let subscriber = Arc::new(subscriber);

@@ -1,7 +1,6 @@
-//! A node for a game loop that is not async.
+//! Access to a node from a synchronous game loop.
 //!
-//! Owns the queue between the loop and the node, and the runtime if the program has none. Invariant: calls take effect in the order in
-//! which they were sent, and sending never waits.
+//! Invariant: calls take effect in the order sent, and sending never blocks.
 
 use std::sync::Arc;
 
@@ -18,17 +17,18 @@ use crate::command::Reply;
 use crate::consensus::Receipt;
 use crate::node::Node;
 
-/// How many bytes of calls may wait for their replies.
+/// Limit on the total size of calls that await a reply.
 const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// What a call counts beside its words.
+/// Bytes charged per call in addition to its encoded size.
 const CALL_OVERHEAD: usize = 512;
-/// How many calls go to the node together.
+/// Maximum number of calls per batch.
 const BATCH_MAX: usize = 4096;
 
-/// Lets a loop that is not async use a node. The loop sends calls, and picks up their results in a later tick.
+/// A handle for synchronous loops, which send calls and collect the results in a later tick.
 ///
-/// [`Builder::start_blocking`](super::Builder::start_blocking) gives a handle that owns its node and its threads. Dropping that handle
-/// finishes the queued calls and leaves the cluster. A program that has a node already uses [`TickHandle::new`].
+/// [`Builder::start_blocking`](super::Builder::start_blocking) returns a handle that owns its node
+/// and runtime; dropping it finishes the queued calls and leaves the cluster. For an existing node,
+/// use [`TickHandle::new`].
 ///
 /// ```no_run
 /// # fn main() -> quorate::Result<()> {
@@ -53,7 +53,7 @@ pub struct TickHandle {
     runtime: Handle,
     capacity: Arc<Semaphore>,
     queue: mpsc::Sender<QueuedCall>,
-    /// Declared after `queue`, so that it is dropped when the queue is closed.
+    /// Declared after `queue`, so that the queue is closed before this waits for the worker.
     _owner: Option<OwnedRuntime>,
 }
 
@@ -61,7 +61,8 @@ pub struct TickHandle {
 #[derive(Debug)]
 struct OwnedRuntime(Option<(Runtime, Node, JoinHandle<()>)>);
 
-/// The result of a call that is under way. Dropping it does not cancel the call; an error is then logged as a warning.
+/// The result of a call in flight. Dropping it does not cancel the call; an error is then logged as
+/// a warning.
 #[derive(Debug)]
 pub struct Pending<T>(Option<oneshot::Receiver<Result<T>>>);
 
@@ -72,7 +73,7 @@ struct QueuedCall {
 }
 
 impl TickHandle {
-    /// Makes a handle for a node that runs on `runtime`. Dropping it does not end the node.
+    /// Creates a handle for a node that runs on `runtime`. Dropping it does not stop the node.
     #[must_use]
     pub fn new(node: Node, runtime: Handle) -> Self {
         Self::open(node, runtime).0
@@ -90,27 +91,30 @@ impl TickHandle {
         (Self { node, runtime, capacity, queue, _owner: None }, worker)
     }
 
-    /// Gives the node.
+    /// Returns the underlying node.
     #[must_use]
     pub const fn node(&self) -> &Node {
         &self.node
     }
 
-    /// Gives the calls for [`TickHandle::send`].
+    /// Returns a [`Db`] for building the calls to pass to [`TickHandle::send`].
     #[must_use]
     pub fn db(&self) -> Db {
         self.node.db()
     }
 
-    /// Sends a call, and returns at once. Calls take effect in the order in which they were sent. A blocking call does not hold up
-    /// later ones. When 64 MiB of calls wait, further ones fail with [`ErrorKind::Unavailable`].
+    /// Sends a call without blocking.
+    ///
+    /// Calls take effect in the order sent, but a blocking call does not delay later ones. Once 64
+    /// MiB of calls are pending, further calls fail with [`ErrorKind::Unavailable`].
     pub fn send<T: Send + 'static>(&self, call: Call<T>) -> Pending<T> {
         let (result_tx, result) = oneshot::channel();
         match call.into_parts(&self.node).and_then(|plan| Ok((self.reserve(&plan.0)?, plan))) {
             Ok((permit, (job, decode))) => {
                 let on_reply =
                     Box::new(|reply: Result<Reply>| deliver(result_tx, reply.and_then(decode)));
-                // It fails only when the runtime has ended, which `Pending` reports.
+                // The permit guarantees room, so this fails only if the runtime has stopped.
+                // `Pending` reports that.
                 let _ended = self.queue.try_send(QueuedCall { job, on_reply, permit });
             }
             Err(error) => deliver(result_tx, Err(error)),
@@ -118,7 +122,8 @@ impl TickHandle {
         Pending(Some(result))
     }
 
-    /// Runs other async work, such as a claim or a request, and returns at once. It has no order with calls.
+    /// Spawns other async work, such as a claim or a request. It is not ordered with respect to
+    /// calls.
     pub fn spawn<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
@@ -128,10 +133,11 @@ impl TickHandle {
         Pending(Some(result))
     }
 
-    /// Blocks the thread until a call or other async work is done. It does not wait for calls that were sent before.
+    /// Blocks the thread until a call or other async work is done. It does not wait for calls that
+    /// were sent before.
     ///
     /// # Panics
-    /// When async code calls it.
+    /// Panics if called from an async context.
     pub fn wait<F: IntoFuture>(&self, work: F) -> F::Output {
         self.runtime.block_on(work.into_future())
     }
@@ -166,7 +172,7 @@ impl Drop for OwnedRuntime {
 }
 
 impl<T> Pending<T> {
-    /// Gives the result once it is there, and only once. It never waits.
+    /// Returns the result once, if it is ready. Never blocks.
     pub fn try_take(&mut self) -> Option<Result<T>> {
         let result = match self.0.as_mut()?.try_recv() {
             Ok(result) => result,
@@ -177,13 +183,13 @@ impl<T> Pending<T> {
         Some(result)
     }
 
-    /// Blocks the thread until the result is there.
+    /// Blocks the thread until the result is ready.
     ///
     /// # Errors
-    /// When the call failed, or [`Pending::try_take`] has given its result already.
+    /// Fails if the call failed, or if [`Pending::try_take`] has already returned the result.
     ///
     /// # Panics
-    /// When async code calls it.
+    /// Panics if called from an async context.
     pub fn wait(mut self) -> Result<T> {
         let already_taken = || Error::new(ErrorKind::Invalid, "the result was taken already");
         let result = self.0.take().ok_or_else(|| already_taken().with_effect(Effect::Unknown))?;

@@ -1,6 +1,6 @@
-//! Several calls as one step, with or without watched keys.
+//! Transactions: several calls executed atomically, optionally guarded by watched keys.
 //!
-//! Owns how calls are joined, and how the reply is split among them. Invariant: if one call cannot be parsed, none is sent.
+//! If any call fails to parse, none is sent.
 
 use std::vec;
 
@@ -11,20 +11,21 @@ use super::{Args, Call, Db, Effect, Error, ErrorKind, Result, Value};
 use crate::command::{Command, Operation, Reply, Request, Watched};
 use crate::node::Node;
 
-/// Takes as many replies as its calls had.
+/// Consumes one reply per call and converts the replies to the typed result.
 type Splitter<T> = Box<dyn FnOnce(&mut vec::IntoIter<Reply>) -> Result<T> + Send>;
 
-/// The calls of a transaction: one [`Call`], or a tuple or a `Vec` of them. The results have the same shape.
+/// The calls of a transaction: one [`Call`], or a tuple or a `Vec` of them. The results have the
+/// same shape.
 pub trait Calls {
-    /// What the calls give.
+    /// The combined results of the calls.
     type Output: Send + 'static;
 
-    /// Appends the operations, which are for `node`.
+    /// Appends the calls' operations. Fails if a call does not belong to `node`.
     #[doc(hidden)]
     fn join(self, node: &Node, operations: &mut Vec<Operation>) -> Result<Splitter<Self::Output>>;
 }
 
-/// Keys that must stay unchanged for a transaction to take effect. [`Db::watch`] gives it.
+/// Keys that must stay unchanged for a transaction to take effect. Created by [`Db::watch`].
 ///
 /// ```no_run
 /// # async fn buy(db: quorate::Db) -> quorate::Result<bool> {
@@ -51,7 +52,8 @@ pub struct Watch {
 impl Db {
     /// Executes calls with no other command between them. Blocking calls do not wait.
     ///
-    /// As in Redis, nothing is rolled back: if one command is refused, the others take effect, and the error has [`Effect::Applied`].
+    /// As in Redis, nothing is rolled back: if one command is refused, the others take effect, and
+    /// the error has [`Effect::Applied`].
     ///
     /// ```no_run
     /// # async fn example(db: quorate::Db) -> quorate::Result<()> {
@@ -67,10 +69,11 @@ impl Db {
         Call { node: self.node.clone(), plan }
     }
 
-    /// Begins to watch keys. Read them afterwards, and not through [`Db::local`]. Cost: one read.
+    /// Starts watching keys. Read them after this call, and not through [`Db::local`]. Costs one
+    /// read.
     ///
     /// # Errors
-    /// When a key is too long, or the cluster does not answer.
+    /// Fails if a key is too long or the cluster does not respond.
     pub async fn watch(&self, keys: impl Args) -> Result<Watch> {
         let (keys, database) = (encode_args(&keys)?, self.database);
         self.check_database()?;
@@ -93,7 +96,7 @@ impl Db {
         let writes = operations.iter().any(|operation| operation.command.is_write());
         let effect = if writes { Effect::Applied } else { Effect::None };
         let read = Box::new(move |reply| {
-            // Any other reply says that nothing was executed: an error, or nil after a change of a watched key.
+            // Any other reply means that nothing ran: an error, or nil if a watched key changed.
             let Reply::Array(replies) = reply else {
                 return Value::from_reply(reply).map(|_| None);
             };
@@ -106,7 +109,7 @@ impl Db {
 }
 
 impl Watch {
-    /// Executes calls as [`Db::transaction`] does. Gives none, and has no effect, if a watched key has changed.
+    /// Like [`Db::transaction`], but returns `None` and has no effect if a watched key has changed.
     pub fn transaction<C: Calls>(self, calls: C) -> Call<Option<C::Output>> {
         Call { plan: self.db.join(self.watched, calls), node: self.db.node }
     }

@@ -1,7 +1,6 @@
-//! Replies as Rust values.
+//! Conversion of replies to Rust values.
 //!
-//! Owns the shapes that a program sees, and their conversion to its types. Pure. Invariant: a conversion loses nothing. A number that
-//! does not fit, text that is not UTF-8 and a missing value are errors.
+//! Conversions are lossless: an out-of-range number, invalid UTF-8 or a missing value is an error.
 
 use std::any::type_name;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -27,7 +26,7 @@ pub enum Value {
     Double(f64),
     /// A string, or a status such as `OK`.
     Bytes(Bytes),
-    /// Values in order. A map has its keys and values in turn.
+    /// A list of values. A map is flattened into alternating keys and values.
     Array(Vec<Self>),
 }
 
@@ -47,22 +46,22 @@ pub enum Value {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Json<T>(pub T);
 
-/// A type that a reply can become: text, bytes, numbers, `bool`, [`Json`], and options, tuples and collections of them.
-/// `()` takes any reply, and [`Value`] keeps it as it is.
+/// A type that a reply can be converted to: text, bytes, numbers, `bool`, [`Json`], and options,
+/// tuples and collections of these. `()` accepts any reply, and [`Value`] keeps it unchanged.
 pub trait FromValue: Sized + Send + 'static {
-    /// How many items of a flat array make one value of this type.
+    /// Number of items of a flat array that make up one value of this type.
     #[doc(hidden)]
     const WIDTH: usize = 1;
 
     /// Converts a reply.
     ///
     /// # Errors
-    /// [`ErrorKind::Conversion`] when it does not fit.
+    /// Returns [`ErrorKind::Conversion`] if the value cannot be represented as this type.
     fn from_value(value: Value) -> Result<Self>;
 }
 
 impl Value {
-    /// Fails with the first error that the reply holds.
+    /// Converts a reply, failing on the first error that it contains.
     pub(super) fn from_reply(reply: Reply) -> Result<Self> {
         Ok(match reply {
             Reply::Ok => Self::Bytes("OK".into()),
@@ -85,7 +84,7 @@ impl Value {
         })
     }
 
-    /// The error for a value that is no `T`. It leaves out the content of strings, which may be secret.
+    /// Builds the error for a failed conversion to `T`. Omits string contents, which may be secret.
     fn mismatch<T>(&self) -> Error {
         let actual = match self {
             Self::Nil => "nil".to_owned(),
@@ -107,7 +106,7 @@ impl Value {
         parsed.ok_or_else(|| self.mismatch::<T>())
     }
 
-    /// Reads an array, in which tuples may be nested or stand in turn. Nil is an empty one.
+    /// Collects an array whose tuples may be nested or flattened. Nil counts as an empty array.
     fn collect<T: FromValue, C: FromIterator<T>>(self) -> Result<C> {
         let is_flat = |items: &[Self]| T::WIDTH > 1 && !matches!(items, [Self::Array(_), ..]);
         match self {
@@ -144,7 +143,7 @@ macro_rules! parsed {
     )+};
 }
 
-// Not `u8`: a `Vec` of it is one string.
+// `u8` is left out so that `Vec<u8>` converts as a single byte string.
 parsed!(String, i8, i16, i32, i64, isize, u16, u32, u64, usize, f32, f64, NodeId);
 
 /// Nil and 0 are false. `OK` and other integers are true.

@@ -1,4 +1,4 @@
-//! The URL of a Redis: its address and login.
+//! Parses a Redis URL into an address and credentials.
 //!
 //! Invariant: a password is never shown.
 
@@ -10,7 +10,7 @@ use super::error::Error;
 use crate::node::config::{BridgeConfig, Password};
 use crate::transport::tls_client::TlsClient;
 
-/// A Redis.
+/// The address, credentials and TLS settings of a Redis server.
 #[derive(Debug)]
 pub(super) struct Address {
     pub(super) host: String,
@@ -56,7 +56,7 @@ impl fmt::Display for Address {
 
 fn tls(config: &BridgeConfig) -> io::Result<TlsClient> {
     if config.certificate_file.is_some() != config.key_file.is_some() {
-        return Err(io::Error::other("certificate_file and key_file need each other"));
+        return Err(io::Error::other("certificate_file and key_file must be set together"));
     }
     let identity = config.certificate_file.as_deref().zip(config.key_file.as_deref());
     TlsClient::new(config.authorities_file.as_deref(), identity)

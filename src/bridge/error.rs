@@ -1,4 +1,4 @@
-//! Why a bridge does not start, or refuses an order.
+//! Errors from starting a bridge or executing an order.
 //!
 //! Invariant: no text contains a password.
 
@@ -8,14 +8,14 @@ use std::time::Duration;
 use crate::ids::NodeId;
 use crate::{node, rdb};
 
-/// What went wrong at the bridge.
+/// A bridge error.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The URL cannot be read. Change it.
+    /// The URL is invalid. Fix the configuration.
     #[error("bridge.url: {0}; write redis://[[user][:password]@]host[:port], or rediss:// for TLS")]
     Url(&'static str),
-    /// A file of `[bridge]` cannot be used. Change it.
+    /// A file named in `[bridge]` is unusable. Fix the configuration.
     #[error("[bridge]: {0}")]
     File(#[source] io::Error),
     /// The connection failed. Try again.
@@ -24,7 +24,7 @@ pub enum Error {
     /// Redis has refused a command.
     #[error("Redis replies: {reply}")]
     Redis {
-        /// Its reply.
+        /// The error reply.
         reply: String,
     },
     /// The snapshot of Redis cannot be read.
@@ -35,7 +35,7 @@ pub enum Error {
     Unreadable {
         /// The server's version, and the key if it is known.
         origin: String,
-        /// What is wrong.
+        /// The decoding error.
         source: rdb::Error,
     },
     /// The cluster has keys of its own.
@@ -43,7 +43,7 @@ pub enum Error {
         "the cluster has {keys} keys, which following would remove; follow with an empty cluster"
     )]
     ClusterNotEmpty {
-        /// How many.
+        /// The number of keys.
         keys: usize,
     },
     /// The Redis has keys of its own.
@@ -54,30 +54,30 @@ pub enum Error {
     /// Another node runs a bridge. Stop one of the two.
     #[error("node {node} is the bridge of this cluster, and there can be only one")]
     OtherBridge {
-        /// That node.
+        /// The node that runs the other bridge.
         node: NodeId,
     },
-    /// The cluster lacks something that Redis has.
+    /// The cluster rejected some keys or commands from Redis.
     #[error(
         "the cluster has refused {count} keys or commands of Redis, see the log; --force promotes without them"
     )]
     Incomplete {
-        /// How many keys and commands.
+        /// The number of rejected keys and commands.
         count: u64,
     },
-    /// Redis lacks something that the cluster has. Remove the cause and try again.
+    /// Redis is missing some of the cluster's data. Remove the cause and retry.
     #[error("{report}")]
     Lacking {
-        /// What it lacks, and why.
+        /// A description of the missing data and the cause.
         report: String,
     },
     /// The copy has not caught up. Nothing has changed; try again.
     #[error("the copy has not caught up within {0:?}; nothing has changed")]
     Late(Duration),
-    /// It cannot be done at this stage, or with this Redis.
+    /// The operation is not possible in the current stage, or with this Redis.
     #[error("{0}")]
     Unfit(&'static str),
-    /// The node has not answered.
+    /// A request to the local node failed.
     #[error(transparent)]
     Node(#[from] node::Error),
 }

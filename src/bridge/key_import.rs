@@ -10,12 +10,12 @@ use crate::command::expire::Expiry;
 use crate::command::{Command, Error, KeyCommand, Operation};
 use crate::rdb::{self, FileEntry, Stream, StreamEntry, StreamId, Value};
 
-/// So many elements of a collection go into one command.
+/// Maximum number of elements per command.
 const CHUNK_LEN_MAX: usize = 4096;
-/// And so many bytes, unless one element has more.
+/// Maximum size per command, unless a single element is larger.
 const CHUNK_BYTES_MAX: usize = 256 * 1024;
 
-/// The operations that write a key: a large collection comes in parts.
+/// Returns the operations that recreate a key, splitting a large collection.
 pub(super) fn operations(entry: FileEntry) -> Vec<Result<Operation, Error>> {
     let FileEntry { database, key, deadline, value } = entry;
     let Ok(database) = u8::try_from(database) else {
@@ -35,7 +35,7 @@ pub(super) fn operations(entry: FileEntry) -> Vec<Result<Operation, Error>> {
     commands.map(|command| command.map(|command| Operation::new(database, command))).collect()
 }
 
-/// Cuts a collection into parts that go through the log one by one.
+/// Splits a collection into its first chunk and the remaining chunks.
 fn split_value(value: Value) -> (Value, Vec<Value>) {
     let mut parts = match value {
         Value::List(all) => chunk(all, Bytes::len).into_iter().map(Value::List).collect(),
@@ -47,7 +47,7 @@ fn split_value(value: Value) -> (Value, Vec<Value>) {
             let size = |field: &rdb::Field| field.name.len().saturating_add(field.value.len());
             chunk(all, size).into_iter().map(Value::Hash).collect()
         }
-        // Those of a stream are not alike; see `stream_parts`.
+        // Streams need several kinds of commands; see `split_stream`.
         whole @ (Value::String(_) | Value::Stream(_)) => vec![whole],
     };
     let rest = parts.split_off(parts.len().min(1));
@@ -68,7 +68,7 @@ fn chunk<T>(all: Vec<T>, size: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     parts
 }
 
-/// The words of the commands that add a part to the collection behind `key`.
+/// Returns the commands that append `part` to the collection at `key`.
 fn append_commands(key: &Bytes, part: Value) -> Vec<Vec<Bytes>> {
     let words = |name: &'static str, rest| [vec![name.into(), key.clone()], rest].concat();
     match part {
@@ -90,8 +90,8 @@ fn append_commands(key: &Bytes, part: Value) -> Vec<Vec<Bytes>> {
     }
 }
 
-/// Cuts a large stream: its first entries are restored, the others added one by one, and then its groups with what they have
-/// delivered. When a consumer asked last is not kept, nor is a pending entry that was deleted.
+/// Splits a large stream into a first chunk to restore, and commands that add the other entries and
+/// the groups. Loses the consumers' last-seen times, and pending entries that were deleted.
 fn split_stream(key: &Bytes, mut stream: Stream) -> (Value, Vec<Vec<Bytes>>) {
     let size = |entry: &StreamEntry| {
         let sizes = entry.fields.iter().map(|(name, value)| name.len().saturating_add(value.len()));

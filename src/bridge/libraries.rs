@@ -1,7 +1,7 @@
 //! Carries libraries of Lua functions between Redis and the cluster.
 //!
-//! Redis' stream brings `FUNCTION` commands like any others; this file handles its snapshot, and
-//! writing back. Invariant: Redis loses only libraries that the cluster has had and deleted.
+//! Handles the initial snapshot and write-back; later `FUNCTION` commands arrive in the replication
+//! stream. Invariant: only libraries that the cluster has deleted are deleted from Redis.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::command::function::{FunctionCommand, Library, Policy};
 use crate::keyspace::Libraries;
 use crate::rdb;
 
-/// Replaces the cluster's libraries by those of a snapshot. One that is refused does not affect the others.
+/// Returns operations that replace all libraries with `codes`. Each load fails independently.
 pub(super) fn operations(had_any: bool, codes: Vec<Bytes>) -> impl Iterator<Item = Operation> {
     let loads =
         codes.into_iter().map(|code| FunctionCommand::Load { code, policy: Policy::Replace });
@@ -32,7 +32,7 @@ impl SentLibraries {
         Self(libraries.iter().map(|library| library.name.clone()).collect())
     }
 
-    /// Gives Redis what has changed since `before`, or all libraries. Tells what it has refused.
+    /// Sends Redis the libraries changed since `before`, or all. Returns a report of any rejection.
     pub(super) async fn update(
         &mut self,
         link: &mut Link,
@@ -59,7 +59,7 @@ impl SentLibraries {
         let changed: Vec<_> = current.iter().filter(is_new).collect();
         if !changed.is_empty() {
             self.0.extend(changed.iter().map(|library| library.name.clone()));
-            // Together, because a function may have moved from one to another.
+            // Restore all in one command, because a function may have moved between libraries.
             let payload = rdb::dump_libraries(changed.iter().map(|library| &*library.code));
             let restored = link.request(&[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"]).await;
             rejection = refusal(restored)?.or(rejection);

@@ -1,4 +1,4 @@
-//! One connection to Redis, with its login.
+//! An authenticated connection to Redis.
 //!
 //! Invariant: bytes that were read but not consumed stay in the buffer, even if a wait is
 //! cancelled.
@@ -17,13 +17,13 @@ use super::address::Address;
 use super::error::Error;
 use crate::resp::{Encoder, Value, Version, decode_value, split_reply};
 
-/// What `CLIENT LIST` of the Redis calls these connections.
+/// The name of the bridge's connections in Redis' `CLIENT LIST`.
 pub(super) const CLIENT_NAME: &str = "quorate-bridge";
-/// How long a connection and its login may take.
+/// Timeout for connecting and logging in.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long Redis may be silent when it owes something. Source: Redis 7.2, `repl-timeout`.
+/// Timeout for writes and expected replies. Source: Redis 7.2, `repl-timeout`.
 pub(super) const IO_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait before a broken connection is made again.
+/// Delay before reconnecting or retrying.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
@@ -61,7 +61,7 @@ pub(super) struct Link {
     pub(super) buffer: BytesMut,
 }
 
-/// Gives up `work` after `most`.
+/// Runs `work`, and fails with an I/O timeout after `limit`.
 pub(super) async fn with_timeout<T>(
     limit: Duration,
     work: impl Future<Output = Result<T, Error>>,
@@ -94,7 +94,7 @@ impl Link {
             link.request(&[&[&b"AUTH"[..]], user.as_slice(), &[password.reveal()]].concat())
                 .await?;
         }
-        // A user who may not name a connection can still follow.
+        // Ignore the reply: the bridge also works if the user may not run `CLIENT SETNAME`.
         link.send(&Pipeline::of(&[b"CLIENT", b"SETNAME", CLIENT_NAME.as_bytes()])).await?;
         link.frame().await?;
         Ok(link)
@@ -108,7 +108,7 @@ impl Link {
         .await
     }
 
-    /// Sends commands and gives the last reply. Fails at the first reply that is an error.
+    /// Sends commands and returns the last reply. Fails at the first reply that is an error.
     pub(super) async fn run(&mut self, pipeline: &Pipeline) -> Result<Value, Error> {
         self.send(pipeline).await?;
         let mut last = Value::Nil;
@@ -122,7 +122,7 @@ impl Link {
         self.run(&Pipeline::of(words)).await
     }
 
-    /// Asks for a text, such as that of `INFO`.
+    /// Sends a command that replies with text, such as `INFO`.
     pub(super) async fn text(&mut self, words: &[&[u8]]) -> Result<String, Error> {
         let reply = self.request(words).await?;
         let Value::Bulk(text) = reply else {
@@ -131,7 +131,7 @@ impl Link {
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
-    /// Waits for the next reply, unless it is an error. Cancel safety: safe.
+    /// Receives the next reply, mapping an error reply to `Err`. Cancel safe.
     pub(super) async fn value(&mut self) -> Result<Value, Error> {
         match decode_value(&mut self.frame().await?).map_err(io::Error::other)? {
             Some(Value::Error(text)) => Err(Error::redis(&text)),
@@ -139,7 +139,7 @@ impl Link {
         }
     }
 
-    /// Waits for the bytes of the next reply. Cancel safety: safe.
+    /// Receives the raw bytes of the next reply. Cancel safe.
     pub(super) async fn frame(&mut self) -> Result<BytesMut, Error> {
         tokio::task::coop::consume_budget().await;
         loop {
@@ -147,14 +147,14 @@ impl Link {
                 return Ok(frame);
             }
             if self.buffer.len() > 64 * 1024 {
-                // Each look at a large reply takes a while.
+                // Each attempt rescans the whole buffer, so let other tasks run.
                 tokio::task::yield_now().await;
             }
             self.fill().await?;
         }
     }
 
-    /// Waits for more bytes. Cancel safety: safe.
+    /// Reads more bytes into the buffer. Cancel safe.
     pub(super) async fn fill(&mut self) -> Result<(), Error> {
         self.buffer.reserve(self.buffer.len().max(8 * 1024));
         match self.socket.read_buf(&mut self.buffer).await? {
@@ -163,7 +163,7 @@ impl Link {
         }
     }
 
-    /// Drops what has arrived. Fails if the connection is known to be closed.
+    /// Discards pending input without waiting. Fails if the connection is known to be closed.
     pub(super) fn discard(&mut self) -> Result<(), Error> {
         while self.fill().now_or_never().transpose()?.is_some() {
             self.buffer.clear();
@@ -171,7 +171,7 @@ impl Link {
         Ok(())
     }
 
-    /// Waits for the next line. Skips the empty ones, by which Redis says that it is still at work.
+    /// Reads the next line, skipping the empty lines that Redis sends as keepalives.
     pub(super) async fn line(&mut self) -> Result<String, Error> {
         const LINE_MAX: usize = 4096;
         loop {
@@ -189,7 +189,7 @@ impl Link {
     }
 }
 
-/// The value of a field in the text of `INFO`.
+/// Returns the value of a field in the text of `INFO`.
 pub(super) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }

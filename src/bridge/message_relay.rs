@@ -25,14 +25,14 @@ use crate::command::bridge::Primary;
 use crate::pubsub::{Delivery, Kind, Message, Subscriber};
 use crate::resp::Value;
 
-/// How many bytes of messages go to Redis together.
+/// Maximum size of one batch of messages to Redis.
 const BATCH_BYTES_MAX: u64 = 256 * 1024;
-/// How many messages may wait for their echo. With more, the connections are made again.
+/// Maximum number of messages awaiting their echo. Beyond it, the relay reconnects.
 const ECHOES_MAX: usize = 1024 * 1024;
 
 type FlushRequests = mpsc::Receiver<oneshot::Sender<()>>;
 
-/// Carries messages until it is dropped.
+/// Relays messages in both directions until dropped.
 #[derive(Debug)]
 pub(super) struct MessageRelay {
     flushes: mpsc::Sender<oneshot::Sender<()>>,
@@ -48,10 +48,11 @@ impl MessageRelay {
         Self { flushes, _tasks: tasks }
     }
 
-    /// Waits until messages cross in both directions, and the cluster has those that Redis has published so far.
+    /// Waits until the relay is connected and has forwarded all that Redis has published so far.
     pub(super) async fn flush(&self) {
         loop {
             let (done, flushed) = oneshot::channel();
+            // A reconnect drops the pending request, so retry until one completes.
             if self.flushes.send(done).await.is_err() || flushed.await.is_ok() {
                 return;
             }
@@ -59,7 +60,7 @@ impl MessageRelay {
     }
 }
 
-/// The messages that the bridge has published on one side and not yet heard there: how many of each, by hash.
+/// Counts, by hash, the messages that the bridge published on one side and has not received back.
 #[derive(Default)]
 struct Echoes(Mutex<HashMap<u64, u64>>);
 
@@ -74,7 +75,7 @@ impl Echoes {
         Ok(())
     }
 
-    /// Tells whether a message is an echo, and then forgets it.
+    /// Consumes one expected echo of the message. Returns `false` if none was expected.
     fn take(&self, channel: &[u8], payload: &[u8]) -> bool {
         let mut counts = self.0.lock();
         let hash = counts.hasher().hash_one((channel, payload));
@@ -114,7 +115,7 @@ async fn run(shared: Arc<Shared>, mut flushes: FlushRequests) -> Infallible {
     }
 }
 
-/// Both directions, for as long as their connections last.
+/// The echo state of both directions, for the lifetime of one pair of connections.
 struct Forwarder<'a> {
     shared: &'a Shared,
     in_cluster: Echoes,
@@ -142,7 +143,7 @@ impl Forwarder<'_> {
             {
                 self.publish(channel, payload)?;
             } else if let Some(done) = flush.take() {
-                // The reply to PING. Its caller may have given up.
+                // `PONG` follows all earlier messages. The caller may have stopped waiting.
                 let _sent = done.send(());
             }
         }
@@ -151,7 +152,8 @@ impl Forwarder<'_> {
     fn publish(&self, channel: &[u8], payload: &[u8]) -> Result<(), Error> {
         let node = &self.shared.node;
         if is_notification(channel) {
-            // Each side tells of its own keys, but a replica does not know why one was removed.
+            // Each side emits its own keyspace events. Only expiry is forwarded, because a replica
+            // cannot tell it from a deletion.
             let is_expiry = channel.ends_with(b"__:expired")
                 || (channel.starts_with(b"__keyspace@") && payload == b"expired");
             if !is_expiry || self.shared.mark().is_none_or(|mark| mark.primary != Primary::Redis) {

@@ -1,8 +1,7 @@
 //! A bridge to a running Redis, over which a deployment migrates to the cluster and back without
 //! downtime.
 //!
-//! Owns the connections to Redis, and switches the side that takes writes. Does not know the ports
-//! or the command line. Invariant: one side takes writes at any time, and the other is its copy.
+//! Invariant: at most one side accepts writes at any time, and the other is its copy.
 //!
 //! ```text
 //!  clients of this node ─► switch ─┬─► proxy ─► Redis ─► replica ─► steps ─► cluster      Redis takes the writes
@@ -44,7 +43,7 @@ use self::switch::Switch;
 use crate::node::config::BridgeConfig;
 use crate::node::{self, Node};
 
-/// The bridge of a node. Cheap to clone; it ends when the last clone is dropped.
+/// A handle to a node's bridge. Cheap to clone; the bridge stops when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Bridge {
     shared: Arc<Shared>,
@@ -57,15 +56,15 @@ impl Bridge {
     /// Checks the URL and the files of a configuration.
     ///
     /// # Errors
-    /// [`Error::Url`] and [`Error::File`].
+    /// Returns [`Error::Url`] or [`Error::File`] if the configuration is invalid.
     pub fn check(config: &BridgeConfig) -> Result<(), Error> {
         Address::read(config).map(drop)
     }
 
-    /// Starts the bridge that the node's configuration names, if it names one.
+    /// Starts the bridge configured for `node`, or returns `None` if there is none.
     ///
     /// # Errors
-    /// As [`Bridge::check`]. What goes wrong later is told by [`Bridge::failed`].
+    /// Fails like [`Bridge::check`]. [`Bridge::failed`] reports later failures.
     pub fn start(node: &Node) -> Result<Option<Self>, Error> {
         let Some(address) = Address::read(&node.config().bridge)? else { return Ok(None) };
         let (switch, paused) = Switch::new();
@@ -83,27 +82,27 @@ impl Bridge {
         Ok(Some(Self { shared, orders, failure, _task: Arc::new(task) }))
     }
 
-    /// Tells what it is doing, in one line. The first word is `starting`, `loading`, `following`, `promoted`, `copying`, `writing`
-    /// or `disconnected`.
+    /// Returns a one-line status. The first word is `starting`, `loading`, `following`, `promoted`,
+    /// `copying`, `writing` or `disconnected`.
     #[must_use]
     pub fn status(&self) -> String {
         self.shared.to_string()
     }
 
-    /// Carries out an order. Gives a warning for the operator, if there is one.
+    /// Executes `order`, and returns a warning for the operator, if any.
     ///
     /// # Errors
-    /// When it was not carried out. The same side as before takes the writes.
+    /// Fails if the order was not executed. The side that accepts writes is then unchanged.
     ///
     /// # Cancel safety
-    /// An order that was begun is completed.
+    /// An order that has started runs to completion even if the future is dropped.
     pub async fn order(&self, order: Order) -> Result<Option<String>, Error> {
         let (reply_tx, outcome) = oneshot::channel();
         self.orders.send((order, reply_tx)).await.map_err(|_| node::Error::Stopped)?;
         outcome.await.map_err(|_| node::Error::Stopped)?
     }
 
-    /// Sends Redis the last changes, if the bridge writes back. For a node that is about to leave.
+    /// Flushes the last changes to Redis, if writing back. Call this before the node leaves.
     pub async fn finish(&self) {
         let writes_back = *self.shared.activity.lock() == Activity::WritingBack;
         let end = Order::Promote { force: false, write_back: false };
@@ -112,10 +111,10 @@ impl Bridge {
         }
     }
 
-    /// Waits until the bridge cannot go on; gives why. The node's Redis port must close then.
+    /// Waits for a fatal error and returns its text. The node's Redis port must then close.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub async fn failed(&self) -> String {
         let mut failure = self.failure.clone();
         let reason = failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
@@ -126,7 +125,7 @@ impl Bridge {
         )
     }
 
-    /// Makes the way of one client, whose replies may have `replies_max` bytes at a time.
+    /// Creates the proxy for one client. `replies_max` limits the reply bytes per batch.
     pub(crate) fn proxy(&self, replies_max: u64) -> Proxy {
         Proxy::new(Arc::clone(&self.shared), replies_max)
     }

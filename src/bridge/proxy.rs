@@ -19,10 +19,10 @@ use crate::command::script::ScriptName;
 use crate::node::Interrupt;
 use crate::resp::{Encoder, Value, Version, split_reply};
 
-/// How soon Redis is asked again to unblock a client. The first request may overtake the command that blocks.
+/// Interval for repeating `CLIENT UNBLOCK`, which may overtake the blocking command.
 const UNBLOCK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A command as its client has sent it.
+/// An unparsed command, as received from the client.
 #[derive(Debug)]
 pub(crate) struct RawCommand {
     pub(crate) database: u8,
@@ -32,20 +32,20 @@ pub(crate) struct RawCommand {
 /// The connection to Redis.
 struct Upstream {
     link: Link,
-    /// Its `CLIENT ID`.
+    /// The connection's `CLIENT ID`.
     id: i64,
     version: Version,
     database: u8,
 }
 
-/// The way of one client to the side that takes writes.
+/// Routes one client's commands to the side that accepts writes.
 pub(crate) struct Proxy {
     shared: Arc<Shared>,
     upstream: Option<Upstream>,
     version: Version,
-    /// How many bytes the replies to one call may have.
+    /// Maximum total size of the replies to one batch, in bytes.
     replies_max: u64,
-    /// The turn of the switch in which the client began to watch keys. None if the watch was lost with a connection.
+    /// The switch's generation at the first `WATCH`. `None` if a disconnect lost the watch.
     watch_generation: Option<u64>,
 }
 
@@ -60,7 +60,7 @@ impl Proxy {
         }
     }
 
-    /// Waits until commands may run, and tells where. Replies of Redis will be in `version`.
+    /// Waits for a permit to run commands on the active side. Redis will reply in `version`.
     pub(crate) async fn acquire(&mut self, version: Version) -> RoutePermit {
         self.version = version;
         let pass = self.shared.switch.permit().await;
@@ -72,17 +72,17 @@ impl Proxy {
         pass
     }
 
-    /// Notes that the client watches its first keys.
+    /// Records that the client has started watching keys.
     pub(crate) fn begin_watch(&mut self, pass: &RoutePermit) {
         self.watch_generation = Some(pass.generation());
     }
 
-    /// Tells whether the side that takes writes has seen all changes since [`Proxy::begin_watch`].
+    /// Returns `true` if the active side has seen all changes since [`Proxy::begin_watch`].
     pub(crate) fn is_watching(&self, pass: &RoutePermit) -> bool {
         self.watch_generation == Some(pass.generation())
     }
 
-    /// Runs commands of one database, and gives their replies.
+    /// Runs commands of one database, and returns their replies.
     pub(crate) async fn execute(&mut self, commands: &[RawCommand]) -> Vec<BytesMut> {
         let Some(first) = commands.first() else { return Vec::new() };
         self.cache_scripts(commands).await;
@@ -91,7 +91,8 @@ impl Proxy {
         self.exchange(first.database, &pipeline).await
     }
 
-    /// Runs a transaction. Gives the replies of its commands, or the reply to `EXEC` if it has not run.
+    /// Runs a transaction. Returns the commands' replies, or `Err` with the reply to a failed
+    /// `EXEC`.
     pub(crate) async fn transact(
         &mut self,
         commands: &[RawCommand],
@@ -114,12 +115,13 @@ impl Proxy {
             return Err(reply);
         }
         reply.advance(head.len());
+        // Every other reply belongs to an inserted `SELECT`.
         Ok(std::iter::from_fn(|| split_reply(&mut reply).ok()?).skip(1).step_by(2).collect())
     }
 
     /// Runs a command that blocks, until Redis replies. `interrupt` makes it reply early.
     ///
-    /// Cancel safety: the connection to Redis ends, and the wait with it.
+    /// Cancel safety: cancelling closes the connection to Redis, which ends the wait.
     pub(crate) async fn wait(
         &mut self,
         command: &RawCommand,
@@ -171,7 +173,8 @@ impl Proxy {
         replies
     }
 
-    /// Sends commands. Gives the connection, to be put back when their replies are read, or else the reply to each.
+    /// Sends `pipeline` and returns the connection, which the caller puts back after reading the
+    /// replies. On failure, returns the error reply for every command.
     async fn send(&mut self, database: u8, pipeline: &Pipeline) -> Result<Upstream, BytesMut> {
         let try_again =
             |error| error_reply(&format!("TRYAGAIN {error}; the command had no effect"));
@@ -181,7 +184,7 @@ impl Proxy {
     }
 
     async fn prepare(&mut self, database: u8) -> Result<Upstream, Error> {
-        // Another node may have taken over while this one stood still.
+        // Another node may have become the bridge while this one was stalled.
         self.shared.check_ownership()?;
         let mut upstream = match self.upstream.take() {
             Some(upstream) => upstream,
@@ -214,7 +217,7 @@ impl Proxy {
             };
             let (node, name) = (&self.shared.node, ScriptName::of(&body));
             if !node.consensus().with_state(|state| state.has_script(name)) {
-                // If this fails, the client hears NOSCRIPT later and sends the text again.
+                // On failure, the client later gets `NOSCRIPT` and resends the script.
                 let _loaded = node.command(ScriptCommand::Load { body }.into()).await;
             }
         }

@@ -1,4 +1,4 @@
-//! The keys that Redis has refused from the bridge, their report, and when they are retried.
+//! Tracks, reports and schedules retries of the keys that Redis rejected during write-back.
 //!
 //! Invariant: there is a report as long as Redis may differ from the last round.
 
@@ -8,15 +8,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-/// How many refused keys are remembered. With more, everything is sent again.
+/// Maximum number of rejected keys to track. Beyond it, a full copy is needed.
 pub(super) const KEYS_MAX: usize = 10_000;
-/// How many refused keys are logged until Redis lacks none again.
+/// Maximum number of rejected keys to log. The count resets once all were accepted.
 const LOGGED_MAX: usize = 100;
-/// How many bytes of a key are shown.
+/// Maximum number of bytes of a key to quote in a report.
 const EXCERPT_MAX: usize = 128;
-/// After how long refused keys are sent again.
+/// Interval between retries of rejected keys.
 const KEY_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// After how long everything is sent again, if it is not known which keys Redis lacks.
+/// Delay before a full copy, when the missing keys are unknown.
 const FULL_COPY_DELAY: Duration = Duration::from_secs(60);
 
 /// A key with the number of its database.
@@ -24,11 +24,11 @@ pub(super) type DatabaseKey = (u8, Bytes);
 
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    /// Each with the reply of Redis.
+    /// The rejected keys, with Redis' error replies.
     keys: BTreeMap<DatabaseKey, String>,
-    /// When the keys were last sent together, or the first of them was refused.
+    /// The time of the last retry, or of the first rejection.
     last_attempt: Option<Instant>,
-    /// Since when and why Redis differs in keys that are not known.
+    /// The time and cause of a divergence that only a full copy can repair.
     gap: Option<(Instant, String)>,
     logged: usize,
 }
@@ -39,7 +39,7 @@ fn describe((database, key): &DatabaseKey, reason: &str) -> String {
 }
 
 impl Refusals {
-    /// Notes what Redis has replied to a key: nothing if it has taken it.
+    /// Records the outcome of sending a key. `refusal` is `None` if Redis accepted it.
     pub(super) fn record(&mut self, key: DatabaseKey, refusal: Option<String>) {
         let Some(reason) = refusal else {
             if self.keys.remove(&key).is_some() && self.keys.is_empty() {
@@ -60,7 +60,7 @@ impl Refusals {
         self.keys.insert(key, reason);
     }
 
-    /// Notes that Redis differs in keys that are not known.
+    /// Records that Redis differs in an unknown set of keys.
     pub(super) fn record_gap(&mut self, reason: String) {
         if self.gap.is_none() {
             tracing::warn!("bridge: {reason}");
@@ -68,12 +68,12 @@ impl Refusals {
         }
     }
 
-    /// Tells whether everything has to be sent again now.
+    /// Returns `true` if a full copy is due.
     pub(super) fn wants_copy(&self, is_urgent: bool) -> bool {
         self.gap.as_ref().is_some_and(|(since, _)| is_urgent || since.elapsed() >= FULL_COPY_DELAY)
     }
 
-    /// Gives the keys that have to be sent again now.
+    /// Returns the keys that are due for a retry, and restarts the retry timer.
     pub(super) fn due(&mut self, is_urgent: bool) -> Vec<DatabaseKey> {
         if !self.last_attempt.is_some_and(|at| is_urgent || at.elapsed() >= KEY_RETRY_INTERVAL) {
             return Vec::new();
@@ -82,7 +82,7 @@ impl Refusals {
         self.keys.keys().cloned().collect()
     }
 
-    /// Says what Redis lacks, if anything.
+    /// Describes the data that Redis is missing, if any.
     pub(super) fn report(&self) -> Option<String> {
         let keys = self.keys.first_key_value().map(|(key, reason)| match self.keys.len() {
             1 => format!("Redis has refused the key {}", describe(key, reason)),

@@ -22,14 +22,14 @@ use crate::keyspace::Keyspace;
 use crate::pubsub::{Draft, Kind};
 use crate::resp::{Decoder, Limits};
 
-/// How often Redis hears how far the cluster is. After a snapshot it waits for that.
+/// Interval between `REPLCONF ACK`s. After a snapshot, Redis waits for the first one.
 const ACK_INTERVAL: Duration = Duration::from_millis(100);
-/// How long to wait after a snapshot that cannot be read. Each try makes Redis fork.
+/// Delay after an unreadable snapshot. Long, because each attempt makes Redis fork.
 const RESYNC_DELAY: Duration = Duration::from_secs(60);
 /// The largest command. Source: Redis 7.2, `client-query-buffer-limit`.
 const COMMAND_MAX: usize = 1024 * 1024 * 1024;
 
-/// Follows Redis. Ends only when the cluster takes no more steps of this node.
+/// Replicates from Redis, reconnecting as needed. Returns only if steps can no longer commit.
 pub(super) async fn follow(shared: &Shared, steps: &Mutex<StepWriter>) -> Error {
     loop {
         let Err(error) = replicate(shared, steps).await;
@@ -45,7 +45,8 @@ pub(super) async fn follow(shared: &Shared, steps: &Mutex<StepWriter>) -> Error 
 async fn replicate(shared: &Shared, steps: &Mutex<StepWriter>) -> Result<Infallible, Error> {
     let mut link = shared.connect().await?;
     link.request(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?;
-    // Valkey 9 sends fields that expire only to a replica of its own version. Redis does not know the option.
+    // Valkey 9 sends fields that expire only to a replica of its own version. Redis does not know
+    // the option.
     link.send(&Pipeline::of(&[b"REPLCONF", b"version", b"9.0.0"])).await?;
     link.line().await?;
     let saved = steps.lock().await.mark.place.clone();
@@ -77,7 +78,7 @@ async fn replicate(shared: &Shared, steps: &Mutex<StepWriter>) -> Result<Infalli
     stream.run(link).await
 }
 
-/// Replaces all keys by those of the snapshot that comes. If that breaks off, the cluster still has the old ones.
+/// Replaces all keys with the incoming snapshot. If the transfer fails, no old key is deleted.
 async fn full_resync(
     shared: &Shared,
     link: &mut Link,
@@ -95,7 +96,7 @@ async fn full_resync(
     snapshot::load(link, framing, before, steps).await?;
     let mut steps = steps.lock().await;
     if had_keys && steps.hit_oom {
-        // Redis has just shown that it has everything, and its keys may fit without the old ones.
+        // Flushing is safe: Redis just sent a whole snapshot, which may fit without the old keys.
         let flush = Command::parse(&["FLUSHALL".into()]).expect("FLUSHALL needs no argument");
         steps.commit(vec![Operation::new(0, flush)]).await?;
         let reason =
@@ -105,21 +106,21 @@ async fn full_resync(
     Ok(())
 }
 
-/// What has come since the last step.
+/// The commands received since the last step.
 #[derive(Default)]
 struct Batch {
     operations: Vec<Operation>,
-    /// Sharded messages. All others come by `message_relay.rs`.
+    /// Sharded messages. `message_relay.rs` forwards all others.
     messages: Vec<Draft>,
     refusals: Vec<String>,
     bytes: usize,
 }
 
-/// The stream of commands.
+/// The consumer of Redis' replication stream.
 struct Stream<'a> {
     shared: &'a Shared,
     steps: &'a Mutex<StepWriter>,
-    /// Behind what is taken.
+    /// The stream position after the last command in `batch`.
     position: StreamPlace,
     batch: Batch,
     is_in_multi: bool,
@@ -162,7 +163,7 @@ impl Stream<'_> {
         }
     }
 
-    /// Takes a command that has `length` bytes in the stream. A transaction is cut only if it is too large for one step.
+    /// Batches a command of `length` stream bytes. Splits a transaction only if it exceeds a step.
     async fn push(&mut self, words: &[Bytes], length: usize) -> Result<(), Error> {
         let is_full =
             self.batch.operations.len() >= OPERATIONS_MAX || self.batch.bytes > BYTES_MAX / 4;
@@ -174,7 +175,7 @@ impl Stream<'_> {
         let Some((name, arguments)) = words.split_first() else { return Ok(()) };
         match (name.to_ascii_lowercase().as_slice(), arguments) {
             (b"ping" | b"replconf" | b"publish" | b"script", _) => {}
-            // It has only stored its result in the value, where the cluster does not keep it.
+            // Redis replicates `PFCOUNT` only to cache the count, which the cluster does not do.
             (b"pfcount", _) => {}
             (b"multi", _) => self.is_in_multi = true,
             (b"exec", _) => self.is_in_multi = false,
@@ -216,8 +217,9 @@ impl Stream<'_> {
     }
 }
 
-/// The words of a SET without `IFEQ` and its like, if it has one. Redis sends only a SET whose comparison has held, and the
-/// cluster's old value may differ: it may have been refused, or be a HyperLogLog without its stored count.
+/// Strips `IFEQ` and similar options from a `SET`, if it has any. Redis replicates it only if the
+/// comparison held, and the cluster's old value may differ: it may have been rejected, or be a
+/// HyperLogLog without its cached count.
 fn without_comparison(words: &[Bytes]) -> Option<Vec<Bytes>> {
     let is = |word: &Bytes, name: &str| word.eq_ignore_ascii_case(name.as_bytes());
     let compares = |word: &Bytes| ["ifeq", "ifne", "ifdeq", "ifdne"].iter().any(|it| is(word, it));
@@ -236,7 +238,8 @@ fn without_comparison(words: &[Bytes]) -> Option<Vec<Bytes>> {
     Some(plain)
 }
 
-/// Makes a command of Redis' stream. Redis sends a rough trim as an exact one but keeps its `LIMIT`, which no client may do.
+/// Parses a replicated command. Redis replicates an approximate trim as an exact one but keeps
+/// `LIMIT`, which is invalid for clients, so a failed parse is retried without it.
 fn parse(words: &[Bytes]) -> Result<Command, command::Error> {
     if let Some(plain) = without_comparison(words) {
         return Command::parse(&plain);

@@ -13,7 +13,7 @@ use super::switch::Switch;
 use crate::command::bridge::BridgeMark;
 use crate::node::Node;
 
-/// What a bridge is doing.
+/// The current activity of a bridge, as shown in its status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Activity {
     Starting,
@@ -31,7 +31,7 @@ pub(super) struct Shared {
     pub(super) address: Address,
     pub(super) switch: Switch,
     pub(super) activity: Mutex<Activity>,
-    /// What Redis lacked after the last round of writing back.
+    /// A report of the data that Redis was missing after the last write-back round.
     pub(super) divergence: Mutex<Option<String>>,
 }
 
@@ -40,7 +40,7 @@ impl Shared {
         Link::open(&self.address).await
     }
 
-    /// What the last step has left, as far as this node has applied the log.
+    /// Returns the mark of the last step that this node has applied.
     pub(super) fn mark(&self) -> Option<BridgeMark> {
         self.node.consensus().with_state(|state| state.bridge().cloned())
     }
@@ -51,12 +51,11 @@ impl Shared {
         other.map_or(Ok(()), |node| Err(Error::OtherBridge { node }))
     }
 
-    /// How many keys the cluster has.
     pub(super) fn key_count(&self) -> usize {
         self.node.sizes().iter().map(|size| size.keys).sum()
     }
 
-    /// Notes what the bridge is doing, and logs a change.
+    /// Sets the current activity, and logs it if it changed.
     pub(super) fn set_activity(&self, activity: &Activity) {
         let before = std::mem::replace(&mut *self.activity.lock(), activity.clone());
         if before == *activity {

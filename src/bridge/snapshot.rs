@@ -1,7 +1,7 @@
 //! Turns Redis' initial snapshot, an RDB file on a connection, into steps.
 //!
-//! A separate thread decodes it. Invariants: only a few pieces and one value are in memory at a
-//! time; keys that it lacks are removed only after all of it was read.
+//! A separate thread decodes the file. Invariants: only a few chunks and one value are in memory at
+//! a time; keys missing from the snapshot are deleted only after it was read completely.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -18,15 +18,15 @@ use crate::command::{KeyCommand, Operation};
 use crate::keyspace::Snapshot;
 use crate::rdb::{FileReader, LeftOut};
 
-/// The operations of one step, or the reason why something is left out.
+/// The operations of one step, or the reason for skipping some data.
 type Batch = Result<Vec<Operation>, String>;
 
-/// How a snapshot ends.
+/// The way in which the end of a snapshot is marked.
 #[derive(Debug)]
 pub(super) enum Framing {
-    /// After so many bytes.
+    /// A length in bytes.
     Length(usize),
-    /// Before these bytes. Nothing follows them until the replica has answered.
+    /// A closing delimiter. Redis sends nothing after it until the replica acknowledges.
     Delimiter(String),
 }
 
@@ -40,7 +40,8 @@ impl Framing {
     }
 }
 
-/// Writes the keys of the snapshot over those that the cluster had `before`, and then removes the others.
+/// Writes the keys of the snapshot over those that the cluster had `before`, and then removes the
+/// others.
 pub(super) async fn load(
     link: &mut Link,
     framing: Framing,
@@ -60,7 +61,7 @@ pub(super) async fn load(
         }
         Ok(())
     };
-    // Neither is cancelled: each ends soon after the other has failed.
+    // Use `join!` because `commit` is not cancel safe. Each side ends soon after the other fails.
     let (written, received): (Result<(), Error>, _) =
         tokio::join!(write, receive(link, framing, pieces));
     written.and(received)?;
@@ -81,6 +82,7 @@ async fn receive(
                 (count, *remaining == 0)
             }
             Framing::Delimiter(end) => {
+                // Hold back the last bytes, which may be the start of the delimiter.
                 let count = buffer.len().saturating_sub(end.len());
                 let is_last = buffer.ends_with(end.as_bytes());
                 if is_last {
@@ -97,7 +99,7 @@ async fn receive(
     }
 }
 
-/// Ends early when the receiver of the portions is gone. Blocks.
+/// Decodes the snapshot into batches. Blocks, and stops early if the receiver is dropped.
 fn decode(
     mut incoming: ChannelReader,
     before: Snapshot,
@@ -106,9 +108,10 @@ fn decode(
     let copy = |(database, key)| (database, Bytes::copy_from_slice(key));
     let mut stale: BTreeSet<(u8, Bytes)> = before.stored_keys().map(copy).collect();
     let had_libraries = before.libraries.iter().next().is_some();
-    // It would keep each value that is overwritten.
+    // The snapshot would keep every overwritten value alive.
     drop(before);
-    let send = |batch| to.blocking_send(batch).map_err(|_| io::Error::other("given up"));
+    let send =
+        |batch| to.blocking_send(batch).map_err(|_| io::Error::other("snapshot load aborted"));
     let (mut pending, mut bytes) = (Vec::new(), 0_usize);
     let mut push = |operation: Operation| {
         let size = codec::size_of(&operation);
@@ -142,12 +145,12 @@ fn decode(
         push(Operation::new(database, KeyCommand::Delete { keys: vec![key] }.into()))?;
     }
     send(Ok(pending))?;
-    // Up to the end of the delimiter.
+    // Drain the channel, so that `receive` consumes the whole delimiter.
     io::copy(&mut incoming, &mut io::sink())?;
     Ok(())
 }
 
-/// Bytes that a task sends.
+/// A blocking reader over a channel of byte chunks.
 struct ChannelReader {
     pieces: mpsc::Receiver<Bytes>,
     piece: Bytes,

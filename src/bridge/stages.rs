@@ -1,8 +1,8 @@
 //! The stages of a migration, and the transitions between them.
 //!
-//! A change of sides goes: catch up, pause the clients, catch up again, write the mark, resume the
-//! clients. Invariant: a side takes writes only when it has everything that the other has
-//! acknowledged, unless the operator forces it.
+//! The steps of a switchover are: catch up, pause the clients, catch up again, write the mark,
+//! resume the clients. Invariant: a side takes writes only when it has everything that the other
+//! has acknowledged, unless the operator forces it.
 //!
 //! ```text
 //!            promote              write back
@@ -29,32 +29,32 @@ use super::switch::PauseGuard;
 use super::write_back::WriteBack;
 use crate::command::bridge::{BridgeMark, Primary, StreamPlace};
 
-/// How long a change of sides waits for the copy, while clients go on.
+/// Time limit for the copy to catch up before a switchover, while clients keep running.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long each part of it may take while they are held.
+/// Time limit for each step of a switchover while clients are paused.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The least time between two rounds of writing back.
+/// Minimum delay between write-back rounds.
 const ROUND_DELAY_MIN: Duration = Duration::from_millis(50);
-/// The time after a round that has failed.
+/// Maximum delay between write-back rounds, also used after a failure.
 const ROUND_DELAY_MAX: Duration = Duration::from_secs(2);
 
-/// What an operator asks of a bridge.
+/// An operator's command to a bridge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// The cluster shall take the writes.
+    /// Makes the cluster accept writes.
     Promote {
-        /// Also if it lacks something that Redis has, or Redis does not answer.
+        /// Whether to promote even if data is missing or Redis is unreachable.
         force: bool,
-        /// Whether Redis gets the cluster's changes from then on.
+        /// Whether to replicate the cluster's changes to Redis afterwards.
         write_back: bool,
     },
-    /// The promoted cluster shall be copied to the Redis, which must be empty, and then its changes.
+    /// Copies the promoted cluster to Redis, which must be empty, and keeps it up to date.
     WriteBack,
-    /// The Redis shall take the writes again, and the cluster follow it.
+    /// Makes Redis accept writes again, with the cluster as its replica.
     Demote,
 }
 
-/// Who hears how an order went: with a warning, if there is one.
+/// The channel for the outcome of an order, with an optional warning.
 pub(super) type ReplySender = oneshot::Sender<Result<Option<String>, Error>>;
 type Orders = mpsc::Receiver<(Order, ReplySender)>;
 
@@ -64,7 +64,7 @@ enum Stage {
     Promoted,
 }
 
-/// Runs a bridge until it cannot go on. Clients are `held` until it knows its side.
+/// Runs the bridge until a fatal error. Clients stay paused until the active side is known.
 pub(super) async fn run(
     shared: Arc<Shared>,
     paused: PauseGuard,
@@ -100,7 +100,7 @@ pub(super) async fn run(
     }
 }
 
-/// Another living node that follows Redis, if there is one.
+/// Returns an error if another live node is the bridge and the cluster is not the primary.
 fn other_bridge(shared: &Shared) -> Option<Error> {
     let node = shared.mark().filter(|mark| mark.primary != Primary::Cluster)?.node;
     let is_alive =
@@ -108,7 +108,7 @@ fn other_bridge(shared: &Shared) -> Option<Error> {
     (is_alive && node != shared.node.id()).then_some(Error::OtherBridge { node })
 }
 
-/// The mark that this bridge continues. Leaves the session of a bridge that was just killed the time to end.
+/// Returns the mark to resume from, after giving a crashed bridge's session time to expire.
 async fn last_mark(shared: &Shared) -> Option<BridgeMark> {
     shared.node.ready().await;
     let mut sessions = shared.node.consensus().sessions();
@@ -118,7 +118,7 @@ async fn last_mark(shared: &Shared) -> Option<BridgeMark> {
     shared.mark()
 }
 
-/// Waits for an order whose asker still waits.
+/// Returns the next order whose sender is still waiting for the outcome.
 async fn next_order(orders: &mut Orders) -> (Order, ReplySender) {
     loop {
         match orders.recv().await {
@@ -144,7 +144,7 @@ struct Stages {
 }
 
 impl Stages {
-    /// Finds the stage at the start. What the cluster remembers counts more than the configuration.
+    /// Determines the initial stage. The replicated mark takes precedence over the configuration.
     async fn initial_stage(&self, primary: Option<Primary>) -> Result<Stage, Error> {
         let shared = &self.shared;
         if let Some(error) = other_bridge(shared) {
@@ -161,13 +161,13 @@ impl Stages {
             }
             Some(Primary::Redis) => {}
             Some(primary @ (Primary::Cluster | Primary::Neither)) => {
-                // A demotion that was cut short is taken back.
+                // Roll back an interrupted demotion.
                 if primary == Primary::Neither {
                     self.steps.lock().await.set_primary(Primary::Cluster).await?;
                 }
                 let stage =
                     if write_back { self.begin_write_back().await } else { Ok(Stage::Promoted) };
-                // A node that restarts must serve, also without its Redis.
+                // A restarted node must serve clients even if Redis is unavailable.
                 let stage =
                     stage.inspect_err(|error| tracing::error!(%error, "bridge: not writing back"));
                 return Ok(stage.unwrap_or(Stage::Promoted));
@@ -175,7 +175,7 @@ impl Stages {
         }
         self.steps.lock().await.set_primary(Primary::Redis).await?;
         let messages = MessageRelay::start(shared);
-        // While Redis is down, clients shall hear that.
+        // Bound the wait: if Redis is down, clients should get errors rather than stay paused.
         let _is_connected = timeout(PAUSE_TIMEOUT, messages.flush()).await;
         Ok(Stage::Follow(messages))
     }
@@ -231,7 +231,7 @@ impl Stages {
         }
     }
 
-    /// A warning about clients that are still connected to Redis.
+    /// Returns a warning if clients are still connected directly to Redis.
     async fn clients_warning(&self) -> Option<String> {
         let request = async {
             self.shared.connect().await?.text(&[b"CLIENT", b"LIST", b"TYPE", b"normal"]).await
@@ -255,11 +255,11 @@ impl Stages {
         };
         let is_reachable =
             unless_forced(time_limited(CATCH_UP_TIMEOUT, self.catch_up()).await)?.is_some();
-        // Without Redis, the commands that are under way end by their own limit.
+        // If Redis is unreachable, the commands in flight end by their own timeout.
         let hold = self.shared.switch.pause();
         let paused = if force { hold.await } else { time_limited(PAUSE_TIMEOUT, hold).await? };
         let final_sync = async {
-            // Scripts may have published.
+            // Forward any messages that scripts have published in Redis.
             messages.flush().await;
             self.catch_up().await
         };
@@ -289,10 +289,10 @@ impl Stages {
         Ok(redis.map(Box::new))
     }
 
-    /// Waits until the cluster has all that Redis has now. Gives the connection on which it has asked.
+    /// Waits until the cluster reaches Redis' current offset. Returns the connection used to ask.
     async fn catch_up(&self) -> Result<Link, Error> {
         let mut link = self.shared.connect().await?;
-        // Redis takes another replication ID for its first replica.
+        // Redis changes its replication ID when its first replica attaches, so wait for that.
         self.wait_for(|_| true).await;
         let info = link.text(&[b"INFO", b"replication"]).await?;
         let offset = field(&info, "master_repl_offset").and_then(|it| it.parse::<u64>().ok());
@@ -305,6 +305,7 @@ impl Stages {
     async fn wait_for(&self, predicate: impl Fn(&StreamPlace) -> bool) {
         let progress = self.shared.node.consensus().progress();
         loop {
+            // Read the index before the mark, so that an entry applied in between is not missed.
             let next = progress.applied().saturating_add(1);
             if self.shared.mark().and_then(|mark| mark.place).is_some_and(|pos| predicate(&pos)) {
                 return;
@@ -339,7 +340,7 @@ impl Stages {
             };
             match order {
                 Order::Promote { write_back: false, .. } => {
-                    // Writes at other nodes are applied here first, if there is a leader.
+                    // Best effort: first apply the writes made through other nodes.
                     let _confirmed = shared.node.consensus().confirm_read().await;
                     let failure = redis.complete(shared).await.err();
                     shared.set_activity(&Activity::Promoted);
@@ -368,6 +369,7 @@ impl Stages {
         time_limited(CATCH_UP_TIMEOUT, messages.flush()).await?;
         let paused = time_limited(PAUSE_TIMEOUT, shared.switch.pause()).await?;
         let mut steps = self.steps.lock().await;
+        // Stop writes on all nodes, so that the final round leaves Redis complete.
         steps.set_primary(Primary::Neither).await?;
         let final_sync = async {
             redis.complete(shared).await?;

@@ -13,24 +13,24 @@ use crate::command::bridge::{BridgeMark, Primary};
 use crate::command::{Command, Operation, Reply, Request};
 use crate::node::{self, Node};
 
-/// A step has at most so many operations, and so many bytes unless one operation has more.
+/// Limits on the operations and bytes of one step. A single operation may be larger.
 pub(super) const OPERATIONS_MAX: usize = 1024;
 pub(super) const BYTES_MAX: usize = 512 * 1024;
-/// How many refusals are logged for each snapshot and the stream behind it.
+/// Maximum number of rejections logged per full resync.
 const LOGGED_MAX: u64 = 100;
 
-/// Writes the steps of this node.
+/// Commits this node's bridge steps to the log.
 #[derive(Debug)]
 pub(super) struct StepWriter {
     node: Node,
-    /// What the next step writes.
+    /// The mark that the next step writes.
     pub(super) mark: BridgeMark,
-    /// Whether an operation was refused at the limit on the state.
+    /// Whether an operation was rejected by the state size limit.
     pub(super) hit_oom: bool,
 }
 
 impl StepWriter {
-    /// Continues behind the `last` step of any node.
+    /// Creates a writer that continues after the `last` step of any node.
     pub(super) fn new(node: Node, last: Option<BridgeMark>) -> Self {
         let id = node.id();
         let first =
@@ -48,7 +48,7 @@ impl StepWriter {
         self.commit(Vec::new()).await
     }
 
-    /// Counts something of Redis that the cluster lacks.
+    /// Counts and logs a key or command from Redis that the cluster rejected.
     pub(super) fn record_refusal(&mut self, why: &dyn fmt::Display) {
         self.mark.refused = self.mark.refused.saturating_add(1);
         if self.mark.refused <= LOGGED_MAX {
@@ -56,9 +56,9 @@ impl StepWriter {
         }
     }
 
-    /// Applies operations together with the mark. Tries until the cluster has answered.
+    /// Commits `operations` atomically with the mark, retrying until the cluster replies.
     ///
-    /// Cancel safety: not safe.
+    /// Not cancel safe.
     pub(super) async fn commit(&mut self, mut operations: Vec<Operation>) -> Result<(), Error> {
         loop {
             let level = self.node.level();
@@ -73,7 +73,8 @@ impl StepWriter {
                     }
                     return self.advance();
                 }
-                // The feature level cannot rise. The step goes on without the commands that need it.
+                // The feature level cannot rise. The step goes on without the commands that need
+                // it.
                 Ok(Reply::Error(error)) if !operations.iter().all(fits) => {
                     operations
                         .iter()
@@ -100,7 +101,7 @@ impl StepWriter {
         self.node.execute_as_bound(vec![request]).await.pop().unwrap_or(Err(node::Error::Stopped))
     }
 
-    /// Goes on to the next step. Fails unless the state has this one.
+    /// Advances to the next step. Fails unless the current step was applied.
     fn advance(&mut self) -> Result<(), Error> {
         match self.node.consensus().with_state(|state| state.bridge().cloned()) {
             Some(last) if last.node != self.mark.node => {

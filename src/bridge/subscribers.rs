@@ -18,12 +18,12 @@ use super::link::{Link, Pipeline, RETRY_DELAY};
 use super::shared::Shared;
 use crate::pubsub::Kind;
 
-/// How often the subscribers are counted, unless that takes more than a tenth of the time.
+/// Minimum interval between updates. Slow updates lengthen it, up to tenfold.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The most subscribers of one channel that Redis sees.
+/// Maximum number of subscribers mirrored per channel.
 const LINKS_MAX: u64 = 256;
 
-/// Keeps the counts in step.
+/// Keeps Redis' subscriber counts in sync with the cluster's.
 pub(super) async fn mirror(shared: Arc<Shared>) -> Infallible {
     let mut links = Vec::new();
     loop {

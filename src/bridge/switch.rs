@@ -1,6 +1,6 @@
-//! The switch that sends clients' commands to one side, and the lock under which it changes.
+//! Routes client commands to either Redis or the cluster, and pauses them during a switchover.
 //!
-//! Invariant: while the switch is held, no client's command is in flight on either side.
+//! Invariant: while a `PauseGuard` exists, no client command is in flight on either side.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, watch};
 #[derive(Debug, Default)]
 struct Side {
     is_redis: bool,
-    /// How often it was turned.
+    /// Incremented each time the switch is opened to a side.
     generation: u64,
 }
 
@@ -20,19 +20,19 @@ pub(super) struct Switch {
     pause_requested: watch::Sender<bool>,
 }
 
-/// Lets commands run on one side. The side stays while this lives.
+/// A permit to run commands on the current side, which cannot change while the permit is held.
 #[derive(Debug)]
 pub(crate) struct RoutePermit {
     side: OwnedRwLockReadGuard<Side>,
     pause_requested: watch::Receiver<bool>,
 }
 
-/// Keeps all commands waiting while it lives.
+/// Blocks all client commands until dropped.
 #[derive(Debug)]
 pub(super) struct PauseGuard(OwnedRwLockWriteGuard<Side>);
 
 impl Switch {
-    /// Makes a switch that is held.
+    /// Creates a paused switch.
     pub(super) fn new() -> (Self, PauseGuard) {
         let side = Arc::<RwLock<Side>>::default();
         let guard = Arc::clone(&side).try_write_owned().expect("the lock is new");
@@ -44,7 +44,7 @@ impl Switch {
         RoutePermit { side, pause_requested: self.pause_requested.subscribe() }
     }
 
-    /// Waits until all passes are back. Cancel safety: safe.
+    /// Pauses commands and waits until all permits are released. Cancel safety: safe.
     pub(super) async fn pause(&self) -> PauseGuard {
         struct ResetOnDrop<'a>(&'a watch::Sender<bool>);
         impl Drop for ResetOnDrop<'_> {
@@ -77,7 +77,8 @@ impl RoutePermit {
         self.side.generation
     }
 
-    /// Waits until the pass is wanted back. A blocked client then ends its wait, and begins it again with the next pass.
+    /// Resolves when a pause is requested. A blocked client must then release its permit and block
+    /// again with a new one.
     pub(crate) fn recalled(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut requested = self.pause_requested.clone();
         async move { drop(requested.wait_for(|requested| *requested).await) }

@@ -22,19 +22,19 @@ use crate::keyspace::{Change, Keyspace, Snapshot};
 use crate::resp::Value;
 use crate::{node, rdb};
 
-/// How many bytes are sent before the replies are read. A key with more is sent alone.
+/// Bytes to pipeline before reading the replies. A larger key is sent on its own.
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 
-/// How the errors begin with which Redis refuses every write, whatever its key.
+/// Prefixes of the errors with which Redis rejects all writes, regardless of the key.
 const UNAVAILABLE_PREFIXES: [&str; 7] =
     ["BUSY ", "LOADING ", "MASTERDOWN ", "MISCONF ", "NOAUTH ", "NOREPLICAS ", "READONLY "];
 
-/// A Redis that is kept equal to the cluster.
+/// Keeps a Redis server in sync with the cluster.
 #[derive(Default)]
 pub(super) struct WriteBack {
-    /// What it was sent, and the connection that proves that it has not restarted since.
+    /// The last snapshot sent, and the connection that proves Redis has not restarted since.
     synced: Option<(Link, Arc<Snapshot>)>,
-    /// What it is; asked once for each connection.
+    /// Queried once per connection.
     server: Option<ServerInfo>,
     refusals: Refusals,
     protected: ProtectedKeys,
@@ -44,16 +44,17 @@ pub(super) struct WriteBack {
 #[derive(Clone, Copy)]
 struct ServerInfo {
     is_valkey: bool,
-    /// How many keys it had evicted when the copy began.
+    /// The value of `evicted_keys` when the copy began.
     evicted: Option<u64>,
 }
 
-/// The keys that the cluster had refused before a forced promotion. Redis has their only copy, so they are never removed.
+/// The keys that the cluster had refused before a forced promotion. Redis has their only copy, so
+/// they are never removed.
 #[derive(Default)]
 enum ProtectedKeys {
     #[default]
     None,
-    /// Those that Redis has and this state lacks. They are not listed yet.
+    /// All keys that are in Redis but not in this snapshot; not listed yet.
     NotIn(Arc<Snapshot>),
     Keys(BTreeSet<DatabaseKey>),
     /// Too many to list.
@@ -61,7 +62,7 @@ enum ProtectedKeys {
 }
 
 impl WriteBack {
-    /// For a Redis that has what the cluster has now.
+    /// Starts with a Redis that already holds the cluster's current state.
     pub(super) fn in_sync(shared: &Shared, link: Link, has_extra_keys: bool) -> Self {
         let current = snapshot(shared);
         let protected = if has_extra_keys {
@@ -73,13 +74,13 @@ impl WriteBack {
         Self { synced: Some((link, current)), protected, libraries, ..Self::default() }
     }
 
-    /// For a Redis without keys. Fails if it has some.
+    /// Starts with an empty Redis. Fails if Redis has any keys.
     pub(super) async fn to_empty(shared: &Shared) -> Result<Self, Error> {
         let info = shared.connect().await?.text(&[b"INFO", b"keyspace"]).await?;
         if info.contains("keys=") { Err(Error::RedisNotEmpty) } else { Ok(Self::default()) }
     }
 
-    /// Gives Redis all that this node has applied, also what it has refused before. Fails unless it has taken everything.
+    /// Sends all applied changes and retries refused keys. Fails unless Redis accepts everything.
     ///
     /// Cancel safety: safe.
     pub(super) async fn complete(&mut self, shared: &Shared) -> Result<(), Error> {
@@ -87,16 +88,17 @@ impl WriteBack {
         self.refusals.report().map_or(Ok(()), |report| Err(Error::Lacking { report }))
     }
 
-    /// Gives Redis all that this node has applied. What it has refused is sent again after a pause, or at once if `is_urgent`.
+    /// Sends all applied changes. Retries refused keys after a delay, or at once if `is_urgent`.
     ///
     /// Cancel safety: safe.
     pub(super) async fn round(&mut self, shared: &Shared, is_urgent: bool) -> Result<(), Error> {
+        // Taken, so that a failed or cancelled round is followed by a full copy.
         let synced = self.synced.take().filter(|_| !self.refusals.wants_copy(is_urgent));
         let (mut link, before) = match synced {
             Some((link, before)) => (link, Some(before)),
             None => {
                 let link = shared.connect().await?;
-                // This node may have stood still while another one handed the writes to Redis.
+                // This node may have been stalled while another node switched writes back to Redis.
                 shared.node.consensus().confirm_read().await.map_err(|_| node::Error::TryAgain)?;
                 shared.check_ownership()?;
                 shared.set_activity(&Activity::Copying);
@@ -145,7 +147,7 @@ impl WriteBack {
         Ok(())
     }
 
-    /// Finds the keys that only Redis has, if that is still to be done.
+    /// Lists the keys that exist only in Redis, unless already done.
     async fn list_protected(&mut self, link: &mut Link) -> Result<(), Error> {
         let ProtectedKeys::NotIn(state) = &self.protected else { return Ok(()) };
         let list = async {
@@ -205,7 +207,7 @@ impl WriteBack {
         Ok(())
     }
 
-    /// Gives Redis the scripts of the last round, so that `EVALSHA` finds them there.
+    /// Loads the last round's scripts into Redis, so that `EVALSHA` finds them.
     pub(super) async fn load_scripts(&self, shared: &Shared) -> Result<(), Error> {
         let mut pipeline = Pipeline::default();
         for body in self.synced.iter().flat_map(|(_, state)| state.script_bodies()) {
@@ -228,7 +230,7 @@ async fn evicted_keys(link: &mut Link) -> Result<Option<u64>, Error> {
     Ok(field(&info, "evicted_keys").and_then(|count| count.parse().ok()))
 }
 
-/// The databases in which Redis has keys, of those that the cluster has.
+/// Returns the databases below `DATABASES` in which Redis has keys.
 async fn nonempty_databases(link: &mut Link) -> Result<Vec<u8>, Error> {
     let info = link.text(&[b"INFO", b"keyspace"]).await?;
     Ok((0..DATABASES).filter(|number| field(&info, &format!("db{number}")).is_some()).collect())
@@ -240,7 +242,7 @@ async fn select(link: &mut Link, database: u8) -> Result<(), Error> {
     link.run(&pipeline).await.map(drop)
 }
 
-/// Gives the cursor of the next page, if there is one, and the keys of this page.
+/// Returns the next cursor, if any, and one page of keys.
 async fn scan(link: &mut Link, cursor: &[u8]) -> Result<(Option<Bytes>, Vec<Bytes>), Error> {
     let reply = link.request(&[b"SCAN", cursor, b"COUNT", b"1000"]).await?;
     let parts = if let Value::Array(parts) = &reply { &parts[..] } else { &[] };
@@ -259,7 +261,7 @@ fn is_unavailable(reply: &str) -> bool {
     UNAVAILABLE_PREFIXES.iter().any(|start| reply.starts_with(start))
 }
 
-/// Tells an error that concerns one command from one that ends the round. Gives the text of the first kind.
+/// Returns the message of an error that affects one command. Propagates errors that end the round.
 pub(super) fn refusal<T>(outcome: Result<T, Error>) -> Result<Option<String>, Error> {
     match outcome {
         Ok(_) => Ok(None),
@@ -268,14 +270,14 @@ pub(super) fn refusal<T>(outcome: Result<T, Error>) -> Result<Option<String>, Er
     }
 }
 
-/// One command for each of some keys of one database.
+/// Pipelined commands for one database, one per key.
 #[derive(Default)]
 struct Batch {
     database: u8,
-    /// Each with whether it is removed.
+    /// Pairs of a key and whether its command removes the key.
     keys: Vec<(Bytes, bool)>,
     pipeline: Pipeline,
-    /// Whether it is a single large key.
+    /// Whether the batch holds a single large key.
     is_large: bool,
 }
 
@@ -296,12 +298,14 @@ struct Sender<'a> {
     shared: &'a Shared,
     link: &'a mut Link,
     selected: Option<u8>,
-    /// For large keys. Redis closes a connection whose request exceeds `proto-max-bulk-len` or `client-query-buffer-limit`.
+    /// For large keys. Redis closes a connection whose request exceeds `proto-max-bulk-len` or
+    /// `client-query-buffer-limit`.
     large_key_link: Option<Link>,
 }
 
 impl Sender<'_> {
-    /// Waits for the reply: behind a refused `SELECT`, keys would land in another database.
+    /// Waits for the reply, because keys sent after a failed `SELECT` would go to the wrong
+    /// database.
     async fn select(&mut self, database: u8) -> Result<(), Error> {
         if self.selected != Some(database) {
             select(self.link, database).await?;
@@ -335,7 +339,8 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Sends a large key. Gives why Redis has not taken it. If Redis is gone, the round fails on its other connection.
+    /// Sends a large key and returns the reason if Redis refuses it. If Redis is down, the round
+    /// fails on the main connection.
     async fn send_large(
         &mut self,
         database: u8,
@@ -360,7 +365,7 @@ impl Sender<'_> {
     }
 }
 
-/// Makes commands of the changes. Ends early when their receiver is gone. Blocks.
+/// Encodes `changes` as batches of commands. Blocking; stops early if the receiver is dropped.
 fn encode(changes: impl Iterator<Item = Change>, server: ServerInfo, to: &mpsc::Sender<Batch>) {
     let send = |batch: Batch| batch.keys.is_empty() || to.blocking_send(batch).is_ok();
     let mut batch = Batch::default();

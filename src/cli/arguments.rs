@@ -1,7 +1,6 @@
-//! The command line as data: the commands, their flags, and the help that lists them.
+//! Command-line arguments and help texts.
 //!
-//! Owns the shape of the arguments. Does not read a file or start anything. Invariant: a flag that was not given is
-//! `None` or empty, so that the configuration file and the defaults behind it can be told from a flag.
+//! An omitted flag is `None` or empty, so that it does not override the configuration file.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -12,7 +11,7 @@ use quorate::time::duration_text;
 use serde::de::IntoDeserializer;
 use serde::de::value::StrDeserializer;
 
-/// What was asked for on the command line.
+/// The parsed command line.
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate",
@@ -25,7 +24,7 @@ use serde::de::value::StrDeserializer;
     args_conflicts_with_subcommands = true
 )]
 pub(crate) struct Arguments {
-    /// The command; none is `serve`.
+    /// The subcommand. Defaults to `serve`.
     #[command(subcommand)]
     pub(crate) command: Option<Command>,
     /// The flags of `serve` when no command is named.
@@ -56,8 +55,9 @@ pub(crate) struct Serve {
     /// The configuration file; config/node.toml in the sources explains every key
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
     pub(crate) config: Option<PathBuf>,
-    /// The URL of the fleet, the same on every machine: quorate://SECRET@HOST[:7370][,HOST]...[/CLUSTER][?option=value].
-    /// Other users can read a command line, so prefer the environment variable [default: QUORATE_URL]
+    /// The URL of the fleet, the same on every machine:
+    /// quorate://SECRET@HOST[:7370][,HOST]...[/CLUSTER][?option=value]. Other users can read a
+    /// command line, so prefer the environment variable [default: QUORATE_URL]
     #[arg(id = "fleet", long = "url", value_name = "URL", conflicts_with_all = ["seeds", "secret_file"])]
     pub(crate) fleet: Option<String>,
     /// Only join an existing cluster; never bootstrap a new one
@@ -84,12 +84,12 @@ pub(crate) struct Serve {
     /// A node to join through; may be given several times
     #[arg(long = "seed", value_name = "HOST:PORT")]
     pub(crate) seeds: Vec<String>,
-    /// Form the cluster NAME with this user's other processes on this machine. They find each other through a folder
-    /// among the temporary files, or through the one that QUORATE_RENDEZVOUS names
+    /// Form the cluster NAME with this user's other processes on this machine. They find each other
+    /// through a folder among the temporary files, or through the one that QUORATE_RENDEZVOUS names
     #[arg(long, value_name = "NAME", conflicts_with_all = ["seeds", "bootstrap_expect", "data_dir", "restore"])]
     pub(crate) rendezvous: Option<String>,
-    /// With --rendezvous: how long the state is kept after the last process has ended. A process that starts within
-    /// that time loads it; 0s keeps nothing [default: 10m]
+    /// With --rendezvous: how long the state is kept after the last process has ended. A process
+    /// that starts within that time loads it; 0s keeps nothing [default: 10m]
     #[arg(long, value_name = "TIME", requires = "rendezvous", value_parser = duration)]
     pub(crate) keep_state: Option<Duration>,
     /// How many nodes must meet before they bootstrap a new cluster
@@ -98,13 +98,16 @@ pub(crate) struct Serve {
     /// The file with the cluster secret, as `quorate keygen` writes it
     #[arg(long, value_name = "FILE")]
     pub(crate) secret_file: Option<PathBuf>,
-    /// Keep the log and the snapshots in this folder, so that the state survives a restart of all nodes
+    /// Keep the log and the snapshots in this folder, so that the state survives a restart of all
+    /// nodes
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Start a new cluster from a backup or from a Redis RDB file; other nodes join it through --seed
+    /// Start a new cluster from a backup or from a Redis RDB file; other nodes join it through
+    /// --seed
     #[arg(long, value_name = "FILE")]
     pub(crate) restore: Option<PathBuf>,
-    /// How many threads serve clients and other nodes; one uses the least CPU, more handle more clients at once [default: 1]
+    /// How many threads serve clients and other nodes; one uses the least CPU, more handle more
+    /// clients at once [default: 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) threads: Option<u16>,
     /// The TCP address of the Redis port [default: 127.0.0.1:6379]
@@ -116,7 +119,8 @@ pub(crate) struct Serve {
     /// Also serve Redis clients on a unix socket at this path
     #[arg(long, value_name = "PATH", conflicts_with = "no_resp")]
     pub(crate) unix_socket: Option<PathBuf>,
-    /// Serve the Redis port with TLS only, with the certificate chain in this PEM file; changed files are read again
+    /// Serve the Redis port with TLS only, with the certificate chain in this PEM file; changed
+    /// files are read again
     #[arg(long, value_name = "FILE", requires = "tls_key_file")]
     pub(crate) tls_cert_file: Option<PathBuf>,
     /// The PEM file with the key of that certificate
@@ -131,7 +135,8 @@ pub(crate) struct Serve {
     /// Do not open the Redis port
     #[arg(long)]
     pub(crate) no_resp: bool,
-    /// The TCP address of the HTTP port, which serves the page, health checks and metrics; also as a URL [default: 127.0.0.1:7380]
+    /// The TCP address of the HTTP port, which serves the page, health checks and metrics; also as
+    /// a URL [default: 127.0.0.1:7380]
     #[arg(long, value_name = "IP:PORT", conflicts_with = "no_http", value_parser = http_address)]
     pub(crate) http: Option<SocketAddr>,
     /// Do not open the HTTP port
@@ -139,13 +144,13 @@ pub(crate) struct Serve {
     pub(crate) no_http: bool,
 }
 
-/// Reads a time as it stands in a configuration file.
+/// Parses a duration in the syntax of the configuration file.
 fn duration(text: &str) -> Result<Duration, String> {
     let input: StrDeserializer<'_, serde::de::value::Error> = text.into_deserializer();
     duration_text::deserialize(input).map_err(|error| error.to_string())
 }
 
-/// Reads `IP:PORT`, also in the form of a URL that the other commands take.
+/// Parses `IP:PORT`, or an `http://` URL as the other commands accept it.
 fn http_address(text: &str) -> Result<SocketAddr, std::net::AddrParseError> {
     let address = text.trim_start_matches("http://").trim_end_matches('/');
     address.replacen("localhost:", "127.0.0.1:", 1).parse()
@@ -154,8 +159,8 @@ fn http_address(text: &str) -> Result<SocketAddr, std::net::AddrParseError> {
 /// The arguments of `follow`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Follow {
-    /// Run a node with a bridge to this Redis: `redis://[[user]:password@]host[:port]`, or `rediss://` for TLS. Without a URL: show
-    /// or control the bridge of the node at --http
+    /// Run a node with a bridge to this Redis: `redis://[[user]:password@]host[:port]`, or
+    /// `rediss://` for TLS. Without a URL: show or control the bridge of the node at --http
     #[arg(value_name = "URL", conflicts_with_all = ["promote", "demote"])]
     pub(crate) url: Option<String>,
     /// Let the cluster take the writes
@@ -164,7 +169,8 @@ pub(crate) struct Follow {
     /// Promote even if Redis does not answer, or has keys or commands that the cluster has refused
     #[arg(long, requires = "promote")]
     pub(crate) force: bool,
-    /// Write the cluster's changes to the Redis. Without --promote the Redis must be empty, and gets all keys first
+    /// Write the cluster's changes to the Redis. Without --promote the Redis must be empty, and
+    /// gets all keys first
     #[arg(long)]
     pub(crate) write_back: bool,
     /// After --write-back: let the Redis take the writes again

@@ -1,6 +1,6 @@
-//! `quorate dev`: a whole cluster in one process, for trying it.
+//! `quorate dev`: runs a whole cluster in one process, for trying quorate out.
 //!
-//! Owns the ports of its nodes. Invariant: it listens on this machine only, and its secret is never written down.
+//! The cluster listens on loopback only, and its secret is never stored.
 
 use std::io::{self, Write};
 use std::net::{SocketAddr, UdpSocket};
@@ -33,7 +33,7 @@ pub(crate) fn dev(flags: &Dev) -> Result<(), Failure> {
     })
 }
 
-/// Prints the `ready` lines once all nodes are in sync; returns only when one cannot go on.
+/// Prints the `ready` lines once all nodes are in sync, then waits until a node stops.
 async fn run_until_failure(nodes: &[RunningNode]) -> Failure {
     let mut stops = select_all(nodes.iter().map(|running| Box::pin(running.node.stopped())));
     tokio::select! {
@@ -45,7 +45,7 @@ async fn run_until_failure(nodes: &[RunningNode]) -> Failure {
         return failure;
     }
     if let Some(text) = welcome(nodes) {
-        // Programs read standard output, so it has only the `ready` lines.
+        // Standard output is reserved for the machine-readable `ready` lines.
         let _ignored = io::stderr().write_all(text.as_bytes());
     }
     Failure::Fatal(stops.await.0)
@@ -72,7 +72,7 @@ A cluster of {size} is running. Ctrl-C stops it.
     ))
 }
 
-/// Gives the settings of every node: each knows all addresses, and the bootstrap waits for all.
+/// Returns each node's settings. All nodes are seeds, and the bootstrap waits for all of them.
 fn settings(
     flags: &Dev,
     secret: &Secret,
@@ -104,7 +104,7 @@ fn settings(
     Ok(configs)
 }
 
-/// Finds free UDP addresses, all different. Another program may take one before the node does; then it is started again.
+/// Finds distinct free UDP addresses. If another program binds one first, `dev` must be rerun.
 fn free_addresses(count: u16) -> Result<Vec<SocketAddr>, Failure> {
     let to_failure = |error| Failure::Fatal(format!("no free UDP port on this machine: {error}"));
     let bind = |_| UdpSocket::bind(("127.0.0.1", 0));

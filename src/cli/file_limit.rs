@@ -1,7 +1,4 @@
-//! How many files this program may open.
-//!
-//! Owns the soft limit of the process, which many systems set to 1,024. Does not decide how many clients fit: the Redis listener does.
-//! Invariant: the limit is never lowered.
+//! Raises the soft limit on open files, which many systems set to 1,024. Never lowers it.
 
 #[cfg(unix)]
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -10,13 +7,13 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 #[cfg(not(unix))]
 pub(crate) fn raise(_needed: u64) {}
 
-/// Raises the soft limit to what is `needed`, as far as the hard limit allows.
+/// Raises the soft limit to `needed`, capped by the hard limit.
 #[cfg(unix)]
 pub(crate) fn raise(needed: u64) {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let new_limit = maximum.map_or(needed, |maximum| needed.min(maximum));
     let Some(current) = current.filter(|current| *current < new_limit) else { return };
-    // A process that may not do it goes on with fewer clients.
+    // Not fatal: the node just serves fewer clients.
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(new_limit), maximum }) {
         tracing::warn!(
             "the limit of {current} open files cannot be raised to {new_limit}: {error}"

@@ -1,6 +1,4 @@
-//! `quorate follow`: runs a node with a bridge to a Redis, or steers the bridge of a running one.
-//!
-//! Turns flags into an order and sends it to the HTTP port. Invariant: an order that was not carried out ends with a failure.
+//! `quorate follow`: runs a node with a bridge to Redis, or controls a running node's bridge.
 
 use std::net::Ipv4Addr;
 
@@ -17,7 +15,7 @@ pub(crate) fn run(flags: &Follow) -> Result<(), Failure> {
     serve::run((settings, url), &flags.serve)
 }
 
-/// Gives a bridge the order that the flags name, if any. Gives its status.
+/// Sends the bridge the command that the flags select, if any, and returns the bridge's status.
 pub(crate) fn control(flags: &Follow) -> Result<String, Failure> {
     let mut address = match flags.serve.http {
         Some(address) => address,

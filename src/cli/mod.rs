@@ -1,7 +1,7 @@
-//! The commands that only the program has. `admin` has those that it shares with the npm package.
+//! Commands specific to the `quorate` program. `admin` has those shared with the npm package.
 //!
-//! Maps arguments to an exit code. Uses the public API of the library only. Invariant: wrong usage or
-//! configuration is [`Failure::Usage`], whatever else goes wrong is [`Failure::Fatal`], and each is one line.
+//! Uses only the library's public API. Usage and configuration errors are [`Failure::Usage`], all
+//! others [`Failure::Fatal`]; each is one line.
 
 pub(crate) mod arguments;
 pub(crate) mod dev;

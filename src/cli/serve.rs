@@ -1,7 +1,7 @@
-//! `quorate serve`: one node with its listeners, from its start to a clean leave.
+//! `quorate serve`: runs one node and its listeners, from startup to a clean leave.
 //!
-//! Owns the `ready` line and what ends the program. Invariant: a node that stops on its own ends the program with a
-//! failure; a signal ends it with a leave, and a second signal at once.
+//! If the node stops on its own, the program fails. The first signal starts a clean leave, and a
+//! second signal exits immediately.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ pub(crate) fn serve(flags: &Serve) -> Result<(), Failure> {
     run(settings::load(flags)?, flags)
 }
 
-/// The same, with settings that were read already.
+/// Like [`serve`], but with settings that are already loaded.
 pub(crate) fn run((settings, url): (Settings, Option<Url>), flags: &Serve) -> Result<(), Failure> {
     let mut options = rendezvous::Options::default();
     if let Some(time) = flags.keep_state {
@@ -58,7 +58,7 @@ pub(crate) fn run((settings, url): (Settings, Option<Url>), flags: &Serve) -> Re
                 never = reload(&running.node, hangups) => match never {},
             }
         };
-        // A node whose bridge has failed is sound, and may have a vote to hand over.
+        // A node whose bridge failed is still healthy and may be a voter, so it leaves cleanly.
         let reason = signals.interruptible(serving).await.transpose()?;
         let node = running.node.clone();
         signals.interruptible(running.leave()).await.ok_or_else(second_signal_error)?;
@@ -66,7 +66,7 @@ pub(crate) fn run((settings, url): (Settings, Option<Url>), flags: &Serve) -> Re
     })
 }
 
-/// Reads the certificate files again at each SIGHUP.
+/// Reloads the certificate files on each SIGHUP.
 async fn reload(node: &Node, hangups: Option<Hangups>) -> Infallible {
     let Some(mut hangups) = hangups else { return std::future::pending().await };
     let reload = || {
@@ -77,9 +77,11 @@ async fn reload(node: &Node, hangups: Option<Hangups>) -> Infallible {
     hangups.for_each(reload).await
 }
 
-/// Makes what all tasks of the program run on: so many threads, or one for each processor. Work that passes between threads wakes
-/// one up each time, which costs more than the work. There is always a worker beside the main thread: a runtime without one does long
-/// work in place, and a script that does not end would hold up every client.
+/// Creates the runtime with `threads` workers, or one per CPU.
+///
+/// Passing work between threads costs a wakeup, which is more than the work itself. Still, there is
+/// always at least one worker: a current-thread runtime runs long work inline, so an endless script
+/// would block every client.
 pub(crate) fn runtime(threads: Option<u16>) -> Result<Runtime, Failure> {
     let mut builder = Builder::new_multi_thread();
     if let Some(threads) = threads {
@@ -102,8 +104,7 @@ pub(crate) struct RunningNode {
 }
 
 impl RunningNode {
-    /// Starts the node, in the cluster that meets on this machine under the name in `meeting` if one is given, then opens its
-    /// ports.
+    /// Starts the node, by rendezvous if `discovery` is given, then opens its ports.
     pub(crate) async fn start(
         settings: Settings,
         discovery: Option<(&str, rendezvous::Options)>,
@@ -157,8 +158,8 @@ impl RunningNode {
         Ok(())
     }
 
-    /// Prints the `ready` line; returns only when the node cannot go on. Whether it is in sync with a cluster,
-    /// `/readyz` tells; until then requests wait.
+    /// Prints the `ready` line, then waits until the node stops. The node may not be in sync yet:
+    /// `/readyz` reports that, and requests wait until then.
     async fn run_until_failure(&self) -> Failure {
         match self.announce() {
             Ok(()) => Failure::Fatal(self.node.stopped().await),
@@ -166,7 +167,7 @@ impl RunningNode {
         }
     }
 
-    /// Says on standard output that the ports are open.
+    /// Prints the `ready` line, which signals that the ports are open.
     pub(crate) fn announce(&self) -> Result<(), Failure> {
         let node = self.node.status().node;
         let or_dash =
@@ -177,14 +178,14 @@ impl RunningNode {
         super::answer(&format!("ready node={id} cluster={cluster} resp={resp} http={http}\n"))
     }
 
-    /// Returns the addresses of the Redis port and of the page, if both are open.
+    /// Returns the addresses of the Redis and HTTP ports, if both are open.
     pub(crate) fn addresses(&self) -> Option<(SocketAddr, SocketAddr)> {
         Some((self.resp.as_ref()?.address(), self.http.as_ref()?.address()))
     }
 
-    /// Hands over, closes the ports, and leaves the cluster.
+    /// Hands over the node's roles, closes the ports and leaves the cluster.
     pub(crate) async fn leave(self) {
-        // Clients are served until others have taken over what this node did for the cluster.
+        // Keep serving clients until other nodes have taken over this node's roles.
         self.node.hand_over().await;
         if let Some(resp) = self.resp {
             resp.shutdown().await;
@@ -197,7 +198,7 @@ impl RunningNode {
     }
 }
 
-/// Opens a port. With `may_move` it takes the next one while the address is in use, as several processes of a machine need.
+/// Binds a port. With `try_next_port`, skips ports in use so that processes can share a machine.
 async fn bind_first_free<T, E: std::error::Error>(
     mut address: SocketAddr,
     try_next_port: bool,

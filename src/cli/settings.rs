@@ -1,7 +1,4 @@
-//! From the command line to settings: a flag overrides the file, and the file overrides the default.
-//!
-//! Owns the order of the three. Starts nothing. Invariant: whatever is wrong with a file or a flag is a
-//! [`Failure::Usage`] of one line that names it.
+//! Builds the settings: flags override the file, and the file overrides the defaults.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +13,7 @@ use super::arguments::Serve;
 /// The settings of a node and its listeners.
 pub(crate) type Settings = File<resp::Table, http::Table>;
 
-/// A configuration file above this size is not one.
+/// Size limit of a configuration file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 #[cfg(test)]
@@ -24,7 +21,7 @@ fn settings(flags: &Serve) -> Result<Settings, Failure> {
     load(flags).map(|(settings, _)| settings)
 }
 
-/// Reads the file, if one is named, and lays the flags and the URL over it. Gives the URL too.
+/// Reads the configuration file, if any, and applies the flags and the URL. Also returns the URL.
 pub(crate) fn load(flags: &Serve) -> Result<(Settings, Option<Url>), Failure> {
     let mut settings = match &flags.config {
         Some(path) => read(path)?,
@@ -116,7 +113,7 @@ fn apply_flags(settings: &mut Settings, flags: &Serve) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Changes the certificate and its key, and keeps what the file says about client certificates.
+/// Overrides the certificate and key, keeping the configured client certificate settings.
 fn set_tls_files<'a>(
     tls: &'a mut Option<Tls>,
     (certificate, key): (&PathBuf, &PathBuf),
@@ -188,14 +185,14 @@ mod tests {
         assert!(check_config(Path::new("no/such/file.toml")).is_err());
     }
 
-    /// Gives `table.key` for every key that a reference line sets or, behind `# `, shows.
+    /// Returns `table.key` for every key in the reference file, including commented-out keys.
     fn keys_of_text(text: &str) -> BTreeSet<String> {
         let mut table = String::new();
         let mut keys = BTreeSet::new();
         let mut is_list = false;
         for line in text.lines() {
             if let Some(name) = line.trim_start_matches("# ").strip_prefix("[[") {
-                // What stands in a list of tables is no key of the default.
+                // Keys inside an array of tables do not appear in the defaults.
                 keys.insert(name.trim_end_matches(']').to_owned());
                 is_list = true;
             } else if let Some(name) = line.strip_prefix('[') {

@@ -10,7 +10,7 @@ use tokio::signal::windows;
 
 use super::Failure;
 
-/// Requests for a clean end: SIGTERM and SIGINT.
+/// Graceful shutdown signals: SIGTERM and SIGINT.
 #[cfg(unix)]
 pub(crate) struct Signals {
     terminate: Signal,
@@ -34,7 +34,7 @@ impl Signals {
     }
 }
 
-/// Requests for a clean end: Ctrl-C, Ctrl-Break, a closed console and a shutdown.
+/// Graceful shutdown signals: Ctrl-C, Ctrl-Break, console close and system shutdown.
 #[cfg(windows)]
 pub(crate) struct Signals {
     ctrl_c: windows::CtrlC,

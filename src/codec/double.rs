@@ -3,11 +3,11 @@
 //! Decides where the decimal point goes and when to use an exponent. Invariant: the text of a
 //! score parses back to the same double, including `-0`.
 
-/// Up to here whole numbers are printed with all their digits. Source: Redis 7.2, `double2ll`.
+/// Integers below this bound are printed without an exponent. Source: Redis 7.2, `double2ll`.
 const PLAIN_INTEGER_MAX: f64 = 4_611_686_018_427_387_904.0;
 
-/// Prints a number as Redis 7.2 does (`d2string`): the fewest digits that read back as the same double, with an exponent
-/// where that is much shorter.
+/// Prints a number as Redis 7.2 does (`d2string`): the fewest digits that read back as the same
+/// double, with an exponent where that is much shorter.
 #[must_use]
 pub fn text(number: f64) -> String {
     if number.fract() == 0.0 && number.abs() < PLAIN_INTEGER_MAX {
@@ -24,18 +24,17 @@ pub fn text(number: f64) -> String {
     format!("{sign}{}", format_digits(&digits, exponent))
 }
 
-/// Prints a longitude or a latitude as Redis 7.2 does: 17 decimals, without the zeros at the end. Near zero this loses digits.
+/// Formats a longitude or latitude as Redis 7.2 does: 17 decimals without trailing zeros. Loses
+/// precision near zero.
 #[must_use]
 pub fn coordinate(degrees: f64) -> String {
     format!("{degrees:.17}").trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Puts the point, and zeros or an exponent, to the digits of a number whose first one counts 10^`exponent`. Source: Redis
-/// 7.2, `emit_digits`.
+/// Formats `d.ddd` × 10^`exponent` in plain or scientific notation, as `emit_digits` in Redis 7.2.
 fn format_digits(digits: &str, exponent: i32) -> String {
     let size = exponent.unsigned_abs() as usize;
     let (first, rest) = digits.split_at(1);
-    // How many digits stand behind the point.
     let decimals = i32::try_from(digits.len()).unwrap_or(i32::MAX) - 1 - exponent;
     if decimals <= 0 && size < digits.len() + 7 {
         return format!("{digits:0<width$}", width = size + 1);

@@ -9,8 +9,8 @@ pub mod text;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Serialize, de::DeserializeOwned};
 
-/// The most bytes that one value may claim while it is decoded: 256 MiB. Frames are capped well below before they
-/// get here; this bounds what a lying length inside one can make us allocate.
+/// Maximum memory that decoding one value may allocate. Frames are capped well below this; the
+/// limit guards against a forged length inside a frame.
 pub const LIMIT: usize = 256 * 1024 * 1024;
 
 /// The format version that every encoded value begins with.
@@ -23,7 +23,7 @@ const fn config() -> impl bincode::config::Config {
 /// Encodes `value`: one version byte, then bincode 2 with variable-length integers, little endian.
 ///
 /// # Panics
-/// When `value` cannot be encoded, which for the plain data of this crate is a mistake in the type, not in the value.
+/// Panics if `value` cannot be encoded. For plain data, this is a bug in the type.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Bytes {
     let mut buffer = BytesMut::with_capacity(128);
@@ -31,10 +31,10 @@ pub fn encode<T: Serialize>(value: &T) -> Bytes {
     buffer.freeze()
 }
 
-/// Encodes `value` behind what `buffer` already holds.
+/// Appends the encoding of `value` to `buffer`.
 ///
 /// # Panics
-/// As [`encode`].
+/// See [`encode`].
 pub fn encode_into<T: Serialize>(value: &T, buffer: &mut BytesMut) {
     buffer.put_u8(VERSION);
     let mut writer = buffer.writer();
@@ -42,10 +42,10 @@ pub fn encode_into<T: Serialize>(value: &T, buffer: &mut BytesMut) {
         .expect("plain data is encodable and a memory buffer takes it");
 }
 
-/// How many bytes [`encode`] gives for `value`, without making them.
+/// Returns the length of the output of [`encode`] for `value`, without allocating it.
 ///
 /// # Panics
-/// As [`encode`].
+/// See [`encode`].
 #[must_use]
 pub fn size_of<T: Serialize>(value: &T) -> usize {
     let mut counter = bincode::enc::write::SizeWriter { bytes_written: 1 };
@@ -54,10 +54,10 @@ pub fn size_of<T: Serialize>(value: &T) -> usize {
     counter.bytes_written
 }
 
-/// Decodes one value that is all of `bytes`.
+/// Decodes a value that occupies all of `bytes`.
 ///
 /// # Errors
-/// When the version is another one, when the bytes are no such value, or when some are left over.
+/// Fails on a version mismatch, malformed input or trailing bytes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     match decode_prefix(bytes)? {
         (value, 0) => Ok(value),
@@ -65,7 +65,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     }
 }
 
-/// Decodes the value with which `bytes` begin, and tells how many bytes are left.
+/// Decodes a value from the start of `bytes`. Also returns the number of bytes left.
 pub(crate) fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), Error> {
     let (&version, rest) = bytes.split_first().ok_or(Error::Empty)?;
     if version != VERSION {
@@ -75,25 +75,25 @@ pub(crate) fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usi
     Ok((value, rest.len().saturating_sub(used)))
 }
 
-/// Bytes that are not the value they were said to be. Give up on them; the sender is at fault or of another version.
+/// A decoding error. Retrying will not help: the sender is faulty or runs another version.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// There was not even a version.
+    /// The input is empty.
     #[error("empty input")]
     Empty,
     /// Written by another format version.
     #[error("format version {found}, this node reads version {VERSION}")]
     Version {
-        /// The version that stood there.
+        /// The version in the input.
         found: u8,
     },
-    /// More bytes than the value has.
+    /// The input continues after the value.
     #[error("{count} bytes left over behind the value")]
     Trailing {
-        /// How many.
+        /// The number of trailing bytes.
         count: usize,
     },
-    /// Not a value of that type.
+    /// The input is not a valid encoding of the type.
     #[error("malformed value: {0}")]
     Malformed(#[from] bincode::error::DecodeError),
 }

@@ -1,22 +1,22 @@
 //! Decodes text files in UTF-8 or UTF-16, with or without a byte-order mark.
 //!
-//! Reads no file. Guesses no code page, because a wrong guess would silently change letters.
-//! Invariant: any other encoding is refused, with the line number and a hint at the encoding.
+//! Any other encoding is refused with the line number and the likely encoding. Code pages are never
+//! guessed, because a wrong guess would silently change characters.
 
-/// Bytes that are not text in an encoding that is read. Save the file as UTF-8.
+/// The input is in an unsupported encoding. Save the file as UTF-8.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} looks like {encoding}; save the file as UTF-8")]
 pub struct Error {
-    /// The first line that cannot be read, from 1.
+    /// The first undecodable line, counted from 1.
     pub line: usize,
-    /// What the bytes look like.
+    /// The likely encoding.
     pub encoding: &'static str,
 }
 
-/// Reads the bytes of a text file. A byte-order mark is not part of the text.
+/// Decodes the contents of a text file, stripping any byte-order mark.
 ///
 /// # Errors
-/// When the bytes are neither UTF-8 nor UTF-16.
+/// Fails if the bytes are neither UTF-8 nor UTF-16.
 pub fn decode(bytes: &[u8]) -> Result<String, Error> {
     match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
@@ -25,7 +25,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, Error> {
         [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest),
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        // Without a mark, a zero beside the first letter tells the order of the bytes.
+        // Without a mark, the zero byte of the first ASCII character shows the byte order.
         [1..=0x7f, 0, ..] => utf16(bytes, u16::from_le_bytes),
         [0, 1..=0x7f, ..] => utf16(bytes, u16::from_be_bytes),
         _ => utf8(bytes),

@@ -17,17 +17,17 @@ use super::sorted_set::Side;
 use super::stream_group::GroupRead;
 use super::table::{Rows, Spec};
 
-/// A command that waits if there is nothing to take, unless it stands in a transaction.
+/// A command that blocks until data is available, except in a transaction.
 ///
-/// Who came first is served first, over the whole cluster; an element is given to one client. What waits on several keys is
-/// served from the one that gets an element first.
+/// Clients are served in FIFO order across the cluster, and each element goes to one client. A
+/// client that waits on several keys is served from the first to receive an element.
 ///
-/// Delivery: elements that a pop takes go back to their list if the client's node or connection ends before the client has
-/// them, and may then be delivered twice; once the client has them, they are gone with it. In a transaction a reply that is lost
-/// takes them with it. See [`ListCommand::Claim`].
+/// Delivery: popped elements are requeued if the client's node or connection ends before the client
+/// has them, so they may be delivered twice. Once received, they are never requeued. In a
+/// transaction, a lost reply loses the elements. See [`ListCommand::Claim`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum BlockingCommand {
-    /// Takes one element off the first list that has any.
+    /// Pops one element from the first non-empty list.
     ///
     /// ```text
     /// BLPOP key [key …] timeout
@@ -39,53 +39,52 @@ pub enum BlockingCommand {
     Pop {
         /// The lists, in order.
         keys: Vec<Bytes>,
-        /// At which end.
+        /// The end to pop from.
         end: End,
-        /// How long to wait; `None` for ever.
+        /// The timeout; `None` blocks forever.
         timeout: Option<Duration>,
     },
-    /// Takes elements off the first list that has any.
+    /// Pops elements from the first non-empty list.
     ///
     /// ```text
     /// BLMPOP timeout numkeys key [key …] <LEFT | RIGHT> [COUNT count]
     /// ```
     ///
-    /// Reply: an array of the key and an array of elements, or a nil array. Cost: O(keys + elements).
-    /// Source: <https://redis.io/commands/blmpop>, Redis 7.2.
+    /// Reply: an array of the key and an array of elements, or a nil array. Cost: O(keys +
+    /// elements). Source: <https://redis.io/commands/blmpop>, Redis 7.2.
     PopFirst {
         /// The lists, in order.
         keys: Vec<Bytes>,
-        /// At which end.
+        /// The end to pop from.
         end: End,
-        /// The most to take, at least 1.
+        /// The maximum number of elements, at least 1.
         count: u64,
-        /// How long to wait; `None` for ever.
+        /// The timeout; `None` blocks forever.
         timeout: Option<Duration>,
     },
-    /// Moves an element from an end of a list to an end of the same or another.
+    /// Pops an element from one list and pushes it onto the same or another list.
     ///
     /// ```text
     /// BLMOVE source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout
     /// BRPOPLPUSH source destination timeout
     /// ```
     ///
-    /// Reply: the element; nil in a transaction; a nil array when the time has run out. It stays in the destination even if the
-    /// client never gets the reply. Cost: O(1).
-    /// Source: <https://redis.io/commands/blmove>, Redis 7.2.
+    /// Reply: the element; nil in a transaction; a nil array on timeout. The element stays in the
+    /// destination even if the reply is lost. Cost: O(1). Source:
+    /// <https://redis.io/commands/blmove>, Redis 7.2.
     Move {
-        /// Where it is taken.
+        /// The list to pop from.
         source: Bytes,
-        /// Where it is put.
+        /// The list to push onto.
         destination: Bytes,
-        /// At which end it is taken.
+        /// The end to pop from.
         from: End,
-        /// At which end it is put.
+        /// The end to push onto.
         to: End,
-        /// How long to wait; `None` for ever.
+        /// The timeout; `None` blocks forever.
         timeout: Option<Duration>,
     },
-    /// Takes members off the first sorted set that has any. It stands here, because clients wait in one queue for whatever a
-    /// key gets first.
+    /// Pops members from the first non-empty sorted set. Shares each key's queue with list pops.
     ///
     /// ```text
     /// BZPOPMIN key [key …] timeout
@@ -93,32 +92,31 @@ pub enum BlockingCommand {
     /// BZMPOP timeout numkeys key [key …] <MIN | MAX> [COUNT count]
     /// ```
     ///
-    /// Reply: an array of the key, the member and its score, with a count of the key and an array of members, each with its
-    /// score; or a nil array. Cost: O(keys), and O(log n) a member.
-    /// Source: <https://redis.io/commands/bzpopmin>, Redis 7.2.
+    /// Reply: `[key, member, score]`; with a count, `[key, [[member, score], …]]`; or a nil array.
+    /// Cost: O(keys), plus O(log n) per member. Source: <https://redis.io/commands/bzpopmin>, Redis
+    /// 7.2.
     PopSorted {
         /// The sorted sets, in order.
         keys: Vec<Bytes>,
-        /// At which end.
+        /// The end to pop from.
         side: Side,
-        /// The most to take, at least 1; none for one.
+        /// The maximum number of members, at least 1; `None` pops one.
         count: Option<u64>,
-        /// How long to wait; `None` for ever.
+        /// The timeout; `None` blocks forever.
         timeout: Option<Duration>,
     },
-    /// Gives a consumer entries that no other one of its group has got: XREADGROUP with `BLOCK`, see
-    /// [`GroupCommand::Read`](super::GroupCommand::Read). They are pending for the consumer until it acknowledges them, whether its
-    /// client got them or not.
+    /// `XREADGROUP` with `BLOCK`; see [`GroupCommand::Read`](super::GroupCommand::Read). Delivered
+    /// entries stay pending until acknowledged, even if the client never received them.
     ReadGroup {
-        /// What is asked for.
+        /// The arguments of the read.
         read: Box<GroupRead>,
-        /// How long to wait; `None` for ever.
+        /// The timeout; `None` blocks forever.
         timeout: Option<Duration>,
     },
 }
 
 impl BlockingCommand {
-    /// The keys that it takes from, in order.
+    /// Returns the source keys, in order.
     #[must_use]
     pub fn sources(&self) -> &[Bytes] {
         match self {
@@ -130,19 +128,19 @@ impl BlockingCommand {
         }
     }
 
-    /// Whether it takes off sorted sets, not lists.
+    /// Returns `true` if the command pops from sorted sets.
     #[must_use]
     pub const fn is_sorted(&self) -> bool {
         matches!(self, Self::PopSorted { .. })
     }
 
-    /// Whether it reads streams for a consumer group, and takes nothing away.
+    /// Returns `true` for `XREADGROUP`, which removes no data.
     #[must_use]
     pub const fn is_group_read(&self) -> bool {
         matches!(self, Self::ReadGroup { .. })
     }
 
-    /// How long the client is ready to wait; `None` is for ever.
+    /// Returns the timeout; `None` blocks forever.
     #[must_use]
     pub const fn timeout(&self) -> Option<Duration> {
         match self {
@@ -203,10 +201,10 @@ fn move_element(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     wrap(BlockingCommand::Move { source, destination, from, to, timeout })
 }
 
-/// Reads a time-out in seconds, rounded up to a millisecond; 0 is for ever.
+/// Parses a timeout in seconds, rounded up to a millisecond. Zero (forever) becomes `None`.
 ///
 /// # Errors
-/// Redis' text when it is no number, is negative, or does not fit 63 bits of milliseconds.
+/// Fails if `text` is not a number, is negative, or exceeds 63 bits of milliseconds.
 pub(super) fn parse_timeout(text: &[u8]) -> Result<Option<Duration>, Error> {
     let not_a_float = || Error::text("ERR timeout is not a float or out of range");
     let seconds = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());

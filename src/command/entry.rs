@@ -14,18 +14,18 @@ use super::{Command, Level};
 use crate::ids::{NodeId, Placement, SessionId};
 use crate::time::{Timestamp, UnixOffset};
 
-/// How many databases there are; `SELECT` takes 0 to 15.
+/// The number of databases; `SELECT` accepts 0 to 15.
 pub const DATABASES: u8 = 16;
 
-/// With whose end goes what an operation writes.
+/// The owner of the data that an operation writes. The data is removed when its owner ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Binding {
-    /// With no owner: it stays until it is removed.
+    /// No owner: the data stays until it is deleted.
     #[default]
     None,
-    /// With the session of the node that submitted it.
+    /// The session of the submitting node.
     Node,
-    /// With that session or, earlier, with one client of that node: a connection at its Redis port.
+    /// One connection to that node's Redis port. Also ends with the node's session.
     Client(u64),
 }
 
@@ -34,48 +34,47 @@ pub enum Binding {
 pub struct Operation {
     /// The database, below [`DATABASES`].
     pub database: u8,
-    /// With whose end goes what it writes.
+    /// The owner of the written data.
     pub binding: Binding,
-    /// What is asked.
+    /// The command to run.
     pub command: Command,
 }
 
 impl Operation {
-    /// An operation whose effect is bound to no owner.
+    /// Creates an unbound operation.
     #[must_use]
     pub const fn new(database: u8, command: Command) -> Self {
         Self { database, binding: Binding::None, command }
     }
 }
 
-/// A key that a client watches, and the state it saw: EXEC is refused if the key changed since.
-/// Source: Redis 7.2, `WATCH`.
+/// A watched key: `EXEC` aborts if it changed after `revision`. Source: Redis 7.2, `WATCH`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Watched {
     /// The database of the key.
     pub database: u8,
     /// The key.
     pub key: Bytes,
-    /// The keyspace's revision when the key was looked at.
+    /// The keyspace's revision at the time of `WATCH`.
     pub revision: u64,
 }
 
-/// What a client asks in one indivisible step.
+/// A client request that is applied atomically.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Request {
     /// One command.
     One(Operation),
-    /// MULTI … EXEC: all or, if a watched key changed, nothing.
+    /// `MULTI` … `EXEC`: runs all operations, or none if a watched key changed.
     Transaction {
-        /// Must all be unchanged.
+        /// The keys that must be unchanged.
         watched: Vec<Watched>,
-        /// Applied one after the other with nothing in between.
+        /// The operations, applied in order and without interleaving.
         operations: Vec<Operation>,
     },
 }
 
 impl Request {
-    /// Tells whether it may change the state, so that it must go through the log.
+    /// Returns `true` if the request writes or watches keys, and so must go through the log.
     #[must_use]
     pub fn is_write(&self) -> bool {
         match self {
@@ -86,7 +85,7 @@ impl Request {
         }
     }
 
-    /// The feature level that it needs to enter the log.
+    /// Returns the lowest feature level at which the request may enter the log.
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
@@ -103,12 +102,12 @@ impl Request {
 pub struct Entry {
     /// The leader's clock when it appended the entry.
     pub at: Timestamp,
-    /// What is to be done.
+    /// The action to apply.
     pub action: Action,
 }
 
 impl Entry {
-    /// What it asks of the keyspace, in order.
+    /// Returns the requests of a batch, or an empty slice for other actions.
     pub(crate) fn requests(&self) -> &[Request] {
         match &self.action {
             Action::Batch { requests, .. } => requests,
@@ -121,50 +120,52 @@ impl Entry {
         }
     }
 
-    /// The feature level that this entry gives the cluster, if it names one. It is the only way in which the level rises.
+    /// Returns the feature level that this entry sets, if any. Nothing else raises the level.
     #[must_use]
     pub fn raises_to(&self) -> Option<Level> {
         if let Action::Agree(agreement) = &self.action { Some(agreement.level) } else { None }
     }
 }
 
-/// What a log entry does.
+/// The effect of a log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Action {
     /// Opens a session; its id is the index of this entry.
     Open {
-        /// Drawn by the node, so that it recognises its own entry.
+        /// A random number by which the node recognises its own entry.
         nonce: u64,
         /// The node.
         node: NodeId,
-        /// Where it is reached, and what it fails together with.
+        /// The node's address and failure domain.
         placement: Placement,
     },
-    /// Requests of one node, in order. The same serial is never applied twice (Raft dissertation, section 6.3).
+    /// Requests of one node, in order. The same serial is never applied twice (Raft dissertation,
+    /// section 6.3).
     Batch {
         /// The session of the node.
         session: SessionId,
-        /// Grows by one with every batch of the session, from 1.
+        /// The sequence number of the batch within its session, starting at 1.
         serial: u64,
         /// The node has seen the replies of all serials up to this one; they can be forgotten.
         acknowledged: u64,
-        /// What is asked.
+        /// The requests, in order.
         requests: Arc<[Request]>,
     },
-    /// Ends a session and all that lives with it.
+    /// Ends a session and releases all state bound to it.
     Expire {
         /// The session.
         session: SessionId,
     },
-    /// Only moves the replicated clock, so that what is due expires.
+    /// Advances the replicated clock, so that overdue keys expire.
     Tick,
-    /// Tells Unix time, which absolute deadlines follow. Written by a leader whose first entry it is, or whose wall clock was set.
+    /// Sets the Unix time used for absolute deadlines. A leader writes it as its first entry, and
+    /// when its wall clock jumps.
     SetUnixTime {
-        /// How far it is ahead of the replicated clock.
+        /// Unix time minus the replicated clock.
         offset: UnixOffset,
     },
-    /// Raises the feature level, or takes over a configuration that all members have. Written by the leader.
+    /// Raises the feature level, or adopts a configuration common to all members. Leader only.
     Agree(Box<Agreement>),
-    /// Evicts keys, as far as the policy still lets them go. Written by the leader, from level 3 on.
+    /// Evicts the keys that the policy still allows. Written by the leader, from level 3 on.
     Evict(Vec<Victim>),
 }

@@ -14,41 +14,41 @@ use super::table::{Rows, Spec};
 use super::{Command, ScriptCommand};
 use crate::rdb;
 
-/// The most functions of all libraries together.
+/// The maximum number of functions across all libraries.
 pub const FUNCTIONS_MAX: usize = 10_000;
-/// The most bytes of their code, names and descriptions together.
+/// The maximum total size of all library code, function names and descriptions.
 pub const BYTES_MAX: usize = 8 * 1024 * 1024;
-/// The longest name of a library or a function.
+/// The maximum length of a library or function name.
 pub const NAME_MAX: usize = 1024;
 
 /// The flags of a function, in the order of their bits.
 pub const FLAGS: [&str; 5] =
     ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-/// A library whose code has run.
+/// A loaded library and the functions that it registered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Library {
-    /// The name in its first line.
+    /// The name from the first line of the code.
     pub name: Bytes,
-    /// Its whole text.
+    /// The source code.
     pub code: Bytes,
-    /// What it registers, in that order.
+    /// The functions, in registration order.
     pub functions: Vec<Function>,
 }
 
 /// A function that a library registers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Function {
-    /// Its name. `FCALL` ignores its case.
+    /// The name, which `FCALL` matches case-insensitively.
     pub name: Bytes,
-    /// What `FUNCTION LIST` says about it.
+    /// The description shown by `FUNCTION LIST`.
     pub description: Option<Bytes>,
     /// One bit for each of [`FLAGS`].
     pub flags: u8,
 }
 
 impl Library {
-    /// How many bytes count against [`BYTES_MAX`].
+    /// Returns the number of bytes that count against [`BYTES_MAX`].
     #[must_use]
     pub fn size(&self) -> usize {
         self.functions.iter().map(Function::size).fold(self.code.len(), usize::saturating_add)
@@ -56,27 +56,27 @@ impl Library {
 }
 
 impl Function {
-    /// The bytes of its name and description.
+    /// Returns the combined length of the name and description.
     #[must_use]
     pub fn size(&self) -> usize {
         self.name.len().saturating_add(self.description.as_ref().map_or(0, Bytes::len))
     }
 
-    /// Tells whether it has the flag `no-writes`.
+    /// Returns `true` if the function has the `no-writes` flag.
     #[must_use]
     pub const fn is_read_only(&self) -> bool {
         self.flags & 1 != 0
     }
 }
 
-/// What happens to the libraries that exist when others are loaded.
+/// The treatment of existing libraries when new ones are loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Policy {
-    /// They stay. A name that exists is an error.
+    /// Keeps existing libraries. A duplicate name is an error.
     Append,
-    /// Those with the same names are replaced.
+    /// Replaces libraries with the same name.
     Replace,
-    /// All are removed.
+    /// Removes all existing libraries first.
     Flush,
 }
 
@@ -89,11 +89,11 @@ pub enum FunctionCommand {
     /// FUNCTION LOAD [REPLACE] code
     /// ```
     ///
-    /// Reply: its name. Cost: the leader runs the code.
+    /// Reply: the library name. Cost: the leader runs the code.
     Load {
-        /// Its text.
+        /// The source code.
         code: Bytes,
-        /// Whether it may replace a library.
+        /// The treatment of an existing library with the same name.
         policy: Policy,
     },
     /// Loads all libraries of a payload, or none.
@@ -104,18 +104,18 @@ pub enum FunctionCommand {
     ///
     /// Reply: `OK`. Cost: the leader runs the code of each.
     Restore {
-        /// Their texts.
+        /// The source code of each library.
         codes: Vec<Bytes>,
-        /// What happens to the others.
+        /// The treatment of existing libraries.
         policy: Policy,
     },
-    /// One of those two after the leader has run the code; only the leader makes it.
+    /// The logged form of `Load` or `Restore`, created by the leader after it has run the code.
     Install {
         /// The libraries.
         libraries: Vec<Library>,
-        /// What happens to the others.
+        /// The treatment of existing libraries.
         policy: Policy,
-        /// Whether it replies as `FUNCTION LOAD` does.
+        /// Whether to reply as `FUNCTION LOAD` does.
         is_load: bool,
     },
     /// Removes a library.
@@ -126,7 +126,7 @@ pub enum FunctionCommand {
     ///
     /// Reply: `OK`.
     Delete {
-        /// Its name.
+        /// The library name.
         name: Bytes,
     },
     /// Removes all libraries.
@@ -143,14 +143,14 @@ pub enum FunctionCommand {
     /// FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]
     /// ```
     ///
-    /// Reply: a map for each, in the order of their names.
+    /// Reply: one map per library, sorted by name.
     List {
-        /// Which ones, whatever their case.
+        /// A case-insensitive pattern for library names.
         pattern: Option<Bytes>,
-        /// Whether their texts are given too.
+        /// Whether to include the source code.
         with_code: bool,
     },
-    /// Gives all libraries as a payload.
+    /// Serializes all libraries for `FUNCTION RESTORE`.
     ///
     /// ```text
     /// FUNCTION DUMP
@@ -165,13 +165,13 @@ pub enum FunctionCommand {
 }
 
 impl FunctionCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         !matches!(self, Self::List { .. } | Self::Dump | Self::Stats)
     }
 
-    /// Tells whether the leader has to run Lua before it can stand in the log.
+    /// Returns `true` if the leader must run Lua before it can log the command.
     #[must_use]
     pub const fn needs_lua(&self) -> bool {
         matches!(self, Self::Load { .. } | Self::Restore { .. })
@@ -184,13 +184,13 @@ impl From<FunctionCommand> for Command {
     }
 }
 
-/// The refusal of a function that no library has.
+/// Returns the error for an unknown function.
 #[must_use]
 pub const fn not_found() -> Error {
     Error::text("ERR Function not found")
 }
 
-/// The refusal of more functions or bytes than all libraries may have together.
+/// Returns the error for exceeding [`FUNCTIONS_MAX`] or [`BYTES_MAX`].
 #[must_use]
 pub fn too_many() -> Error {
     Error::Text(format!(
@@ -198,7 +198,7 @@ pub fn too_many() -> Error {
     ).into())
 }
 
-/// An error that quotes a client's word between two texts.
+/// Builds an error that quotes a client's argument, truncated and without line breaks.
 pub(crate) fn error_quoting(before: &str, word: &[u8], after: &str) -> Error {
     let word = String::from_utf8_lossy(word.get(..NAME_MAX).unwrap_or(word));
     Error::Text(format!("ERR {before}{}{after}", word.replace(['\r', '\n'], " ")).into())

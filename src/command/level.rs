@@ -14,26 +14,26 @@ use serde::{Deserialize, Serialize};
 pub struct Level(u16);
 
 impl Level {
-    /// What release 0.2.0 does. The log of every cluster begins at this level.
+    /// The features of release 0.2.0. The log of every cluster begins at this level.
     pub const V0_2: Self = Self(2);
-    /// What release 0.3.0 adds.
+    /// The features of release 0.3.0.
     pub const V0_3: Self = Self(3);
     /// The highest level that this release supports.
     pub const NEWEST: Self = Self::V0_3;
 
-    /// The level with this number, which may be one of a later release.
+    /// Creates a level from its number, which may belong to a later release.
     #[must_use]
     pub const fn new(number: u16) -> Self {
         Self(number)
     }
 
-    /// Its number.
+    /// Returns the level's number.
     #[must_use]
     pub const fn number(self) -> u16 {
         self.0
     }
 
-    /// The first release that supports it, if this release knows it.
+    /// Returns the first release that supports this level, if known.
     #[must_use]
     pub const fn release(self) -> Option<&'static str> {
         match self {

@@ -1,6 +1,6 @@
-//! The keys at which a command creates bindable state, and the patterns that match those keys.
+//! Matches patterns against the keys at which a command creates bindable state.
 //!
-//! Binds nothing itself. Invariant: a command that creates nothing bindable matches no pattern.
+//! A command that creates nothing bindable matches no pattern.
 
 use bytes::Bytes;
 
@@ -15,8 +15,8 @@ use super::{
     SortedSetCommand, StreamCommand, StringCommand,
 };
 
-/// Gives what belongs to the first pattern that matches the key of a command. One that writes several keys (MSET) matches only if all
-/// of them match something, and then counts as its first key does.
+/// Returns the value of the first pattern that matches the command's key. With several keys
+/// (`MSET`), each must match some pattern, and the first key decides.
 pub fn matching<'a, T: Copy>(
     command: &Command,
     patterns: impl Iterator<Item = (&'a [u8], T)> + Clone,
@@ -31,7 +31,7 @@ pub fn matching<'a, T: Copy>(
     values.all(|value| value.is_some()).then_some(first)
 }
 
-/// The keys that a command makes: one, or those of many pairs.
+/// Returns the bindable keys that `command` writes: a single key, or key-value pairs.
 fn bindable_keys(command: &Command) -> (Option<&Bytes>, &[(Bytes, Bytes)]) {
     let single_key = match command {
         Command::String(StringCommand::SetMany { pairs } | StringCommand::SetManyNew { pairs }) => {
@@ -70,11 +70,11 @@ fn bindable_keys(command: &Command) -> (Option<&Bytes>, &[(Bytes, Bytes)]) {
         Command::String(StringCommand::HyperLogLog(command)) => command.written(),
         Command::SortedSet(SortedSetCommand::Geo(command)) => command.written(),
         Command::Stream(StreamCommand::Group(command)) => group_key(command),
-        // Who reads several streams for a group is bound as the first one says.
+        // For a group read of several streams, the first key decides the binding.
         Command::List(ListCommand::Blocking(BlockingCommand::ReadGroup { read, .. })) => {
             read.keys.first()
         }
-        // Nothing else makes what can be bound.
+        // No other command creates bindable state.
         Command::String(_)
         | Command::Counter(_)
         | Command::Hash(_)

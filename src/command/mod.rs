@@ -75,13 +75,13 @@ pub enum Command {
     String(StringCommand),
     /// Strings that hold a number.
     Counter(CounterCommand),
-    /// Keys of any type: their life and names.
+    /// Generic commands on keys of any type.
     Key(KeyCommand),
-    /// The deadlines of keys.
+    /// Key expiry.
     Expire(ExpireCommand),
-    /// All keys of a database.
+    /// Commands on a whole database.
     Database(DatabaseCommand),
-    /// What is behind a key.
+    /// Introspection of values.
     Inspect(InspectCommand),
     /// Sets.
     Set(SetCommand),
@@ -89,25 +89,25 @@ pub enum Command {
     Hash(HashCommand),
     /// Lists.
     List(ListCommand),
-    /// What is bound to a session or a client.
+    /// State bound to a session or a client.
     Bound(BoundCommand),
     /// Sorted sets.
     SortedSet(SortedSetCommand),
     /// Lua scripts.
     Script(ScriptCommand),
-    /// The bits of strings.
+    /// Bitmaps.
     Bits(BitCommand),
-    /// Elements in order.
+    /// `SORT` and `SORT_RO`.
     Sort(SortCommand),
     /// Streams.
     Stream(StreamCommand),
-    /// A step of the bridge to a Redis. It stands first in a transaction, which is aborted unless this is the next step.
+    /// A step of the Redis bridge. Comes first in a transaction, and aborts it if out of sequence.
     Bridge(Box<bridge::BridgeMark>),
     /// The shared settings and the feature level.
     Cluster(ClusterCommand),
-    /// Messages that follow the order of the log.
+    /// Messages delivered in log order.
     Publish(PublishCommand),
-    /// One owner for a name.
+    /// Exclusive ownership of names.
     Claim(ClaimCommand),
 }
 
@@ -136,7 +136,8 @@ impl From<BoundCommand> for Command {
 }
 
 impl Command {
-    /// Tells whether it writes and yet gives what stays, so that it can give it again and again.
+    /// Returns `true` for writes that return stream entries without removing them, and so can
+    /// return the same entries repeatedly.
     #[must_use]
     pub const fn gives_entries(&self) -> bool {
         use self::streams::stream_group::GroupCommand;
@@ -149,11 +150,11 @@ impl Command {
         matches!(self, Self::List(ListCommand::Blocking(command)) if command.is_group_read())
     }
 
-    /// Makes a command of the words of a request, its name first. The Redis port's own commands (`PING`, `SUBSCRIBE`, …) are not
-    /// commands on the keyspace: see [`table::Spec::parse`].
+    /// Parses a request whose first word is the command name. Commands that the Redis port handles
+    /// itself (`PING`, `SUBSCRIBE`, …) are not accepted: see [`table::Spec::parse`].
     ///
     /// # Errors
-    /// With Redis' text when the name is unknown or the words do not fit.
+    /// Returns Redis' error if the command is unknown or its arguments are invalid.
     pub fn parse(words: &[Bytes]) -> Result<Self, Error> {
         let spec = table::resolve(words)?;
         let parse = spec.parse.ok_or_else(|| Error::Text(unknown_command(words).into()))?;
@@ -161,10 +162,10 @@ impl Command {
         parse(&mut Arguments::new(spec.name, words.get(name_words..).unwrap_or_default()))
     }
 
-    /// Looks at the keys among the words of a request, which are no longer than `key_max` bytes.
+    /// Checks that no key in a request is longer than `key_max` bytes.
     ///
     /// # Errors
-    /// Names the size of the first that is longer, and the limit.
+    /// Returns an error with the size of the first oversized key, and the limit.
     pub fn check_keys(words: &[Bytes], key_max: usize) -> Result<(), Error> {
         if words.iter().all(|word| word.len() <= key_max) {
             return Ok(());
@@ -178,7 +179,7 @@ impl Command {
         })
     }
 
-    /// Tells whether it may change the state, so that it must go through the log.
+    /// Returns `true` if the command may change the state, and so must go through the log.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {
@@ -201,7 +202,7 @@ impl Command {
         }
     }
 
-    /// The feature level at which every node can read and apply it. Below that level it does not enter the log.
+    /// Returns the lowest feature level at which the command may enter the log.
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
@@ -235,7 +236,7 @@ impl Command {
         }
     }
 
-    /// Tells whether it may wait for an element or an entry, outside a transaction.
+    /// Returns `true` if the command may block outside a transaction.
     #[must_use]
     pub const fn is_blocking(&self) -> bool {
         if let Self::Stream(StreamCommand::Read { timeout, .. }) = self {
@@ -244,8 +245,8 @@ impl Command {
         matches!(self, Self::List(command) if command.is_blocking())
     }
 
-    /// How long a client is ready to wait; `None` is for ever, and for a command that does not wait. The keyspace does not look at it:
-    /// the code that serves the client measures the time.
+    /// Returns the blocking timeout, or `None` if the command blocks forever or not at all. The
+    /// code that serves the client enforces it, not the keyspace.
     #[must_use]
     pub const fn timeout(&self) -> Option<Duration> {
         if let Self::Stream(StreamCommand::Read { timeout: Some(timeout), .. }) = self {
@@ -255,7 +256,7 @@ impl Command {
     }
 }
 
-/// Redis' text for a command that does not exist: the name as it was sent, and as many arguments as fit 128 bytes.
+/// Returns Redis' "unknown command" error, quoting the name and up to 128 bytes of arguments.
 #[must_use]
 pub fn unknown_command(words: &[Bytes]) -> String {
     const QUOTED_LEN_MAX: usize = 128;

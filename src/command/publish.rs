@@ -12,8 +12,8 @@ use super::reply::Message;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum PublishCommand {
-    /// Each node gives the message to its own subscribers when it applies the entry.
+    /// Each node delivers the message to its local subscribers when it applies the entry.
     ///
-    /// Reply: 0, because the state does not know who listens.
+    /// Reply: 0, because subscriptions are not part of the replicated state.
     Send(Message),
 }

@@ -11,7 +11,7 @@ use super::inspect::{MEMORY_HELP, OBJECT_HELP};
 use super::stream_group::{GROUP_HELP, INFO_HELP};
 use crate::ids::WaitId;
 
-/// The answer to one command, free of any protocol version.
+/// The reply to one command, independent of the protocol version.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// `+OK`.
@@ -20,19 +20,20 @@ pub enum Reply {
     Status(&'static str),
     /// No value.
     Nil,
-    /// No value where an array was due: `*-1` in RESP2, `_` in RESP3.
+    /// A null array: `*-1` in RESP2, `_` in RESP3.
     NilArray,
     /// A number.
     Integer(i64),
     /// A string of bytes.
     Bulk(Bytes),
-    /// Replies in order.
+    /// An array of replies.
     Array(Vec<Self>),
     /// Distinct replies; an array in RESP2.
     Set(Vec<Self>),
-    /// Keys and values in turn, so always an even count; a flat array in RESP2, a map in RESP3.
+    /// Alternating keys and values: a flat array in RESP2, a map in RESP3.
     Map(Vec<Self>),
-    /// Keys and values in turn; a flat array in RESP2, an array of pairs in RESP3 (`HRANDFIELD … WITHVALUES`).
+    /// Alternating keys and values: a flat array in RESP2, an array of pairs in RESP3
+    /// (`HRANDFIELD … WITHVALUES`).
     Pairs(Vec<Self>),
     /// The command was refused.
     Error(Error),
@@ -40,13 +41,14 @@ pub enum Reply {
     Blocked(WaitId),
     /// A score, never NaN: a double in RESP3, its text in RESP2.
     Double(f64),
-    /// A status in the words of a script.
+    /// A status line returned by a script.
     Text(String),
     /// True or false; 1 or 0 in RESP2. Only scripts reply with it.
     Boolean(bool),
-    /// The reply of a script that has published messages below level 3: the node that was asked sends them before it replies.
+    /// A script's reply with the messages that it published, used below level 3. The caller's node
+    /// sends the messages before it replies.
     Published(Vec<Message>, Box<Self>),
-    /// Keys and values in turn; an array of pairs in RESP2, a map in RESP3 (`XREAD`).
+    /// Alternating keys and values: an array of pairs in RESP2, a map in RESP3 (`XREAD`).
     Keyed(Vec<Self>),
     /// A longitude or a latitude: like a score, but printed with 17 decimals.
     Coordinate(f64),
@@ -55,16 +57,16 @@ pub enum Reply {
 /// A message that a script or a transaction has published.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
-    /// Whether its channel is a shard channel.
+    /// Whether `channel` is a shard channel.
     pub is_sharded: bool,
-    /// Its channel.
+    /// The channel name.
     pub channel: Bytes,
-    /// What is sent.
+    /// The message body.
     pub payload: Bytes,
 }
 
 impl Reply {
-    /// The integer reply for a count.
+    /// Returns the integer reply for a count.
     ///
     /// # Panics
     /// Never: no collection holds 2^63 elements.
@@ -75,22 +77,22 @@ impl Reply {
         )
     }
 
-    /// `1` for true, `0` for false.
+    /// Returns the integer reply `1` for `true` and `0` for `false`.
     #[must_use]
     pub fn flag(flag: bool) -> Self {
         Self::Integer(i64::from(flag))
     }
 
-    /// The value, or nil.
+    /// Returns a bulk reply, or nil for `None`.
     #[must_use]
     pub fn bulk_or_nil(value: Option<Bytes>) -> Self {
         value.map_or(Self::Nil, Self::Bulk)
     }
 
-    /// About how many bytes it holds; never less than its strings have.
+    /// Returns the approximate size in bytes, at least the total length of the bulk strings.
     #[must_use]
     pub fn size(&self) -> usize {
-        /// A header on the wire, or a place in memory.
+        /// Estimated overhead per reply, on the wire or in memory.
         const HEADER: usize = 24;
         let inner = match self {
             Self::Bulk(bytes) => bytes.len(),
@@ -118,30 +120,30 @@ impl Reply {
         inner.saturating_add(HEADER)
     }
 
-    /// Keys and values in turn as an array of pairs.
+    /// Groups alternating keys and values into two-element arrays.
     #[must_use]
     pub fn in_pairs(items: Vec<Self>) -> Vec<Self> {
         let mut items = items.into_iter();
         std::iter::from_fn(|| Some(Self::Array(vec![items.next()?, items.next()?]))).collect()
     }
 
-    /// The reply of a fallible command.
+    /// Converts a result into a reply, mapping `Err` to an error reply.
     #[must_use]
     pub fn from_result(result: Result<Self, Error>) -> Self {
         result.unwrap_or_else(Self::Error)
     }
 }
 
-/// Why a command was refused, before or while it was applied. Its text is what Redis 7 sends, code word first.
+/// An error from parsing or applying a command. Displays as in Redis 7, error code first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Error {
     /// The key holds another type.
     #[error("WRONGTYPE Operation against a key holding the wrong kind of value")]
     WrongType,
-    /// Too few or too many arguments; `name` is lower case, `config|get` for a subcommand.
+    /// Too few or too many arguments. Holds the lowercase name, such as `get` or `config|get`.
     #[error("ERR wrong number of arguments for '{0}' command")]
     WrongArity(String),
-    /// An option that is unknown, doubled or in conflict.
+    /// An unknown, repeated or conflicting option.
     #[error("ERR syntax error")]
     Syntax,
     /// Not a 64-bit integer.
@@ -156,16 +158,16 @@ pub enum Error {
     /// A hash field that does not hold a float.
     #[error("ERR hash value is not a float")]
     HashNotFloat,
-    /// The sum leaves 64 bits.
+    /// The sum overflows 64 bits.
     #[error("ERR increment or decrement would overflow")]
     Overflow,
     /// `DECRBY` by the smallest integer.
     #[error("ERR decrement would overflow")]
     DecrementOverflow,
-    /// The sum is no finite number.
+    /// The sum is NaN or infinite.
     #[error("ERR increment would produce NaN or Infinity")]
     NotFinite,
-    /// The increment of a hash field is no finite number.
+    /// The increment for a hash field is NaN or infinite.
     #[error("ERR value is NaN or Infinity")]
     ValueNotFinite,
     /// A time to live that is not positive or too large; the command's name is lower case.
@@ -183,23 +185,23 @@ pub enum Error {
     /// A database number that does not exist.
     #[error("ERR DB index is out of range")]
     DatabaseOutOfRange,
-    /// A result longer than a value may be.
+    /// The result would exceed the maximum value size.
     #[error(
         "ERR string exceeds maximum allowed size (proto-max-bulk-len): {size} bytes, limit {limit}; raise cluster.value_max to allow it"
     )]
     TooLong {
-        /// How long it would have become, in bytes.
+        /// The size of the result, in bytes.
         size: u64,
-        /// The most there may be, in bytes.
+        /// The maximum size, in bytes.
         limit: u64,
     },
-    /// Any other text that Redis gives in one place only.
+    /// Any other error, with its full text.
     #[error("{0}")]
     Text(std::borrow::Cow<'static, str>),
 }
 
 impl Error {
-    /// An error that occurs in one place, with its whole text, code word first.
+    /// Creates an error from its full text, which starts with the error code.
     #[must_use]
     pub const fn text(text: &'static str) -> Self {
         Self::Text(std::borrow::Cow::Borrowed(text))
@@ -212,14 +214,13 @@ impl From<Error> for Reply {
     }
 }
 
-/// How deep the reply of a script may nest.
+/// The maximum nesting depth of a script's reply.
 pub const SCRIPT_DEPTH_MAX: usize = 32;
 
-/// How deep replies nest: EXEC's array, around messages, around the reply of a script. Those of other commands nest less.
+/// Maximum nesting depth of any reply: a script's reply, inside `Published`, inside `EXEC`'s array.
 const DEPTH_MAX: usize = SCRIPT_DEPTH_MAX + 3;
 
-/// One step of a reply on the wire. A reply nests, and a nested type could overflow the stack of the decoder;
-/// a list of tokens cannot.
+/// One token of a flattened reply. Decoding a recursive type could overflow the stack.
 #[derive(Serialize, Deserialize)]
 enum Token {
     Ok,
@@ -324,7 +325,7 @@ fn unflatten(tokens: &mut std::vec::IntoIter<Token>, depth: usize) -> Result<Rep
     })
 }
 
-/// The statuses that commands on the keyspace give beside lines of help; all are fixed texts.
+/// All status replies of keyspace commands, other than help lines.
 const STATUSES: [&str; 8] = ["string", "list", "set", "hash", "none", "OK", "zset", "stream"];
 
 fn known_status(text: &str) -> Result<&'static str, &'static str> {

@@ -26,16 +26,16 @@ use super::{
 pub struct ScriptName([u8; 20]);
 
 impl ScriptName {
-    /// The name in a [`Run`] of a function. No text has this SHA1.
+    /// The placeholder name in a [`Run`] of a function. No known text has this SHA1.
     pub const FUNCTION: Self = Self([0; 20]);
 
-    /// The name of this text.
+    /// Computes the name of a script from its source.
     #[must_use]
     pub fn of(body: &[u8]) -> Self {
         Self(sha1_smol::Sha1::from(body).digest().bytes())
     }
 
-    /// Reads a name of 40 hexadecimal digits.
+    /// Parses a name of 40 hexadecimal digits.
     #[must_use]
     pub fn parse(text: &[u8]) -> Option<Self> {
         let (pairs, []) = text.as_chunks::<2>() else { return None };
@@ -66,23 +66,23 @@ pub enum ScriptCommand {
     /// FCALL_RO function numkeys [key …] [arg …]
     /// ```
     ///
-    /// Reply: what the script returns. Cost: the leader runs it, and its writes are one log entry.
-    /// Source: <https://redis.io/commands/eval>, Redis 7.2.
+    /// Reply: the script's return value. Cost: the leader runs it, and its writes are one log
+    /// entry. Source: <https://redis.io/commands/eval>, Redis 7.2.
     Run(Box<Run>),
-    /// Keeps a script for EVALSHA.
+    /// Caches a script for `EVALSHA`.
     ///
     /// ```text
     /// SCRIPT LOAD script
     /// ```
     ///
-    /// Reply: its name. Source: <https://redis.io/commands/script-load>, Redis 7.2.
+    /// Reply: the script's SHA1. Source: <https://redis.io/commands/script-load>, Redis 7.2.
     Load {
-        /// Its text.
+        /// The source code.
         body: Bytes,
     },
-    /// What a script did; only the leader makes it.
+    /// The effects of a script. Created only by the leader.
     Ran(Box<Ran>),
-    /// Tells which scripts are kept.
+    /// Checks which scripts are cached.
     ///
     /// ```text
     /// SCRIPT EXISTS sha1 [sha1 …]
@@ -90,10 +90,10 @@ pub enum ScriptCommand {
     ///
     /// Reply: 1 or 0 for each. Source: <https://redis.io/commands/script-exists>, Redis 7.2.
     Exists {
-        /// Their names; none for what is no name.
+        /// The script names; `None` for an argument that is not a valid SHA1.
         names: Vec<Option<ScriptName>>,
     },
-    /// Forgets all scripts.
+    /// Empties the script cache.
     ///
     /// ```text
     /// SCRIPT FLUSH [ASYNC | SYNC]
@@ -101,9 +101,9 @@ pub enum ScriptCommand {
     ///
     /// Reply: `OK`. Source: <https://redis.io/commands/script-flush>, Redis 7.2.
     Flush,
-    /// A `SCRIPT LOAD` that the leader has checked; only the leader makes it, from level 3 on.
+    /// A validated `SCRIPT LOAD`. Created only by the leader, from level 3 on.
     Loaded {
-        /// The text of the script.
+        /// The source code.
         body: Bytes,
     },
     /// Libraries of functions.
@@ -112,74 +112,74 @@ pub enum ScriptCommand {
     Subscribers(SubscribersCommand),
 }
 
-/// A script that is to be run.
+/// A request to run a script or function.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Run {
-    /// Its name.
+    /// The script's SHA1.
     pub name: ScriptName,
-    /// Its text; none if it must be known already. With [`ScriptName::FUNCTION`], the name of the function.
+    /// The source, or `None` for a cached script. With [`ScriptName::FUNCTION`], the function name.
     pub body: Option<Bytes>,
-    /// What the script finds in `KEYS`.
+    /// The contents of `KEYS`.
     pub keys: Vec<Bytes>,
-    /// What the script finds in `ARGV`.
+    /// The contents of `ARGV`.
     pub arguments: Vec<Bytes>,
-    /// Whether it must not write.
+    /// Whether writes are forbidden.
     pub is_read_only: bool,
-    /// What the caller's configuration binds, if the operation itself says nothing: patterns of keys, the first that matches decides.
+    /// The caller's bindings by key pattern, used if the operation has none. The first match wins.
     pub bindings: Vec<(Bytes, Binding)>,
 }
 
-/// What a script did, so that every node does the same without running it.
+/// The effects of a script, which every node applies without running Lua.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Ran {
-    /// The keyspace's revision when the script began: it did what stands here on that state alone. None if it has no effect,
-    /// whatever the state.
+    /// The revision that the script ran on; its effects are valid only for that state. `None` if
+    /// the script has no effect on any state.
     pub revision: Option<u64>,
-    /// What it wrote, in its order.
+    /// The script's writes, in order.
     pub writes: Vec<Write>,
-    /// How many commands it called, reads included: each moves the revision.
+    /// The number of commands called, including reads. Each advances the revision.
     pub calls: u64,
-    /// The text of a script that is to be kept from now on.
+    /// Source code to add to the script cache.
     pub kept: Option<Bytes>,
-    /// What the caller gets.
+    /// The reply to the caller.
     pub reply: Reply,
 }
 
 /// One write of a script.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Write {
-    /// How many commands the script had called before.
+    /// The number of commands that the script called before this one.
     pub after: u64,
     /// The database, below [`DATABASES`](super::entry::DATABASES).
     pub database: u8,
-    /// With whose end goes what it writes.
+    /// The owner of the written data.
     pub binding: Binding,
-    /// What was written.
+    /// The write command.
     pub command: Written,
 }
 
 impl Run {
-    /// The name of the function, if it is an `FCALL`.
+    /// Returns the function name if this is an `FCALL`.
     #[must_use]
     pub fn function(&self) -> Option<&Bytes> {
         self.body.as_ref().filter(|_| self.name == ScriptName::FUNCTION)
     }
 
-    /// What errors call it.
+    /// Returns the name to use in error messages.
     pub(crate) fn label(&self) -> String {
         self.function().map_or_else(|| self.name.to_string(), |it| it.escape_ascii().to_string())
     }
 }
 
 impl Ran {
-    /// The outcome of a command for which the log gets another one.
+    /// Creates an outcome that is logged as `command` instead of as `Ran`.
     pub(crate) fn logged_as(command: ScriptCommand, revision: u64, reply: Reply) -> Self {
         let command = Written(command.into());
         let writes = vec![Write { after: 0, database: 0, binding: Binding::None, command }];
         Self { revision: Some(revision), writes, calls: 0, kept: None, reply }
     }
 
-    /// The command for the log.
+    /// Converts the outcome into the command to log.
     pub(crate) fn into_logged(self) -> ScriptCommand {
         match self.writes.as_slice() {
             [Write { command: Written(Command::Script(command)), .. }] => command.clone(),
@@ -187,7 +187,7 @@ impl Ran {
         }
     }
 
-    /// A script that was refused or stopped, and has no effect.
+    /// Creates the outcome of a refused or aborted script, which has no effect.
     #[must_use]
     pub const fn nothing(error: Error) -> Self {
         Self {
@@ -201,7 +201,7 @@ impl Ran {
 }
 
 impl Write {
-    /// The write as an operation.
+    /// Returns the write as an operation.
     #[must_use]
     pub fn operation(&self) -> Operation {
         let command = self.command.0.clone();
@@ -209,12 +209,12 @@ impl Write {
     }
 }
 
-/// A command that a script called. It is about no script: a decoder would else go as deep as a message likes.
+/// A command called by a script. Decoding rejects script commands, to prevent unbounded recursion.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Callable")]
 pub struct Written(pub Command);
 
-/// The commands that a script can call, with the numbers that they have in [`Command`].
+/// The commands that a script can call. Variant indexes must match those of [`Command`].
 #[derive(Deserialize)]
 enum Callable {
     String(StringCommand),
@@ -237,7 +237,7 @@ enum Callable {
     Publish(PublishCommand),
 }
 
-/// What no bytes are.
+/// An uninhabited type, which always fails to decode.
 #[derive(Deserialize)]
 enum Never {}
 
@@ -267,7 +267,7 @@ impl From<Callable> for Written {
 }
 
 impl ScriptCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         if let Self::Function(command) = self {
@@ -276,7 +276,7 @@ impl ScriptCommand {
         !matches!(self, Self::Exists { .. })
     }
 
-    /// The feature level that it needs.
+    /// Returns the feature level that the command requires.
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
@@ -290,7 +290,7 @@ impl ScriptCommand {
         }
     }
 
-    /// Tells whether the leader has to run Lua before it can stand in the log.
+    /// Returns `true` if the leader must run Lua before it can log the command.
     #[must_use]
     pub const fn needs_lua(&self) -> bool {
         if let Self::Function(command) = self {
@@ -300,7 +300,7 @@ impl ScriptCommand {
     }
 }
 
-/// The refusal of a script that is not known.
+/// Returns the error for an unknown script.
 #[must_use]
 pub const fn no_script() -> Error {
     Error::text("NOSCRIPT No matching script. Please use EVAL.")
@@ -341,7 +341,7 @@ fn run(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     parse_run(name, body, arguments)
 }
 
-/// Reads the keys and arguments of a script or a function.
+/// Parses the keys and arguments of a script or function call.
 pub(super) fn parse_run(
     name: ScriptName,
     body: Option<Bytes>,

@@ -1,8 +1,8 @@
-//! What a script asks by `PUBSUB`, and how the answers reach the leader.
+//! `PUBSUB` queries made by scripts, and the commands that carry their answers to the leader.
 //!
 //! Subscriptions are not replicated, and the leader must not wait for other nodes while it runs a
-//! script. So the caller's node asks them: see `node/script_pubsub.rs` and `keyspace/lua/script_pubsub.rs`.
-//! Invariant: a request that lacks an answer has no effect.
+//! script, so the caller's node collects the answers. Invariant: a request with an unanswered query
+//! has no effect.
 //!
 //! ```text
 //! node ── Begin(answers), request, End ──► leader: runs the request's scripts
@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Command, Reply, ScriptCommand};
 
-/// The most questions of one request.
+/// The maximum number of questions per request.
 pub const QUESTIONS_MAX: usize = 4_096;
-/// The most bytes of its questions, and of its answers.
+/// The maximum size of a request's questions, and separately of its answers.
 pub const BYTES_MAX: usize = 1024 * 1024;
 
 /// A question about the subscribers of the whole cluster.
@@ -25,28 +25,28 @@ pub const BYTES_MAX: usize = 1024 * 1024;
 pub enum Question {
     /// One channel of `PUBSUB NUMSUB` or `SHARDNUMSUB`.
     Count {
-        /// Whether it is a shard channel.
+        /// Whether `channel` is a shard channel.
         is_sharded: bool,
-        /// Its name.
+        /// The channel name.
         channel: Bytes,
     },
     /// `PUBSUB CHANNELS` or `SHARDCHANNELS`.
     Channels {
-        /// Whether shard channels are meant.
+        /// Whether to list shard channels.
         is_sharded: bool,
-        /// Which of them.
+        /// A pattern that the channel names must match.
         pattern: Option<Bytes>,
     },
     /// `PUBSUB NUMPAT`.
     Patterns,
 }
 
-/// Stands before or behind a request whose scripts may call `PUBSUB`. Only nodes make it, and the leader does not log the answers.
+/// Brackets a request whose scripts may call `PUBSUB`. Internal; the answers are not logged.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum SubscribersCommand {
-    /// Gives answers to the next request. Reply: nil, or the encoded questions that are open.
+    /// Supplies answers for the next request. Reply: nil, or the encoded unanswered questions.
     Begin(Vec<(Question, Reply)>),
-    /// Takes them away again. Reply: nil.
+    /// Discards the answers. Reply: nil.
     End,
 }
 
@@ -56,7 +56,7 @@ impl From<SubscribersCommand> for Command {
     }
 }
 
-/// Tells whether a text has the word `pubsub`, whatever its case.
+/// Returns `true` if `text` contains `pubsub`, ignoring case.
 #[must_use]
 pub fn is_mentioned(text: &[u8]) -> bool {
     let is_word = |start: usize| {

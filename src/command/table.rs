@@ -18,35 +18,35 @@ use super::{
 use super::{conditional, geo, hyperloglog, removal};
 use bytes::Bytes;
 
-/// How a command's arguments become a [`Command`].
+/// A parser from a command's arguments to a [`Command`].
 pub type Parse = fn(&mut Arguments<'_>) -> Result<Command, Error>;
 
-/// One row: a command that exists. Source of arity, flags and key positions: Redis 7.2, `COMMAND INFO`.
+/// A row of the command table. Source of arity, flags and key positions: Redis 7.2, `COMMAND INFO`.
 #[derive(Clone, Copy, Debug)]
 pub struct Spec {
-    /// Its name in lower case; `config|get` for a subcommand.
+    /// The lowercase name; `config|get` for a subcommand.
     pub name: &'static str,
-    /// How many words a request has, name included; negative means at least so many.
+    /// The number of words in a request, including the name. `-n` means at least `n`.
     pub arity: i8,
-    /// Space-separated flags as `COMMAND INFO` gives them (`write`, `readonly`, `fast`, `blocking`, …).
+    /// Space-separated flags as in `COMMAND INFO` (`write`, `readonly`, `fast`, `blocking`, …).
     pub flags: &'static str,
-    /// Position of the first key, of the last (negative from the end) and the step between; zeros for none, and for a
-    /// command with the flag `movablekeys`, whose keys stand behind their number.
+    /// The first key position, the last (negative counts from the end), and the step. All zero if
+    /// there are no keys, or if they follow a `numkeys` argument (`movablekeys`).
     pub keys: (i8, i8, i8),
     /// The documentation group: `string`, `hash`, `pubsub`, …
     pub group: &'static str,
     /// One sentence, for `COMMAND DOCS`.
     pub summary: &'static str,
-    /// Who parses it; `None` for a command that the Redis port answers by itself, and for a container of subcommands.
+    /// The parser. `None` for commands that the Redis port handles, and for subcommand containers.
     pub parse: Option<Parse>,
 }
 
-/// Writes the rows of one documentation group.
+/// A builder for the rows of one documentation group.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rows(pub(super) &'static str);
 
 impl Rows {
-    /// A command on the one key that is its first argument.
+    /// Builds the row of a command whose only key is its first argument.
     pub(super) const fn row(
         self,
         name: &'static str,
@@ -58,7 +58,7 @@ impl Rows {
         self.keyed(name, arity, flags, (1, 1, 1), summary, parse)
     }
 
-    /// A command on other keys, or none.
+    /// Builds a row with explicit key positions.
     pub(super) const fn keyed(
         self,
         name: &'static str,
@@ -73,13 +73,13 @@ impl Rows {
 }
 
 impl Spec {
-    /// Tells whether `flag` is among the flags.
+    /// Returns `true` if `flag` is among the flags.
     #[must_use]
     pub fn has(&self, flag: &str) -> bool {
         self.flags.split(' ').any(|candidate| candidate == flag)
     }
 
-    /// Tells whether a request of `words` words, name included, is the right length.
+    /// Returns `true` if a request of `words` words, including the name, satisfies the arity.
     #[must_use]
     pub fn accepts(&self, words: usize) -> bool {
         let wanted = usize::from(self.arity.unsigned_abs());
@@ -132,14 +132,14 @@ fn rows() -> &'static BTreeMap<&'static str, Row> {
     })
 }
 
-/// The same rows, for the search of each request.
+/// Hash index of the rows, for the lookup on each request.
 static BY_NAME: LazyLock<hashbrown::HashMap<&[u8], Row>> =
     LazyLock::new(|| rows().iter().map(|(name, row)| (name.as_bytes(), *row)).collect());
 
 /// The longest name that is looked up; every name in the table is shorter.
 const NAME_MAX: usize = 40;
 
-/// Finds a command by its name, whatever its case; a subcommand as `config|get`.
+/// Finds a command by name, ignoring case. Subcommands are named like `config|get`.
 #[must_use]
 pub fn find(name: &[u8]) -> Option<&'static Spec> {
     find_row(name).map(|(spec, _)| spec)
@@ -156,11 +156,11 @@ fn find_row(name: &[u8]) -> Option<Row> {
     BY_NAME.get(&*lower).copied()
 }
 
-/// Finds what a request means by its first words, and checks the number of words. A container such as `CONFIG` gives
-/// the row of the subcommand (`config|get`); alone it gives its own row, where that is allowed (`COMMAND`).
+/// Resolves a request to its row and checks the arity. For a container such as `CONFIG`, returns
+/// the subcommand's row, or the container's own if it may be used alone (`COMMAND`).
 ///
 /// # Errors
-/// With Redis' text when the name or the subcommand is unknown or the number of words is wrong.
+/// Returns Redis' error for an unknown command or subcommand, or a wrong number of arguments.
 pub fn resolve(words: &[Bytes]) -> Result<&'static Spec, Error> {
     let unknown = || Error::Text(unknown_command(words).into());
     let name = words.first().filter(|name| !name.contains(&b'|')).ok_or_else(unknown)?;
@@ -180,7 +180,7 @@ pub fn resolve(words: &[Bytes]) -> Result<&'static Spec, Error> {
     Ok(spec)
 }
 
-/// Finds the row that a request is about, however many words it has; none when the command or the subcommand is unknown.
+/// Returns the row for a request without checking the arity, or `None` if there is no such row.
 #[must_use]
 pub fn row_of(words: &[Bytes]) -> Option<&'static Spec> {
     let name = words.first().filter(|name| !name.contains(&b'|'))?;
@@ -191,17 +191,17 @@ pub fn row_of(words: &[Bytes]) -> Option<&'static Spec> {
     }
 }
 
-/// All commands and subcommands in the order of their names.
+/// Returns all commands and subcommands, sorted by name.
 pub fn everything() -> impl Iterator<Item = &'static Spec> {
     rows().values().map(|(spec, _)| *spec)
 }
 
-/// All commands in the order of their names, without subcommands.
+/// Returns all top-level commands, sorted by name.
 pub fn all() -> impl Iterator<Item = &'static Spec> {
     rows().values().map(|(spec, _)| *spec).filter(|spec| !spec.name.contains('|'))
 }
 
-/// The subcommands of a container in the order of their names; none for any other command.
+/// Returns the subcommands of `container`, if any, sorted by name.
 pub fn subcommands(container: &str) -> impl Iterator<Item = &'static Spec> + use<'_> {
     let is_child =
         move |name: &str| name.strip_prefix(container).is_some_and(|rest| rest.starts_with('|'));
@@ -212,7 +212,7 @@ pub fn subcommands(container: &str) -> impl Iterator<Item = &'static Spec> + use
         .filter(move |spec| is_child(spec.name))
 }
 
-/// The keys in a request, in their order, as `COMMAND GETKEYS` gives them; none if it is no valid request.
+/// Returns the keys of a request, as `COMMAND GETKEYS` does. Empty if the request is invalid.
 #[must_use]
 pub fn keys_of(words: &[Bytes]) -> Vec<Bytes> {
     let Ok(spec) = resolve(words) else {
@@ -233,7 +233,7 @@ pub fn keys_of(words: &[Bytes]) -> Vec<Bytes> {
         return words.get(1).into_iter().chain(sort::destination(words)).cloned().collect();
     }
     if spec.has("movablekeys") {
-        // The time-out of a blocking command, a script, or a destination stands before the number.
+        // A timeout, a script or a destination key may precede `numkeys`.
         let has_leading_arg = spec.has("blocking") || spec.group == "scripting";
         let numkeys_at = 1 + index(last) + usize::from(has_leading_arg);
         let count = words.get(numkeys_at).and_then(|count| parse_integer(count));
@@ -255,11 +255,11 @@ pub fn keys_of(words: &[Bytes]) -> Vec<Bytes> {
     keys.step_by(index(step).max(1)).cloned().collect()
 }
 
-/// The keys of `XREAD` and `XREADGROUP`: they stand behind `STREAMS`, and as many IDs behind them.
+/// Returns the keys of `XREAD` or `XREADGROUP`: the first half of the arguments after `STREAMS`.
 fn stream_keys(words: &[Bytes]) -> Vec<Bytes> {
     let mut rest = words.iter().skip(1);
     while let Some(word) = rest.next().filter(|word| !word.eq_ignore_ascii_case(b"streams")) {
-        // A group or a consumer may have that name too.
+        // Skip the group and consumer names, either of which could be "streams".
         if word.eq_ignore_ascii_case(b"group") {
             rest.nth(1);
         }

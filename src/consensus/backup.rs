@@ -26,74 +26,75 @@ use crate::rdb::{self, FileReader, LeftOut};
 use crate::storage::{self, BackupFile, Encoder};
 use crate::time::{Timestamp, UnixOffset};
 
-/// How many chunks wait for the receiver.
+/// Maximum number of encoded chunks buffered for the receiver.
 const BUFFERED_CHUNKS: usize = 2;
 
-/// Why a file is no backup. Give up on it.
+/// An error from reading a backup file. Retrying does not help.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// It cannot be read, or was damaged or cut short.
+    /// The file is unreadable, damaged or truncated.
     #[error("{0}")]
     File(#[from] storage::Error),
-    /// It is whole, but what it holds is no state.
+    /// The file is intact, but does not contain a valid state.
     #[error("{place}: {source}")]
     Content {
         /// The file.
         place: String,
-        /// What is wrong with it.
+        /// The underlying error.
         source: keyspace::Error,
     },
-    /// It is an RDB file of Redis that cannot be read, or a part of it cannot be.
+    /// A Redis RDB file cannot be parsed.
     #[error("{place}: {source}")]
     Redis {
         /// The file.
         place: String,
-        /// What is wrong with it.
+        /// The underlying error.
         source: rdb::Error,
     },
-    /// It is an RDB file of Redis with a key that has no place here.
+    /// A Redis RDB file contains a key that cannot be loaded.
     #[error("{place}: the key '{key}' of database {database}: {source}")]
     Key {
         /// The file.
         place: String,
-        /// The number of its database.
+        /// The key's database.
         database: u64,
         /// The key.
         key: String,
-        /// What is wrong with it.
+        /// The underlying error.
         source: command::Error,
     },
-    /// Its head is of another version.
+    /// The file's header has an unknown version.
     #[error("{place}: its head is of a version that this program does not know")]
     Head {
         /// The file.
         place: String,
     },
-    /// It is an RDB file of Redis with a library of functions that cannot be loaded.
+    /// A Redis RDB file contains a function library that cannot be loaded.
     #[error("{place}: a library of functions: {source}")]
     Library {
         /// The file.
         place: String,
-        /// What is wrong with it.
+        /// The underlying error.
         source: command::Error,
     },
 }
 
-/// The state of a cluster that was, without its processes.
+/// The saved state of a cluster, without its sessions.
 #[derive(Debug)]
 pub struct Backup {
-    /// The index of the last entry whose effect is in it.
+    /// Index of the last entry included.
     index: u64,
     keyspace: Keyspace,
 }
 
 impl Backup {
-    /// Reads a backup whole and checks every byte, or an RDB file of Redis. What was bound to a
-    /// process is left out, since that process is not part of the new cluster. Cost: that of
-    /// reading and decoding the file; call it on a thread that may block.
+    /// Reads and verifies a backup or a Redis RDB file.
+    ///
+    /// Drops state that is bound to a process, because that process is not part of the new cluster.
+    /// Blocks while it reads and decodes the whole file.
     ///
     /// # Errors
-    /// When it is no backup, damaged, cut short, or of another version.
+    /// Fails if the file is not a backup, is damaged or truncated, or has an unknown version.
     pub fn read(path: &Path, limits: Limits) -> Result<Self, BackupError> {
         let mut file = storage::open_foreign(path)?;
         if file.fill_buf().is_ok_and(rdb::is_file) {
@@ -104,7 +105,7 @@ impl Backup {
         Ok(backup)
     }
 
-    /// Reads a backup as it was taken.
+    /// Reads a backup, keeping its sessions and bound state.
     pub(crate) fn read_with_sessions(path: &Path, limits: Limits) -> Result<Self, BackupError> {
         let place = || path.display().to_string();
         let mut chunks = BackupFile::open(path)?;
@@ -120,7 +121,7 @@ impl Backup {
         Ok(Self { index: meta.last_log_id.map_or(0, |id| id.index()), keyspace })
     }
 
-    /// Reads the position of a saved state from its head. The only voter needs no holder but itself.
+    /// Reads the log position from a saved state's header. Lists no holders for a sole voter.
     pub(crate) fn position_of(path: &Path) -> Option<Position> {
         let meta: SnapshotMeta = codec::decode(&BackupFile::open(path).ok()?.next()?.ok()?).ok()?;
         let (last, members) = (meta.last_log_id?, meta.last_membership.membership());
@@ -128,7 +129,7 @@ impl Backup {
             2.. => Position::new(last, members, &super::SessionPeers::new()),
             _ => Position::at(last),
         };
-        // Its incarnation is not known, so its term cannot be compared.
+        // The formation is unknown, so the term cannot be compared.
         Some(Position { leader: None, ..position })
     }
 
@@ -136,7 +137,7 @@ impl Backup {
         Self { index, keyspace }
     }
 
-    /// Applies an entry that came after it.
+    /// Applies an entry that follows the backup.
     pub(crate) fn apply(&mut self, index: u64, entry: &Entry) {
         self.keyspace.apply(index, entry);
         self.index = index;
@@ -150,18 +151,18 @@ impl Backup {
         (self.index, self.keyspace)
     }
 
-    /// Gives the bytes of its file, piece by piece.
+    /// Encodes the backup as a stream of file chunks.
     pub(crate) fn to_chunks(&self) -> mpsc::Receiver<Bytes> {
         let last_log_id = Some(foreign_id(NodeId::from_random(0), self.index));
         encode(SnapshotMeta { last_log_id, ..SnapshotMeta::default() }, self.keyspace.snapshot())
     }
 
-    /// Puts each key of an RDB file as a command would.
+    /// Loads each key of an RDB file as if a command had written it.
     fn read_redis(path: &Path, file: impl Read, limits: Limits) -> Result<Self, BackupError> {
         let place = || path.display().to_string();
         let damaged = |source| BackupError::Redis { place: place(), source };
         let mut keyspace = Keyspace::at_start_of_log(limits);
-        // The deadlines in the file are instants of Unix time. The first leader tells what time it is.
+        // RDB deadlines are in Unix time. The first leader sets the real offset.
         let action = Action::SetUnixTime { offset: UnixOffset::default() };
         keyspace.apply(0, &Entry { at: Timestamp::ZERO, action });
         let mut reader = FileReader::open(file).map_err(damaged)?;
@@ -194,28 +195,29 @@ impl Backup {
 }
 
 impl Consensus {
-    /// Takes a backup: every write that was acknowledged before this call is in it. Gives the bytes of the file piece by piece,
-    /// the next ones when these are taken; a backup that is not taken whole ends without its end. Cost: one confirmed read, then
-    /// that of encoding everything on a thread of its own; writes go on.
+    /// Takes a backup that includes every write acknowledged before this call.
+    ///
+    /// Returns the file as a stream of chunks, with backpressure. An incomplete file lacks its end
+    /// marker. Costs one confirmed read. A blocking thread encodes the state while writes continue.
     ///
     /// # Errors
     /// As [`Consensus::confirm_read`].
     ///
     /// # Cancel safety
-    /// Safe.
+    /// Cancel safe.
     pub async fn backup(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         self.confirm_read().await?;
         let snapshot = self.with_state(Keyspace::snapshot).without_bridge();
         Ok(encode(self.shared.replica.state.snapshot_meta(), snapshot))
     }
 
-    /// The same as an RDB file, which Redis loads. What is bound to a process is not in it.
+    /// Like [`Consensus::backup`], but in Redis's RDB format and without bound state.
     ///
     /// # Errors
     /// As [`Consensus::confirm_read`].
     ///
     /// # Cancel safety
-    /// Safe.
+    /// Cancel safe.
     pub async fn backup_for_redis(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         self.confirm_read().await?;
         let mut keyspace = self.shared.replica.state.with(Keyspace::fork);
@@ -224,20 +226,21 @@ impl Consensus {
             keyspace.end_all_sessions();
             let snapshot = keyspace.snapshot();
             drop(keyspace);
-            // A receiver that has gone does not need the rest.
+            // Sending fails only if the receiver was dropped.
             let _all = snapshot.redis_file().try_for_each(|piece| outbox.blocking_send(piece));
         });
         Ok(chunks)
     }
 
-    /// Tells whether others have taken over from this node, which leaves.
+    /// Returns `true` if this node is leaving and other nodes have taken over.
     #[must_use]
     pub fn is_relieved(&self) -> bool {
         self.shared.voters.is_leave_confirmed()
     }
 
-    /// Gives what this node has when it has stopped, in the same form: each write that was ever acknowledged, if it was the last
-    /// node. None when another node has taken over.
+    /// Returns a backup of this stopped node's state, or `None` if another node has taken over.
+    ///
+    /// If this was the last node, the backup has every acknowledged write.
     ///
     /// # Errors
     /// When the log cannot be read to its end.
@@ -248,14 +251,14 @@ impl Consensus {
         self.state_at_stop().await.map(Some)
     }
 
-    /// The same, whether or not another node has taken over.
+    /// Like [`Consensus::last_state`], even if another node has taken over.
     pub(crate) async fn state_at_stop(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         self.shared.drain_log().await?;
         Ok(self.encode_state(|_, _| {}))
     }
 
-    /// Encodes the state of this node as it is, in the same form. `meanwhile` is called with the applied index and the feature
-    /// level, while no entry can be applied.
+    /// Encodes the current state as a backup. Calls `under_lock` with the applied index and the
+    /// feature level while no entry can be applied.
     pub(crate) fn encode_state(
         &self,
         under_lock: impl FnOnce(u64, Level),
@@ -265,16 +268,16 @@ impl Consensus {
             under_lock(state.applied_index(), keyspace.level());
             keyspace.snapshot()
         });
-        // In this order, so that the position is not behind what is in the snapshot.
+        // Read the position after the snapshot, so that it is not behind the snapshot's content.
         encode(state.snapshot_meta(), snapshot)
     }
 
-    /// Looks at the state as this node has applied it.
+    /// Calls `read` with this node's applied state.
     pub(crate) fn with_state<R>(&self, read: impl FnOnce(&Keyspace) -> R) -> R {
         self.shared.replica.state.with(read)
     }
 
-    /// Has `recorder` told of each change of the state from now on. The first one stays.
+    /// Reports all further state changes to `recorder`, unless a recorder is already set.
     pub(crate) fn set_recorder(&self, recorder: &Arc<dyn Recorder>) {
         let state = &self.shared.replica.state;
         state.recorder.get_or_init(|| Arc::clone(recorder));
@@ -291,10 +294,11 @@ impl Consensus {
         self.shared.newer_copy().await
     }
 
-    /// Passes the entries that a stopped node has not applied to its recorder. Another node may have
-    /// acknowledged them. They are not applied, so no caller here takes them for committed.
+    /// Records the entries that this stopped node has not applied, since another node may have
+    /// acknowledged them. They stay unapplied, so no local caller treats them as committed.
     pub(crate) fn record_unapplied(&self) {
         let replica = &self.shared.replica;
+        // Stop applying first, so that the applied index cannot move during the copy.
         replica.engines.gate.lock().close();
         let (Some(recorder), Some(record)) =
             (replica.state.recorder.get(), self.shared.log_record())
@@ -317,12 +321,12 @@ impl Consensus {
         self.shared.replica.links.host.clone()
     }
 
-    /// Tells whether this node votes, by what it has applied.
+    /// Returns `true` if this node is a voter in the applied membership.
     pub(crate) fn votes(&self) -> bool {
         self.shared.replica.state.votes(self.shared.replica.node)
     }
 
-    /// Forms a cluster of this node alone that begins with the state of a backup.
+    /// Forms a single-node cluster from a backup.
     ///
     /// # Errors
     /// [`Error::Fatal`] when this node has a state of its own, or the engine refuses.
@@ -331,7 +335,7 @@ impl Consensus {
     }
 }
 
-/// Makes the bytes of a backup on a thread of its own.
+/// Encodes a backup on a blocking thread.
 fn encode(meta: SnapshotMeta, snapshot: Snapshot) -> mpsc::Receiver<Bytes> {
     let (outbox, chunks) = mpsc::channel(BUFFERED_CHUNKS);
     let _writing = tokio::task::spawn_blocking(move || {
@@ -343,7 +347,7 @@ fn encode(meta: SnapshotMeta, snapshot: Snapshot) -> mpsc::Receiver<Bytes> {
             }
             sent = outbox.blocking_send(encoder.chunk(&chunk));
         }
-        // A receiver that has gone does not need the end.
+        // Sending fails only if the receiver was dropped.
         let _gone = outbox.blocking_send(encoder.end());
     });
     chunks

@@ -12,27 +12,26 @@ use crate::command::eviction::{EvictionPolicy, UsedKey};
 use crate::keyspace::Keyspace;
 
 impl Consensus {
-    /// This node's clients that cache.
+    /// Returns the trackers of local clients that use client-side caching.
     pub(crate) fn trackers(&self) -> &Arc<Trackers> {
         &self.shared.replica.state.trackers
     }
 
-    /// The policy in effect.
     pub(crate) fn eviction_policy(&self) -> EvictionPolicy {
         self.shared.replica.state.with(Keyspace::eviction_policy)
     }
 
-    /// Tells whether the settings have a policy that evicts. It does not wait for the state.
+    /// Returns `true` if the configured policy evicts keys. Does not lock the state.
     pub(crate) fn has_eviction(&self) -> bool {
         self.shared.requests.has_eviction()
     }
 
-    /// Tells whether a write at the limit would find a key to evict.
+    /// Returns `true` if a write at the memory limit would find a key to evict.
     pub(crate) fn is_evictable(&self) -> bool {
         self.shared.replica.state.with(Keyspace::is_evictable)
     }
 
-    /// How many keys were evicted by the entries that this process has applied.
+    /// Returns the number of keys evicted by entries that this process has applied.
     pub(crate) fn evicted_keys(&self) -> u64 {
         self.shared.replica.state.evicted.load(Ordering::Relaxed)
     }
@@ -42,7 +41,7 @@ impl Consensus {
         self.shared.replica.state.with(Keyspace::take_unreported)
     }
 
-    /// Evicts a part of what is above the limit, if this node leads. Tells whether it did.
+    /// On the leader, evicts some keys if the state is over its limit. Returns `true` if it did.
     pub(crate) async fn evict_beyond_limit(&self) -> bool {
         self.shared.requests.evict_beyond_limit().await
     }

@@ -17,11 +17,13 @@ use crate::ids::WaitId;
 use crate::time::Timestamp;
 
 impl Consensus {
-    /// Submits requests that take effect in their order, next to each other, and gives their replies. Cost: one share of a log entry, one round trip to the leader and one to a majority.
+    /// Submits requests that take effect consecutively and in order, and returns their replies.
+    ///
+    /// Costs part of a log entry, one round trip to the leader and one to a majority.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] and [`Error::TryAgain`] when they surely had no effect,
-    /// [`Error::Unknown`] when this node cannot tell.
+    /// [`Error::TooLarge`] or [`Error::TryAgain`] if the requests had no effect, and
+    /// [`Error::Unknown`] if they may have had one.
     ///
     /// # Cancel safety
     /// The requests may still take effect.
@@ -29,7 +31,7 @@ impl Consensus {
         self.submit_by(requests, self.deadline()).await
     }
 
-    /// The same, with a deadline of the caller's own.
+    /// Like [`Consensus::submit`], with an explicit deadline.
     ///
     /// # Errors
     /// As [`Consensus::submit`].
@@ -44,30 +46,31 @@ impl Consensus {
         submit::submit(&self.shared.requests, &self.submissions, requests, deadline).await
     }
 
-    /// When a request that comes now is given up: after `consensus.request_timeout`.
+    /// Returns the default deadline: now plus `consensus.request_timeout`.
     #[must_use]
     pub fn deadline(&self) -> Instant {
         Instant::now() + self.shared.replica.config.request_timeout
     }
 
-    /// Submits a blocking command. What it takes off a list is held until its [`Consensus::receipt`] is confirmed.
+    /// Submits a blocking command. Popped elements are held until its [`Consensus::receipt`] is
+    /// confirmed.
     ///
     /// # Errors
-    /// As [`Consensus::submit`]; then the wait ends, and what was taken goes back.
+    /// As [`Consensus::submit`]. The wait ends, and popped elements return to their list.
     ///
     /// # Cancel safety
-    /// The wait ends then, and what was taken goes back.
+    /// Cancelling ends the wait and returns popped elements to their list.
     pub async fn claim(&self, operation: Operation) -> Result<Reply, Error> {
         self.claim_for(None, operation).await
     }
 
-    /// The same behind a guard, if there is a caller.
+    /// Like [`Consensus::claim`], but checks the permissions of `caller`, if given.
     pub(crate) async fn claim_for(
         &self,
         caller: Option<&Caller>,
         mut operation: Operation,
     ) -> Result<Reply, Error> {
-        // What a consumer of a stream gets is held for it already.
+        // A consumer group already keeps delivered entries pending, so it needs no claim.
         if let Command::List(ListCommand::Blocking(command)) = &operation.command
             && !command.is_group_read()
         {
@@ -76,15 +79,16 @@ impl Consensus {
         submit::claim(&self.shared.requests, &self.submissions, caller, operation).await
     }
 
-    /// Gives the receipt for a wait, once [`Consensus::claim`] has replied that it is one.
+    /// Returns the receipt for a wait that [`Consensus::claim`] has registered.
     pub fn receipt(&self, wait: WaitId) -> Receipt {
         self.shared.replica.state.pending.receipts.receipt(wait)
     }
 
-    /// Waits for what a wait gets, once `submit` or `claim` has replied that it is one. Each wait can be asked for once.
+    /// Waits for the result of a wait registered by `submit` or `claim`. Call it once per wait.
     ///
     /// # Errors
-    /// [`Error::SessionLost`] when it must be submitted again, [`Error::Unknown`] when it may have been served.
+    /// [`Error::SessionLost`] if the command must be resubmitted, and [`Error::Unknown`] if it may
+    /// have been served.
     pub async fn served(&self, wait: WaitId) -> Result<Reply, Error> {
         let receiver =
             self.shared.replica.state.pending.take_receiver(wait).ok_or(Error::Unknown)?;
@@ -92,25 +96,27 @@ impl Consensus {
         replies.pop().ok_or(Error::Unknown)
     }
 
-    /// Confirms that a read of this node's state now is linearizable; gives the leader's clock. Cost: nothing at a leader whose lease
-    /// holds; else a share of one round trip to the leader and, unless the two are a majority, one of its to the voters.
+    /// Waits until a read of this node's state is linearizable, and returns the leader's time.
+    ///
+    /// Free on a leader with a lease. Otherwise concurrent reads share one round trip to the
+    /// leader, plus one to the voters unless this node and the leader are a majority.
     ///
     /// # Errors
     /// [`Error::TryAgain`] when no leader confirmed it in time.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// Cancel safe.
     pub async fn confirm_read(&self) -> Result<Timestamp, Error> {
         self.confirm_read_by(self.deadline()).await
     }
 
-    /// The same, with a deadline of the caller's own.
+    /// Like [`Consensus::confirm_read`], with an explicit deadline.
     ///
     /// # Errors
     /// As [`Consensus::confirm_read`].
     ///
     /// # Cancel safety
-    /// Safe.
+    /// Cancel safe.
     pub async fn confirm_read_by(&self, deadline: Instant) -> Result<Timestamp, Error> {
         if let Some(at) = self.shared.requests.confirm_by_lease().await {
             return Ok(at);

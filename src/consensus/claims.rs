@@ -1,4 +1,4 @@
-//! Gives the node read access to the claims in its state.
+//! Read access to the claims in this node's state.
 //!
 //! `keyspace/claims.rs` stores them, and `node/claims.rs` has the public calls. Invariant: one read
 //! sees claims and sessions of the same instant.
@@ -12,7 +12,7 @@ use crate::ids::SessionId;
 use crate::keyspace::{Claims, Session};
 
 impl Consensus {
-    /// Looks at the claims and the sessions, as far as this node has applied the log.
+    /// Calls `read` with the claims and sessions of the applied state.
     pub(crate) fn with_claims<R>(
         &self,
         read: impl FnOnce(&Claims, &BTreeMap<SessionId, Session>) -> R,
@@ -20,7 +20,7 @@ impl Consensus {
         self.shared.replica.state.with(|keyspace| read(keyspace.claims(), keyspace.sessions()))
     }
 
-    /// Changes when a name becomes vacant.
+    /// Returns a receiver that is notified when a claimed name becomes vacant.
     pub(crate) fn vacancies(&self) -> watch::Receiver<Vacancies> {
         self.shared.replica.state.vacancies.subscribe()
     }

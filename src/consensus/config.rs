@@ -11,16 +11,16 @@ use serde::{Deserialize, Serialize};
 use crate::command::settings::{Setting, Settings, nanoseconds};
 use crate::time::duration_text;
 
-/// Times that must be equal on all nodes. Relations: `heartbeat` < `election_min` < `election_max`.
+/// Timeouts shared by all nodes. Requires `heartbeat < election_min < election_max`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// How often a leader reminds its followers.
+    /// Interval between the leader's heartbeats.
     pub heartbeat: Duration,
     /// The shortest time without a leader after which a voter stands for election.
     pub election_min: Duration,
-    /// The longest; also the leader's lease.
+    /// The longest election timeout. Also bounds the leader's lease.
     pub election_max: Duration,
-    /// How long the leader waits for a sign of life of a process before it ends its session.
+    /// How long a session may go without renewal before the leader ends it.
     pub session_timeout: Duration,
 }
 
@@ -45,7 +45,8 @@ impl Timing {
         }
     }
 
-    /// The same times, or longer ones where the voters are `round_trip` apart. The engine waits for an answer for one heartbeat only.
+    /// Lengthens the timeouts if `round_trip` requires it, because the engine waits only one
+    /// heartbeat interval for a reply.
     pub(crate) fn for_round_trip(self, round_trip: Duration) -> Self {
         let heartbeat = min_heartbeat(round_trip);
         if heartbeat <= self.heartbeat {
@@ -57,13 +58,14 @@ impl Timing {
         Self { heartbeat, election_min, election_max, session_timeout }
     }
 
-    /// Tells whether an engine that was started with these times has those of `other`.
+    /// Returns `true` if the timeouts that the engine uses are equal in both.
     pub(crate) fn same_for_engine(&self, other: &Self) -> bool {
         *other == Self { session_timeout: other.session_timeout, ..*self }
     }
 }
 
-/// The shortest heartbeat that works over a round trip. It has few values, because each change starts the engine again.
+/// Returns the shortest usable heartbeat interval for `round_trip`. The steps are coarse because
+/// each change restarts the engine.
 pub(super) fn min_heartbeat(round_trip: Duration) -> Duration {
     const MILLIS: [u64; 6] = [100, 150, 200, 300, 450, 700];
     if round_trip <= Duration::from_millis(35) {
@@ -73,7 +75,7 @@ pub(super) fn min_heartbeat(round_trip: Duration) -> Duration {
     steps.find(|step| *step >= round_trip * 4 / 3).unwrap_or(Duration::from_secs(1))
 }
 
-/// The shared settings that these parts stand for.
+/// Builds the shared settings from their parts.
 pub(super) fn settings(timing: &Timing, voting: &Voting, value_max: u64) -> Settings {
     let key_max = Settings::default().get(Setting::KeyMax).min(value_max);
     Settings::default().with([
@@ -88,12 +90,12 @@ pub(super) fn settings(timing: &Timing, voting: &Voting, value_max: u64) -> Sett
     ])
 }
 
-/// Who shall vote; equal on all nodes.
+/// Settings for choosing voters, shared by all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Voting {
-    /// How many voters there shall be, as soon as so many nodes live: 1, 3 or 5.
+    /// Desired number of voters, given enough live nodes: 1, 3 or 5.
     pub target: usize,
-    /// How long a voter may be silent until another takes its place.
+    /// How long a voter may be silent before it is replaced.
     pub replace_after: Duration,
 }
 
@@ -103,7 +105,8 @@ impl Voting {
         Self { target: settings.count(Setting::VotersTarget), replace_after }
     }
 
-    /// How long a voter may be silent where a spare node lives: a second more than a session, unless the operator has chosen a time.
+    /// Returns how long a voter may be silent if a spare node is available: at most the session
+    /// timeout plus one second, unless `replace_after` differs from its default.
     pub(crate) fn replace_by_spare_after(&self, timing: &Timing) -> Duration {
         if self.replace_after != Self::default().replace_after {
             return self.replace_after;
@@ -122,45 +125,48 @@ impl Default for Voting {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// How long a request waits for its outcome before its caller is told `TRYAGAIN` or `UNKNOWN`. Default 10s. Lower
-    /// fails sooner during a failover (which takes about 2 × election_max); higher holds callers longer.
+    /// Timeout after which a request fails with `TRYAGAIN` or `UNKNOWN`. Default 10s. A lower value
+    /// fails sooner during a failover, which takes about 2 × election_max.
     #[serde(with = "duration_text")]
     pub request_timeout: Duration,
-    /// The most requests in one log entry. Default 1024. Higher raises throughput under load and the delay of the last
-    /// one in a batch.
+    /// Maximum number of requests in one log entry. Default 1024. A higher value raises both
+    /// throughput and latency under load.
     pub batch_requests_max: usize,
-    /// The most bytes of requests in one log entry, unless one request alone is larger. Default 1MiB.
+    /// Maximum size of one log entry, unless a single request is larger. Default 1MiB.
     pub batch_bytes_max: ByteSize,
-    /// The most batches of this node that are under way at once. Default 4. More help on long links; fewer give larger
-    /// batches.
+    /// Maximum number of this node's batches in flight. Default 4. More help on high-latency links;
+    /// fewer make batches larger.
     pub batches_in_flight_max: usize,
-    /// The most requests that wait to be batched; callers beyond it wait for space. Default 65536.
+    /// Maximum number of requests queued for batching. Further callers wait. Default 65536.
     pub queue_max: usize,
-    /// The most AppendEntries under way to one follower. Default 8. Unbounded pipelining was measured at half the
-    /// throughput.
+    /// Maximum number of AppendEntries in flight to one follower. Default 8. Unbounded pipelining
+    /// halved the measured throughput.
     pub appends_in_flight_max: usize,
-    /// A snapshot is taken when the log has grown to this size, or to a third of it without a disk. Default 64MiB; a quarter of it is
-    /// kept for followers that lag. Counted as in memory, or as on the disk. Lower saves memory and costs more snapshots.
+    /// Log size that triggers a snapshot. Default 64MiB. Counts bytes on disk; without a disk, a
+    /// third of this size in memory suffices. A quarter is kept for lagging followers. A lower
+    /// value saves memory but takes more snapshots.
     pub snapshot_log_bytes: ByteSize,
-    /// How long a snapshot may stand still on its way to a follower, not a byte of it going on. Default 10s.
+    /// How long a snapshot transfer may make no progress before it fails. Default 10s.
     #[serde(with = "duration_text")]
     pub snapshot_idle_timeout: Duration,
-    /// The most observers that this node feeds. Default 16. Raised: an observer is fewer nodes away from a voter, and each costs
-    /// this node its share of the network. Lowered: observers feed each other.
+    /// Maximum number of observers that this node relays the log to. Default 16. A higher value
+    /// shortens relay chains but uses more of this node's bandwidth.
     pub followers_max: usize,
-    /// The most observers that this node feeds while it leads and others vote beside it. Default 2. Raised: the leader's cost
-    /// of a write grows. Lowered: an observer that finds no other source is turned away.
+    /// Maximum number of observers on a leader that is not the only voter. Default 2. A higher
+    /// value makes writes cost the leader more. A lower one may refuse an observer that has no
+    /// other source.
     pub followers_of_leader_max: usize,
-    /// How long entries are gathered for observers under load: once 16 frames, each observer's counted, have left within this
-    /// time. Default 2ms. Raised: fewer and larger frames, and observers answer their own writes that much later.
-    /// Lowered: the reverse.
+    /// Batching window for relayed entries, used once 16 frames in total were sent within it.
+    /// Default 2ms. A higher value sends fewer, larger frames, but delays replies to writes on
+    /// observers.
     #[serde(with = "duration_text")]
     pub relay_pause: Duration,
-    /// How many bytes of frames for observers are kept ready, once for all of them. Default 8 MiB. Raised: more memory.
-    /// Lowered: slow observers are read for from the log, which costs the processor more.
+    /// Size of the cache of encoded frames that all observers share. Default 8 MiB. Observers that
+    /// fall behind it are served from the log, which costs more CPU.
     pub relay_bytes: ByteSize,
-    /// Whether this node, while it leads, answers reads on a lease. Default true. A lease assumes that this machine's clock does not
-    /// stand still while the others go on. False: each read asks a majority, and no clock matters.
+    /// Whether this node uses a lease to answer reads while it leads. Default true. A lease assumes
+    /// that this machine's clock does not pause. If false, each read asks a majority and relies on
+    /// no clock.
     pub leader_lease: bool,
 }
 

@@ -1,34 +1,34 @@
-//! Why consensus did not answer a request.
+//! The error type of consensus.
 //!
 //! Invariant: each variant says whether the request may have had an effect.
 
-/// Why a request was not answered, by what is known of its effect.
+/// A failed request, classified by whether it may have taken effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Surely not done: no leader took it in time. Retry.
+    /// No leader accepted the request in time. It had no effect and can be retried.
     #[error("no leader took the request within its deadline; it surely had no effect")]
     TryAgain,
-    /// May have been done: it was under way when its deadline or its session ended.
+    /// The request was in flight when its deadline or session ended. It may have taken effect.
     #[error("no outcome within the deadline; the request may have had its effect")]
     Unknown,
-    /// Surely not done: it would make a log entry that no frame carries. Give up on it.
+    /// The request does not fit into a transport frame. It had no effect; do not retry.
     #[error("request of {size} bytes exceeds the limit of {limit} bytes for one log entry")]
     TooLarge {
-        /// How large it is.
+        /// Size of the request in bytes.
         size: usize,
-        /// The most there may be.
+        /// Maximum size in bytes.
         limit: usize,
     },
-    /// A wait ended with the session it was part of. Wait again.
+    /// The session of a blocking command has ended. Submit the command again.
     #[error("the session of this wait has ended")]
     SessionLost,
-    /// This node has stopped. Go to another.
+    /// This node has stopped. Use another node.
     #[error("consensus has stopped")]
     Stopped,
-    /// The engine cannot go on. Stop the node.
+    /// The engine has failed. Stop the node.
     #[error("consensus failed: {0}")]
     Fatal(String),
-    /// The disk cannot be used any more, or holds data that no node wrote. Stop the node.
+    /// The disk has failed or holds corrupt data. Stop the node.
     #[error("{0}")]
     Disk(String),
 }

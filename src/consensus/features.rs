@@ -23,18 +23,18 @@ impl Consensus {
         self.shared.replica.settings()
     }
 
-    /// Why the level does not rise now, if this node leads.
+    /// On the leader, returns the reason why the feature level is not being raised.
     pub(crate) fn level_outlook(&self) -> Option<String> {
         self.shared.requests.features.outlook()
     }
 
-    /// Why this node cannot apply the log, if it cannot.
+    /// Returns the reason why this node cannot apply the log, if any.
     pub(crate) fn stuck_reason(&self) -> Option<String> {
         self.shared.replica.stuck_reason()
     }
 }
 
-/// Passes changes on. Runs until the node is dropped.
+/// Publishes and logs each change of the level or settings, until the node is dropped.
 pub(super) async fn run(shared: Arc<Replica>) {
     let mut levels = shared.state.level.subscribe();
     let mut changes = shared.state.settings.subscribe();

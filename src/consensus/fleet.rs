@@ -21,13 +21,13 @@ use crate::ids::{FormationId, GroupId, NodeId};
 use crate::transport::{Class, Peer, Purpose, Transport};
 
 impl Consensus {
-    /// Notes what the nodes tell about themselves, this one too.
+    /// Records the traits that each node advertises, including this one.
     pub(crate) fn set_traits(&self, traits: BTreeMap<NodeId, NodeTraits>) {
         let members = self.shared.requests.members();
         self.shared.replica.links.peers.update_traits(traits, |node| members.contains_key(&node));
     }
 
-    /// The round trip within which this node reaches half of the nodes with a session.
+    /// Returns the median round-trip time to the nodes with a session.
     pub(crate) fn distance(&self) -> Duration {
         let (sessions, peers) = (self.sessions(), &self.shared.replica.links.peers);
         let mut all: Vec<_> =
@@ -47,12 +47,12 @@ impl Consensus {
         index.unwrap_or(self.is_between_clusters().into())
     }
 
-    /// Returns whether no node in reach knows of a state.
+    /// Returns `true` if no reachable node knows of an existing state.
     pub(crate) fn may_bootstrap(&self) -> bool {
         self.shared.census.verdict() == Some(Verdict::Bootstrap)
     }
 
-    /// Bootstraps an empty cluster, if all `others` promise.
+    /// Bootstraps an empty cluster if all `others` promise to join it.
     pub(crate) async fn bootstrap(
         &self,
         others: &[Candidate],
@@ -61,7 +61,7 @@ impl Consensus {
         formation::bootstrap(&self.shared, others, origin).await
     }
 
-    /// Begins a cluster with a backup, in place of all copies in the fleet.
+    /// Starts a cluster from a backup, superseding every copy in the fleet.
     pub(crate) async fn restore(&self, backup: Backup, others: &[Candidate]) -> Result<(), Error> {
         let view = census::gather(&self.shared, others).await;
         if let Some((_, leader)) = view.others.iter().find_map(|it| it.report.leader.as_ref()) {
@@ -70,6 +70,7 @@ impl Consensus {
                 "the fleet is running, with its leader at {address}; stop it before you restore a backup"
             )));
         }
+        // A restored lineage replaces only older ones, so it must be dated after all of them.
         let latest = view.records().map(|it| it.formation().founded_at()).max();
         formation::restore(&self.shared, backup.into_parts(), latest.unwrap_or(0)).await
     }
@@ -95,7 +96,7 @@ impl Consensus {
         self.shared.learn_history(&History { origin: Origin::Established, ..self.history() });
     }
 
-    /// Keeps the only voter from electing itself, or lets it. Returns whether this node is that voter.
+    /// Blocks or allows a sole voter's election. Returns `true` if this node is the sole voter.
     pub(crate) fn hold_election(&self, is_held: bool) -> bool {
         let replica = &self.shared.replica;
         let is_alone = replica.voters() == [replica.node].into();
@@ -117,7 +118,7 @@ impl Consensus {
         wait.map(|wait| wait.to_string()).or_else(|| self.outranked_reason())
     }
 
-    /// Describes why this node's cluster is not the fleet's, although it has a leader.
+    /// Describes the copy that outranks this node's cluster, if there is one.
     pub(super) fn outranked_reason(&self) -> Option<String> {
         let wait = self.shared.census.wait().filter(|it| matches!(it, Wait::Outranked(_)));
         wait.map(|wait| wait.to_string())
@@ -130,45 +131,44 @@ impl Consensus {
         Ok(())
     }
 
-    /// Returns whether this node has brought a state that its cluster does not hold yet.
+    /// Returns `true` if this node holds a diverged state that is not merged yet.
     pub(crate) fn is_merging(&self) -> bool {
         self.shared.splits.is_merging()
     }
 
-    /// Tells whether this node has left an incarnation and has no state of another yet.
+    /// Returns `true` if this node has left a formation and awaits a snapshot of the next.
     pub(crate) fn is_between_clusters(&self) -> bool {
         self.shared.replica.state.awaited_snapshot().is_some()
     }
 
-    /// Tells whether a node has a session of which no lock on this machine tells.
+    /// Returns `true` if some node with a session has no lock file on this machine.
     pub(crate) fn has_other_machines(&self) -> bool {
         let is_elsewhere =
             |node| self.shared.replica.links.host.evidence(node) == Evidence::Unknown;
         self.sessions().borrow().values().any(|peer| is_elsewhere(peer.node))
     }
 
-    /// Tells whether this node has a leader that a quorum follows.
+    /// Returns `true` if this node has a leader with a quorum.
     pub(crate) fn has_leader(&self) -> bool {
         self.shared.has_leader()
     }
 
-    /// The index of the last entry that this node has applied.
     pub(crate) fn applied_index(&self) -> u64 {
         self.shared.replica.state.applied_index()
     }
 
-    /// Takes the state that this node has brought from a cluster that has yielded.
+    /// Takes the state that this node kept when its previous cluster yielded.
     pub(crate) fn take_diverged(&self) -> Option<DivergedState> {
         self.shared.splits.take_diverged()
     }
 
-    /// Says for people which other clusters have stood beside this one for long.
+    /// Describes each other cluster that has coexisted with this one for a long time.
     pub(crate) fn lasting_splits(&self) -> Vec<(FormationId, String)> {
         self.shared.lasting_splits()
     }
 }
 
-/// Asks a node about its cluster from outside, and has it dial `call_back`.
+/// Asks `peer` for a report without joining its cluster, and asks it to dial `call_back`.
 pub(crate) async fn probe(
     transport: &Transport,
     peer: &Peer,

@@ -1,12 +1,13 @@
-//! Hides what this node has bound, while its program hangs.
+//! Hides this node's bound state while the embedding program hangs.
 //!
-//! Owns when that is worth a new session. The end of the old session removes the state on all nodes, whichever release they run.
-//! `session/lost_bindings.rs` keeps it meanwhile. Invariant: a session that holds nothing is not replaced.
+//! Ending the session removes that state on all nodes, whichever release they run.
+//! `session/lost_bindings.rs` keeps a copy meanwhile. An empty session is never replaced.
 
 use super::Consensus;
 
 impl Consensus {
-    /// Replaces the session, and restores only what clients have bound. Tells whether this call began that.
+    /// Replaces the session, restoring only state bound to clients. Returns `true` if this call
+    /// started the replacement.
     pub(crate) fn hide_bound(&self) -> bool {
         let Some(session) = self.session() else { return false };
         let has_bound = self.shared.replica.state.with(|keyspace| {
@@ -16,7 +17,7 @@ impl Consensus {
         has_bound && self.shared.replica.state.pending.hide_bound()
     }
 
-    /// Restores what was hidden, before any later write. Tells whether anything was.
+    /// Restores the hidden state before any later write. Returns `true` if it was hidden.
     pub(crate) fn show_bound(&self) -> bool {
         self.shared.replica.state.pending.show_bound()
     }

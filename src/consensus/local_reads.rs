@@ -16,15 +16,17 @@ use crate::keyspace::{Answer, ELEMENTS_MAX, KeyStats, Notification, Seen, too_ma
 use crate::time::Timestamp;
 
 impl Consensus {
-    /// Answers requests that do not write from this node's state as it is, all from one instant. Linearizable only behind
-    /// [`Consensus::confirm_read`] or a write of the same caller, and only if nothing is overdue; see [`Consensus::look`].
+    /// Answers read-only requests from one instant of this node's state.
+    ///
+    /// Linearizable only after [`Consensus::confirm_read`] or a write by the same caller, and only
+    /// if no key is overdue; see [`Consensus::look`].
     #[must_use]
     pub fn read(&self, at: Timestamp, requests: &[Request]) -> Vec<Reply> {
         let answers = self.look(at, requests, &mut Seen::default());
         answers.into_iter().map(Answer::reply).collect()
     }
 
-    /// The same, with a notification of each key that a read looks for and does not find.
+    /// Like [`Consensus::read`], but also returns a notification for each key miss.
     #[must_use]
     pub fn read_with_misses(
         &self,
@@ -36,56 +38,61 @@ impl Consensus {
         (answers.into_iter().map(Answer::reply).collect(), seen.misses.unwrap_or_default())
     }
 
-    /// Looks at this node's state for the answers, which are still to be [completed](Consensus::complete), and notes what it comes
-    /// across. If a key was hidden that an entry under way may still keep, [`Consensus::pass`] and look again.
+    /// Reads the local state, and returns answers to pass to [`Consensus::complete`].
+    ///
+    /// Records misses and overdue keys in `seen`. An entry in flight may still extend an overdue
+    /// key, so in that case call [`Consensus::pass`] and read again.
     #[must_use]
     pub fn look(&self, at: Timestamp, requests: &[Request], seen: &mut Seen) -> Vec<Answer> {
         self.shared.replica.state.read(at, requests, seen)
     }
 
-    /// The hits and misses of this node's callers, and the keys that have expired here.
+    /// Returns this node's counts of hits, misses and expired keys.
     pub(crate) fn key_stats(&self) -> KeyStats {
         *self.shared.replica.state.tally.lock()
     }
 
-    /// Puts answers together that may have many elements, and lets other tasks run meanwhile.
+    /// Turns answers into replies, yielding to other tasks while it builds large ones.
     pub async fn complete(answers: Vec<Answer>) -> Vec<Reply> {
         complete(answers, ELEMENTS_MAX).await
     }
 
-    /// Waits until an entry is applied here that is appended from now on: whatever was under way is decided then, and the
-    /// replicated clock is at least what it was for a read that the same leader confirmed before.
+    /// Appends an empty entry and waits until this node has applied it.
+    ///
+    /// Afterwards, every entry that was in flight is decided, and the replicated clock has reached
+    /// the time of any read that the same leader confirmed earlier.
     ///
     /// # Errors
-    /// As for a write.
+    /// As [`Consensus::submit`].
     ///
     /// # Cancel safety
-    /// Safe.
+    /// Cancel safe.
     pub async fn pass(&self, deadline: Instant) -> Result<(), Error> {
         let no_op = Request::Transaction { watched: Vec::new(), operations: Vec::new() };
         self.submit_by(vec![no_op], deadline).await.map(drop)
     }
 
-    /// Tells whether one of these keys is there though its time has passed at `at`.
+    /// Returns `true` if any of `keys` has expired by `at` but is not yet removed.
     #[must_use]
     pub fn has_overdue(&self, at: Timestamp, database: u8, keys: &[Bytes]) -> bool {
         self.shared.replica.state.with(|keyspace| keyspace.has_overdue(at, database, keys))
     }
 
-    /// Begins to wait until streams of a database have new entries in this node's state.
+    /// Registers a wait for new entries in the given streams of this node's state.
     pub fn wait_for_streams(&self, database: u8, keys: impl Iterator<Item = Bytes>) -> StreamWait {
         self.shared.replica.state.readers.wait(database, keys)
     }
 
-    /// Puts the last ID of each stream in the place of `$` in a read.
+    /// Replaces each `$` in a stream read with the last ID of that stream.
     pub fn fix_last_ids(&self, operation: &mut Operation) {
         self.shared.replica.state.with(|keyspace| keyspace.fix_last_ids(operation));
     }
 
-    /// Unix time by the wall clock of this machine or, where that is far from what most voters have, by theirs. Absolute deadlines
-    /// follow it.
+    /// Returns the Unix time that absolute deadlines follow: this machine's wall clock, or that of
+    /// most voters if the two are far apart.
     pub async fn unix_time(&self) -> Timestamp {
-        // A client that asks a leader sees a clock that was just set, and so do the deadlines that it makes of the reply.
+        // On the leader, log a recent clock change first, so that deadlines which the client
+        // derives from the reply use the same clock.
         self.shared.requests.sync_unix_time().await;
         self.shared.replica.state.time.unix()
     }
@@ -93,13 +100,13 @@ impl Consensus {
 
 #[cfg(test)]
 impl Consensus {
-    /// How many clients of the cluster wait, and how many have not confirmed what they took.
+    /// Returns the numbers of blocked clients and of unconfirmed pops in the cluster.
     pub(crate) fn wait_counts(&self) -> (usize, usize) {
         self.shared.replica.state.with(|keyspace| (keyspace.waiting(), keyspace.unconfirmed()))
     }
 }
 
-/// Completes answers one after the other. Those behind which the replies have more than so many elements are errors instead.
+/// Builds the replies in order. A reply that takes the total over `elements_max` becomes an error.
 async fn complete(answers: Vec<Answer>, elements_max: usize) -> Vec<Reply> {
     let (mut replies, mut elements) = (Vec::with_capacity(answers.len()), 0_usize);
     for mut answer in answers {

@@ -1,8 +1,7 @@
 //! Raft consensus: one order of writes, linearizable reads on every node, and the choice of voters.
 //!
-//! Owns the `openraft` engine, this node's session, and the leader's other duties. Does not know
-//! ports or channels. Invariants: a reply comes only from an entry that this node has applied; no
-//! other module names the engine.
+//! Runs the `openraft` engine, this node's session and the leader's duties. A reply comes only from
+//! an entry that this node has applied. No other module uses `openraft`.
 //!
 //! ```text
 //!   submit ─► writer ─► way ─► feed ─► openraft ─► machine ─► state ─► pending ─► caller
@@ -111,35 +110,36 @@ use crate::keyspace::Limits;
 use crate::time::{Clock, Timestamp};
 use crate::transport::{Inbound, Transport};
 
-/// How long all members must support a feature level before an upgraded cluster rises to it by itself.
+/// How long all members must support a feature level before an upgraded cluster rises to it by
+/// itself.
 pub(crate) const LEVEL_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// What consensus is assembled from.
+/// The inputs of [`Consensus::start`].
 #[derive(Debug)]
 pub struct Parts {
     /// This node's settings.
     pub config: Config,
-    /// The cluster's times.
+    /// The cluster's heartbeat interval and timeouts.
     pub timing: Timing,
-    /// Who shall vote.
+    /// The settings for choosing voters.
     pub voting: Voting,
     /// The cluster's limits on values.
     pub limits: Limits,
-    /// What it keeps, and with that its id.
+    /// The node's log, snapshots and id.
     pub store: Store,
-    /// Where this node is reached.
+    /// This node's address and location.
     pub placement: Placement,
-    /// The way to other nodes.
+    /// The transport to other nodes.
     pub transport: Transport,
-    /// The most bytes of one submission; what the frames of the transport carry.
+    /// Maximum size of one submission in bytes. Must fit into a transport frame.
     pub submission_max: usize,
     /// The wall clock.
     pub clock: Clock,
     /// Fresh random bytes.
     pub rng_seed: [u8; 32],
-    /// This process's lock, and its look at those of the others.
+    /// The lock files that show which processes on this host are alive.
     pub host: Host,
-    /// Who watches, in tests; none in production.
+    /// A test hook that receives consensus events. `None` in production.
     pub witness: Option<Arc<dyn witness::Witness>>,
 }
 
@@ -149,9 +149,9 @@ pub struct Consensus {
     shared: Arc<Survival>,
     submissions: mpsc::Sender<Submission>,
     reads: mpsc::Sender<PendingRead>,
-    /// End with the last clone, or when consensus is stopped.
+    /// Background tasks, aborted on `stop` or when the last clone is dropped.
     tasks: Arc<Mutex<JoinSet<()>>>,
-    /// The first task that has ended; none should while the node lives.
+    /// Name of the first task that ended. No task should end while the node runs.
     ended: watch::Sender<Option<&'static str>>,
     notices: Arc<Mutex<Option<mpsc::Receiver<Notice>>>>,
 }
@@ -163,7 +163,6 @@ impl std::fmt::Debug for Consensus {
 }
 
 impl LocalSettings {
-    /// What the public parts of consensus stand for.
     fn from_parts(timing: &Timing, voting: &Voting, limits: Limits, submission_max: usize) -> Self {
         Self {
             configured: config::settings(timing, voting, limits.value_max),
@@ -177,7 +176,7 @@ impl LocalSettings {
     }
 }
 
-/// The settings with which a node starts, and for how long it keeps the promises of the process before it.
+/// Returns the initial settings, and a gate that honours the previous process's lease promises.
 fn restore_settings(
     log: &replica::log::LogStore,
     local: &LocalSettings,
@@ -186,7 +185,7 @@ fn restore_settings(
     match (log.is_used(), log.settings().filter(AdoptedSettings::is_valid)) {
         (false, _) => (configured, VoteGate::new(Duration::ZERO)),
         (true, Some(stored)) => (stored, VoteGate::new(PROMISE_MAX)),
-        // Release 0.2.0 promises as much as it is configured to.
+        // Written by release 0.2.0, whose promises last for the configured `election_max`.
         (true, None) => (
             configured,
             VoteGate::new(Timing::from_settings(&local.configured).election_max.max(PROMISE_MAX)),
@@ -195,7 +194,7 @@ fn restore_settings(
 }
 
 impl Consensus {
-    /// Starts this node's part, outside of any cluster yet: see [`Consensus::form_alone`] and
+    /// Starts consensus without joining a cluster. Continue with [`Consensus::form_alone`] or
     /// [`Consensus::step_towards_cluster`].
     ///
     /// # Errors
@@ -210,7 +209,7 @@ impl Consensus {
         Self::start_with(parts, local).await
     }
 
-    /// The same with all that a node brings to its cluster, in place of the times, voters and limits in `parts`.
+    /// Like [`Self::start`], but `local` overrides the timing, voting and limits in `parts`.
     pub(crate) async fn start_with(parts: Parts, local: LocalSettings) -> Result<Self, Error> {
         let Parts { config, store, placement, transport, clock, .. } = parts;
         let Store { node, log, snapshots } = store;
@@ -250,7 +249,7 @@ impl Consensus {
             rng: Mutex::new(StdRng::from_seed(parts.rng_seed)),
         };
         replica.publish_settings();
-        // Alone, it is the only one that could elect another leader.
+        // A sole voter has promised no lease to another node, so it may elect itself at once.
         if replica.voters().iter().any(|voter| *voter != node) {
             replica.gate.delay_elections(replica.raft());
         }
@@ -282,12 +281,12 @@ impl Consensus {
         serve::serve(Arc::clone(&self.shared), inbound).await;
     }
 
-    /// Notes where nodes are reached, by their own words; for those that came back under another address.
+    /// Sets the addresses that nodes advertise. They override those in the Raft membership.
     pub fn set_addresses(&self, addresses: BTreeMap<NodeId, SocketAddr>) {
         self.shared.replica.links.set_addresses(addresses);
     }
 
-    /// Forms a cluster of this node alone, unless it is back in one.
+    /// Forms a single-node cluster, unless this node has resumed an existing cluster.
     ///
     /// # Errors
     /// [`Error::Fatal`] when the engine refuses.
@@ -295,9 +294,10 @@ impl Consensus {
         formation::form_alone(&self.shared).await
     }
 
-    /// Takes one step towards being in a cluster: joins the one that `others` are in, or forms one when the
-    /// nodes that `expect` names wait for it. To be called every few hundred milliseconds; a member only
-    /// looks whether there is another cluster that it has to go to.
+    /// Tries to join the cluster of `others`, or to bootstrap one with the nodes in `expect`.
+    ///
+    /// Call this every few hundred milliseconds. A node that is already in a cluster only checks
+    /// whether it must yield to another.
     pub async fn step_towards_cluster(&self, others: &[Candidate], expect: Option<Expect>) {
         let current = self.shared.replica.links.formation();
         let arriving = others.iter().filter(|other| other.formation.is_none_or(|id| id == current));
@@ -309,29 +309,29 @@ impl Consensus {
         formation::step(&self.shared, others, expect).await;
     }
 
-    /// The cluster's time as far as this node knows it, for reads that need no confirmation.
+    /// Returns this node's estimate of the cluster time, for unconfirmed reads.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.shared.replica.state.time.now()
     }
 
-    /// The revision of this node's state; see [`crate::command::Watched`].
+    /// Returns the revision of this node's state; see [`crate::command::Watched`].
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.shared.replica.state.with(crate::keyspace::Keyspace::revision)
     }
 
-    /// Says what scripts may use while this node leads.
+    /// Sets the limits for scripts that run while this node leads.
     pub fn set_script_settings(&self, settings: ScriptSettings) {
         self.shared.requests.order.set_script_settings(settings);
     }
 
-    /// Ends the Lua script that runs at the leader; tells whether one does.
+    /// Kills the Lua script running on the leader. Returns `true` if there was one.
     pub async fn kill_script(&self) -> bool {
         self.shared.requests.kill_script().await
     }
 
-    /// How far this node's state has come.
+    /// Returns a handle that tracks how much of the log this node has applied.
     #[must_use]
     pub fn progress(&self) -> Progress {
         let State { pending, .. } = &*self.shared.replica.state;
@@ -344,7 +344,7 @@ impl Consensus {
         self.shared.replica.state.sessions()
     }
 
-    /// The nodes whose processes ran on this host and have died, while their sessions are open still.
+    /// Watches the dead processes of this host whose sessions are still open.
     #[must_use]
     pub fn dead(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.shared.dead.subscribe()
@@ -362,7 +362,7 @@ impl Consensus {
         &self.shared.requests.clients
     }
 
-    /// Where what the node must know comes out; taken a second time, nothing does.
+    /// Takes the receiver of [`Notice`]s. Later calls return a closed channel.
     #[must_use]
     pub fn notices(&self) -> mpsc::Receiver<Notice> {
         self.notices.lock().take().unwrap_or_else(|| mpsc::channel(1).1)
@@ -374,17 +374,18 @@ impl Consensus {
         &self.shared.replica.state.notifications
     }
 
-    /// The incarnation that this node is in, if it is in one.
+    /// Returns this node's formation, or `None` if it is in no cluster.
     #[must_use]
     pub fn formation(&self) -> Option<FormationId> {
         self.shared.replica.is_member().then(|| self.shared.replica.links.formation())
     }
 
-    /// Gives the lead and the vote of this node to others, while it goes on to work: requests, reads and waits are served
-    /// as before. Comes back when that is done, or when it cannot be done within 1.5 s and 25 round trips to the farthest node.
+    /// Transfers this node's leadership and vote to other nodes, while it keeps serving.
+    ///
+    /// Returns when done, or after 1.5 s plus 25 round trips to the farthest node.
     ///
     /// # Cancel safety
-    /// Safe; what was begun goes on.
+    /// Cancel safe. A transfer that has started continues.
     pub async fn hand_over(&self) {
         leave::hand_over(&self.shared.voters).await;
     }
@@ -394,41 +395,45 @@ impl Consensus {
         self.shared.voters.tracker.set_draining(nodes);
     }
 
-    /// Waits until the other processes of this host that take part have ended and neither vote nor have a session, and this node has a
-    /// leader: a node that is to be the last one has all that they answered then. Comes back after `most` at the latest.
+    /// Waits until the other nodes on this host have exited, or until `timeout` elapses.
+    ///
+    /// They must also have lost their votes and sessions, and this node must have a leader. It then
+    /// has every write that they acknowledged, and can safely be the last to stop.
     pub async fn outlast(&self, timeout: Duration) {
         leave::wait_until_last(&self.shared.voters, timeout).await;
     }
 
-    /// Leaves the group: hands over if that was not done before, and ends the session. Comes back
-    /// in bounded time, whether or not any node has answered.
+    /// Hands over if necessary, then ends the session. Returns in bounded time even if no node
+    /// replies.
     pub async fn leave(&self) {
         leave::leave(&self.shared.voters).await;
     }
 
-    /// Forms the cluster anew of this node alone, under the next epoch, with what this node has. For an operator who knows that
-    /// the majority is gone: what it had acknowledged and this node has not heard of is lost.
+    /// Restarts the cluster from this node's state, as the only voter of the next epoch.
+    ///
+    /// Use this only if the majority is gone for good. Acknowledged writes that have not reached
+    /// this node are lost.
     ///
     /// # Errors
-    /// [`Refusal::Led`] when this node, or one that answers it, has a leader with a quorum.
+    /// [`Refusal::Led`] if this node or a reachable peer has a leader with a quorum.
     pub async fn recover(&self) -> Result<Recovered, Refusal> {
         manual_recovery::recover(&self.shared, true).await
     }
 
-    /// Waits until the engine has failed; gives why. A node whose consensus has failed must stop.
+    /// Waits until consensus fails and returns the cause. The node must then stop.
     pub async fn failed(&self) -> Error {
         tasks::failed(&self.shared, &self.ended).await
     }
 
-    /// Stops the engine. Callers that wait are told so.
+    /// Stops the engine. Pending calls fail.
     pub async fn stop(&self) {
         self.tasks.lock().abort_all();
         self.shared.replica.state.notifications.close();
         if let Err(error) = self.shared.replica.raft().shutdown().await {
             tracing::warn!(%error, "consensus did not stop cleanly");
         }
-        // A node that was just given a vote may not know of it yet: without the leader's word, the others must be able to tell that
-        // it is dead, else they would wait for it for ever.
+        // This node may be a voter without knowing it yet. Unless the leader has released it, leave
+        // proof of its death, or the other voters could wait for it forever.
         let is_alone =
             self.shared.replica.voters().iter().all(|voter| *voter == self.shared.replica.node);
         self.shared.replica.links.host.release(is_alone || self.shared.voters.is_leave_confirmed());

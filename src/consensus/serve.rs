@@ -1,8 +1,8 @@
 //! Answers other members' requests: votes, heartbeats, entries, snapshots, read indexes, sessions,
 //! joins and forwarded writes.
 //!
-//! Invariants: Raft messages are accepted only from the same incarnation; bad input from a peer
-//! ends only that peer's stream.
+//! Raft messages are accepted only from the same formation. Bad input from a peer ends only that
+//! peer's stream.
 
 use std::sync::Arc;
 
@@ -26,9 +26,9 @@ use crate::consensus::voters::leave;
 use crate::ids::FormationId;
 use crate::transport::{Class, Inbound, serve_calls};
 
-/// How many calls of one peer are worked on at once.
+/// Maximum number of concurrent calls from one peer.
 const CALLS_MAX: usize = 256;
-/// How many AppendEntries of a stream wait for the engine's answer.
+/// Maximum number of AppendEntries per stream that await the engine's reply.
 const APPENDS_MAX: usize = 64;
 
 /// Serves one stream that a peer has opened, until it ends.
@@ -50,6 +50,7 @@ pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
     }
     let class = inbound.purpose.class;
     let serving = async {
+        // An empty node must not switch formations while this stream writes to its engine.
         let _guard = if matches!(class, Class::Append | Class::Snapshot) {
             let Some(guard) = shared.replica.pin_formation(formation).await else { return Ok(()) };
             Some(guard)
@@ -65,7 +66,7 @@ pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
             Class::Gossip | Class::Control | Class::Publish | Class::Tunnel => Ok(()),
         }
     };
-    // What a stream carries belongs to the incarnation that it was opened in.
+    // A stream's data is valid only in the formation in which it was opened.
     let result = tokio::select! {
         result = serving => result,
         () = shared.replica.links.wait_left(formation) => Ok(()),
@@ -78,8 +79,8 @@ pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
     }
 }
 
-/// Tells whether this node answers a leader or a candidate. One that must not vote never catches up as a learner, so no leader gives it
-/// a vote.
+/// Returns `true` if this node accepts Raft messages. A node that must not vote refuses them, so it
+/// never catches up as a learner and is never promoted.
 fn accepts_raft(shared: &Survival) -> bool {
     shared.replica.state.awaited_snapshot().is_none()
         && (shared.replica.local.policy.may_vote || shared.replica.votes())
@@ -115,7 +116,7 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
         Call::Probe { about, call_back } => shared.answer_probe(&about, call_back).await,
         Call::Resume { founder, from, next } => resume::answer(shared, founder, from, next).await,
         Call::Recover => {
-            // It must not end half done with the caller's stream.
+            // Spawned, so that a closed stream cannot cancel the recovery halfway.
             let done = tokio::spawn(manual_recovery::answer(Arc::clone(shared))).await;
             done.unwrap_or_else(|error| Answer::Refused { reason: error.to_string() })
         }
@@ -125,6 +126,7 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
         Call::Reformed { formation, node, placement } => {
             reform::handle_announcement(shared, formation, node, placement)
         }
+        // The calls above work across formations. Those below require the same formation.
         _ if !shared.replica.links.is_formation(formation) => Answer::Refused {
             reason: format!(
                 "another formation: {formation}, here {}",
@@ -178,7 +180,8 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
             Answer::Refused { reason: "back for too short a time to vote".to_owned() }
         }
         Call::Vote(mut request) => {
-            // A leader can have called for an election in the next term only.
+            // A transfer bypasses the lease promise. Honour it only for a later term, since a
+            // leader can only have requested an election after its own term.
             let term = shared.replica.log.vote().map_or(0, |vote| vote.leader_id.term);
             request.leadership_transfer &= request.vote.leader_id.term > term;
             match shared.replica.raft().vote(request).await {
@@ -239,7 +242,7 @@ async fn serve_append(
     inbound: Inbound,
 ) -> Result<(), crate::transport::Error> {
     let Inbound { mut sender, receiver, .. } = inbound;
-    // For each request that the engine has not answered yet: its vote, if this node is to commit its entries.
+    // One item per request in flight: its vote, if the leader has delegated the commit.
     let (commit, mut commits) = mpsc::channel(APPENDS_MAX);
     let reading = (Arc::clone(shared), receiver, commit);
     let requests = futures_util::stream::unfold(reading, |(shared, mut receiver, commit)| async {
@@ -264,11 +267,12 @@ async fn serve_append(
             shared.observers.contact.record_direct(|| shared.replica.log.vote());
         }
         sender.send(codec::encode(&result)).await?;
-        // Only behind the answer: the engine believes what a request says is committed even if it refuses the request.
+        // Commit only after the append has succeeded: the engine trusts `leader_commit` even in a
+        // request that it rejects.
         if let (Ok(Some(vote)), Ok(last)) = (commits.try_recv(), &result) {
             let (prev_log_id, leader_commit, entries) = (*last, *last, Vec::new());
             let committed = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
-            // A stopped engine ends the results too.
+            // If the engine has stopped, `results` ends too.
             let _stopped = raft.append_entries(committed).await;
         }
     }

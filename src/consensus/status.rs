@@ -1,6 +1,6 @@
 //! The status report of consensus, for operators and ports.
 //!
-//! No decision depends on it. Invariant: taking a report never waits.
+//! No decision depends on the report, and building it never waits.
 
 use std::collections::BTreeMap;
 
@@ -14,23 +14,23 @@ use crate::consensus::voters::tracker::LastDecision;
 use crate::ids::{FormationId, NodeId, Placement, SessionId};
 use crate::keyspace::{AllKeys, Keyspace, Owner, Size, Usage};
 
-/// What a node is in the Raft group.
+/// A node's role in the Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It leads.
+    /// The leader.
     Leader,
-    /// It votes and follows, or stands for election.
+    /// A voter that follows the leader or stands for election.
     Follower,
-    /// It follows without a vote.
+    /// A node that follows the log without a vote.
     Observer,
 }
 
 /// Consensus as this node sees it.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// What this node is.
+    /// This node's role.
     pub role: Role,
-    /// Who leads, as far as this node knows.
+    /// The leader, if this node knows of one.
     pub leader: Option<NodeId>,
     /// Raft's term.
     pub term: u64,
@@ -38,11 +38,11 @@ pub struct Status {
     pub applied: u64,
     /// The index of the last entry in this node's log.
     pub last_log: u64,
-    /// The term in which that entry was made.
+    /// The term of the last entry in this node's log.
     pub last_log_term: u64,
-    /// The incarnation; [`FormationId::NONE`] while there is none.
+    /// The current formation, or [`FormationId::NONE`].
     pub formation: FormationId,
-    /// Who votes.
+    /// The voters.
     pub voters: Vec<NodeId>,
     /// Every node in the group, learners included.
     pub members: BTreeMap<NodeId, Placement>,
@@ -50,25 +50,25 @@ pub struct Status {
     pub session: Option<SessionId>,
     /// How many sessions are open in the cluster.
     pub sessions: usize,
-    /// How many keys, fields, members and shares each session has bound; those with none are left out.
+    /// Number of keys, fields, members and shares bound to each session that has any.
     pub bound: BTreeMap<SessionId, usize>,
     /// How many clients of the cluster wait for an element of a list.
     pub waiting: usize,
     /// Why there is no leader, if that is known.
     pub halted: Option<String>,
-    /// Why the cluster was last formed anew, if this node did it.
+    /// The reason for the last new formation, if this node started it.
     pub origin: Option<String>,
     /// Entries and bytes in this node's log.
     pub log: (usize, usize),
-    /// The node that feeds this one, if it does not vote.
+    /// The source that relays the log to this node, if it is an observer.
     pub follows: Option<NodeId>,
-    /// How far this node is behind the one that feeds it; zero if it votes.
+    /// This node's lag behind its source. Zero for a voter.
     pub lag: Lag,
-    /// How many chunks of snapshots, of about 1 MiB each, this node got from its sources.
+    /// Number of snapshot chunks, about 1 MiB each, received from sources.
     pub chunks: u64,
-    /// How many nodes this one feeds.
+    /// Number of nodes that this node relays the log to.
     pub feeds: usize,
-    /// What the manager of voters decided last, on the leader.
+    /// The voter manager's last decision, on the leader.
     pub decision: Option<LastDecision>,
 }
 
@@ -79,8 +79,8 @@ impl Consensus {
         self.shared.observers.leader().map(|(leader, _)| leader)
     }
 
-    /// Tells whether there was a sign within the session timeout of a leader that a majority follows: that it has renewed this
-    /// node's session or, if this node leads, that a majority has answered.
+    /// Returns `true` if this node's session was renewed within the session timeout or, on the
+    /// leader, if a majority has replied within that time.
     #[must_use]
     pub fn is_in_contact(&self) -> bool {
         let shared = &self.shared;
@@ -96,13 +96,13 @@ impl Consensus {
         shared.requests.last_renewal.lock().elapsed() <= timeout
     }
 
-    /// How many keys each database has, as far as this node has applied the log.
+    /// Returns the key counts of each database in this node's state.
     #[must_use]
     pub fn sizes(&self) -> Vec<Size> {
         self.shared.replica.state.with(Keyspace::sizes)
     }
 
-    /// The size of the state and its limit, as far as this node has applied the log.
+    /// Returns the size of this node's state and its limit.
     #[must_use]
     pub fn usage(&self) -> Usage {
         self.shared.replica.state.with(Keyspace::usage)
@@ -117,36 +117,36 @@ impl Consensus {
             .map_or(u64::MAX, |it| it.capacity.state_max)
     }
 
-    /// Shares all keys of this moment.
+    /// Returns a snapshot of all keys that shares its data with the state.
     pub(crate) fn all_keys(&self) -> AllKeys {
         self.shared.replica.state.with(Keyspace::all_keys)
     }
 
-    /// How many keys of each type there are, as far as this node has applied the log.
+    /// Returns the number of keys of each type in this node's state.
     #[must_use]
     pub fn kinds(&self) -> BTreeMap<&'static str, usize> {
         self.shared.replica.state.with(Keyspace::kinds)
     }
 
-    /// Who owns what of a key: see [`Keyspace::owners`].
+    /// Returns the owners of a key and of its parts; see [`Keyspace::owners`].
     #[must_use]
     pub fn owners(&self, database: u8, key: &[u8]) -> Vec<(Option<Bytes>, Vec<Owner>)> {
         self.shared.replica.state.with(|keyspace| keyspace.owners(database, key))
     }
 
-    /// Tells whether a node has said within the last minute that it leaves.
+    /// Returns `true` if `node` has announced within the last minute that it is leaving.
     #[must_use]
     pub fn has_left(&self, node: NodeId) -> bool {
         self.shared.voters.tracker.lock().leavers.contains_key(&node)
     }
 
-    /// The latest changes that the manager of voters made on this node, the oldest first.
+    /// Returns the voter manager's latest changes on this node, oldest first.
     #[must_use]
     pub fn decisions(&self) -> Vec<LastDecision> {
         self.shared.voters.tracker.decisions()
     }
 
-    /// Takes a report.
+    /// Returns the current status.
     #[must_use]
     pub fn status(&self) -> Status {
         let shared = &self.shared;

@@ -23,14 +23,14 @@ use super::survival::shared::Survival;
 use super::survival::{census, deaths, proof, recovery, retiming};
 use super::voters::manager;
 
-/// What the tasks take their work from.
+/// The receiving ends of the tasks' work queues.
 pub(super) struct Inboxes {
     pub(super) submissions: mpsc::Receiver<Submission>,
     pub(super) reads: mpsc::Receiver<PendingRead>,
     pub(super) read_indexes: mpsc::Receiver<IndexWaiter>,
 }
 
-/// Tells that a task has ended, by itself or by a panic.
+/// Reports on drop that a task has returned or panicked.
 struct ExitGuard {
     task: &'static str,
     ended: watch::Sender<Option<&'static str>>,
@@ -49,7 +49,7 @@ impl Drop for ExitGuard {
     }
 }
 
-/// Starts all tasks. They end when the set is dropped; `ended` tells of the first that ends before.
+/// Spawns all tasks. Dropping the set aborts them. `ended` names the first task to exit.
 pub(super) fn start(
     shared: &Arc<Survival>,
     submissions: &mpsc::Sender<Submission>,
@@ -86,7 +86,7 @@ pub(super) fn start(
     tasks
 }
 
-/// Waits until the engine or a task has failed; gives why.
+/// Waits until the engine or a task fails, and returns the cause.
 pub(super) async fn failed(
     shared: &Survival,
     ended: &watch::Sender<Option<&'static str>>,
@@ -96,6 +96,7 @@ pub(super) async fn failed(
     let mut phase = phases.borrow_and_update().clone();
     let mut metrics = shared.replica.raft().server_metrics();
     loop {
+        // Read before the phase: if that is unchanged, the engine was not stopped on purpose.
         let running = shared.replica.check_running();
         let current = phases.borrow_and_update().clone();
         if current != phase {
@@ -113,7 +114,7 @@ pub(super) async fn failed(
         let is_running = matches!(phase, Phase::Running(_));
         tokio::select! {
             changed = metrics.changed(), if is_running => {
-                // The reports of an engine that is replaced end.
+                // Replacing the engine also closes its metrics, but is no failure.
                 if changed.is_err() && *shared.replica.engines.phase.borrow() == phase {
                     return root_cause(shared, Error::Stopped);
                 }
@@ -129,7 +130,7 @@ pub(super) async fn failed(
     }
 }
 
-/// The disk's failure, if that is behind another one.
+/// Returns the disk's error if it has failed, and `error` otherwise.
 fn root_cause(shared: &Survival, error: Error) -> Error {
     disk_error(&shared.replica.log, &shared.replica.snapshots).unwrap_or(error)
 }

@@ -1,4 +1,4 @@
-//! Gives the node its copy of the users, and lets it wait until all nodes have a change.
+//! This node's copy of the users, and waiting until a change has reached all nodes.
 //!
 //! `keyspace/users.rs` stores the users, and `node/users.rs` decides whether the copy is current.
 //! Invariant: the copy changes before any reply or read that follows the change in the log.
@@ -18,16 +18,15 @@ use super::replica::wire::{Answer, Call};
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Consensus {
-    /// This node's copy of the users.
     pub(crate) fn users(&self) -> &watch::Sender<KnownUsers> {
         &self.shared.replica.state.users
     }
 
-    /// Waits until each node with a session has applied all that is committed. Gives the names of those that did not say so in time.
-    /// Only for level 3 and above.
+    /// Waits until every node with a session has applied all committed entries. Returns the names
+    /// of the nodes that did not confirm in time. Requires feature level 3.
     pub(crate) async fn wait_all_applied(&self) -> Vec<String> {
         let replica = &self.shared.replica;
-        // A reply can come before this node's index has moved.
+        // A write's reply can arrive before the applied index includes that write.
         let _unconfirmed = self.confirm_read().await;
         let index = replica.state.applied_index();
         let peers = replica.state.sessions().borrow().clone();

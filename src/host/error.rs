@@ -1,32 +1,29 @@
-//! Why a lock cannot be taken.
-//!
-//! Invariant: each variant says what the operator must change.
+//! Errors of lock files and their folders.
 
 use std::path::PathBuf;
 
 use crate::ids::NodeId;
 
-/// Why a lock is not to be had.
+/// An error from acquiring or inspecting a host lock.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The folder or a file in it cannot be used. The operator must change that, or name another
-    /// folder.
+    /// The folder or a file in it is unusable. Fix it, or configure another folder.
     #[error("lock folder {}: {source}", folder.display())]
     Folder {
         /// The folder.
         folder: PathBuf,
-        /// What the system says.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// Another user could make the dead look alive or the living dead. Name another folder.
+    /// Another user could tamper with the lock files. Configure another folder.
     #[error("lock folder {} {what}", folder.display())]
     Unsafe {
         /// The folder.
         folder: PathBuf,
-        /// What is wrong with it.
+        /// The reason why the folder is unsafe.
         what: &'static str,
     },
-    /// A process runs under this id already. Stop one of the two.
+    /// Another process is already running with this node id. Stop one of the two.
     #[error("a living process holds node {node} already")]
     Held {
         /// The node.

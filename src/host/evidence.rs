@@ -1,33 +1,32 @@
-//! What a host's locks prove about a node.
+//! The facts that a host's lock and claim files prove about a node.
 //!
 //! Invariant: any doubt counts as unknown.
 
 use crate::ids::{FormationId, NodeId};
 
-/// What is known of the process of a node.
+/// The state of a node's process, as proven by its lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Evidence {
-    /// It lives on this host; it may be stopped, or cut off.
+    /// The process exists on this host, though it may be suspended or unreachable.
     Alive,
-    /// It lived on this host and has ended for certain. A node with data on disk may have started again on another host since.
+    /// The process ran on this host and has exited. A durable node may have restarted elsewhere.
     Dead {
-        /// Whether it keeps its data on disk, so that it may come back with it.
+        /// Whether the node keeps its data on disk and may restart with it.
         is_durable: bool,
     },
-    /// Nothing: it runs elsewhere, never ran, or left cleanly.
+    /// The node runs on another host, never ran, or left cleanly.
     Unknown,
 }
 
-/// The word of a process that it goes on alone from an incarnation, since the other one that it
-/// needs does not answer.
+/// A record that a process continues a formation alone because the other voter is unresponsive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// The incarnation that it goes on as.
+    /// The formation that the claimant starts.
     pub next: FormationId,
-    /// Who made it.
+    /// The claimant.
     pub by: NodeId,
-    /// Whom it was made against.
+    /// The unresponsive node that the claim excludes.
     pub other: NodeId,
-    /// Whether others may have the state of who made it, so that not all of it dies with that process.
+    /// Whether other nodes may hold the claimant's state, so that it can outlive the claimant.
     pub is_shared: bool,
 }

@@ -1,8 +1,7 @@
-//! A folder that only this user can change, with atomic file writes and locks that processes take
-//! in turn.
+//! A private folder with atomic file writes and named inter-process locks.
 //!
-//! Does not know what the files mean. Invariant: a held lock belongs to the file that its name
-//! currently refers to, so removing a file never splits the waiting processes into two groups.
+//! Invariant: a lock is granted only on the file that its name currently refers to, so removing a
+//! file never splits the waiting processes into two groups.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
@@ -11,67 +10,66 @@ use std::path::{Path, PathBuf};
 use super::temp_file::create_new;
 use super::{Error, Place, lock_file};
 
-/// The most bytes of a file that are read.
 const READ_BYTES_MAX: u64 = 4096;
 
-/// A folder that this user alone can change.
+/// A folder that only the current user can modify.
 #[derive(Clone, Debug)]
 pub struct Folder(PathBuf);
 
-/// A turn, until it is dropped or the process ends.
+/// A guard for a named lock, released on drop or when the process exits.
 #[derive(Debug)]
 pub struct Turn(#[expect(dead_code, reason = "it is held, not used")] File);
 
-/// How a turn is taken.
+/// The mode of a named lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Share {
-    /// By one at a time.
+    /// An exclusive lock.
     Alone,
-    /// By any number of processes at a time, while none has it alone.
+    /// A shared lock.
     Together,
 }
 
 impl Folder {
-    /// Makes the folder at `path` if it is not there, for this user alone. The one that it is in must be there.
+    /// Opens the folder at `path`, creating it with owner-only access. Its parent must exist.
     ///
     /// # Errors
-    /// When it cannot be made, or when others can change what is in it.
+    /// Fails if the folder cannot be created, or if other users can modify it.
     pub fn open(path: &Path) -> Result<Self, Error> {
         lock_file::ensure_private(path)?;
         Ok(Self(path.to_owned()))
     }
 
-    /// Where it is.
+    /// Returns the folder's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.0
     }
 
-    /// This folder as the place where processes hold their locks.
+    /// Returns this folder as a location for node locks.
     #[must_use]
     pub fn place(&self) -> Place {
         Place::Folder(self.0.clone())
     }
 
-    /// Writes a file that this user alone can read, in place of the one of that name.
+    /// Atomically creates or replaces a file that only the current user can read.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// Fails on an I/O error.
     pub fn write(&self, name: &str, text: &str) -> Result<(), Error> {
         let (temporary, mut file) = create_new(&self.0).map_err(self.io_error())?;
         let result = file.write_all(text.as_bytes());
         let result = result.and_then(|()| fs::rename(&temporary, self.0.join(name)));
         if result.is_err() {
-            // What cannot be removed is cleared away some day.
+            // Best effort: a later sweep removes leftovers.
             let _ignored = fs::remove_file(&temporary);
         }
         result.map_err(self.io_error())
     }
 
-    /// Reads the first 4 KiB of a file; none where there is none.
+    /// Reads the first 4 KiB of a file. Returns `None` if it does not exist.
     ///
     /// # Errors
-    /// When the system refuses, or they are no text.
+    /// Fails on an I/O error or invalid UTF-8.
     pub fn read(&self, name: &str) -> Result<Option<String>, Error> {
         let file = match File::open(self.0.join(name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -82,10 +80,10 @@ impl Folder {
         Ok(Some(text))
     }
 
-    /// Removes a file, if it is there.
+    /// Removes a file if it exists.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// Fails on an I/O error.
     pub fn remove(&self, name: &str) -> Result<(), Error> {
         match fs::remove_file(self.0.join(name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -93,10 +91,10 @@ impl Folder {
         }
     }
 
-    /// Lists the names in it that are text.
+    /// Lists the folder's entries, skipping names that are not valid UTF-8.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// Fails on an I/O error.
     pub fn names(&self) -> Result<Vec<String>, Error> {
         let entries = fs::read_dir(&self.0).map_err(self.io_error())?;
         let name =
@@ -105,10 +103,10 @@ impl Folder {
         Ok(names.into_iter().flatten().collect())
     }
 
-    /// Takes the turn of that name if it is free now.
+    /// Tries to acquire the lock `name` without blocking. Returns `None` if it is unavailable.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// Fails on an I/O error.
     pub fn turn(&self, name: &str, share: Share) -> Result<Option<Turn>, Error> {
         let path = self.0.join(name);
         let mut options = OpenOptions::new();
@@ -123,6 +121,7 @@ impl Folder {
             Err(TryLockError::Error(error)) => return Err(self.io_error()(error)),
             Ok(()) => {}
         }
+        // The file may have been removed or replaced between opening and locking it.
         let is_current = is_at(&file, &path).map_err(self.io_error())?;
         Ok(is_current.then_some(Turn(file)))
     }
@@ -132,7 +131,7 @@ impl Folder {
     }
 }
 
-/// Tells whether `path` leads to `file` still.
+/// Returns `true` if `path` still refers to `file`.
 #[cfg(unix)]
 fn is_at(file: &File, path: &Path) -> io::Result<bool> {
     use std::os::unix::fs::MetadataExt;
@@ -143,13 +142,14 @@ fn is_at(file: &File, path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Returns whether `path` still leads to `file`.
+/// Returns `true` if `path` still refers to `file`.
 #[cfg(windows)]
 fn is_at(file: &File, path: &Path) -> io::Result<bool> {
     use io::ErrorKind::{NotFound, PermissionDenied};
     use same_file::Handle;
     match Handle::from_path(path) {
-        // Some file systems keep the name of a removed file while it is open, and deny access to it.
+        // Some file systems keep the name of a removed file while it is open, and deny access to
+        // it.
         Err(error) if matches!(error.kind(), NotFound | PermissionDenied) => Ok(false),
         current => Ok(current? == Handle::from_file(file.try_clone()?)?),
     }

@@ -4,9 +4,8 @@
 //! quorate 1 <LF> boot <id of the boot of this machine> <LF> durable yes|no <LF>     then, once found dead: dead <LF>
 //! ```
 //!
-//! Creates, checks and removes them. Invariants: a file is written and locked under a temporary
-//! name, then renamed; a file proves nothing if it is empty, from another boot, or from another
-//! machine on a shared disk.
+//! Invariants: a file is written and locked under a temporary name, then renamed. It proves nothing
+//! if it is empty, from another boot, or from another machine on a shared disk.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -20,11 +19,10 @@ use super::{Claim, Error, Evidence, claims};
 use crate::ids::{FormationId, NodeId};
 
 const EXTENSION: &str = "lock";
-/// The most bytes of a lock file that are read.
 const READ_BYTES_MAX: u64 = 512;
 const FIRST_LINE: &str = "quorate 1";
 const DEAD_LINE: &str = "dead";
-/// Stands for the boot where the system names none.
+/// Placeholder for systems that have no boot id.
 pub(super) const NO_BOOT_ID: &str = "unknown";
 
 /// The locked file of one node.
@@ -34,9 +32,9 @@ pub(super) struct LockFile {
     folder: PathBuf,
     path: PathBuf,
     boot: String,
-    /// None once it was let go.
+    /// `None` after release.
     file: Mutex<Option<File>>,
-    /// The claim by which this process goes on, while no other process can have its state.
+    /// The path of this process's claim, until its state is shared with another node.
     unshared_claim: Mutex<Option<PathBuf>>,
 }
 
@@ -51,12 +49,13 @@ impl LockFile {
         }
         sweep(folder, &boot);
         let (temporary, mut file) = create_new(folder).map_err(io_error)?;
+        // Lock before renaming: an unlocked file under the final name would read as a death.
         let result = file.lock().and_then(|()| {
             file.write_all(contents(&boot, is_durable).as_bytes())?;
             fs::rename(&temporary, &path)
         });
         if let Err(source) = result {
-            // What cannot be removed is cleared away some day.
+            // Best effort: a later sweep removes leftovers.
             let _ignored = fs::remove_file(&temporary);
             return Err(io_error(source));
         }
@@ -68,7 +67,7 @@ impl LockFile {
         probe(&path_of(&self.folder, node), &self.boot)
     }
 
-    /// Empties the file. Removing it could hit the file of a process that has just started.
+    /// Truncates the file. Removing it by name could delete the lock of a newly started process.
     pub(super) fn invalidate(&self, node: NodeId) -> Result<(), Error> {
         let file = match OpenOptions::new().write(true).open(path_of(&self.folder, node)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -131,7 +130,7 @@ impl LockFile {
         if let Ok(Some(claim)) = claims::read(&path)
             && claim.other == self.node
         {
-            // One that stays is cleared away some day.
+            // Best effort: a later sweep removes leftovers.
             let _ignored = fs::remove_file(path);
         }
     }
@@ -140,7 +139,7 @@ impl LockFile {
         |source| Error::Folder { folder: self.folder.clone(), source }
     }
 
-    /// Writes the first line again, so that the file is young.
+    /// Updates the modification times of the lock file and of the claims still in use.
     pub(super) fn renew(&self) -> io::Result<()> {
         claims::renew(&self.folder, |node| self.evidence(node))?;
         match &mut *self.file.lock() {
@@ -168,13 +167,12 @@ impl LockFile {
         let file = self.file.lock().take();
         let has_unshared_claim = self.unshared_claim.lock().is_some();
         if file.is_some() && is_leave_confirmed && !has_unshared_claim {
-            // One that stays says that the node is dead, which it is.
+            // If removal fails, the file correctly reports the node as dead.
             let _ignored = fs::remove_file(&self.path);
         }
     }
 }
 
-/// Tells whether a living process holds the lock of `node`.
 pub(super) fn is_held(folder: &Path, node: NodeId) -> io::Result<bool> {
     let file = match File::open(path_of(folder, node)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
@@ -187,12 +185,13 @@ pub(super) fn is_held(folder: &Path, node: NodeId) -> io::Result<bool> {
     }
 }
 
-/// Tells whether the file of `node` is there and does not name this boot. A power cut may have left it empty.
+/// Returns `true` if the file of `node` exists but lacks this boot id. A power cut may have emptied
+/// it.
 pub(super) fn is_from_earlier_boot(folder: &Path, node: NodeId) -> bool {
     let (Ok(file), Ok(boot)) = (File::open(path_of(folder, node)), boot_id()) else {
         return false;
     };
-    // Without a boot id, any file may be.
+    // Without a boot id, any file may be from an earlier boot.
     boot == NO_BOOT_ID || !read(&file).unwrap_or_default().has_boot_id(&boot)
 }
 
@@ -200,11 +199,12 @@ fn path_of(folder: &Path, node: NodeId) -> PathBuf {
     folder.join(format!("{node}.{EXTENSION}"))
 }
 
-/// Judges the file at `path`. Whatever goes wrong proves nothing.
+/// Probes the lock at `path`. Any error yields [`Evidence::Unknown`].
 fn probe(path: &Path, boot: &str) -> Evidence {
     let Ok(file) = File::open(path) else {
         return Evidence::Unknown;
     };
+    // Probe with a shared lock, so that concurrent probes do not mistake each other for the owner.
     match file.try_lock_shared() {
         Err(TryLockError::WouldBlock) => Evidence::Alive,
         Err(TryLockError::Error(_)) => Evidence::Unknown,
@@ -218,7 +218,6 @@ fn probe(path: &Path, boot: &str) -> Evidence {
     }
 }
 
-/// What a lock file says.
 #[derive(Debug, Default)]
 struct LockContents {
     boot: Option<String>,
@@ -269,7 +268,7 @@ fn read(file: &File) -> io::Result<LockContents> {
     Ok(parsed)
 }
 
-/// Makes the folder, or sees to it that no other user can change what is in it.
+/// Creates the folder if needed, and checks that no other user can modify it.
 pub(super) fn ensure_private(folder: &Path) -> Result<(), Error> {
     let io_error = |source| Error::Folder { folder: folder.to_owned(), source };
     #[cfg_attr(not(unix), expect(unused_mut, reason = "it has no mode there"))]
@@ -291,7 +290,7 @@ pub(super) fn ensure_private(folder: &Path) -> Result<(), Error> {
         use std::os::unix::fs::MetadataExt;
         let (path, file) = create_new(folder).map_err(io_error)?;
         let owner = file.metadata().map(|owner| owner.uid());
-        // What cannot be removed is cleared away some day.
+        // Best effort: a later sweep removes leftovers.
         let _ignored = fs::remove_file(path);
         if metadata.uid() != owner.map_err(io_error)? {
             return reject("belongs to another user");
@@ -309,7 +308,7 @@ pub(super) fn default_folder() -> Result<PathBuf, Error> {
     let name = {
         use std::os::unix::fs::MetadataExt;
         let io_error = |source| Error::Folder { folder: temporary.clone(), source };
-        // A file of one's own tells who one is.
+        // The owner of a new file is the current user.
         let (path, file) = create_new(&temporary).map_err(io_error)?;
         let owner = file.metadata().map(|owner| owner.uid());
         let _ignored = fs::remove_file(path);
@@ -320,7 +319,7 @@ pub(super) fn default_folder() -> Result<PathBuf, Error> {
     Ok(temporary.join(name))
 }
 
-/// Tells which boot of which machine this is, where the system tells it.
+/// Returns the machine's boot id, or [`NO_BOOT_ID`] if the OS provides none.
 pub(super) fn boot_id() -> io::Result<String> {
     match fs::read_to_string("/proc/sys/kernel/random/boot_id") {
         Ok(id) => Ok(id.trim().to_owned()),
@@ -329,8 +328,8 @@ pub(super) fn boot_id() -> io::Result<String> {
     }
 }
 
-/// Removes the files of those who have been dead for long: one is marked when it is first found dead, and removed when the
-/// mark is a day old. A file of another boot goes a day after that boot.
+/// Removes stale files. An unlocked file unmodified for a day is marked dead, and removed a day
+/// later. A file from another boot is removed without being marked first.
 fn sweep(folder: &Path, boot: &str) {
     let Ok(entries) = fs::read_dir(folder) else {
         return;
@@ -345,7 +344,7 @@ fn sweep(folder: &Path, boot: &str) {
         }
     };
     for path in entries.filter_map(|entry| Some(entry.ok()?.path())) {
-        // One that cannot be cleared away is left where it is.
+        // Best effort: the next sweep retries.
         let _ignored = if claims::is_claim(&path) {
             claims::remove_if_stale(&path, |node| probe(&path_of(folder, node), boot))
         } else if is_ours(&path) {

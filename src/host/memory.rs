@@ -1,7 +1,6 @@
 //! A host in memory, for tests and simulations. Its processes die on request.
 //!
-//! Gives the same evidence and claims as the folder, without files. Invariant: a node is dead only
-//! after [`MemoryHost::kill`] or a release.
+//! Behaves like a lock folder. A node is dead after [`MemoryHost::kill`], a release or a drop.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +14,7 @@ use crate::ids::{FormationId, NodeId};
 struct Process {
     is_durable: bool,
     is_alive: bool,
-    /// The number of its hold on this host; an earlier hold has no say.
+    /// Identifies the current lock, so that releasing an earlier one has no effect.
     generation: u64,
 }
 
@@ -23,9 +22,8 @@ struct Process {
 struct Inner {
     processes: BTreeMap<NodeId, Process>,
     boot: Option<u64>,
-    /// How many holds were taken.
     last_generation: u64,
-    /// By the incarnation that they are over.
+    /// Keyed by the claimed formation.
     claims: BTreeMap<FormationId, Claim>,
 }
 
@@ -33,7 +31,6 @@ struct Inner {
 #[derive(Clone, Debug, Default)]
 pub struct MemoryHost(Arc<Mutex<Inner>>);
 
-/// One node's hold.
 #[derive(Debug)]
 pub(super) struct MemoryLock {
     host: MemoryHost,
@@ -42,7 +39,7 @@ pub(super) struct MemoryLock {
 }
 
 impl MemoryHost {
-    /// A host without any lock, in the boot of this number.
+    /// Creates a host with the given boot id and no locks.
     #[must_use]
     pub fn booted(boot: u64) -> Self {
         Self(Arc::new(Mutex::new(Inner { boot: Some(boot), ..Inner::default() })))
@@ -68,7 +65,7 @@ impl MemoryHost {
         self.0.lock().processes.get(&node).is_some_and(|process| process.is_alive)
     }
 
-    /// Makes the process of `node` dead, as the others see it.
+    /// Marks the process of `node` as dead.
     pub fn kill(&self, node: NodeId) {
         if let Some(process) = self.0.lock().processes.get_mut(&node) {
             process.is_alive = false;

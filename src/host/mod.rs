@@ -1,10 +1,8 @@
-//! Tells which processes of this host are alive. Each holds a lock that the kernel releases when
-//! the process dies.
+//! Detects which processes of this host are alive, using locks that the kernel releases on exit.
 //!
-//! Owns the lock files, the evidence that they give, the claims of processes that continue alone,
-//! and their folders. Does not know Raft. Invariants: a process reported dead has certainly ended;
-//! a file is locked before it gets a node's name, so a start is never mistaken for a death; any
-//! doubt counts as unknown; each incarnation has at most one claim.
+//! A process reported dead has certainly exited; any doubt counts as unknown. A file is locked
+//! before it gets a node's name, so a start is never mistaken for a death. Each formation has at
+//! most one takeover claim.
 
 mod claims;
 mod error;
@@ -34,11 +32,13 @@ pub enum Place {
     Folder(PathBuf),
     /// A host that exists in a test or simulation only.
     Memory(MemoryHost),
-    /// Nowhere: of no node anything is known.
+    /// No locks are used, so the state of every node is unknown.
     Nowhere,
 }
 
-/// One node's hold, and its look at the others. Cheap to clone; the lock goes with the last clone, or with the process.
+/// A node's lock, and its access to the other locks of its host.
+///
+/// Cheap to clone. The lock is released when the last clone is dropped or the process exits.
 #[derive(Clone, Debug)]
 pub struct Host(Arc<Backend>);
 
@@ -50,19 +50,18 @@ enum Backend {
 }
 
 impl Place {
-    /// The folder that the processes of one user share unless another is configured: `quorate-<user id>` in the folder for
-    /// temporary files.
+    /// Returns the default lock folder: `quorate-<user id>` in the temporary directory.
     ///
     /// # Errors
-    /// When no file can be made there, by which the user's id is learnt.
+    /// Fails if the probe file that reveals the user id cannot be created.
     pub fn default_folder() -> Result<PathBuf, Error> {
         lock_file::default_folder()
     }
 
-    /// Takes the lock of `node` for this process. `is_durable` tells others whether it may come back after its death.
+    /// Acquires the lock of `node`. `is_durable` tells other processes that the node may restart.
     ///
     /// # Errors
-    /// When the folder cannot be used or may be changed by another user, or when a living process holds the node.
+    /// Fails if the folder is unusable or writable by another user, or if the lock is already held.
     pub fn hold(&self, node: NodeId, is_durable: bool) -> Result<Host, Error> {
         let backend = match self {
             Self::Folder(folder) => {
@@ -74,10 +73,10 @@ impl Place {
         Ok(Host(Arc::new(backend)))
     }
 
-    /// Tells whether a living process of this host holds the lock of `node`. Cost: opens one file.
+    /// Returns `true` if a live process of this host holds the lock of `node`. Opens one file.
     ///
     /// # Errors
-    /// When it cannot be told.
+    /// Fails if the lock file cannot be opened or probed.
     pub fn is_held(&self, node: NodeId) -> Result<bool, Error> {
         match self {
             Self::Folder(folder) => lock_file::is_held(folder, node)
@@ -87,7 +86,7 @@ impl Place {
         }
     }
 
-    /// Names this boot of the machine, where the system tells it.
+    /// Returns the machine's boot id, if the OS provides one.
     pub(crate) fn boot_id(&self) -> Option<String> {
         match self {
             Self::Folder(_) => lock_file::boot_id().ok().filter(|id| id != lock_file::NO_BOOT_ID),
@@ -96,7 +95,7 @@ impl Place {
         }
     }
 
-    /// Returns whether `node` may have left a lock file before the machine was last started. Cost: opens one file.
+    /// Returns `true` if `node` has a lock file that may predate this boot. Opens one file.
     pub(crate) fn is_from_earlier_boot(&self, node: NodeId) -> bool {
         match self {
             Self::Folder(folder) => lock_file::is_from_earlier_boot(folder, node),
@@ -106,13 +105,13 @@ impl Place {
 }
 
 impl Host {
-    /// A hold on nothing, which knows nothing.
+    /// Returns a handle that holds no lock and reports every node as unknown.
     #[must_use]
     pub fn nowhere() -> Self {
         Self(Arc::new(Backend::Disabled))
     }
 
-    /// Tells what is known of the process of `node`. Cost: opens one file.
+    /// Returns what the lock of `node` proves about its process. Opens one file.
     #[must_use]
     pub fn evidence(&self, node: NodeId) -> Evidence {
         match &*self.0 {
@@ -122,14 +121,13 @@ impl Host {
         }
     }
 
-    /// Tells whether `node` kept its data in memory and has left a lock file of another boot. That proves its end only if it ran on this
-    /// machine: the folder may be a copy, or be shared.
+    /// Returns `true` if an in-memory `node` left a lock file with a different boot id. This proves
+    /// its exit only if it ran on this machine, since the folder may be copied or shared.
     pub(crate) fn is_from_other_boot(&self, node: NodeId) -> bool {
         matches!(&*self.0, Backend::File(file) if file.is_from_other_boot(node))
     }
 
-    /// Makes the lock of a dead process of `node` prove nothing from now on, for all processes of this host: the node runs
-    /// elsewhere. A lock that is held stays as it is.
+    /// Invalidates the stale lock file of a node that now runs elsewhere. A held lock is untouched.
     pub(crate) fn invalidate(&self, node: NodeId) -> Result<(), Error> {
         match &*self.0 {
             Backend::File(file) => file.invalidate(node),
@@ -150,7 +148,7 @@ impl Host {
         }
     }
 
-    /// Tells whether `node` is a living process of this host that keeps its data in memory alone.
+    /// Returns `true` if `node` is a live process of this host that keeps its data only in memory.
     #[must_use]
     pub fn is_in_memory(&self, node: NodeId) -> bool {
         match &*self.0 {
@@ -160,12 +158,13 @@ impl Host {
         }
     }
 
-    /// Claims to go on alone from the incarnation `over` as `next`; tells whether no process had
-    /// claimed that before. To be done once this process does nothing more in `over`. Cost: makes
-    /// two names for one file.
+    /// Claims the right to continue formation `over` as `next`, without `other`. Returns `true` if
+    /// this is the first claim.
+    ///
+    /// Call this only after the process has stopped acting in `over`. Creates and links one file.
     ///
     /// # Errors
-    /// When the claim cannot be made; there is none then.
+    /// Fails if the claim file cannot be created. No claim is made in that case.
     pub fn claim(
         &self,
         over: FormationId,
@@ -179,10 +178,10 @@ impl Host {
         }
     }
 
-    /// Gives the claim over an incarnation. Cost: opens one file.
+    /// Returns the claim on formation `over`, if any. Opens one file.
     ///
     /// # Errors
-    /// When it cannot be told whether there is one.
+    /// Fails if the claim file cannot be read or parsed.
     pub fn claim_over(&self, over: FormationId) -> Result<Option<Claim>, Error> {
         match &*self.0 {
             Backend::File(file) => file.claim_over(over),
@@ -191,11 +190,11 @@ impl Host {
         }
     }
 
-    /// Notes, where this process goes on by a claim, that others may have its state from now on. Cost: a comparison, once it is
-    /// noted.
+    /// Records in this process's claim, if any, that other nodes may now hold its state. Repeated
+    /// calls do no I/O.
     ///
     /// # Errors
-    /// When it cannot be noted; no other node may get the state then.
+    /// Fails if the claim file cannot be updated. The state must then not be sent to another node.
     pub fn share(&self) -> Result<(), Error> {
         match &*self.0 {
             Backend::File(file) => file.share(),
@@ -207,8 +206,7 @@ impl Host {
         }
     }
 
-    /// Removes the claim over an incarnation if it was made against this process, which has
-    /// followed it.
+    /// Removes a claim on `over` made against this process. Call this after following the claimant.
     pub fn settle(&self, over: FormationId) {
         match &*self.0 {
             Backend::File(file) => file.settle(over),
@@ -217,8 +215,8 @@ impl Host {
         }
     }
 
-    /// Makes the lock file young, and the claims that are still needed, which sweepers of temporary files then leave alone; to be
-    /// done every few hours.
+    /// Touches the lock file and the claims still in use, so that cleaners of temporary files keep
+    /// them. Call this every few hours.
     pub fn renew(&self) {
         if let Backend::File(file) = &*self.0
             && let Err(error) = file.renew()
@@ -227,14 +225,15 @@ impl Host {
         }
     }
 
-    /// Creates the lock file and its folder again, if they were removed.
+    /// Recreates the lock file and its folder if they were removed.
     pub(crate) fn repair(&self, is_durable: bool) -> Result<(), Error> {
         if let Backend::File(file) = &*self.0 { file.repair(is_durable) } else { Ok(()) }
     }
 
-    /// Lets the lock go, once the node has stopped for good. One that the others have let go leaves
-    /// no trace; one that may still be counted on, or went on alone and shared its state with no
-    /// other node, is from now on known to be dead.
+    /// Releases the lock after the node has stopped.
+    ///
+    /// The lock file is removed if the cluster has confirmed the leave and this process has no
+    /// unshared claim. Otherwise the file stays as proof that the node is dead.
     pub fn release(&self, is_leave_confirmed: bool) {
         match &*self.0 {
             Backend::File(file) => file.release(is_leave_confirmed),

@@ -1,7 +1,6 @@
 //! Temporary names for new files in this host's folders.
 //!
-//! Invariant: only its user can access a file, and the file is complete before it gets its final
-//! name.
+//! Invariant: a file is private to its owner, and complete before it gets its final name.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -9,13 +8,12 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How long a file that was found dead stays, so that a cluster that still counts on its node can learn of it.
+/// How long a dead node's files are kept, so that its cluster can still learn of the death.
 pub(super) const STALE_FILE_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Tells apart what one process makes at the same moment.
 static NEXT_FILE_NUMBER: AtomicU64 = AtomicU64::new(0);
 
-/// Makes a file for this user alone, under a name that no other file has.
+/// Creates an owner-only file with a unique name.
 pub(super) fn create_new(folder: &Path) -> io::Result<(PathBuf, File)> {
     let process = std::process::id();
     let mut options = OpenOptions::new();
@@ -26,7 +24,7 @@ pub(super) fn create_new(folder: &Path) -> io::Result<(PathBuf, File)> {
         let number = NEXT_FILE_NUMBER.fetch_add(1, Ordering::Relaxed);
         let path = folder.join(format!(".quorate-{process}-{number}.new"));
         match options.open(&path) {
-            // Left over from a process of the same number.
+            // Left over from an earlier process with the same PID.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             other => return other.map(|file| (path, file)),
         }

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-/// How often is looked where nothing tells.
+/// Used where the OS provides no file events.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// A watch over the processes of a host.
+/// Notifies its owner when a process of this host may have exited.
 #[derive(Debug)]
 pub struct Watch(Option<imp::Events>);
 
@@ -21,12 +21,12 @@ impl Watch {
     pub(super) fn new(folder: &Path) -> Self {
         let events = imp::Events::of(folder);
         if let Err(error) = &events {
-            tracing::debug!(%error, "the lock folder is looked at in intervals");
+            tracing::debug!(%error, "cannot watch the lock folder; polling instead");
         }
         Self(events.ok())
     }
 
-    /// A watch that only lets time pass.
+    /// Creates a watch that fires every [`POLL_INTERVAL`].
     pub(super) const fn polling() -> Self {
         Self(None)
     }
@@ -34,7 +34,7 @@ impl Watch {
     /// Waits until a process may have ended.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub async fn changed(&self) {
         match &self.0 {
             Some(events) => events.next().await,
@@ -54,10 +54,10 @@ mod imp {
 
     use super::POLL_INTERVAL;
 
-    /// Space for some events; a name has 255 bytes at most.
+    /// Fits several events, since a file name has at most 255 bytes.
     const BUFFER_LEN: usize = 4096;
 
-    /// Events are read like the bytes of a pipe. What they say does not matter.
+    /// An inotify descriptor, read as a pipe. The contents of the events are ignored.
     #[derive(Debug)]
     pub(super) struct Events(Receiver);
 

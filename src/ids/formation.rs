@@ -1,11 +1,10 @@
-//! The id of a cluster's incarnation, which the API calls a `FormationId`.
+//! [`FormationId`], which identifies and ranks the formations of a cluster.
 //!
-//! Defines its three numbers, its text form, and the rank of two incarnations. Invariants:
-//! incarnations of different lineages share nothing; within a branch, only the incarnation with the
-//! highest epoch may continue; a rank never changes.
+//! Invariants: formations of different lineages share nothing; within a branch, only the formation
+//! with the highest epoch may continue; a rank never changes.
 //!
-//! Survivors that continue without a full proof begin a *branch*, because the other nodes may
-//! continue too. Release 0.2.0 treats the numbers as random.
+//! Survivors that cannot prove that the other nodes have stopped start a *branch*, because those
+//! may continue too. Release 0.2.0 treats the numbers as random.
 //!
 //! ```text
 //! lineage            12 bits set | 36 bits: when it was founded, in eighths of a second | 16 random bits
@@ -21,32 +20,30 @@ use serde::{Deserialize, Serialize};
 
 use super::Error;
 
-/// Marks a lineage that has a date, and a draw that has a branch.
+/// Tag bits of a `lineage` that encodes a date, or of a `draw` that encodes a branch.
 const TAG: u64 = 0xfff << 52;
-/// The bits of either that are random.
+/// The random bits of a tagged `lineage` or `draw`.
 const RANDOM_MASK: u64 = 0xffff;
-/// Marks the lineage of a restored backup. It is so low that it ranks first in every release.
+/// Tags the lineage of a restored backup. The value is low enough to rank first in every release.
 const RESTORED_TAG: u64 = 1 << 43;
-/// The bits of its date.
 const RESTORED_DATE_MASK: u64 = (1 << 35) - 1;
 
-/// The incarnations that share one history, in which each has all that the one before had
-/// acknowledged.
+/// A chain of formations in which each holds every write that its predecessor acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Branch {
     lineage: u64,
-    /// Zero for the branch that the lineage began with.
+    /// The non-random bits of `draw`, or zero for the lineage's original branch.
     bits: u64,
 }
 
 impl Branch {
-    /// Parses a branch, and returns the lowest incarnation that it can have in `epoch`.
+    /// Parses a branch and returns its lowest possible formation in `epoch`.
     pub(crate) fn parse_at(text: &str, epoch: u64) -> Option<FormationId> {
         let (lineage, bits) = text.split_once('-')?;
         format!("{lineage}.{epoch}.{bits}").parse().ok()
     }
 
-    /// How many times survivors have branched off on the way to it.
+    /// Returns the number of branch points between the original branch and this one.
     const fn depth(self) -> u64 {
         self.bits >> 40 & 0xfff
     }
@@ -58,8 +55,10 @@ impl fmt::Display for Branch {
     }
 }
 
-/// Names one incarnation of a cluster. Two clusters that share a name and a secret differ in it,
-/// and refuse each other's Raft traffic; so do the cluster before and after it was formed anew.
+/// Identifies one formation of a cluster.
+///
+/// Two clusters with the same name and secret have different ids and refuse each other's Raft
+/// traffic. The id also changes when survivors re-form a cluster.
 ///
 /// ```text
 /// lineage, 16 hexadecimal digits . epoch, decimal . draw, 16 hexadecimal digits
@@ -68,32 +67,32 @@ impl fmt::Display for Branch {
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct FormationId {
-    /// What the initiator of the bootstrap drew; never changes. Zero: no incarnation.
+    /// Chosen by the node that initiated the bootstrap; never changes. Zero means no formation.
     pub lineage: u64,
-    /// How many times the cluster was formed: 1, and one more each time survivors form it anew.
+    /// Starts at 1 and increases each time survivors re-form the cluster.
     pub epoch: u64,
-    /// What was drawn for this epoch, so that two survivors who both form the next one differ.
+    /// Random value that distinguishes competing formations of the same epoch.
     pub draw: u64,
 }
 
 impl FormationId {
-    /// No incarnation.
+    /// No formation.
     pub const NONE: Self = Self { lineage: 0, epoch: 0, draw: 0 };
 
-    /// Gives the first incarnation of a cluster, of a random number.
+    /// Returns the first formation of a cluster, derived from the random number `draw`.
     #[must_use]
     pub fn first(draw: u64) -> Self {
         Self { lineage: draw.max(1), epoch: 1, draw: draw.max(1) }
     }
 
-    /// The same with its date, by which the older of two clusters is known. `now` is in milliseconds since 1970.
+    /// Like [`Self::first`], but encodes `now` (Unix milliseconds) so the older cluster ranks
+    /// higher.
     pub(crate) fn founded(now: u64, draw: u64) -> Self {
         let lineage = TAG | ((now / 125) << 16 & !TAG) | draw & RANDOM_MASK;
         Self { lineage, epoch: 1, draw: untagged(draw) }
     }
 
-    /// Returns the first incarnation of a cluster that begins with a backup. It outranks all that
-    /// began before `now`.
+    /// Returns the first formation of a restored cluster, which outranks all founded before `now`.
     pub(crate) fn restored(now: u64, draw: u64) -> Self {
         let lineage = RESTORED_TAG | (!(now / 125) & RESTORED_DATE_MASK) << 8 | draw & 0xff;
         Self { lineage, epoch: 1, draw: untagged(draw) }
@@ -119,7 +118,7 @@ impl FormationId {
         self.next(!(1 << 52) & !0xff | draw & 0xff)
     }
 
-    /// Gives the incarnation in which survivors of this one go on.
+    /// Returns the formation in which the survivors of this one continue.
     #[must_use]
     pub fn next(self, draw: u64) -> Self {
         let draw = match self.branch().bits {
@@ -129,7 +128,7 @@ impl FormationId {
         Self { lineage: self.lineage, epoch: self.epoch.saturating_add(1), draw }
     }
 
-    /// Gives the incarnation in which so many survivors go on while others may do so too.
+    /// Returns a successor on a new branch, for use when other nodes may continue too.
     pub(crate) fn branch_off(self, survivors: usize, draw: u64) -> Self {
         let depth = self.branch().depth().saturating_add(1).min(0xfff);
         let survivors = u64::from(u8::try_from(survivors).unwrap_or(u8::MAX));
@@ -145,14 +144,16 @@ impl FormationId {
         }
     }
 
-    /// Tells whether this one has all that `other` had acknowledged, which has ended.
+    /// Returns `true` if `other` has ended and `self` holds every write that it acknowledged.
     #[must_use]
     pub fn succeeds(self, other: Self) -> bool {
         self.follows(other) && self.branch() == other.branch()
     }
 
-    /// Tells whether `other` yields to this one when both serve. The older lineage ranks higher. Within a lineage the side that kept its
-    /// majority does, then the one that had more survivors, then the later epoch.
+    /// Returns `true` if `other` must yield to `self` when both are serving.
+    ///
+    /// The older lineage ranks higher. Within a lineage, the side that kept its majority wins, then
+    /// the side with more survivors, then the later epoch.
     #[must_use]
     pub fn outranks(self, other: Self) -> bool {
         self.rank() > other.rank()
@@ -163,20 +164,20 @@ impl FormationId {
         (Reverse(self.lineage), Reverse(branch.depth()), branch.bits, self.epoch, self.draw)
     }
 
-    /// Tells whether this names an incarnation at all.
+    /// Returns `true` unless this is [`Self::NONE`].
     #[must_use]
     pub fn is_some(self) -> bool {
         self != Self::NONE
     }
 
-    /// Tells whether the cluster went on as this one after it was `other`.
+    /// Returns `true` if `self` is a later epoch of the same lineage as `other`.
     #[must_use]
     pub const fn follows(self, other: Self) -> bool {
         self.lineage == other.lineage && self.epoch > other.epoch
     }
 }
 
-/// A draw that names no branch.
+/// Adjusts `draw` so that it is non-zero and does not encode a branch.
 fn untagged(draw: u64) -> u64 {
     if draw & TAG == TAG { draw >> 1 } else { draw.max(1) }
 }

@@ -1,7 +1,6 @@
-//! The ids of nodes, clusters, groups, incarnations, sessions and waits.
+//! The ids of nodes, clusters, groups, formations, sessions and waits.
 //!
-//! Defines their shape and text form. Invariant: every id is a plain number or a checked label, so
-//! it is safe in a log line, a DNS label and a URL.
+//! Every id is a plain number or a validated label, so it is safe in logs, DNS labels and URLs.
 
 mod formation;
 mod placement;
@@ -15,10 +14,11 @@ pub(crate) use self::formation::Branch;
 pub use self::formation::FormationId;
 pub use self::placement::Placement;
 
-/// Names one start of one process for the life of a cluster.
+/// Identifies one run of a process for the lifetime of a cluster.
 ///
-/// A process that keeps nothing on disk takes a fresh one at every start, because a Raft id must never come back
-/// with an empty log. 52 random bits, shown as 13 hexadecimal digits: exact in a JSON number and valid in a DNS label.
+/// A process without a disk gets a fresh id at every start, because a Raft id must never return
+/// with an empty log. The id has 52 random bits, shown as 13 hexadecimal digits, so it is exact as
+/// a JSON number and valid in a DNS label.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -27,14 +27,14 @@ pub struct NodeId(u64);
 impl NodeId {
     const MASK: u64 = (1 << 52) - 1;
 
-    /// Makes an id from 64 random bits, of which 52 are kept; never zero.
+    /// Creates a non-zero id from the low 52 of the given random bits.
     #[must_use]
     pub const fn from_random(bits: u64) -> Self {
         let masked = bits & Self::MASK;
         Self(if masked == 0 { 1 } else { masked })
     }
 
-    /// Gives the id as a number below 2^52.
+    /// Returns the id as a number below 2^52.
     #[must_use]
     pub const fn as_u64(self) -> u64 {
         self.0
@@ -68,14 +68,16 @@ impl FromStr for NodeId {
     }
 }
 
-/// Names a Raft group. There is one today; it is on the wire from the first day.
+/// Identifies a Raft group. There is only one so far, but the wire format already carries the id.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct GroupId(pub u16);
 
-/// Names one process start as the replicated state knows it: the log index of the entry that opened the session
-/// (Raft dissertation, section 6.3), so that a late copy of that entry can never bring an old session back.
+/// Identifies one run of a process in the replicated state.
+///
+/// The id is the log index of the entry that opened the session (Raft dissertation, section 6.3),
+/// so a late duplicate of that entry can never revive an old session.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -87,15 +89,14 @@ impl fmt::Display for SessionId {
     }
 }
 
-/// Names one client that waits for an element of a list (`BLPOP` and its kin): the session it came through, and a
-/// number which grows with every wait of the cluster.
+/// Identifies a client that is blocked in `BLPOP` or a similar command.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct WaitId {
     /// The session of the node that the client is connected to.
     pub session: SessionId,
-    /// Grows by one with each wait, over all sessions.
+    /// Sequence number of the wait, counted across all sessions.
     pub number: u64,
 }
 
@@ -105,10 +106,10 @@ pub struct WaitId {
 pub struct Label(String);
 
 impl Label {
-    /// The most characters a label may have (RFC 1035, section 2.3.4).
+    /// Maximum length of a label (RFC 1035, section 2.3.4).
     pub const LENGTH_MAX: usize = 63;
 
-    /// Gives the label as text.
+    /// Returns the label as a string slice.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -148,18 +149,18 @@ impl fmt::Display for Label {
     }
 }
 
-/// A text that is not the name it was meant to be. Give up: it never becomes one.
+/// An error from parsing an id or a label. Retrying will not help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Not a node id.
+    /// Invalid node id.
     #[error("node id '{0}' is not 13 hexadecimal digits of a number from 1 to 2^52 - 1")]
     NodeId(String),
-    /// Not an incarnation id.
+    /// Invalid formation id.
     #[error(
         "formation '{0}' is not two numbers of 16 hexadecimal digits with an epoch from 1 between them"
     )]
     Formation(String),
-    /// Not a label.
+    /// Invalid label.
     #[error(
         "name '{0}' is not 1 to 63 characters of a-z, 0-9 and '-' with a letter or digit at both ends"
     )]

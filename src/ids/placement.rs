@@ -1,27 +1,26 @@
-//! The address and the failure domains of one process start.
+//! The address and failure domains of a node.
 //!
-//! Plain values that the log, the sessions and the voters share. Invariant: `host` and `zone` are
-//! only compared; empty means unknown.
+//! `host` and `zone` are opaque and only ever compared. An empty value means unknown.
 
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// Where a node is reached, what it is called, and what it fails together with.
+/// A node's name, address and failure domains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// Its name for people.
+    /// The human-readable name.
     pub name: String,
-    /// The address of its cluster port.
+    /// The address of the cluster port.
     pub address: SocketAddr,
-    /// The host it runs on; nodes of one host fail together. Empty if unknown.
+    /// The host, or empty if unknown. Nodes on the same host fail together.
     pub host: String,
-    /// The zone its host stands in. Empty if unknown.
+    /// The zone of the host, or empty if unknown.
     pub zone: String,
 }
 
 impl Placement {
-    /// A placement of which no host and no zone is known.
+    /// Creates a placement with unknown host and zone.
     #[must_use]
     pub fn new(name: impl Into<String>, address: SocketAddr) -> Self {
         Self { name: name.into(), address, host: String::new(), zone: String::new() }

@@ -1,8 +1,7 @@
 //! The reply to a read, built in pieces if it is large.
 //!
-//! After the state's lock is released, the work continues on data shared with the state of that
-//! instant. The caller can let other tasks run between pieces. Invariant: the reply shows the
-//! instant of the read, however late it is complete.
+//! The work continues on a copy-on-write view after the state's lock is released, so the caller can
+//! yield between pieces. Invariant: the reply reflects the instant of the read.
 
 use std::ops::ControlFlow;
 
@@ -13,14 +12,14 @@ use crate::command::{
     Command, DatabaseCommand, Error, KeyCommand, ListCommand, Reply, SortCommand, StringCommand,
 };
 
-/// How many elements a piece of work looks at: some 20 µs.
+/// Elements processed per step, which takes about 20 µs.
 const STEP_ELEMENTS: usize = 512;
 
-/// How many elements the replies to requests that are answered together may have: over 1 GiB of memory. A pipeline or a
-/// transaction could ask for a large collection a thousand times.
+/// Maximum elements (over 1 GiB) in the replies to requests that are answered together. A pipeline
+/// or transaction could otherwise read a large collection a thousand times.
 pub const ELEMENTS_MAX: usize = 32 * 1024 * 1024;
 
-/// What a read is answered instead when it comes behind so many elements.
+/// Returns the error reply for reads beyond [`ELEMENTS_MAX`].
 #[must_use]
 pub fn too_many_elements() -> Reply {
     let text = format!(
@@ -29,7 +28,7 @@ pub fn too_many_elements() -> Reply {
     Reply::Error(Error::Text(text.into()))
 }
 
-/// What a read answers.
+/// The reply to a read, which may still need work. See [`Answer::go_on`].
 #[derive(Debug)]
 pub struct Answer(State);
 
@@ -37,7 +36,7 @@ pub struct Answer(State);
 enum State {
     Ready(Reply),
     Lazy(LazyReply),
-    /// The replies of a transaction with all their elements, and the answers that are still to come, the next one last.
+    /// The finished replies, their element count, and the pending answers in reverse order.
     Transaction {
         replies: Vec<Reply>,
         elements: usize,
@@ -45,13 +44,13 @@ enum State {
     },
 }
 
-/// A reply that is put together from many elements.
+/// A reply that is built incrementally from an iterator.
 pub(super) struct LazyReply {
-    /// One for each element that is looked at, with a reply if it belongs to the answer. An error among them is the answer.
+    /// Yields `None` for an element that is visited but skipped. An error becomes the whole reply.
     elements: Box<dyn Iterator<Item = Option<Reply>> + Send>,
-    /// How many elements there are at least.
+    /// The expected number of replies, for preallocation.
     len: usize,
-    /// How much work each of them is.
+    /// The relative cost of one element.
     weight: usize,
     replies: Vec<Reply>,
     finish: fn(Vec<Reply>) -> Reply,
@@ -59,7 +58,7 @@ pub(super) struct LazyReply {
 
 impl std::fmt::Debug for LazyReply {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Gathering").field("replies", &self.replies.len()).finish_non_exhaustive()
+        f.debug_struct("LazyReply").field("replies", &self.replies.len()).finish_non_exhaustive()
     }
 }
 
@@ -72,17 +71,17 @@ impl LazyReply {
         Self { elements: Box::new(elements), len, weight: 1, replies: Vec::new(), finish }
     }
 
-    /// The same where each element is more work, such as a look into several collections.
+    /// Sets the cost per element, e.g. the number of collections to look it up in.
     pub(super) fn with_weight(self, weight: usize) -> Self {
         Self { weight, ..self }
     }
 
-    /// The same where it is known how many replies there are, but not which elements have one.
+    /// Overrides the iterator's size hint with the known number of replies.
     pub(super) fn with_len(self, len: usize) -> Self {
         Self { len, ..self }
     }
 
-    /// Does all that is left.
+    /// Runs to completion and returns the reply.
     pub(super) fn reply(mut self) -> Reply {
         loop {
             match self.advance(usize::MAX) {
@@ -108,7 +107,7 @@ impl LazyReply {
 }
 
 impl Answer {
-    /// Works at it for some 20 µs; gives the reply once it is complete, and else what is left to do.
+    /// Does about 20 µs of work. Returns `Break` with the reply, or `Continue` if work remains.
     pub fn go_on(self) -> ControlFlow<Reply, Self> {
         match self.0 {
             State::Ready(reply) => ControlFlow::Break(reply),
@@ -129,7 +128,7 @@ impl Answer {
         }
     }
 
-    /// How many elements its reply has so far, about.
+    /// Returns the approximate number of elements in the reply so far.
     #[must_use]
     pub fn elements(&self) -> usize {
         match &self.0 {
@@ -141,7 +140,7 @@ impl Answer {
         }
     }
 
-    /// Does all that is left.
+    /// Runs to completion and returns the reply.
     #[must_use]
     pub fn reply(mut self) -> Reply {
         loop {
@@ -152,7 +151,7 @@ impl Answer {
         }
     }
 
-    /// The answer to a transaction, from those to its operations.
+    /// Combines the answers to the operations of a transaction.
     pub(super) fn transaction(answers: impl Iterator<Item = Self>) -> Self {
         let (mut replies, mut rest) = (Vec::new(), Vec::new());
         for answer in answers {
@@ -173,9 +172,9 @@ impl Answer {
 }
 
 impl Reader<'_> {
-    /// The answer to a command that does not write.
+    /// Answers a read-only command.
     pub(super) fn answer(&self, command: &Command) -> Answer {
-        // Each of these has as many elements as the client likes.
+        // These commands can touch an unbounded number of elements.
         let lazy = if let Command::Set(command) = command {
             self.lazy_set_reply(command)
         } else if let Command::Hash(command) = command {
@@ -209,7 +208,7 @@ impl Reader<'_> {
         match lazy {
             None => self.command(command).into(),
             Some(Err(error)) => Reply::Error(error).into(),
-            // What is small is done with at once, so that a write does not find it shared.
+            // Finish small replies now, so that later writes need not copy shared data.
             Some(Ok(lazy)) => match lazy.advance(STEP_ELEMENTS) {
                 ControlFlow::Break(reply) => reply.into(),
                 ControlFlow::Continue(rest) => Answer(State::Lazy(rest)),

@@ -1,4 +1,4 @@
-//! The keyspace as the replica of a Redis.
+//! The keyspace as a replica of a Redis server.
 //!
 //! Applies the steps of a bridge, and restricts other writes meanwhile. Invariant: while the
 //! cluster is not the primary, only these steps write keys. No key expires then, because a command
@@ -9,13 +9,13 @@ use crate::command::bridge::{BridgeMark, Primary};
 use crate::command::script::ScriptName;
 use crate::command::{BoundCommand, Command, Error, ListCommand, Operation, Reply};
 
-/// The refusal of a write while the cluster is a replica.
+/// The error for a write while the cluster is a replica.
 pub(super) const READ_ONLY: Error = Error::text(
     "READONLY the cluster follows a Redis; write to the node that follows, or run `quorate follow --promote`",
 );
 
 impl Keyspace {
-    /// What the last step of a bridge has left, if there ever was one.
+    /// Returns the mark left by the last bridge step, if any.
     #[must_use]
     pub const fn bridge(&self) -> Option<&BridgeMark> {
         self.bridge.as_ref()
@@ -29,7 +29,7 @@ impl Keyspace {
         matches!(self.bridge, Some(BridgeMark { primary: Primary::Redis | Primary::Neither, .. }))
     }
 
-    /// Applies a step with its operations, if it is the next one. Replies with what they reply, and counts their errors.
+    /// Applies a step if it is next in sequence. Returns its replies and counts the errors in them.
     pub(super) fn bridge_step(
         &mut self,
         mark: &BridgeMark,
@@ -51,12 +51,13 @@ impl Keyspace {
         Reply::Array(replies)
     }
 
-    /// The error for a command that a replica does not take.
+    /// Returns an error if this is a replica and `command` is a forbidden write.
     pub(super) fn replica_error(&self, command: &Command, effects: &Effects) -> Option<Error> {
         if !self.is_replica() || effects.is_bridged || !command.is_write() {
             return None;
         }
-        // The calls of a script are judged one by one. Claims are no keys. The others only end what a client had begun.
+        // A script's calls are checked individually. The other commands either touch no keys or
+        // only finish what a client had started.
         let is_allowed = matches!(
             command,
             Command::Script(_)

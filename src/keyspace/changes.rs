@@ -1,26 +1,25 @@
 //! The keys that one log entry has changed, for clients that cache what they have read.
 //!
-//! `consensus/session/tracking.rs` tells those clients. Invariants: the list is no part of the
-//! state; while it is wanted, it has every change that `WATCH` would see, or says that anything may
-//! have changed.
+//! `consensus/session/tracking.rs` notifies those clients. The list is not replicated. Invariant:
+//! while enabled, it has every change that `WATCH` would see, or marks all keys as changed.
 
 use bytes::Bytes;
 
 use super::Keyspace;
 
-/// How many bytes the list of one entry takes at most, and what a key takes beside its own.
+/// Maximum size of one entry's list, counting [`KEY_OVERHEAD`] extra bytes per key.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 const KEY_OVERHEAD: usize = 48;
 
-/// What an entry has changed.
+/// The keys that an entry has changed.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// Keys of any database, each with the position of the request in the entry that changed it. Expiry, eviction and the end of
-    /// an owner have none.
+    /// Keys of any database, each with the position of the request in the entry that changed it.
+    /// Expiry, eviction and the end of an owner have none.
     pub(crate) keys: Vec<(Option<usize>, Bytes)>,
     /// Whether any key may have changed.
     pub(crate) is_all: bool,
-    /// The position of the request that is applied now.
+    /// The position of the current request in its entry.
     pub(super) request: Option<usize>,
     is_enabled: bool,
     bytes: usize,
@@ -42,13 +41,13 @@ impl Changes {
 }
 
 impl Keyspace {
-    /// Says that the next entry is a committed one, and whether its changes are wanted.
+    /// Marks the next entry as committed rather than speculative, and resets change tracking.
     pub(crate) fn begin_committed(&mut self, track_changes: bool) {
         self.changes = Changes { is_enabled: track_changes, ..Changes::default() };
         self.eviction.is_speculative = false;
     }
 
-    /// Takes the changes of the last entry, if they were wanted.
+    /// Takes the changes of the last entry, if they were tracked.
     pub(crate) fn take_changes(&mut self) -> Option<Changes> {
         self.changes.is_enabled.then(|| std::mem::take(&mut self.changes))
     }

@@ -22,21 +22,21 @@ use crate::command::{ClaimCommand, Error, Reply};
 use crate::ids::{NodeId, SessionId};
 use crate::time::Timestamp;
 
-/// A state is given up when so many owners in a row have failed with it.
+/// Saved state is discarded after this many consecutive owners have failed with it.
 pub(crate) const FAILURES_MAX: u8 = 5;
 /// An owner has failed if its session ends within this time, and it has not saved.
 const PROBATION: Duration = Duration::from_secs(60);
 /// Keeps epochs exact in JavaScript until the year 2255.
 const EPOCHS_PER_MILLISECOND: u64 = 1000;
-/// The most vacant names that one entry removes.
+/// Maximum number of vacant names that one entry removes.
 const EXPIRED_PER_ENTRY: usize = 1000;
 
-/// What makes the next epoch.
+/// The epoch generator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Epochs {
     last: u64,
-    /// The most milliseconds by which Unix time was ever ahead of the replicated clock. So epochs keep up with Unix time, and go on
-    /// with the replicated clock when a wall clock is set back.
+    /// The largest lead of Unix time over the replicated clock so far, in milliseconds. Lets epochs
+    /// track Unix time, yet keep advancing when a wall clock is set back.
     ahead: u64,
 }
 
@@ -56,15 +56,14 @@ enum Ownership {
     Vacant { until: Timestamp },
 }
 
-/// What is known of one name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ClaimRecord {
     pub(super) epoch: u64,
-    /// The node of its owner, or of the last one.
+    /// The node of the current or last owner.
     node: NodeId,
     ownership: Ownership,
     pub(super) keep: Duration,
-    /// How many owners have taken it since it was last saved or released.
+    /// The number of takeovers since the last save or release.
     attempts: u8,
     pub(super) saved: Option<Bytes>,
     /// When the name was first taken, and when it was last saved.
@@ -86,39 +85,37 @@ impl ClaimRecord {
     }
 }
 
-/// All claims.
 #[derive(Clone, Debug, Default)]
 pub struct Claims {
     pub(super) epochs: Epochs,
-    /// Each with the number of its place in `vacant`.
+    /// Each claim with its key in `vacant`, which is only meaningful while it is vacant.
     names: BTreeMap<Bytes, (ClaimRecord, u64)>,
     owned: BTreeSet<(SessionId, Bytes)>,
     due: BTreeSet<(Timestamp, Bytes)>,
-    /// Vacant names in the order in which this node saw them become so. The numbers are no part of the state.
+    /// Vacant names by sequence number. The numbers are local to this node.
     vacant: BTreeMap<u64, Bytes>,
     last_vacancy: u64,
     bytes: u64,
 }
 
 impl Claims {
-    /// The session that owns a name, and its epoch.
+    /// Returns the session that owns `name`, and its epoch.
     #[must_use]
     pub fn owner(&self, name: &[u8]) -> Option<(SessionId, u64)> {
         let claim = self.get(name)?;
         Some((claim.session()?, claim.epoch))
     }
 
-    /// All later epochs are above this one.
+    /// Returns a lower bound that all future epochs exceed.
     pub(crate) const fn last_epoch(&self) -> u64 {
         self.epochs.last
     }
 
-    /// What was saved last for a name.
+    /// Returns the state last saved for `name`.
     pub(crate) fn saved(&self, name: &[u8]) -> Option<Bytes> {
         self.get(name)?.saved.clone()
     }
 
-    /// The names that a session owns.
     pub(crate) fn owned_by(&self, session: SessionId) -> impl Iterator<Item = &Bytes> {
         let from = self.owned.range((session, Bytes::new())..);
         from.take_while(move |(owner, _)| *owner == session).map(|(_, name)| name)
@@ -129,12 +126,12 @@ impl Claims {
         self.owned_by(session).filter(|name| self.get(name).is_some_and(|it| it.attempts > 0))
     }
 
-    /// The number of the last vacancy.
+    /// Returns the sequence number of the latest vacancy.
     pub(crate) const fn last_vacancy(&self) -> u64 {
         self.last_vacancy
     }
 
-    /// The names that are vacant still, with their numbers, from behind the number `after`.
+    /// Returns the still vacant names whose sequence number is greater than `after`.
     pub(crate) fn vacant(&self, after: u64) -> impl Iterator<Item = (u64, &Bytes)> {
         self.vacant.range(after.saturating_add(1)..).map(|(number, name)| (*number, name))
     }
@@ -159,7 +156,7 @@ impl Claims {
         self.names.get(name).map(|(claim, _)| claim)
     }
 
-    /// Takes a claim of a snapshot.
+    /// Validates and inserts a claim from a snapshot.
     pub(super) fn restore(&mut self, name: Bytes, claim: ClaimRecord) -> Result<(), &'static str> {
         let is_empty = claim.session().is_none() && claim.saved.is_none();
         if is_empty || claim.epoch > self.epochs.last || self.names.contains_key(&name) {
@@ -169,7 +166,7 @@ impl Claims {
         Ok(())
     }
 
-    /// Adds a name that is not there. A vacant one without a state is not kept.
+    /// Inserts a name that must not exist yet. A vacant name without saved state is dropped.
     fn insert(&mut self, name: Bytes, claim: ClaimRecord) {
         match claim.ownership {
             Ownership::Owned { session, .. } => {
@@ -208,7 +205,7 @@ impl Claims {
 }
 
 impl Keyspace {
-    /// The claims.
+    /// Returns the claims.
     #[must_use]
     pub fn claims(&self) -> &Claims {
         &self.claims
@@ -251,7 +248,7 @@ impl Keyspace {
         claims.change(name, |claim| {
             claim.attempts = 0;
             if let Some(state) = state {
-                // A copy, so that it does not keep the buffer of its whole entry.
+                // Copy, so that the claim does not keep the whole entry's buffer alive.
                 claim.saved = Some(Bytes::copy_from_slice(state));
                 claim.stamp.changed = changed;
             }
@@ -328,7 +325,7 @@ impl Keyspace {
         }
     }
 
-    /// Removes vacant names whose time has passed.
+    /// Removes expired vacant names.
     pub(super) fn remove_due_claims(&mut self) {
         for _ in 0..EXPIRED_PER_ENTRY {
             let due = self.claims.due.first().filter(|(until, _)| *until <= self.now);

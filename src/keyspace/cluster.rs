@@ -11,40 +11,40 @@ use crate::command::cluster::{Agreement, Capacity, ClusterCommand};
 use crate::command::settings::{Setting, Settings};
 use crate::command::{Command, Error, Level, Reply};
 
-/// The shared settings of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SharedSettings {
-    /// What all nodes follow.
+    /// The settings that all nodes use.
     pub(crate) in_effect: Settings,
-    /// The last configuration that all members had. A value from a command lasts until its key changes here.
+    /// The last configuration common to all members. A value set by command lasts until the same
+    /// setting changes here.
     pub(crate) configured: Settings,
     pub(crate) capacity: Capacity,
 }
 
 impl Keyspace {
-    /// Makes the empty state with which the log of every cluster begins. The log raises its level.
+    /// Creates the empty state at the start of every log. Later entries raise its feature level.
     #[must_use]
     pub fn at_start_of_log(limits: Limits) -> Self {
         Self { level: Level::V0_2, ..Self::new(limits) }
     }
 
-    /// The feature level, which decides what commands do and how a snapshot is written.
+    /// Returns the feature level, which determines command behaviour and the snapshot format.
     #[must_use]
     pub const fn level(&self) -> Level {
         self.level
     }
 
-    /// The shared settings, once the log has them.
+    /// Returns the shared settings, once the log has them.
     pub(crate) const fn shared(&self) -> Option<SharedSettings> {
         self.shared
     }
 
-    /// The bits of the notification flags for all nodes, and the revision at which they were set.
+    /// Returns the cluster-wide notification flags and the revision at which they were set.
     pub(crate) const fn notify_choice(&self) -> Option<(u16, u64)> {
         self.notify
     }
 
-    /// Sets the limits for the entries before the log has settings.
+    /// Sets the limits that apply until the log has settings.
     pub(crate) const fn set_first_limits(&mut self, limits: Limits) {
         if self.shared.is_none() {
             self.limits = limits;
@@ -57,7 +57,7 @@ impl Keyspace {
         self.sync_access_stats();
     }
 
-    /// Raises the level, and takes over each value that has changed in the configuration of all members.
+    /// Raises the level and adopts each setting that changed in the configuration of all members.
     pub(super) fn agree(&mut self, agreement: &Agreement) {
         let Agreement { level, configured, capacity } = *agreement;
         self.level = self.level.max(level);
@@ -65,7 +65,7 @@ impl Keyspace {
             let changed = before.configured.differences(configured);
             before.in_effect.with(changed.map(|setting| (setting, configured.get(setting))))
         });
-        // Values from commands give way if they do not fit the new configuration.
+        // Drop the values set by command if they conflict with the new configuration.
         if let Some(in_effect) = [merged, configured].into_iter().find(|it| it.check().is_ok()) {
             self.put_shared(SharedSettings { in_effect, configured, capacity });
         }
@@ -80,7 +80,7 @@ impl Keyspace {
                 Ok(Reply::Ok)
             }
             ClusterCommand::Users(change) => self.change_users(change),
-            // It counts only as a request of its own.
+            // A guard is only valid as a standalone request.
             ClusterCommand::Guard { .. } => Err(Error::Syntax),
             ClusterCommand::Used(keys) => {
                 self.merge_accesses(keys);
@@ -107,7 +107,8 @@ impl Keyspace {
         Ok(())
     }
 
-    /// The error for a command above the level. A node checks this earlier; a script or a bare keyspace may not have.
+    /// Returns an error if `command` needs a higher feature level. Nodes check this earlier, but
+    /// scripts and direct callers may not.
     pub(super) fn level_error(&self, command: &Command) -> Option<Error> {
         let (needed, level) = (command.level(), self.level);
         (needed > level).then(|| {

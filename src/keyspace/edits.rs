@@ -52,7 +52,7 @@ impl PartialEq for Stamp {
 pub(super) struct Tombstone {
     pub(super) item: Item,
     pub(super) stamp: Stamp,
-    /// What [`Keyspace::identity`] returned before the deletion.
+    /// The value of [`Keyspace::identity`] before the deletion.
     pub(super) identity: u64,
 }
 
@@ -63,7 +63,7 @@ pub(super) struct Edits {
     pub(super) known_from: u64,
     stamps: Arc<BTreeMap<Item, Stamp>>,
     deleted: Arc<VecDeque<Tombstone>>,
-    /// Claims end often, and must not push deleted users out.
+    /// Finished claims. They are frequent, so they are kept apart to not evict other tombstones.
     finished: Arc<VecDeque<Tombstone>>,
 }
 
@@ -97,7 +97,7 @@ impl Edits {
 }
 
 impl Keyspace {
-    /// Returns a number that tells a user, library or claim apart from a later one of its name.
+    /// Returns a number that distinguishes a user, library or claim from a later namesake.
     pub(super) fn identity(&self, item: &Item) -> Option<u64> {
         match item {
             Item::User(name) => self.users.get(name).map(|user| user.id),

@@ -11,8 +11,8 @@ use super::records::shards::Database;
 use super::{Changes, Grown, Keyspace};
 
 impl Keyspace {
-    /// Makes a keyspace with the same state. Cost: O(shards + sessions + waits + bound values), no key is copied. While both
-    /// live, the first write to each shard and to each collection copies a part of it, as behind a snapshot.
+    /// Returns a copy-on-write clone. Cost: O(shards + sessions + waits + bound values). While both
+    /// exist, the first write to each shard or collection copies part of it.
     #[must_use]
     pub fn fork(&self) -> Self {
         Self {
@@ -46,7 +46,8 @@ impl Keyspace {
         }
     }
 
-    /// Lets go of what a fork shares, so that it need not copy that for its next write. What is left takes long to free.
+    /// Drops the data shared with a fork, so that the fork can write without copying. The remainder
+    /// is unusable and may be slow to free.
     pub fn unshare(&mut self) {
         self.databases.iter_mut().for_each(Database::unshare);
     }

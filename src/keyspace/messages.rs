@@ -1,4 +1,4 @@
-//! Messages that belong to log entries.
+//! Pub/sub messages that are published through the log.
 //!
 //! Their count is part of the state. The messages of the current entry are kept only until the node
 //! takes them. Invariant: a node that skips entries by a snapshot can tell whether it has missed
@@ -10,11 +10,11 @@ use super::Keyspace;
 use crate::command::reply::Message;
 use crate::command::{PublishCommand, Reply};
 
-/// How far the messages of the log have come.
+/// The number of messages published through the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MessageCount {
     count: u64,
-    /// The revision at the last one. It tells two histories apart that have the same count.
+    /// The revision of the last message. Distinguishes two histories with the same count.
     revision: u64,
 }
 
@@ -23,17 +23,17 @@ impl MessageCount {
         self.count > 0
     }
 
-    /// How many messages came after `before`; none if this is not later in the same history.
+    /// Returns the number of messages since `before`, or `None` if `self` cannot follow it.
     pub(crate) fn since(self, before: Self) -> Option<u64> {
         let is_later = self.count > before.count && self.revision > before.revision;
         (is_later || self == before).then(|| self.count.saturating_sub(before.count))
     }
 }
 
-/// A message of the entry that was applied last.
+/// A message published by the last applied entry.
 #[derive(Debug)]
 pub(crate) struct LoggedMessage {
-    /// How many keyspace notifications of the entry come before it.
+    /// The number of the entry's keyspace notifications that precede this message.
     pub(crate) after: usize,
     pub(crate) message: Message,
 }

@@ -1,10 +1,10 @@
-//! The replicated data, and what applying a log entry does to it. Pure: no clock, socket, task or
-//! randomness.
+//! The replicated state machine. Deterministic: it uses no clock, socket, task or entropy.
 //!
-//! Owns `apply` and `read`, expiry, sessions, waits and the snapshot. `command/hashes/hash.rs`
-//! defines HSET, and `keyspace/hashes/hash.rs` applies it. Invariants: the same entries give the
-//! same bytes of state on every node, so the code uses only the entry and the state before it;
-//! `apply` handles every request without failing.
+//! The layout mirrors `command`: `command/hashes/hash.rs` defines HSET, and
+//! `keyspace/hashes/hash.rs` applies it.
+//!
+//! Invariants: the same entries produce byte-identical state on every node, so the code uses only
+//! the entry and the state before it; `apply` never fails.
 
 mod answer;
 mod bound;
@@ -91,10 +91,10 @@ use crate::command::{
 use crate::ids::{NodeId, SessionId, WaitId};
 use crate::time::{Timestamp, UnixOffset};
 
-/// Limits that decide replies, and therefore must be equal on all nodes.
+/// Limits that affect replies and therefore must be equal on all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The longest value, in bytes.
+    /// Maximum length of a value, in bytes.
     pub value_max: u64,
 }
 
@@ -111,13 +111,14 @@ pub struct Keyspace {
     shared: Option<SharedSettings>,
     /// The flags of keyspace notifications for all nodes, and the revision at which they were set.
     notify: Option<(u16, u64)>,
-    /// From `shared`, once the log has settings.
+    /// Derived from `shared` once the log has settings.
     limits: Limits,
-    /// The replicated clock: the latest timestamp of all entries applied. Invariant: never goes back.
+    /// The replicated clock: the latest timestamp of all entries applied. Invariant: never goes
+    /// back.
     now: Timestamp,
-    /// How far Unix time is ahead of the replicated clock, once the log has told it.
+    /// Unix time minus the replicated clock, once an entry has set it.
     offset: Option<UnixOffset>,
-    /// Grows by one with each operation; what `WATCH` compares and what seeds random answers.
+    /// Incremented by each operation. Compared by `WATCH`, and seeds random replies.
     revision: u64,
     databases: Vec<Database>,
     bound: StakeTable,
@@ -131,116 +132,116 @@ pub struct Keyspace {
     claims: Arc<Claims>,
     users: Arc<Users>,
     bridge: Option<BridgeMark>,
-    /// What is told of the entry that is applied now. No part of the state.
+    /// Notifications of the current entry. Not replicated.
     notifications: Notifications,
-    /// What it has removed, as far as that is large. No part of the state.
+    /// Large values that the current entry removed. Not replicated.
     removed: Removed,
-    /// How many elements the replies to its reads have. No part of the state.
+    /// Number of elements in the current entry's read replies. Not replicated.
     reply_elements: usize,
-    /// The streams to which it has added something. No part of the state.
+    /// Streams that the current entry added to. Not replicated.
     grown_streams: Grown,
-    /// How far the current operation may grow the state. No part of the state.
+    /// How far the current operation may grow the state. Not replicated.
     allowance: Allowance,
-    /// The keys that it has changed. No part of the state.
+    /// Keys that the current entry changed. Not replicated.
     changes: Changes,
-    /// No part of the state.
+    /// Eviction bookkeeping. Not replicated.
     eviction: Eviction,
-    /// No part of the state.
+    /// Edit history for merging after a split. Not replicated.
     edits: edits::Edits,
 }
 
-/// How many keys a database has.
+/// The key counts of a database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Size {
-    /// All that are not due.
+    /// The number of unexpired keys.
     pub keys: usize,
-    /// Those of them that have a deadline.
+    /// The number of unexpired keys that have a deadline.
     pub expiring: usize,
 }
 
-/// What applying an entry did, for the caller that waits for it on this node.
+/// The result of applying an entry.
 #[derive(Debug)]
 pub struct Outcome {
-    /// What the entry itself did.
+    /// The direct effect of the entry.
     pub event: Event,
-    /// Waiting clients that were served, with what they get, in order.
+    /// The blocked clients that were served and their replies, in order.
     pub served: Vec<(WaitId, Reply)>,
-    /// What went with its owner, owner by owner in their order.
+    /// Bound state that was removed because its owner ended, grouped by owner.
     pub taken: Vec<(Owner, Vec<Taken>)>,
-    /// What happened to keys, in its order, as far as [`Keyspace::set_flags`] wants it noted.
+    /// The keyspace notifications enabled by [`Keyspace::set_flags`], in order.
     pub notifications: Vec<Notification>,
 }
 
-/// What an entry does to others than the one who asked.
+/// Side effects and context of the entry being applied.
 #[derive(Debug, Default)]
 struct Effects {
     served: Vec<(WaitId, Reply)>,
     taken: Vec<(Owner, Vec<Taken>)>,
-    /// Runs scripts, where an entry is tried before it is logged.
+    /// Runs scripts. Set only while an entry is applied speculatively, before it is logged.
     speculative_run: Option<SpeculativeRun>,
     /// Whether a step of the bridge is being applied.
     is_bridged: bool,
-    /// For which user the current request runs.
+    /// Identifies the user on whose behalf the current request runs.
     guard: Guard,
 }
 
-/// What an entry did.
+/// The direct effect of an entry.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
     /// A session was opened.
     Opened {
-        /// Its id.
+        /// The id of the session.
         session: SessionId,
-        /// Its node.
+        /// The node that opened the session.
         node: NodeId,
-        /// What the node drew to recognise its entry.
+        /// The random number by which the node recognises its own entry.
         nonce: u64,
-        /// The session of an earlier start of the node, which ended with this.
+        /// The node's previous session, if this entry ended one.
         replaced: Option<SessionId>,
     },
-    /// A batch has these replies, whether it was applied now or earlier.
+    /// A batch was applied, or recognised as a duplicate whose replies are still cached.
     Replied {
-        /// The session it came from.
+        /// The session that sent the batch.
         session: SessionId,
-        /// The batch.
+        /// The serial number of the batch.
         serial: u64,
-        /// One for each request.
+        /// One reply per request.
         replies: Arc<[Reply]>,
     },
-    /// A batch came again after its replies were forgotten; nothing was done.
+    /// A duplicate batch was ignored, and its replies are no longer cached.
     Stale {
-        /// The session it came from.
+        /// The session that sent the batch.
         session: SessionId,
-        /// The batch.
+        /// The serial number of the batch.
         serial: u64,
     },
-    /// A batch came before the one that precedes it; nothing was done.
+    /// A batch was ignored because its predecessor has not been applied.
     Gap {
-        /// The session it came from.
+        /// The session that sent the batch.
         session: SessionId,
-        /// The batch.
+        /// The serial number of the batch.
         serial: u64,
     },
-    /// A batch came from a session that is not open; nothing was done.
+    /// A batch was ignored because its session is not open.
     NoSession {
-        /// The session it came from.
+        /// The session that sent the batch.
         session: SessionId,
-        /// The batch.
+        /// The serial number of the batch.
         serial: u64,
     },
     /// A session ended.
     Expired {
-        /// The session.
+        /// The session that ended.
         session: SessionId,
-        /// The node it was of.
+        /// The session's node.
         node: NodeId,
     },
-    /// Only the clock moved, or there was nothing to do.
+    /// The entry has no result to report.
     Nothing,
 }
 
 impl Keyspace {
-    /// Makes an empty keyspace at the newest feature level.
+    /// Creates an empty keyspace at the newest feature level.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         Self {
@@ -274,30 +275,30 @@ impl Keyspace {
         }
     }
 
-    /// Changes what is noted of the entries from now on; nothing at first. It is no part of the state.
+    /// Selects which notifications this node records. None are recorded by default.
     pub const fn set_flags(&mut self, flags: Flags) {
         self.notifications.set_flags(flags);
     }
 
-    /// The replicated clock. It is steady: it goes on with the time that goes by, whatever happens to wall clocks.
+    /// Returns the replicated clock, which is monotonic and unaffected by wall-clock changes.
     #[must_use]
     pub const fn now(&self) -> Timestamp {
         self.now
     }
 
-    /// Grows with each operation applied; what a watch compares.
+    /// Returns the revision, which increases with each operation and is compared by `WATCH`.
     #[must_use]
     pub const fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// How many keys each database has.
+    /// Returns the key counts of each database.
     #[must_use]
     pub fn sizes(&self) -> Vec<Size> {
         self.databases.iter().map(|database| database.size(self.clocks())).collect()
     }
 
-    /// How many keys of each type there are in all databases, by the names that `TYPE` gives.
+    /// Returns the number of keys in all databases by `TYPE` name.
     #[must_use]
     pub fn kinds(&self) -> BTreeMap<&'static str, usize> {
         let mut kinds = BTreeMap::new();
@@ -309,33 +310,32 @@ impl Keyspace {
         kinds
     }
 
-    /// The live sessions.
+    /// Returns the live sessions.
     #[must_use]
     pub const fn sessions(&self) -> &Sessions {
         &self.sessions
     }
 
-    /// How many clients wait for an element of a list or a sorted set, or as a consumer of a stream, over the whole cluster.
+    /// Returns the number of clients in the cluster blocked on a list, sorted set or stream group.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.waits.len()
     }
 
-    /// How many wait whose session is not open; never any.
+    /// Returns the number of waits whose session has ended. Anything but zero is a bug.
     #[must_use]
     pub fn waits_without_session(&self) -> usize {
         let is_gone = |session: &SessionId| !self.sessions.contains_key(session);
         self.waits.sessions().filter(is_gone).count()
     }
 
-    /// Tells whether a client still waits.
+    /// Returns `true` if `wait` is still pending.
     #[must_use]
     pub fn is_waiting(&self, wait: WaitId) -> bool {
         self.waits.contains(wait)
     }
 
-    /// Applies the log entry at `index`. Total: whatever stands in the entry, the state stays sound, and what is wrong
-    /// with a request is its reply.
+    /// Applies the log entry at `index`. Never fails: an invalid request gets an error reply.
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Outcome {
         self.apply_with(index, entry, &mut Effects::default())
     }
@@ -350,6 +350,7 @@ impl Keyspace {
             Action::Open { nonce, node, placement } => {
                 let existing = self.sessions.iter().find(|(_, open)| open.node == *node);
                 let existing = existing.map(|(id, open)| (*id, open.nonce));
+                // The same nonce marks a retried `Open`; another nonce replaces the old session.
                 let retried =
                     existing.filter(|(_, old_nonce)| old_nonce == nonce).map(|(id, _)| id);
                 let replaced = if retried.is_some() { None } else { existing.map(|(id, _)| id) };
@@ -386,7 +387,7 @@ impl Keyspace {
                 Event::Nothing
             }
         };
-        // A stream whose time has passed may have had consumers that wait.
+        // Consumers may be blocked on a stream that has just expired.
         self.serve_waits(&mut effects.served);
         for (wait, reply) in &effects.served {
             if let Some(session) = self.sessions.get_mut(&wait.session) {
@@ -399,8 +400,8 @@ impl Keyspace {
         Outcome { event, served, taken: std::mem::take(&mut effects.taken), notifications }
     }
 
-    /// Ends a session with its waits and all that is bound to it. What its clients had taken and not confirmed goes back, and
-    /// to those who wait for it.
+    /// Ends a session with its waits and bound state. Elements that its clients popped but never
+    /// confirmed are put back and offered to other waiters.
     fn end_session(&mut self, session: SessionId, effects: &mut Effects) -> Option<Session> {
         let ended = self.sessions.remove(&session)?;
         self.waits.remove_session(session);
@@ -411,17 +412,19 @@ impl Keyspace {
         Some(ended)
     }
 
-    /// Ends all sessions, with their waits and all that is bound to them: what is left lives with no process.
+    /// Ends all sessions, with their waits and bound state.
     pub fn end_all_sessions(&mut self) {
-        // First, so that no session that also ends is served.
+        // Remove the waits first, so that no element goes to a session that is about to end.
         self.sessions.keys().for_each(|session| self.waits.remove_session(*session));
         while let Some(session) = self.sessions.keys().next().copied() {
             self.end_session(session, &mut Effects::default());
         }
     }
 
-    /// Applies one request outside the log, at `at`: for scripts and benchmarks against the bare keyspace. A command that
-    /// would wait replies as if its time had run out. What it notes waits for [`Keyspace::take_notifications`].
+    /// Applies one request outside the log at time `at`, for tests and benchmarks.
+    ///
+    /// Blocking commands time out immediately. Notifications are kept for
+    /// [`Keyspace::take_notifications`].
     pub fn apply_request(&mut self, at: Timestamp, request: &Request) -> Reply {
         self.now = self.now.max(at);
         self.take_published();
@@ -431,12 +434,12 @@ impl Keyspace {
         self.request_within_limit(None, request, &mut Effects::default())
     }
 
-    /// Takes the streams that have grown by the last entry of the log.
+    /// Takes the streams that the last entry added to.
     pub fn take_grown(&mut self) -> Grown {
         std::mem::take(&mut self.grown_streams)
     }
 
-    /// Takes what [`Keyspace::apply_request`] has noted.
+    /// Takes the notifications recorded by [`Keyspace::apply_request`].
     pub fn take_notifications(&mut self) -> Vec<Notification> {
         self.notifications.take()
     }
@@ -533,7 +536,7 @@ impl Keyspace {
         let reply = writer.command(&operation.command, effects);
         if is_counted {
             self.reply_elements = self.reply_elements.saturating_add(elements_of(&reply));
-            // A dump or a list of libraries is one large text that no key holds.
+            // A dump or list of libraries is one large, unshared string, so count its bytes.
             if matches!(operation.command, Command::Script(ScriptCommand::Function(_))) {
                 self.reply_elements = self.reply_elements.saturating_add(reply.size() / 32);
             }
@@ -556,13 +559,13 @@ impl Keyspace {
         })
     }
 
-    /// The record of a key that is not due.
+    /// Returns the record of an unexpired key.
     fn live(&self, database: u8, key: &[u8]) -> Option<&Record> {
         let record = self.databases.get(usize::from(database))?.get(key)?;
         self.is_live(record).then_some(record)
     }
 
-    /// Takes a record away, due or not. One that was due has expired, as is noted; of others the caller notes what happened.
+    /// Removes a record. Emits `expired` if it had expired; other events are up to the caller.
     fn take(&mut self, database: u8, key: &[u8]) -> Option<Record> {
         let record = self.databases.get_mut(usize::from(database))?.remove(key)?;
         self.bound.detach(database, key);

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{KeyStats, Left, LoggedMessage, Taken, TakenWhat};
 use crate::command::reply::Message;
 
-/// Which events are told, and on which channels: the letters of Redis' `notify-keyspace-events`.
+/// The enabled events and channels, written as in Redis' `notify-keyspace-events`.
 ///
 /// ```text
 /// K  on __keyspace@<db>__:<key>, with the event's name       E  on __keyevent@<db>__:<event>, with the key
@@ -27,12 +27,12 @@ use crate::command::reply::Message;
 #[serde(try_from = "String", into = "String")]
 pub struct Flags(u16);
 
-/// All letters in the order in which Redis reads them back.
+/// All flag letters, in the order in which Redis prints them.
 const LETTERS: &[u8] = b"g$lshzxetdKEmn";
-/// What `A` stands for: `g$lshzxetd`.
+/// The flags that `A` stands for: `g$lshzxetd`.
 const ALL: u16 = (1 << 10) - 1;
 
-/// A text that has other letters than the flags. The operator must change it.
+/// A flag string contains an unknown letter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' has letters other than KEg$lshzxetdmnA")]
 pub struct UnknownFlag(String);
@@ -52,37 +52,37 @@ impl Flags {
     /// No events.
     pub const NONE: Self = Self(0);
 
-    /// Tells whether events are told on the channels of keys.
+    /// Returns `true` if events are published on `__keyspace@` channels.
     #[must_use]
     pub const fn by_key(self) -> bool {
         self.0 & const { bit(b'K') } != 0
     }
 
-    /// Tells whether events are told on the channels of events.
+    /// Returns `true` if events are published on `__keyevent@` channels.
     #[must_use]
     pub const fn by_event(self) -> bool {
         self.0 & const { bit(b'E') } != 0
     }
 
-    /// Tells whether any event can be told: whether there is a channel and something to be told on it.
+    /// Returns `true` if at least one channel type and one event class are enabled.
     #[must_use]
     pub const fn is_any(self) -> bool {
         (self.by_key() || self.by_event()) && self.0 & const { ALL | bit(b'm') | bit(b'n') } != 0
     }
 
-    /// Tells whether reads of keys that are not there are told.
+    /// Returns `true` if key misses are published.
     #[must_use]
     pub const fn has_misses(self) -> bool {
         self.is_any() && self.0 & What::Miss.bit() != 0
     }
 
-    /// The flags as a number, for an atomic.
+    /// Returns the raw bits, e.g. to store them in an atomic.
     #[must_use]
     pub const fn bits(self) -> u16 {
         self.0
     }
 
-    /// The flags of [`Flags::bits`].
+    /// Creates flags from the result of [`Flags::bits`].
     #[must_use]
     pub const fn from_bits(bits: u16) -> Self {
         Self(bits)
@@ -135,37 +135,37 @@ impl fmt::Display for Flags {
     }
 }
 
-/// Something that happened to a key.
+/// An event on a key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Notification {
-    /// Its database.
+    /// The database of the key.
     pub database: u8,
     /// The key.
     pub key: Bytes,
-    /// What happened.
+    /// The kind of event.
     pub what: What,
 }
 
 /// Declares the events with their letters and their names.
 macro_rules! events {
     ($($(#[$doc:meta])* $what:ident $letter:literal $name:literal,)*) => {
-        /// What can happen to a key. The name in quotes is Redis'.
+        /// The kinds of keyspace events, each documented with its Redis name.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum What { $($(#[$doc])* #[doc = concat!(" `", $name, "`.")] $what,)* }
 
         impl What {
-            /// Gives the event's name in Redis.
+            /// Returns the event's name in Redis.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$what => $name,)* }
             }
 
-            /// The flag that turns it on.
+            /// Returns the flag that enables this event.
             const fn bit(self) -> u16 {
                 match self { $(Self::$what => const { bit($letter) },)* }
             }
 
-            /// All events, for tests that must forget none.
+            /// All events, for exhaustive tests.
             #[cfg(test)]
             pub(super) const ALL: &[Self] = &[$(Self::$what,)*];
         }
@@ -173,109 +173,109 @@ macro_rules! events {
 }
 
 events! {
-    /// It was removed, by a command or because nothing was left in it:
+    /// The key was deleted, by a command or because it became empty:
     Delete b'g' "del",
-    /// It got a deadline:
+    /// The key's deadline was set:
     Expire b'g' "expire",
-    /// It lost its deadline:
+    /// The key's deadline was cleared:
     Persist b'g' "persist",
-    /// It went to another name:
+    /// The key was the source of a rename:
     RenameFrom b'g' "rename_from",
-    /// It came from another name:
+    /// The key was the destination of a rename:
     RenameTo b'g' "rename_to",
-    /// It went to another database:
+    /// The key was moved to another database:
     MoveFrom b'g' "move_from",
-    /// It came from another database:
+    /// The key was moved here from another database:
     MoveTo b'g' "move_to",
-    /// It was made a copy of another:
+    /// The key was the destination of a copy:
     CopyTo b'g' "copy_to",
-    /// It was put as it stood elsewhere:
+    /// The key was restored from a dump:
     Restore b'g' "restore",
-    /// A string was put:
+    /// A string was set:
     Set b'$' "set",
     /// A part of a string was overwritten:
     SetRange b'$' "setrange",
-    /// A string became longer:
+    /// A string was appended to:
     Append b'$' "append",
     /// Bits of a string were changed:
     SetBit b'$' "setbit",
     /// A HyperLogLog was changed:
     AddDistinct b'$' "pfadd",
-    /// A number was changed by an amount:
+    /// A counter was incremented by an integer:
     IncrementBy b'$' "incrby",
-    /// A number was changed by a fraction:
+    /// A counter was incremented by a float:
     IncrementByFloat b'$' "incrbyfloat",
-    /// Elements came in at the left:
+    /// Elements were pushed on the left:
     PushLeft b'l' "lpush",
-    /// Elements came in at the right:
+    /// Elements were pushed on the right:
     PushRight b'l' "rpush",
-    /// Elements were taken off the left:
+    /// Elements were popped from the left:
     PopLeft b'l' "lpop",
-    /// Elements were taken off the right:
+    /// Elements were popped from the right:
     PopRight b'l' "rpop",
-    /// An element came in beside another:
+    /// An element was inserted next to another:
     Insert b'l' "linsert",
     /// An element was replaced:
     SetElement b'l' "lset",
     /// Elements of a list were removed:
     RemoveElements b'l' "lrem",
-    /// A list was cut:
+    /// A list was trimmed:
     Trim b'l' "ltrim",
-    /// Sorted elements were put:
+    /// The result of `SORT` was stored:
     StoreInOrder b'l' "sortstore",
-    /// Members came into a set:
+    /// Members were added to a set:
     AddMembers b's' "sadd",
     /// Members of a set were removed:
     RemoveMembers b's' "srem",
-    /// Members of a set were taken:
+    /// Members were popped from a set:
     PopMembers b's' "spop",
-    /// An intersection was put:
+    /// An intersection was stored:
     StoreIntersection b's' "sinterstore",
-    /// A union was put:
+    /// A union was stored:
     StoreUnion b's' "sunionstore",
-    /// A difference was put:
+    /// A difference was stored:
     StoreDifference b's' "sdiffstore",
     /// Fields of a hash were set:
     SetFields b'h' "hset",
     /// Fields of a hash were removed:
     DeleteFields b'h' "hdel",
-    /// The number in a field was changed by an amount:
+    /// A field was incremented by an integer:
     IncrementField b'h' "hincrby",
-    /// The number in a field was changed by a fraction:
+    /// A field was incremented by a float:
     IncrementFieldByFloat b'h' "hincrbyfloat",
-    /// Fields got a deadline:
+    /// Field deadlines were set:
     ExpireFields b'h' "hexpire",
-    /// Fields lost their deadlines:
+    /// Field deadlines were cleared:
     PersistFields b'h' "hpersist",
-    /// The time of fields was over:
+    /// Fields expired:
     FieldsExpired b'h' "hexpired",
-    /// Members of a sorted set got scores:
+    /// Members of a sorted set were added or updated:
     AddScored b'z' "zadd",
-    /// The score of a member was changed by an amount:
+    /// The score of a member was incremented:
     IncrementScore b'z' "zincr",
     /// Members of a sorted set were removed:
     RemoveScored b'z' "zrem",
-    /// The members at some ranks were removed:
+    /// The members in a rank range were removed:
     RemoveRanks b'z' "zremrangebyrank",
-    /// The members with some scores were removed:
+    /// The members in a score range were removed:
     RemoveScores b'z' "zremrangebyscore",
-    /// The members with some names were removed:
+    /// The members in a lexicographic range were removed:
     RemoveNames b'z' "zremrangebylex",
-    /// The members with the lowest scores were taken:
+    /// The members with the lowest scores were popped:
     PopLowest b'z' "zpopmin",
-    /// The members with the highest scores were taken:
+    /// The members with the highest scores were popped:
     PopHighest b'z' "zpopmax",
-    /// A part of a sorted set was put:
+    /// A range of a sorted set was stored:
     StoreRange b'z' "zrangestore",
-    /// An intersection of sorted sets was put:
+    /// An intersection of sorted sets was stored:
     StoreSortedIntersection b'z' "zinterstore",
-    /// A union of sorted sets was put:
+    /// A union of sorted sets was stored:
     StoreSortedUnion b'z' "zunionstore",
-    /// A difference of sorted sets was put:
+    /// A difference of sorted sets was stored:
     StoreSortedDifference b'z' "zdiffstore",
-    /// The members in an area were put:
+    /// The members in an area were stored:
     StoreArea b'z' "geosearchstore",
-    /// The members within a radius were put:
+    /// The members within a radius were stored:
     StoreRadius b'z' "georadiusstore",
     /// An entry was added to a stream:
     AddEntry b't' "xadd",
@@ -285,38 +285,38 @@ events! {
     TrimEntries b't' "xtrim",
     /// The last ID of a stream was set:
     SetStreamId b't' "xsetid",
-    /// A consumer group was made:
+    /// A consumer group was created:
     CreateGroup b't' "xgroup-create",
-    /// A consumer group goes on behind another entry:
+    /// The last delivered ID of a consumer group was set:
     SetGroupId b't' "xgroup-setid",
     /// A consumer group was removed:
     DestroyGroup b't' "xgroup-destroy",
-    /// A consumer was made:
+    /// A consumer was created:
     CreateConsumer b't' "xgroup-createconsumer",
     /// A consumer was removed:
     DeleteConsumer b't' "xgroup-delconsumer",
-    /// Its time was over:
+    /// The key expired:
     Expired b'x' "expired",
-    /// It was not there before:
+    /// The key was created:
     New b'n' "new",
-    /// A read looked for it and it was not there:
+    /// A read did not find the key:
     Miss b'm' "keymiss",
-    /// It was removed to make space:
+    /// The key was evicted:
     Evicted b'e' "evicted",
 }
 
 impl Notification {
-    /// Tells whether `flags` want it told.
+    /// Returns `true` if `flags` enable this event.
     #[must_use]
     pub const fn is_in(&self, flags: Flags) -> bool {
         flags.0 & self.what.bit() != 0
     }
 }
 
-/// What has been noted and not yet been taken.
+/// Recorded notifications and messages that the node has not taken yet.
 #[derive(Debug, Default)]
 pub(super) struct Notifications {
-    /// What is noted; nothing when no channel would tell it.
+    /// The events to record. Empty if no channel type is enabled.
     flags: Flags,
     pending: Vec<Notification>,
     published: Vec<LoggedMessage>,
@@ -324,17 +324,16 @@ pub(super) struct Notifications {
 }
 
 impl Notifications {
-    /// Changes what is noted from now on.
     pub(super) const fn set_flags(&mut self, flags: Flags) {
         self.flags = if flags.is_any() { flags } else { Flags::NONE };
     }
 
-    /// Tells whether this event is noted, for what must be looked up to note it.
+    /// Returns `true` if `what` is recorded, so that callers can skip a costly lookup otherwise.
     pub(super) const fn is_enabled(&self, what: What) -> bool {
         self.flags.0 & what.bit() != 0
     }
 
-    /// Notes an event, if it is wanted.
+    /// Records an event if it is enabled.
     #[inline]
     pub(super) fn emit(&mut self, database: u8, key: &Bytes, what: What) {
         self.stats.expired += u64::from(what == What::Expired);
@@ -343,8 +342,8 @@ impl Notifications {
         }
     }
 
-    /// Notes what happened when bound state was taken. What happened to one key several times is noted once, as after one
-    /// command; a key of which nothing is left was deleted.
+    /// Records the events for removed bound state: each kind once per key, as after a single
+    /// command, plus `del` for keys that became empty.
     pub(super) fn emit_released<'a>(&mut self, taken: impl IntoIterator<Item = &'a Taken>) {
         if self.flags.0 == 0 {
             return;
@@ -372,7 +371,7 @@ impl Notifications {
         }
     }
 
-    /// Notes a message, behind the events so far.
+    /// Records a message, ordered after the events so far.
     pub(super) fn publish(&mut self, message: Message) {
         self.published.push(LoggedMessage { after: self.pending.len(), message });
     }
@@ -381,7 +380,6 @@ impl Notifications {
         std::mem::take(&mut self.published)
     }
 
-    /// Takes what was noted.
     pub(super) fn take(&mut self) -> Vec<Notification> {
         std::mem::take(&mut self.pending)
     }

@@ -1,11 +1,10 @@
 //! The generator (SplitMix64) behind `RANDOMKEY`, `SPOP`, `SRANDMEMBER` and `HRANDFIELD`.
 //!
-//! The state seeds it, so every replica draws the same numbers. It is not fit for secrets.
-//! Invariant: the draws for a seed never change, because the log is replayed.
+//! Seeded from the state, so every replica gets the same numbers. Not cryptographically secure.
+//! Invariant: the sequence for a seed never changes, because the log is replayed.
 
 use super::records::access::{Reader, Writer};
 
-/// Draws numbers from a seed.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(u64);
 
@@ -14,7 +13,7 @@ impl Random {
         Self(seed)
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 random bits.
     pub(crate) const fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -22,7 +21,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`; 0 when that is 0. Its bias is below one in 2^64 / `bound`.
+    /// Returns a number in `0..bound`, or 0 if `bound` is 0. The bias is below `bound` / 2^64.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         let wide = u128::from(self.bits()) * (bound as u128);
         usize::try_from(wide >> 64).unwrap_or(0)
@@ -30,7 +29,7 @@ impl Random {
 }
 
 impl Reader<'_> {
-    /// The generator of a read: another one whenever the state or the clock has moved, and for each read outside the log.
+    /// Returns a generator seeded by the revision, the clock and, outside the log, the read itself.
     pub(crate) fn random(&self) -> Random {
         let read_seed = self.context.map_or(0, |context| context.rng_seed);
         Random::new(self.keyspace.revision ^ self.at.as_millis().rotate_left(32) ^ read_seed)
@@ -38,7 +37,8 @@ impl Reader<'_> {
 }
 
 impl Writer<'_> {
-    /// The generator of the command that is applied now. Draw from one per command: each starts anew.
+    /// Returns the generator for the current command. Call it once: each call restarts the
+    /// sequence.
     pub(crate) const fn random(&self) -> Random {
         Random::new(self.keyspace.revision)
     }

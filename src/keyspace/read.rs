@@ -1,8 +1,8 @@
 //! Executes reads, and decides when a read treats a key as expired.
 //!
-//! A pending entry may still extend a deadline that has passed by the leader's clock. So a read
-//! notes when it hides something by that clock alone. Its caller then waits for a later entry and
-//! reads again. Invariant: a reply without such a note agrees with the log.
+//! A pending entry may still extend a deadline that has passed by the leader's clock. A read that
+//! hides data by that clock alone is therefore flagged as *overdue*, and the caller retries it
+//! after a later entry. Invariant: an unflagged reply agrees with the log.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -20,19 +20,19 @@ use super::{KeyStats, Keyspace, Notification, What};
 use crate::command::{Command, Operation, Reply, Request};
 use crate::time::Timestamp;
 
-/// What a read came across, beside its reply.
+/// Observations that a read reports in addition to its reply.
 #[derive(Debug, Default)]
 pub struct Seen {
-    /// Keys that it looked for and that were not there; none if no client wants to hear of them.
+    /// The keys that were not found. `None` disables their collection.
     pub misses: Option<Vec<Notification>>,
-    /// Whether it hid a key whose time has passed, but not by the replicated clock. The reply holds once an entry that is
-    /// appended later is applied, and may then have to be another one.
+    /// Whether the read hid a key that has expired by the leader's clock but not yet by the
+    /// replicated one. If so, repeat the read after a newer entry has been applied.
     pub is_overdue: bool,
 }
 
 impl Keyspace {
-    /// Answers a command that does not write. `at` is the leader's clock when the read was confirmed: keys whose time has passed
-    /// by then are hidden, and what is said about time is said by it.
+    /// Answers a read-only command. `at` is the leader's clock when the read was confirmed; it
+    /// decides which keys have expired and what their TTLs are.
     #[must_use]
     pub fn read(&self, at: Timestamp, operation: &Operation) -> Reply {
         self.answer_one(at, operation, None).reply()
@@ -51,8 +51,7 @@ impl Keyspace {
         Reader { keyspace: self, database, at, context }.answer(&operation.command)
     }
 
-    /// Answers a transaction that does not write, all of it from one state. Each key that a read looks for and does not
-    /// find goes to `misses`, if they are wanted.
+    /// Answers a read-only request from one state. Appends keys that are not found to `misses`.
     pub fn read_request(
         &self,
         at: Timestamp,
@@ -67,14 +66,15 @@ impl Keyspace {
         answer.reply()
     }
 
-    /// The same, with the work left that can be done without the keyspace, where the answer has many elements; notes what the read
-    /// comes across. An answer that hides a key which the log has not yet declared gone must not be given to a client: an entry that
-    /// is under way may still put its deadline off; see [`Seen::is_overdue`].
+    /// Like [`Self::read_request`], but lets the caller finish a large reply without the keyspace.
+    ///
+    /// If this sets [`Seen::is_overdue`], do not send the answer to a client: an entry in flight
+    /// may still extend the hidden key's deadline.
     pub fn answer(&self, at: Timestamp, request: &Request, seen: &mut Seen) -> Answer {
         self.answer_seeded(at, request, seen, 0)
     }
 
-    /// The same, for a caller that answers many reads: each `rng_seed` gives other random elements of the same state.
+    /// Like [`Self::answer`], with `rng_seed` varying the random replies for the same state.
     pub fn answer_seeded(
         &self,
         at: Timestamp,
@@ -85,7 +85,7 @@ impl Keyspace {
         self.answer_counted(at, request, seen, rng_seed, &mut KeyStats::default())
     }
 
-    /// The same, and adds its hits and misses to `tally`.
+    /// Like [`Self::answer_seeded`], but also adds hits and misses to `stats`.
     pub(crate) fn answer_counted(
         &self,
         at: Timestamp,
@@ -121,15 +121,15 @@ impl Keyspace {
         }
     }
 
-    /// Gives a hash to be read after the state's lock is given back. None if the key holds no hash, or it or a field has a deadline.
+    /// Returns a hash that can be read without the state's lock, unless it or a field can expire.
     pub(crate) fn persistent_hash(&self, database: u8, key: &[u8]) -> Option<Arc<Hash>> {
         let record = self.databases.get(usize::from(database))?.get(key)?;
         let hash = Hash::shared(&record.value)?;
         (record.deadline().is_none() && !hash.has_deadlines()).then(|| Arc::clone(hash))
     }
 
-    /// Tells whether one of these keys, or a field of it, is there though its time has passed at `at`: `WATCH` waits until the log has removed it, so
-    /// that its removal is no change behind the watch.
+    /// Returns `true` if any of `keys` or their fields has expired by `at` but is not removed yet.
+    /// `WATCH` waits for the removal, which would otherwise count as a change.
     #[must_use]
     pub fn has_overdue(&self, at: Timestamp, database: u8, keys: &[Bytes]) -> bool {
         let clocks = Clocks { steady: at.max(self.now), ..self.clocks() };

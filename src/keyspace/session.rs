@@ -1,8 +1,8 @@
-//! Sessions: the live process starts, and the latest replies of each.
+//! Sessions: one per running process, each with a cache of its latest replies.
 //!
-//! Provides exactly-once: a serial is applied once, and a repeat gets the original replies (Raft
-//! dissertation, section 6.3). Invariant: a session keeps only the replies of serials that it has
-//! not acknowledged, at most [`KEPT_MAX`].
+//! Provides exactly-once semantics: a serial is applied once, and a duplicate gets the original
+//! replies (Raft dissertation, section 6.3). Invariant: a session caches only unacknowledged
+//! replies, for at most [`CACHED_MAX`] batches.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,50 +11,47 @@ use super::Removed;
 use crate::command::Reply;
 use crate::ids::{NodeId, Placement, SessionId, WaitId};
 
-/// The most batches whose replies are kept for one session. A node has fewer in flight.
+/// Maximum number of batches with cached replies per session. A node has fewer in flight.
 pub(crate) const CACHED_MAX: usize = 1024;
 
-/// One live process start.
+/// The replicated state of one running process.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Session {
-    /// Its node.
+    /// The node that opened the session.
     pub node: NodeId,
-    /// Where the node is reached, and what it fails together with.
+    /// The node's address and failure domains.
     pub placement: Placement,
-    /// What the node drew when it opened the session; a repeated opening is recognised by it.
+    /// Random number chosen by the node, which identifies a duplicate `Open`.
     pub(crate) nonce: u64,
-    /// The last serial that was applied.
     last_serial: u64,
     replies: VecDeque<(u64, Arc<[Reply]>)>,
     /// Waits that were served, the oldest first.
     served: VecDeque<ServedWait>,
 }
 
-/// A wait that was served. Its node applies entries in their order: when it acknowledges a serial that was applied later, it
-/// has seen this too.
+/// A served wait. Kept until its node acknowledges a later serial: entries are applied in order, so
+/// the node has then seen this reply too.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ServedWait {
     pub(crate) wait: WaitId,
     /// The last serial of the session when the wait was served.
     pub(crate) after: u64,
-    /// What its client gets.
     pub(crate) reply: Reply,
 }
 
-/// What is to be done with a serial.
+/// How to handle a batch, based on its serial.
 #[derive(Debug, PartialEq)]
 pub(crate) enum SerialStatus {
-    /// It is new.
+    /// The next serial in sequence.
     Apply,
-    /// It was applied before, with these replies.
+    /// A duplicate, with its cached replies.
     Repeat(Arc<[Reply]>),
-    /// It was applied so long ago that its replies are gone.
+    /// A duplicate whose replies are no longer cached.
     Stale,
-    /// One before it is missing, so that it comes too early.
+    /// An earlier serial is still missing.
     Gap,
 }
 
-/// All live sessions.
 pub(crate) type Sessions = BTreeMap<SessionId, Session>;
 
 impl Session {
@@ -69,13 +66,13 @@ impl Session {
         }
     }
 
-    /// Tells whether the session was opened with this nonce.
+    /// Returns `true` if the session was opened with `nonce`.
     #[must_use]
     pub const fn is_opened_by(&self, nonce: u64) -> bool {
         self.nonce == nonce
     }
 
-    /// Forgets what the node has acknowledged, and judges a serial.
+    /// Drops acknowledged replies and classifies `serial`.
     pub(crate) fn check_serial(
         &mut self,
         serial: u64,
@@ -99,7 +96,7 @@ impl Session {
             .map_or(SerialStatus::Stale, |(_, replies)| SerialStatus::Repeat(Arc::clone(replies)))
     }
 
-    /// Keeps the replies of a serial that was applied.
+    /// Marks `serial` as applied and caches its replies.
     pub(crate) fn cache_replies(&mut self, serial: u64, replies: Arc<[Reply]>) {
         self.last_serial = serial;
         self.replies.push_back((serial, replies));
@@ -108,7 +105,6 @@ impl Session {
         }
     }
 
-    /// Keeps what a client got that had waited.
     pub(crate) fn cache_served(&mut self, served: ServedWait) {
         self.served.push_back(served);
         if self.served.len() > CACHED_MAX {
@@ -116,39 +112,38 @@ impl Session {
         }
     }
 
-    /// All served waits that are kept, the oldest first, for a snapshot.
+    /// Returns the cached served waits, oldest first.
     pub(crate) fn cached_served(&self) -> impl Iterator<Item = &ServedWait> {
         self.served.iter()
     }
 
-    /// What a client got whose wait was served, if it is still kept.
+    /// Returns the reply to a served wait, if it is still cached.
     #[must_use]
     pub fn served(&self, wait: WaitId) -> Option<&Reply> {
         self.served.iter().find(|served| served.wait == wait).map(|served| &served.reply)
     }
 
-    /// All kept replies, the oldest first, for a snapshot.
+    /// Returns the cached replies, oldest first.
     pub(crate) fn cached_replies(&self) -> impl Iterator<Item = &(u64, Arc<[Reply]>)> {
         self.replies.iter()
     }
 
-    /// Puts back what a snapshot says of the last serial.
     pub(crate) const fn set_last_serial(&mut self, last: u64) {
         self.last_serial = last;
     }
 
-    /// Puts back replies that a snapshot holds.
+    /// Restores cached replies from a snapshot.
     pub(crate) fn restore_replies(&mut self, serial: u64, replies: Arc<[Reply]>) {
         self.replies.push_back((serial, replies));
     }
 
-    /// The replies to a serial, if they are still kept.
+    /// Returns the replies to `serial`, if they are still cached.
     #[must_use]
     pub fn replies_to(&self, serial: u64) -> Option<&Arc<[Reply]>> {
         self.replies.iter().find(|(cached, _)| *cached == serial).map(|(_, replies)| replies)
     }
 
-    /// The last serial that was applied.
+    /// Returns the last serial that was applied.
     #[must_use]
     pub const fn last_serial(&self) -> u64 {
         self.last_serial

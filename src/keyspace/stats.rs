@@ -1,25 +1,24 @@
 //! Counts hits, misses and expired keys, for `INFO`.
 //!
-//! `consensus/replica/state.rs` sums them for the node. Invariant: they are not replicated, and no reply of a logged command depends
-//! on them.
+//! `consensus/replica/state.rs` sums them for the node. Invariant: they are not replicated, and no
+//! reply of a logged command depends on them.
 
 use std::ops::AddAssign;
 
 use super::Keyspace;
 
-/// What reads and entries have come across.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyStats {
-    /// Keys that a read has looked for and found.
+    /// Lookups by reads that found the key.
     pub(crate) hits: u64,
-    /// Keys that a read has looked for in vain.
+    /// Lookups by reads that did not find the key.
     pub(crate) misses: u64,
-    /// Keys that were removed because their time had passed.
+    /// Keys removed by expiry.
     pub(crate) expired: u64,
 }
 
 impl KeyStats {
-    /// One key that a read has looked for.
+    /// Returns the counts for a single lookup.
     pub(super) const fn lookup(is_hit: bool) -> Self {
         Self { hits: is_hit as u64, misses: !is_hit as u64, expired: 0 }
     }
@@ -34,7 +33,7 @@ impl AddAssign for KeyStats {
 }
 
 impl Keyspace {
-    /// Takes the counts of the entries since the last call.
+    /// Takes the counts accumulated since the last call.
     pub(crate) fn take_stats(&mut self) -> KeyStats {
         std::mem::take(&mut self.notifications.stats)
     }

@@ -1,8 +1,9 @@
-//! The replicated users, and the guard that keeps a write from taking effect by outdated rights.
+//! The replicated ACL users, and the guard that rejects writes authorized by stale permissions.
 //!
-//! A node checks a request by its own copy of the users, which may be behind. So it logs a guard
-//! before the request, with the user's name and version. Invariants: behind a guard, a request takes
-//! effect only if the user still has that version; a script there runs with that user's rights.
+//! A node checks a request against its own copy of the users, which may lag. It therefore logs a
+//! *guard* with the user's name and version before the request. Invariants: a guarded request takes
+//! effect only if the user still has that version; a guarded script runs with that user's
+//! permissions.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -15,7 +16,7 @@ use crate::command::table::Spec;
 use crate::command::users::{self, Caller, DEFAULT, USERS_MAX, User, UsersChange, UsersFile};
 use crate::command::{ClusterCommand, Command, Error, Operation, Reply, Request};
 
-/// How many users files are remembered.
+/// Maximum length of [`Users::files`].
 const FILES_MAX: usize = 1024;
 
 static UNCHANGED_DEFAULT: LazyLock<Arc<User>> = LazyLock::new(|| Arc::new(User::unrestricted()));
@@ -23,9 +24,9 @@ static UNCHANGED_DEFAULT: LazyLock<Arc<User>> = LazyLock::new(|| Arc::new(User::
 /// All users of a cluster.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Users {
-    /// Has `default` only once that was changed.
+    /// Contains `default` only after it has been modified.
     pub(super) stored: BTreeMap<Bytes, Arc<User>>,
-    /// The digests of the users files that took effect, the last one at the end.
+    /// Digests of the users files applied so far, oldest first.
     pub(crate) files: Vec<u64>,
 }
 
@@ -34,24 +35,24 @@ impl Users {
         self.stored.get(name).or_else(|| (name == b"default").then(|| &*UNCHANGED_DEFAULT))
     }
 
-    /// The user `default`, which always exists.
+    /// Returns the user `default`, which always exists.
     pub(crate) fn default_user(&self) -> &Arc<User> {
         self.stored.get(&b"default"[..]).unwrap_or_else(|| &UNCHANGED_DEFAULT)
     }
 
-    /// All of them, in the order of their names.
+    /// Returns all users, including `default`.
     pub(crate) fn all(&self) -> BTreeMap<Bytes, Arc<User>> {
         let mut all = self.stored.clone();
         all.insert(DEFAULT, Arc::clone(self.default_user()));
         all
     }
 
-    /// Tells whether there is any but an unchanged `default`.
+    /// Returns `true` if any user was added or `default` was modified.
     pub(crate) fn are_in_use(&self) -> bool {
         !self.stored.is_empty()
     }
 
-    /// Finds a caller's user, unless that has changed.
+    /// Returns the caller's user, or `None` if it has since been changed or deleted.
     pub(crate) fn for_caller(&self, caller: &Caller) -> Option<&Arc<User>> {
         self.get(caller.name()).filter(|user| user.version == caller.version)
     }
@@ -111,20 +112,20 @@ impl Users {
 /// The guard in effect while an entry is applied.
 #[derive(Debug, Default)]
 pub(super) struct Guard {
-    /// For how many more requests it holds.
+    /// The number of further requests that the guard covers.
     remaining: u64,
     is_outdated: bool,
-    /// The caller with its user, if that lacks any right.
+    /// The caller and its user, or `None` if the user is unrestricted.
     restricted: Option<(Caller, Arc<User>)>,
 }
 
 impl Guard {
-    /// The user of the current request, if that lacks any right.
+    /// Returns the user of the current request, unless it is unrestricted.
     pub(super) fn user(&self) -> Option<&Arc<User>> {
         self.restricted.as_ref().map(|(_, user)| user)
     }
 
-    /// The error for a script's call that its user may not make.
+    /// Returns an error if the script's user may not make this call.
     pub(super) fn permission_error(&self, spec: &'static Spec, args: &[Bytes]) -> Option<Error> {
         let (caller, user) = self.restricted.as_ref()?;
         let denial = user.check(spec, args).err()?;
@@ -133,13 +134,13 @@ impl Guard {
 }
 
 impl Keyspace {
-    /// The users. Each change makes a new allocation, so equal pointers mean equal users.
+    /// Returns the users. Each change allocates a new `Arc`, so equal pointers mean equal users.
     pub(crate) const fn users(&self) -> &Arc<Users> {
         &self.users
     }
 
     pub(super) fn change_users(&mut self, change: &UsersChange) -> Result<Reply, Error> {
-        // Not a counter: a node that goes over to another cluster must not find its versions there.
+        // Not a counter: a node that joins another cluster must not find matching versions there.
         let version = Random::new(self.revision ^ self.now.as_millis().rotate_left(32)).bits() | 1;
         let mut users = Users::clone(&self.users);
         let reply = users.change(change, version)?;
@@ -147,7 +148,7 @@ impl Keyspace {
         Ok(reply)
     }
 
-    /// Answers a guard, and a request behind a guard that is outdated.
+    /// Returns the reply if `request` is a guard, or is covered by an outdated guard.
     pub(super) fn guard(&self, request: &Request, effects: &mut Effects) -> Option<Reply> {
         let command = match request {
             Request::One(Operation { command, .. }) => Some(command),
@@ -170,7 +171,7 @@ impl Keyspace {
         if let (Some(Command::Script(script)), Some(run)) = (command, &mut effects.speculative_run)
             && script.needs_lua()
         {
-            // It is logged as it came, and every node refuses it here.
+            // The script is logged without being run, and every node rejects it here.
             run.results.push_back(None);
         }
         Some(users::outdated())

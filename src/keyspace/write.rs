@@ -1,4 +1,4 @@
-//! Dispatches a command that may write to the file of its type.
+//! Dispatches logged commands to the module of their data type.
 //!
 //! `read.rs` does the same for reads. Invariant: a command's error is its reply.
 

@@ -1,7 +1,4 @@
 //! The settings of membership: the `[membership]` table and its defaults.
-//!
-//! The seeds are in the node's table. Invariant: a value that would break gossip is refused at the
-//! start, with its key and number.
 
 use std::time::Duration;
 
@@ -9,23 +6,24 @@ use serde::{Deserialize, Serialize};
 
 use super::Error;
 
-/// The keys of the `[membership]` table. They should be alike on all nodes, but need not be equal.
+/// The `[membership]` table. Values should be similar on all nodes, but need not be equal.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// How often this node gossips while something changes; otherwise it does so at 25 times this. Default 200 ms. Raised: less
-    /// traffic, and joins and new facts are seen later in proportion. Lowered: the reverse.
+    /// Interval between gossip rounds during changes; 25 times longer when idle. Default 200 ms. A
+    /// higher value reduces traffic but spreads joins and facts proportionally slower.
     #[serde(with = "crate::time::duration_text")]
     pub gossip_interval: Duration,
-    /// For how many halves of `gossip_interval` a node without a link may be silent before it counts as dead. Default 16, which is
-    /// 1.6 s, and twice that above 16 nodes. Raised: deaths are seen later. Lowered: a node that stalls for a moment is taken for dead.
+    /// Silence after which a node without a link is considered dead, in units of half a
+    /// `gossip_interval`. Default 16, or 1.6 s; doubled above 16 nodes. A higher value detects
+    /// deaths later. A lower value mistakes brief stalls for deaths.
     pub phi_threshold: f64,
-    /// For how long a dead node is shown, and its address dialled. Default 10 min. Lowered: below a minute, a node behind a cut
-    /// may be forgotten.
+    /// How long a dead node stays listed and is still dialled. Default 10 min. Below a minute, a
+    /// partitioned node may be forgotten.
     #[serde(with = "crate::time::duration_text")]
     pub dead_grace: Duration,
-    /// How often the host names among the seeds are resolved anew. Default 5 s, and every second while the node is in no
-    /// cluster. Raised: fewer queries. Lowered: nodes behind a changed name are found sooner.
+    /// Interval between resolutions of seed host names. Default 5 s, or one second while the node
+    /// is in no cluster. A lower value notices DNS changes sooner but sends more queries.
     #[serde(with = "crate::time::duration_text")]
     pub resolve_interval: Duration,
 }
@@ -42,15 +40,15 @@ impl Default for Config {
 }
 
 impl Config {
-    /// For how long a heartbeat counts.
+    /// Returns how long a heartbeat keeps a node alive.
     pub(super) fn heartbeat_timeout(&self) -> Duration {
         (self.gossip_interval / 2).mul_f64(self.phi_threshold)
     }
 
-    /// Checks the values and their relations.
+    /// Validates the settings, individually and against each other.
     ///
     /// # Errors
-    /// [`Error::Config`] names the key and the number.
+    /// Returns [`Error::Config`] with the offending key and value.
     pub fn check(&self) -> Result<(), Error> {
         let invalid = |what: String| Err(Error::Config { what });
         if self.gossip_interval < Duration::from_millis(10) {

@@ -6,39 +6,38 @@
 //! id        length 2, text │ generation 8 │ 4 or 6, IP address │ port 2
 //! ```
 //!
-//! The engine answers a SYN with its own digest, and a delta in the rest of 65,506 bytes. With more
-//! than about 1,200 nodes, most of them dead starts, no bytes are left. The difference then wraps,
-//! so the delta is unbounded or the engine panics.
+//! chitchat answers a SYN with its own digest and fills the rest of 65,506 bytes with a delta.
+//! Above about 1,200 nodes, mostly dead ones, no bytes are left. The subtraction then wraps, so the
+//! delta is unbounded or chitchat panics.
 //!
-//! Such a SYN is therefore passed on as a SYN-ACK without a delta. The engine answers that with a
-//! delta alone, so the peer still learns everything that it lacks. Invariant: a message that leaves
-//! enough space is passed on unchanged. Source: chitchat 0.11.2, `lib.rs`.
+//! Such a SYN is therefore rewritten as a SYN-ACK with an empty delta. chitchat answers that with
+//! only a delta, so the peer still catches up. Other messages pass unchanged. Source: chitchat
+//! 0.11.2, `lib.rs`.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 
-/// Where the kind of a message stands, and where its digest begins.
 const KIND_OFFSET: usize = 3;
 const DIGEST_OFFSET: usize = 4;
 const SYN: u8 = 0;
 const SYN_ACK: u8 = 1;
 const ACK: u8 = 2;
-/// An empty delta: the end of a list of blocks.
+/// Encoding of an empty delta: just the end-of-blocks marker.
 const NO_DELTA: u8 = 0;
-/// What the engine has for a digest and a delta together, and what is left for the delta at least.
+/// chitchat's size limit for digest plus delta, and the minimum to reserve for the delta.
 const PAYLOAD_MAX: usize = 65_506;
 const DELTA_MIN: usize = 4 * 1_024;
-/// Heartbeat and versions of a node.
+/// Size of a node's heartbeat and two versions in a digest.
 const VERSIONS_LEN: usize = 24;
 
-/// What is known about digests of this cluster.
+/// Tracks this node's digest in order to rewrite SYNs whose reply would overflow.
 #[derive(Debug)]
 pub(super) struct DigestGuard {
-    /// With what a SYN of this cluster ends.
+    /// The encoded cluster name that ends every SYN.
     syn_suffix: Vec<u8>,
-    /// The digest that the engine has sent last.
+    /// The digest of the last SYN sent.
     local: Mutex<Vec<u8>>,
 }
 
@@ -51,13 +50,13 @@ impl DigestGuard {
         }
     }
 
-    /// The digest of a SYN of this cluster.
+    /// Returns the digest of `message` if it is a SYN of this cluster.
     fn syn_digest<'a>(&self, message: &'a [u8]) -> Option<&'a [u8]> {
         let body = message.strip_suffix(&self.syn_suffix[..])?;
         body.get(DIGEST_OFFSET..).filter(|_| body.get(KIND_OFFSET) == Some(&SYN))
     }
 
-    /// Takes note of a message from the engine.
+    /// Records the digest of an outgoing SYN.
     pub(super) fn on_send(&self, message: &[u8]) {
         if let Some(digest) = self.syn_digest(message) {
             let mut local = self.local.lock();
@@ -66,7 +65,7 @@ impl DigestGuard {
         }
     }
 
-    /// Gives what the engine is to be handed for a message from a peer.
+    /// Returns an incoming message, rewritten as a SYN-ACK if its reply would overflow.
     pub(super) fn on_receive<'a>(&self, message: &'a [u8]) -> Cow<'a, [u8]> {
         let Some(digest) = self.syn_digest(message) else { return message.into() };
         let local = self.local.lock();
@@ -84,12 +83,12 @@ impl DigestGuard {
     }
 }
 
-/// Tells whether a message is the last one of an exchange, and has no news.
+/// Returns `true` if `message` is a final ACK with an empty delta.
 pub(super) fn is_empty_ack(message: &[u8]) -> bool {
     message.get(KIND_OFFSET..) == Some(&[ACK, NO_DELTA])
 }
 
-/// How long a digest is that has the nodes of both; none if one of them cannot be read.
+/// Returns the encoded size of the union of two digests, or `None` if either is malformed.
 fn union_len(local: &[u8], other: &[u8]) -> Option<usize> {
     let known: BTreeSet<&[u8]> = ids(local)?.into_iter().collect();
     let new = ids(other)?.into_iter().filter(|id| !known.contains(id));
@@ -98,7 +97,7 @@ fn union_len(local: &[u8], other: &[u8]) -> Option<usize> {
     }))
 }
 
-/// The ids of the nodes in a digest.
+/// Returns the encoded node ids of a digest, or `None` if it is malformed.
 fn ids(digest: &[u8]) -> Option<Vec<&[u8]>> {
     let Some((_count, mut rest)) = digest.split_first_chunk::<2>() else { return Some(Vec::new()) };
     let mut ids = Vec::new();
@@ -116,7 +115,7 @@ fn ids(digest: &[u8]) -> Option<Vec<&[u8]>> {
 pub(super) mod tests {
     use super::*;
 
-    /// A SYN that names so many nodes, beginning with that one.
+    /// Builds a SYN that lists `count` nodes, numbered from `first`.
     pub(in super::super) fn syn(cluster: &str, first: u32, count: u16) -> Vec<u8> {
         let mut message = vec![0x53, 0xb0, 0, SYN];
         message.extend(count.to_le_bytes());

@@ -1,42 +1,40 @@
-//! Why membership refuses something, or has ended.
-//!
-//! Invariant: each variant says what the caller can do.
+//! Membership errors.
 
-/// What can go wrong with membership.
+/// An error in configuring or running gossip.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// A setting cannot be. Stop the node.
+    /// A setting is invalid. Stop the node.
     #[error("membership: {what}")]
     Config {
-        /// Which, with its number.
+        /// A description with the key and its value.
         what: String,
     },
     /// A seed is neither `ip:port` nor `host:port`. Stop the node.
     #[error("seed '{seed}' is not HOST:PORT")]
     Seed {
-        /// The seed.
+        /// The invalid seed.
         seed: String,
     },
-    /// A fact is too large, or there are too many. Give up on it.
+    /// A fact is too large, or there are too many facts. Do not retry.
     #[error("{what} of {size} exceeds the limit of {limit}")]
     TooLarge {
-        /// What exceeds it.
+        /// The quantity that exceeds its limit.
         what: &'static str,
-        /// How large it is.
+        /// The actual size or count.
         size: usize,
-        /// The limit.
+        /// The maximum allowed.
         limit: usize,
     },
-    /// A message is none of gossip. Drop the stream that it came from.
+    /// A gossip message could not be decoded. Drop the stream that it came from.
     #[error("malformed gossip message of {size} bytes")]
     Malformed {
-        /// How long it is.
+        /// The message's size in bytes.
         size: usize,
     },
-    /// The gossip has ended on its own. Stop the node: it no longer sees or is seen.
+    /// Gossip terminated unexpectedly, which isolates this node. Stop the node.
     #[error("gossip stopped: {reason}")]
     Stopped {
-        /// What the engine said.
+        /// The gossip engine's error message.
         reason: String,
     },
 }

@@ -1,7 +1,6 @@
 //! The facts that a node gossips about itself: their names and text forms.
 //!
-//! Invariant: a fact of unknown name or form, as from a newer version, is ignored and never
-//! refused.
+//! Unknown or unparsable facts, e.g. from a newer version, never cause an error.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,47 +9,47 @@ use std::str::FromStr;
 
 use crate::ids::{FormationId, NodeId};
 
-/// What a node tells about itself: a few small facts that seldom change.
+/// The small, rarely changing metadata that a node gossips about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Facts {
-    /// Its name for people.
+    /// The node's human-readable name.
     pub name: String,
-    /// The address at which others reach it.
+    /// The node's advertised address.
     pub address: SocketAddr,
-    /// The version of its program.
+    /// The node's quorate version.
     pub version: String,
-    /// A text that a program may give its node; empty otherwise. `Node::status` tells who votes.
+    /// An optional application-defined label. For the Raft role, see `Node::status`.
     #[doc(hidden)]
     pub role: String,
-    /// Where it is in its life.
+    /// The node's lifecycle state.
     pub state: State,
-    /// The incarnation that it belongs to, once it does.
+    /// The formation that the node belongs to, if any.
     pub formation: Option<FormationId>,
-    /// The host it runs on; nodes of one host fail together.
+    /// The node's host. Nodes on one host are assumed to fail together.
     pub host: String,
-    /// The zone it runs in, or empty.
+    /// The node's zone, or an empty string.
     pub zone: String,
-    /// Where its Redis port listens, if it has one.
+    /// The address of the node's Redis port, if any.
     pub resp: Option<SocketAddr>,
-    /// Where its HTTP port listens, if it has one.
+    /// The address of the node's HTTP port, if any.
     pub http: Option<SocketAddr>,
     /// Facts without a field of their own, by name.
     pub others: BTreeMap<String, String>,
 }
 
-/// Where a node is in its life.
+/// The lifecycle state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
-    /// It waits for others to form a cluster with.
+    /// Waiting for other nodes in order to bootstrap a cluster.
     Forming {
-        /// With how many nodes it is to be formed, itself included.
+        /// The number of nodes required, including this one.
         expect: u32,
     },
-    /// It seeks its place in a cluster that exists.
+    /// Joining an existing cluster.
     Joining,
-    /// It serves.
+    /// Serving requests.
     Ready,
-    /// It is about to go.
+    /// About to leave the cluster.
     Leaving,
 }
 
@@ -65,7 +64,7 @@ impl fmt::Display for State {
     }
 }
 
-/// A text that is no state this version knows.
+/// The error for parsing a string that is not a known [`State`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownState;
 
@@ -85,29 +84,30 @@ impl FromStr for State {
     }
 }
 
-/// One node as this one sees it.
+/// A node in this node's view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its id.
+    /// The member's id.
     pub id: NodeId,
-    /// What it told last.
+    /// The member's most recently received facts.
     pub facts: Facts,
-    /// Whether it gave a sign of life of late. A belief: neither answer is proof.
+    /// Whether the member appears to be alive. This is an estimate and can be wrong either way.
     pub alive: bool,
 }
 
 /// The nodes that were ever seen alive and are not yet forgotten, this one included.
 pub type View = BTreeMap<NodeId, Member>;
 
-/// The name of the fact that is told last when a node starts; a node without it is not shown.
+/// Key of the fact that a starting node sets last. A node is not listed until it has arrived.
 pub(super) const STATE: &str = "state";
 pub(super) const FORMATION: &str = "formation";
 pub(super) const ROLE: &str = "role";
-/// Told by a node that has no seeds. Its next start founds a cluster, unless a member dials its address.
+/// Marks a node without seeds. After a restart it bootstraps a new cluster unless a member dials
+/// it.
 pub(crate) const SEEDLESS: &str = "seedless";
 
 impl Facts {
-    /// Gives the facts of a node that has none but a name and an address.
+    /// Creates facts with the given name, address and state, and this crate's version.
     #[must_use]
     pub fn new(name: &str, address: SocketAddr, state: State) -> Self {
         Self {
@@ -125,7 +125,7 @@ impl Facts {
         }
     }
 
-    /// Gives the facts as names and texts, the state last.
+    /// Returns the facts as key-value pairs, with the state last.
     pub(super) fn pairs(&self) -> Vec<(String, String)> {
         let text = |key: &str, value: String| (key.to_owned(), value);
         let mut pairs = vec![
@@ -146,7 +146,7 @@ impl Facts {
         pairs
     }
 
-    /// Reads facts; none when they have not all arrived yet. `address` is the one they were gossiped from.
+    /// Parses facts, or returns `None` if they are incomplete. `address` is the fallback address.
     pub(super) fn read<'a>(
         pairs: impl Iterator<Item = (&'a str, &'a str)>,
         address: SocketAddr,

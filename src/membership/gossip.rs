@@ -1,9 +1,7 @@
-//! Carries the gossip engine's messages: out through a sender that the node provides, and in
-//! through a bounded inbox.
+//! chitchat's transport: sends through a callback and receives through a bounded inbox.
 //!
-//! Encodes the messages, and does not know the network. Invariant: nothing here blocks the engine
-//! or makes it fail, because it would stop gossiping for ever. The next round repeats a lost
-//! message.
+//! Never blocks or returns an error to chitchat, which would stop gossiping for good. The next
+//! round makes up for a lost message.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -20,15 +18,15 @@ use super::Error;
 use super::digest::{DigestGuard, is_empty_ack};
 use super::rounds::Signals;
 
-/// How many messages wait for the engine.
+/// Maximum number of incoming messages queued for chitchat.
 const INBOX_MAX: usize = 1_024;
 
-/// The way to the other nodes: sends a message to the node that advertises an address, or drops it. It must not wait.
+/// A callback that sends a gossip message to an advertised address, or drops it. Must not block.
 #[derive(Clone)]
 pub struct Wire(Arc<dyn Fn(SocketAddr, Bytes) + Send + Sync>);
 
 impl Wire {
-    /// Makes a wire of what sends or drops one message.
+    /// Creates a `Wire` from a send callback.
     #[must_use]
     pub fn new(send: impl Fn(SocketAddr, Bytes) + Send + Sync + 'static) -> Self {
         Self(Arc::new(send))
@@ -44,7 +42,7 @@ impl fmt::Debug for Wire {
 /// A message and the advertised address of the node it came from.
 type Envelope = (SocketAddr, ChitchatMessage);
 
-/// Where messages for the engine are put.
+/// The queue of incoming messages for chitchat.
 #[derive(Debug)]
 pub(super) struct Inbox {
     messages: mpsc::Sender<Envelope>,
@@ -52,17 +50,17 @@ pub(super) struct Inbox {
 }
 
 impl Inbox {
-    /// Takes one message in, or drops it when the engine is behind.
+    /// Decodes and queues a message, or drops it if the queue is full.
     pub(super) fn put(&self, from: SocketAddr, bytes: &[u8]) -> Result<(), Error> {
         let rewritten = self.digests.on_receive(bytes);
         let message = decode(&rewritten).ok_or(Error::Malformed { size: bytes.len() })?;
-        // A full inbox drops: the next round says the same and more.
+        // Dropping is safe: the next round carries the same information.
         let _dropped = self.messages.try_send((from, message));
         Ok(())
     }
 }
 
-/// What the engine opens.
+/// The transport from which chitchat opens its one socket.
 pub(super) struct GossipTransport {
     wire: Wire,
     digests: Arc<DigestGuard>,
@@ -79,7 +77,7 @@ impl GossipTransport {
     }
 }
 
-/// Decodes a message that is all of `bytes`. The engine's decoder has no promise not to panic.
+/// Decodes exactly one message. chitchat's decoder may panic on malformed input.
 fn decode(bytes: &[u8]) -> Option<ChitchatMessage> {
     let mut rest = bytes;
     let message = catch_unwind(AssertUnwindSafe(|| ChitchatMessage::deserialize(&mut rest).ok()));
@@ -105,13 +103,12 @@ impl chitchat::transport::Transport for GossipTransport {
     }
 }
 
-/// What the engine holds.
 struct GossipSocket {
     wire: Wire,
     digests: Arc<DigestGuard>,
     inbox: mpsc::Receiver<Envelope>,
     signals: Arc<Signals>,
-    /// Whether the engine has taken a message since it last asked for one.
+    /// Whether the previous `recv` returned a message.
     has_delivered: bool,
 }
 
@@ -120,7 +117,7 @@ impl chitchat::transport::Socket for GossipSocket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         let message = message.serialize_to_vec();
         self.digests.on_send(&message);
-        // In a calm cluster these are a third of all messages, and each would wake a peer up.
+        // Empty ACKs are a third of an idle cluster's messages, and each would wake a peer.
         if !is_empty_ack(&message) {
             (self.wire.0)(to, message.into());
         }
@@ -128,6 +125,7 @@ impl chitchat::transport::Socket for GossipSocket {
     }
 
     async fn recv(&mut self) -> anyhow::Result<Envelope> {
+        // chitchat calls `recv` again only after it has processed the previous message.
         if std::mem::take(&mut self.has_delivered) {
             self.signals.changed.notify_one();
         }

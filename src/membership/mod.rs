@@ -1,7 +1,7 @@
-//! The nodes that gossip knows, alive or not, and a few facts about each.
+//! Gossip membership: the known nodes, their liveness, and a few facts about each.
 //!
-//! Owns the `chitchat` engine. Decides nothing, and carries no data that changes often. Invariant:
-//! a view is a belief and not a proof, so it alone removes no voter and ends no session.
+//! Built on `chitchat`, and meant for data that rarely changes. A view may be wrong, so on its own
+//! it never removes a voter or ends a session.
 
 mod config;
 mod digest;
@@ -38,33 +38,33 @@ pub(crate) use self::seeds::resolve;
 use self::view::Roster;
 use crate::ids::{FormationId, Label, NodeId};
 
-/// The most bytes of a fact's name.
+/// Maximum length of a fact's key in bytes.
 const KEY_MAX: usize = 64;
-/// The most bytes of a fact's text.
+/// Maximum length of a fact's value in bytes.
 const VALUE_MAX: usize = 1_024;
-/// The most facts of a node.
+/// Maximum number of facts per node.
 const FACTS_MAX: usize = 64;
-/// How often host names are resolved while this node is alone.
+/// Interval between resolutions of seed host names while this node is alone.
 const RESOLVE_INTERVAL_ALONE: Duration = Duration::from_secs(2);
-/// How many rounds of gossip a leaver waits, so that the others know.
+/// Number of gossip rounds that a leaving node waits for its state to spread.
 const LEAVE_ROUNDS: u32 = 3;
-/// How many times `gossip_interval` the engine's own rounds are apart.
+/// Interval of chitchat's own rounds, as a multiple of `gossip_interval`.
 const SLOW_ROUNDS: u32 = 25;
 
-/// Who gossips.
+/// This node's identity in gossip.
 #[derive(Clone, Debug)]
 pub struct Own {
-    /// The cluster's name; messages of another are refused.
+    /// The cluster's name. Messages from other clusters are refused.
     pub cluster: Label,
-    /// This process start.
+    /// The id of this node.
     pub node: NodeId,
-    /// Grows with each start of the same node id.
+    /// A number that increases with each restart under the same node id.
     pub generation: u64,
     /// The address that this node advertises.
     pub address: SocketAddr,
 }
 
-/// This node's part in the gossip. It ends when this is dropped.
+/// Handle to this node's gossip, which stops when the handle is dropped.
 #[derive(Debug)]
 pub struct Membership {
     id: NodeId,
@@ -76,7 +76,7 @@ pub struct Membership {
     tasks: Vec<AbortHandle>,
 }
 
-/// The engine's handle, which knows no `Debug`.
+/// Wraps the chitchat handle to implement `Debug`.
 #[derive(Clone)]
 struct Engine(Arc<ChitchatHandle>);
 
@@ -93,11 +93,11 @@ impl Drop for Membership {
 }
 
 impl Membership {
-    /// Starts to gossip. `seeds` are `host:port` or `ip:port`. What comes in from others goes to
+    /// Starts gossiping. `seeds` are `host:port` or `ip:port`. Pass incoming messages to
     /// [`Membership::receive`].
     ///
     /// # Errors
-    /// When a setting, a seed or a fact cannot be.
+    /// Fails if a setting, seed or fact is invalid.
     pub async fn start(
         config: Config,
         local: Own,
@@ -142,22 +142,22 @@ impl Membership {
         Ok(Self { id, gossip_interval, inbox, engine, view, signals, tasks })
     }
 
-    /// Gives the nodes as this one sees them now.
+    /// Returns this node's current view of the members.
     #[must_use]
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.view.borrow())
     }
 
-    /// Gives the view and each change of it.
+    /// Returns a receiver that observes every change of the view.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<Arc<View>> {
         self.view.clone()
     }
 
-    /// Tells the others one fact about this node. Facts are few and small and seldom change.
+    /// Gossips a fact about this node. Facts should be few, small and rarely changed.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] when the fact is not small, or there are too many.
+    /// [`Error::TooLarge`] if the fact is too large or there are too many facts.
     pub async fn set_fact(&self, key: &str, value: &str) -> Result<(), Error> {
         check_fact(key, value)?;
         let engine = self.engine.0.chitchat();
@@ -171,7 +171,7 @@ impl Membership {
         Ok(())
     }
 
-    /// Takes the nodes that have a link in each direction. They stay alive without heartbeats.
+    /// Sets the nodes that are linked in both directions, which stay alive without heartbeats.
     pub(crate) fn set_linked(&self, linked: &BTreeSet<NodeId>) {
         self.signals.linked.lock().clone_from(linked);
         self.signals.changed.notify_one();
@@ -179,57 +179,57 @@ impl Membership {
 
     /// Gossips once with whichever node is at `address`.
     pub(crate) fn contact(&self, address: SocketAddr) {
-        // An engine that has stopped is reported where it stops.
+        // `Membership::stopped` reports a stopped engine.
         let _stopped = self.engine.0.gossip(address);
     }
 
-    /// Tells a fact of this program's own, which is known to be small.
+    /// Sets a built-in fact, skipping the size checks.
     pub(crate) async fn put(&self, key: &str, value: &str) {
         let engine = self.engine.0.chitchat();
         engine.lock().await.self_node_state().set(key, value);
         self.signals.changed.notify_one();
     }
 
-    /// Tells the others where this node is in its life.
+    /// Gossips this node's lifecycle state.
     pub async fn set_state(&self, state: State) {
         self.put(facts::STATE, &state.to_string()).await;
     }
 
-    /// Tells the others which incarnation this node belongs to.
+    /// Gossips the formation that this node belongs to.
     pub async fn set_formation(&self, formation: FormationId) {
         self.put(facts::FORMATION, &formation.to_string()).await;
     }
 
-    /// Tells the others a text that nothing here reads; see [`Membership::set_fact`].
+    /// Gossips an opaque role label. See [`Membership::set_fact`].
     ///
     /// # Errors
-    /// As [`Membership::set_fact`].
+    /// See [`Membership::set_fact`].
     #[doc(hidden)]
     pub async fn set_role(&self, role: &str) -> Result<(), Error> {
         self.set_fact(facts::ROLE, role).await
     }
 
-    /// Takes in a message of the node that advertises `from`. Does not wait.
+    /// Queues a gossip message from the node that advertises `from`. Never blocks.
     ///
     /// # Errors
-    /// [`Error::Malformed`] when it is no message of gossip.
+    /// [`Error::Malformed`] if the message cannot be decoded.
     pub fn receive(&self, from: SocketAddr, message: &[u8]) -> Result<(), Error> {
         self.inbox.put(from, message)
     }
 
-    /// Tells the others that this node is about to go, and gives them the time to hear it.
+    /// Announces that this node is leaving and waits a few rounds for that to spread.
     pub async fn leave(&self) {
         self.set_state(State::Leaving).await;
         tokio::time::sleep(self.gossip_interval.saturating_mul(LEAVE_ROUNDS)).await;
     }
 
-    /// Ends the gossip, once the node is gone.
+    /// Stops gossiping. Call this after the node has left.
     pub fn stop(&self) {
         self.engine.0.abort();
         self.tasks.iter().for_each(AbortHandle::abort);
     }
 
-    /// Waits until the gossip ends on its own, which it never should, and tells why.
+    /// Waits until gossip terminates unexpectedly and returns the reason.
     pub async fn stopped(&self) -> Error {
         let reason = match self.engine.0.termination_watcher().await {
             Ok(()) => "it was shut down".to_owned(),
@@ -238,14 +238,15 @@ impl Membership {
         Error::Stopped { reason }
     }
 
-    /// Gives this node's id.
+    /// Returns this node's id.
     #[must_use]
     pub const fn id(&self) -> NodeId {
         self.id
     }
 }
 
-/// The engine's own belief in deaths only decides when it stops to pass a node on: about eight slow rounds after its last heartbeat.
+/// Builds chitchat's configuration. Its failure detector only decides when a node is no longer
+/// gossiped about: roughly eight slow rounds after the node's last heartbeat.
 fn engine_config(config: &Config, local: &Own, seeds: &Seeds) -> ChitchatConfig {
     let slow = config.gossip_interval.saturating_mul(SLOW_ROUNDS);
     ChitchatConfig {
@@ -256,7 +257,7 @@ fn engine_config(config: &Config, local: &Own, seeds: &Seeds) -> ChitchatConfig 
         seed_nodes: seeds.addresses.iter().map(ToString::to_string).collect(),
         failure_detector_config: FailureDetectorConfig {
             phi_threshold: 4.0,
-            // So that quick rounds do not shorten the usual pause.
+            // Keeps quick rounds from lowering the expected heartbeat interval.
             sampling_window_size: 1,
             max_interval: slow.saturating_mul(4),
             initial_interval: slow,
@@ -268,7 +269,7 @@ fn engine_config(config: &Config, local: &Own, seeds: &Seeds) -> ChitchatConfig 
     }
 }
 
-/// Resolves the host names among the seeds now and then, and gossips with those behind them who are not here yet.
+/// Periodically resolves the seed host names and gossips with addresses not known to be alive.
 async fn contact_seeds(
     engine: Engine,
     seeds: Seeds,

@@ -1,8 +1,7 @@
-//! The task that keeps the view, and chooses with whom this node gossips.
+//! The task that maintains the view and selects gossip partners.
 //!
-//! The engine has a slow round of its own. This task adds quick rounds while something changes, or
-//! while a living node has no link. Invariant: a fleet in which nothing changes sends only the slow
-//! round, and each node dials two dead addresses at most.
+//! chitchat runs slow rounds itself. This task adds quick rounds during changes, or while a live
+//! node has no link. An idle fleet sends only slow rounds, and each node dials few dead addresses.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -19,23 +18,23 @@ use super::{Config, Engine, SLOW_ROUNDS, View};
 use crate::ids::NodeId;
 use crate::time::beat;
 
-/// With how many living nodes a node gossips in a quick round.
+/// Number of live partners in a quick round.
 const FANOUT: usize = 3;
-/// For how many rounds news is passed on.
+/// Number of quick rounds after a change.
 const QUICK_ROUNDS: u64 = 8;
-/// After how many rounds a missing link counts as lasting. Heartbeats then need all partners.
+/// Rounds after which a missing link counts as permanent, so heartbeats need the full fanout.
 const UNLINKED_ROUNDS: u64 = 50;
-/// For how many rounds all nodes dial one that has died.
+/// Rounds during which a death counts as recent, so that any node may dial the dead address.
 const RECENT_ROUNDS: u32 = 100;
 
-/// Chooses the partners of each round. Pure.
+/// Selects the partners of each gossip round, without I/O.
 #[derive(Debug)]
 pub(super) struct PartnerSelector {
     config: Config,
     seeds: Vec<SocketAddr>,
     rng: StdRng,
     round: u64,
-    /// The round in which the view changed last.
+    /// The last round in which the view changed.
     changed_at: u64,
     /// The last round in which the view changed, or every living node had a link.
     settled_at: u64,
@@ -77,9 +76,10 @@ impl PartnerSelector {
         partners
     }
 
-    /// A dead node may be behind a cut. Or another process starts at its address, and must hear of this cluster before it founds one.
+    /// Picks dead nodes to contact. Such a node may only be partitioned, or a new process at its
+    /// address must learn of this cluster before it bootstraps its own.
     fn dead_partners(&mut self, peers: &Candidates) -> BTreeSet<SocketAddr> {
-        // The living share the latest deaths among them.
+        // The live nodes divide the most recent deaths among themselves by rank.
         let assigned = peers.rank.checked_rem(peers.dead.len()).and_then(|at| peers.dead.get(at));
         let recent = self.config.gossip_interval.saturating_mul(RECENT_ROUNDS);
         let is_slow_round = self.round.is_multiple_of(SLOW_ROUNDS.into());
@@ -94,15 +94,15 @@ impl PartnerSelector {
     }
 }
 
-/// What the task shares with its [`Membership`](super::Membership).
+/// State shared between the task and its [`Membership`](super::Membership).
 #[derive(Debug, Default)]
 pub(super) struct Signals {
-    /// The engine's state or the links have changed.
+    /// Notified when chitchat's state or the set of links changes.
     pub(super) changed: Notify,
     pub(super) linked: parking_lot::Mutex<BTreeSet<NodeId>>,
 }
 
-/// Runs until the engine or all who watch are gone.
+/// Runs until chitchat stops or all view receivers are dropped.
 pub(super) async fn run(
     engine: Engine,
     (mut roster, mut rounds): (Roster, PartnerSelector),
@@ -111,6 +111,7 @@ pub(super) async fn run(
 ) {
     let (chitchat, interval) = (engine.0.chitchat(), rounds.config.gossip_interval);
     let mut ticks = beat::every(interval);
+    // The version of this node's facts, and the round in which it last changed.
     let mut local_change = (0, 0);
     loop {
         let is_round = tokio::select! {
@@ -147,7 +148,7 @@ pub(super) async fn run(
                 return;
             }
         } else if has_changed {
-            // Each view is a copy of all facts, so changes go together.
+            // Each view copies all facts, so pause to batch further changes.
             sleep(interval / 4).await;
         }
     }

@@ -13,19 +13,19 @@ use tokio::time::timeout;
 
 use super::Error;
 
-/// How long one name may take to resolve.
+/// Timeout for resolving one name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many addresses of one name are used.
+/// Maximum number of addresses used per name.
 const ADDRESSES_MAX: usize = 1024;
 
-/// Stands for the system's resolver in a simulation: gives the addresses behind `host:port`.
+/// Replaces the system resolver in simulations. Maps `host:port` to addresses.
 #[derive(Clone)]
 pub struct Resolver(Arc<Lookup>);
 
 type Lookup = dyn Fn(&str) -> Vec<SocketAddr> + Send + Sync;
 
 impl Resolver {
-    /// Takes the function that answers.
+    /// Creates a resolver from a lookup function.
     pub fn new(lookup: impl Fn(&str) -> Vec<SocketAddr> + Send + Sync + 'static) -> Self {
         Self(Arc::new(lookup))
     }
@@ -43,7 +43,7 @@ impl PartialEq for Resolver {
     }
 }
 
-/// Gives the addresses of one seed, or says why it has none.
+/// Resolves a seed to at least one address, or returns an error message.
 pub(crate) async fn resolve(
     seed: &str,
     resolver: Option<&Resolver>,
@@ -61,16 +61,16 @@ pub(crate) async fn resolve(
     if resolved.is_empty() { Err("the name has no address".to_owned()) } else { Ok(resolved) }
 }
 
-/// The seeds of a node, sorted by kind.
+/// A node's seeds, split into IP addresses and host names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Seeds {
     pub(super) addresses: BTreeSet<SocketAddr>,
-    /// Each is `host:port`.
+    /// Host names in the form `host:port`.
     pub(super) names: Vec<String>,
 }
 
 impl Seeds {
-    /// Sorts `host:port` texts; `own` is left out.
+    /// Parses seeds, leaving out the `local` address.
     pub(super) fn parse(seeds: &[String], local: SocketAddr) -> Result<Self, Error> {
         let mut parsed = Self::default();
         for seed in seeds {
@@ -90,7 +90,7 @@ impl Seeds {
         Ok(parsed)
     }
 
-    /// Resolves the names; one that cannot be resolved gives nothing this time.
+    /// Resolves the host names, logging and skipping failures.
     pub(super) async fn resolve(&self) -> BTreeSet<SocketAddr> {
         let mut resolved = BTreeSet::new();
         for name in &self.names {

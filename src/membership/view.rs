@@ -1,13 +1,13 @@
-//! Builds the view from the engine's state and the links, and decides who is alive. Pure.
+//! Derives the view and each member's liveness from chitchat's state and the links, without I/O.
 //!
 //! ```text
 //! unknown ──heartbeats rise──► alive ──no link, and no heartbeat for the timeout──► dead ──dead_grace──► forgotten
 //!                                ▲──────────────── heartbeats rise ──────────────────┘
 //! ```
 //!
-//! A link keeps a node alive without heartbeats, so gossip can rest. The view has one start per
-//! node id, and only nodes whose facts have arrived and that were seen alive once. Invariant: a
-//! link alone makes no node alive.
+//! A link keeps a live node alive without heartbeats, so gossip can idle, but a link alone never
+//! makes a node alive. The view lists one instance per node id, and only nodes that have been seen
+//! alive and whose facts have arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -19,21 +19,22 @@ use tokio::time::Instant;
 use super::{Config, Facts, Member, SEEDLESS, View};
 use crate::ids::NodeId;
 
-/// In a larger fleet gossip is sparing, because each message lists all nodes and each new partner costs two handshakes.
+/// Larger fleets gossip sparingly: each message lists all nodes, and each new partner costs two
+/// handshakes.
 pub(super) const SMALL_FLEET: usize = 16;
 
-/// One start of one node.
+/// One run of a node, from its start until it exits.
 #[derive(Debug)]
 struct Instance {
     id: NodeId,
     facts: Option<Facts>,
     version: u64,
     heartbeat: u64,
-    /// When its heartbeat has risen: the last time, and the time before.
+    /// Times of the last two heartbeat increases, newest first.
     beats: [Option<Instant>; 2],
-    /// When it was first named, or has last risen.
+    /// Time of the first mention, the last heartbeat or the loss of the link, whichever is latest.
     last_seen: Instant,
-    /// Until when a rise proves nothing. After a death, the last heartbeats are still on their way between other nodes.
+    /// Heartbeats are ignored until then, since a dead node's last ones are still being relayed.
     ignore_until: Option<Instant>,
     is_linked: bool,
     status: Status,
@@ -65,11 +66,11 @@ impl Instance {
         self.facts.as_ref().is_some_and(|facts| facts.others.contains_key(SEEDLESS))
     }
 
-    /// Takes in what the engine has. Tells whether there are new facts.
+    /// Updates the instance from chitchat's state. Returns `true` if there are new facts.
     fn update(&mut self, state: &NodeState, now: Instant) -> bool {
         let heartbeat = u64::from(state.heartbeat());
         if heartbeat > self.heartbeat {
-            // The first one may be the last of a node that is long dead.
+            // The first heartbeat seen proves nothing: the node may be long dead.
             if self.heartbeat > 0 && self.ignore_until.is_none_or(|until| now >= until) {
                 let [last, _] = self.beats;
                 self.beats = [Some(now), last];
@@ -85,7 +86,7 @@ impl Instance {
         true
     }
 
-    /// Decides whether it lives. Tells whether that has changed.
+    /// Re-evaluates whether the instance is alive. Returns `true` if that changed.
     fn update_status(&mut self, is_linked: bool, timeout: Duration, now: Instant) -> bool {
         if self.is_linked && !is_linked {
             (self.beats, self.last_seen, self.ignore_until) = ([None; 2], now, Some(now + timeout));
@@ -95,6 +96,7 @@ impl Instance {
         self.is_linked = is_linked;
         let [last, before] = self.beats.map(|at| at.is_some_and(|at| now - at <= timeout));
         let was_alive = self.status == Status::Alive;
+        // Staying alive takes a link or a heartbeat. Becoming alive takes both, or two heartbeats.
         let is_alive = if was_alive { is_linked || last } else { last && (is_linked || before) };
         if is_alive != was_alive {
             self.status = if is_alive { Status::Alive } else { Status::Dead(now) };
@@ -103,32 +105,32 @@ impl Instance {
     }
 }
 
-/// The other nodes by their addresses, as the choice of partners needs them.
+/// The addresses of the other nodes, classified for partner selection.
 #[derive(Debug, Default)]
 pub(super) struct Candidates {
     pub(super) alive: Vec<SocketAddr>,
-    /// Not alive, but linked or heard of lately.
+    /// Nodes that are not considered alive, but are linked or were seen recently.
     pub(super) uncertain: Vec<SocketAddr>,
-    /// Those of both that are linked.
+    /// The alive and uncertain nodes that are linked.
     pub(super) linked: Vec<SocketAddr>,
-    /// With the time since their death, the latest first.
+    /// Dead nodes with the time since their death, most recent first.
     pub(super) dead: Vec<(Duration, SocketAddr)>,
-    /// Of the nodes without seeds that are not alive, the one that was heard of last.
+    /// The most recently seen node that has no seeds and is not alive.
     pub(super) seedless: Option<SocketAddr>,
-    /// How many of the living have no link.
+    /// Number of live nodes without a link.
     pub(super) unlinked: usize,
-    /// Whether a node is linked of which gossip shows no life.
+    /// Whether some linked node is not alive according to gossip.
     pub(super) has_unknown_link: bool,
-    /// How many of the living have a lower id than this node.
+    /// Number of live nodes with a lower id than this node.
     pub(super) rank: usize,
 }
 
-/// All starts that this node knows, its own included.
+/// All known node instances, including this node's.
 #[derive(Debug)]
 pub(super) struct Roster {
     local: ChitchatId,
     id: NodeId,
-    /// For how long a heartbeat counts.
+    /// How long a heartbeat keeps a node alive.
     timeout: Duration,
     dead_grace: Duration,
     instances: BTreeMap<ChitchatId, Instance>,
@@ -140,7 +142,7 @@ impl Roster {
         Self { local, id, timeout, dead_grace, instances: BTreeMap::new() }
     }
 
-    /// Takes in the engine's nodes and the links. Tells whether the view may have changed.
+    /// Applies chitchat's node states and the links. Returns `true` if the view may have changed.
     pub(super) fn update(
         &mut self,
         states: &BTreeMap<ChitchatId, NodeState>,
@@ -156,7 +158,7 @@ impl Roster {
                 has_changed |= instance.update(state, now);
             }
         }
-        // A link names no start. The starts of one id are next to each other, the newest last.
+        // A link identifies only a node id, so credit it to the newest instance, which sorts last.
         let mut newer = None;
         // Heartbeats take longer to spread in a large fleet.
         let timeout = self.timeout * if states.len() > SMALL_FLEET { 2 } else { 1 };
@@ -194,7 +196,7 @@ impl Roster {
                 Member { id: instance.id, facts, alive: instance.status == Status::Alive },
             ))
         };
-        // Of the starts of one id, the newest comes last and stays.
+        // The newest instance of an id comes last and overwrites the older ones.
         self.instances.values().filter_map(member).collect()
     }
 
@@ -229,6 +231,7 @@ impl Roster {
         peers.seedless = latest.map(|(name, _)| name.gossip_advertise_addr);
         peers.unlinked = peers.alive.len() - linked_alive;
         peers.has_unknown_link = linked.len() > linked_alive;
+        // Keep one entry per address, and none for an address that a live node has taken over.
         if !peers.dead.is_empty() {
             let mut seen: BTreeSet<_> = peers.alive.iter().copied().collect();
             seen.insert(self.local.gossip_advertise_addr);

@@ -1,11 +1,10 @@
 //! Assembles a node from its modules.
 //!
-//! Also runs the task that passes each incoming stream to its module. The caller provides the
-//! clock, randomness and socket, so a simulation can replace them. Invariant: if a task that is
-//! started here ends by itself, the node stops.
+//! The caller provides the clock, randomness and socket, so a simulation can replace them.
+//! Invariant: the node fails if its accept, lifecycle, event or notification task exits.
 //!
-//! Public functions that start or end a node return a boxed future and are not `async`. An async
-//! function's body, with everything that it calls, would be compiled again in each calling program.
+//! Public functions that start or stop a node return a boxed future. An `async fn`, with everything
+//! it calls, would be compiled again in each dependent crate.
 //!
 //! ```text
 //!                 ┌── Gossip ──► membership ──┐ view
@@ -48,34 +47,37 @@ use crate::storage::{self, Disk, RealDisk};
 use crate::time::Clock;
 use crate::transport::{Class, Identity, Inbound, Incoming, Socket, Transport};
 
-/// The impure parts that production and simulation fill differently.
+/// A node's external dependencies, which a simulation can replace.
 #[derive(Debug)]
 pub struct Parts {
     /// The UDP socket of the cluster port.
     pub socket: Socket,
     /// The wall clock.
     pub clock: Clock,
-    /// Fresh random bytes; everything random in the node follows from them.
+    /// The seed for all of the node's randomness.
     pub rng_seed: [u8; 32],
-    /// Where the node shows the other processes of its host that it lives.
+    /// The location of the lock that proves to this host's processes that the node is alive.
     pub locks: Place,
-    /// Where log, snapshots and identity are kept beyond the process; none: in memory alone.
+    /// Storage for the log, snapshots and identity, or `None` to keep them in memory.
     pub disk: Option<Arc<dyn Disk>>,
-    /// Who watches the node's consensus, in tests; none in production.
+    /// A test hook that observes consensus. `None` in production.
     pub witness: Option<Arc<dyn Witness>>,
 }
 
 impl Node {
-    /// Starts a node on this machine. It founds a cluster, joins one through its seeds, or waits for `cluster.bootstrap_expect` nodes;
-    /// see [`Node::ready`]. It does not read `QUORATE_URL`; [`rendezvous::start`](crate::rendezvous::start) does.
+    /// Starts a node that bootstraps a cluster, joins one through its seeds, or waits for
+    /// `cluster.bootstrap_expect` nodes; see [`Node::ready`].
+    ///
+    /// Unlike [`rendezvous::start`](crate::rendezvous::start), this ignores `QUORATE_URL`.
     ///
     /// # Errors
-    /// When the configuration, a file it names, the data folder or the cluster port cannot be used.
+    /// Fails if the configuration, a file it names, the data folder or the cluster port is
+    /// unusable.
     pub fn start(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(Self::start_on_system(config, None))
     }
 
-    /// Starts a node; in a fleet on a socket that is bound already, beside the other processes of its machine.
+    /// Starts a node on the real system. A fleet node passes its bound socket and its machine.
     pub(crate) async fn start_on_system(
         mut config: Config,
         fleet_parts: Option<(Socket, Arc<dyn Machine>)>,
@@ -97,7 +99,7 @@ impl Node {
     /// Starts a node on the given parts.
     ///
     /// # Errors
-    /// As [`Node::start`].
+    /// See [`Node::start`].
     #[doc(hidden)]
     pub fn assemble(config: Config, parts: Parts) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(Self::from_parts(config, parts, None))
@@ -176,7 +178,7 @@ impl Node {
     }
 }
 
-/// Draws 32 unpredictable bytes.
+/// Returns 32 random bytes from the OS.
 pub(crate) fn random() -> Result<[u8; 32], StartError> {
     let mut bytes = [0; 32];
     let result = rand::rngs::SysRng.try_fill_bytes(&mut bytes);
@@ -189,7 +191,7 @@ fn draw_seed(rng: &mut StdRng) -> [u8; 32] {
     bytes
 }
 
-/// Starts to gossip with the seeds that are no names. `fleet` resolves the others.
+/// Starts gossip with the seeds that are socket addresses. `fleet` resolves the host names.
 async fn start_gossip(
     config: &Config,
     transport: &Transport,
@@ -204,7 +206,7 @@ async fn start_gossip(
         .await?)
 }
 
-/// The node's part in a fleet, and the facts that it tells of that.
+/// Builds the node's fleet state and its initial gossip facts.
 fn init_fleet(
     config: &Config,
     locks: &Place,
@@ -228,7 +230,6 @@ fn identity(config: &Config, node: NodeId, name: &str) -> Identity {
     Identity { cluster, node, name: name.to_owned(), advertise: config.node.advertise, settings }
 }
 
-/// Starts the tasks of a node.
 fn spawn_tasks(node: &Node, incoming: Incoming, backup: Option<Backup>) {
     if let Some(machine) = &node.0.fleet.machine {
         machine.attach(node);
@@ -249,7 +250,6 @@ fn spawn_tasks(node: &Node, incoming: Incoming, backup: Option<Backup>) {
     super::operator::start(node);
 }
 
-/// Where a process of this machine holds its lock.
 fn lock_location(config: &Config) -> Place {
     if let Some(folder) = &config.node.lock_dir {
         return Place::Folder(folder.clone());
@@ -263,10 +263,10 @@ fn lock_location(config: &Config) -> Place {
     }
 }
 
-/// How long the start waits for locks of the process before it, which a kill does not end at once.
+/// How long to wait for a killed predecessor process to release its locks.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Tries again for a while as long as `is_held` says that another process is in the way.
+/// Retries `attempt` for up to [`LOCK_TIMEOUT`] while its error satisfies `is_held`.
 async fn retry_while_held<T, E>(
     is_held: impl Fn(&E) -> bool,
     mut attempt: impl FnMut() -> Result<T, E>,
@@ -286,7 +286,7 @@ const fn is_lock_held(error: &host::Error) -> bool {
     matches!(error, host::Error::Held { .. })
 }
 
-/// Takes the node's lock. Without a folder of the operator's choice, a node goes on without one.
+/// Acquires the node's lock. An unusable folder is an error only if `node.lock_dir` is set.
 fn lock_node(
     config: &Config,
     locks: &Place,
@@ -304,7 +304,7 @@ fn lock_node(
     }
 }
 
-/// Reads the backup that the cluster is to begin with, if one is named.
+/// Reads the backup named by `node.restore`, if any.
 async fn read_backup(config: &Config) -> Result<Option<Backup>, StartError> {
     let Some(path) = config.node.restore.clone() else {
         return Ok(None);
@@ -314,12 +314,12 @@ async fn read_backup(config: &Config) -> Result<Option<Backup>, StartError> {
     Ok(Some(read.map_err(|_| StartError::Consensus(consensus::Error::Stopped))??))
 }
 
-/// The limits that decide replies.
+/// Returns the limits that affect command replies.
 const fn limits(config: &Config) -> Limits {
     Limits { value_max: config.cluster.value_max.as_u64() }
 }
 
-/// Opens what the node keeps, and reads the log back.
+/// Opens the node's store and reloads its log.
 async fn open_store(disk: Option<Arc<dyn Disk>>, new_id: NodeId) -> Result<Store, StartError> {
     let Some(disk) = disk else {
         return Ok(Store::in_memory(new_id));
@@ -331,7 +331,7 @@ async fn open_store(disk: Option<Arc<dyn Disk>>, new_id: NodeId) -> Result<Store
     Ok(opened.map_err(|_| storage::Error::Ended)??)
 }
 
-/// What the node tells of itself to the log, and to gossip.
+/// Describes this node for the log and for gossip.
 fn describe_node(
     config: &Config,
     name: &str,
@@ -350,7 +350,7 @@ fn describe_node(
     (Placement { host, zone, ..Placement::new(name, address) }, facts)
 }
 
-/// The machine's host name; none where the system does not tell it in a file.
+/// Returns the host name, if the OS exposes it in a file.
 fn machine_name() -> Option<String> {
     let read = |path| std::fs::read_to_string(path).ok();
     let name = read("/proc/sys/kernel/hostname").or_else(|| read("/etc/hostname"))?;
@@ -363,7 +363,7 @@ fn first_eight(bytes: [u8; 32]) -> [u8; 8] {
     [a, b, c, d, e, f, g, h]
 }
 
-/// What one log entry may hold so that every frame it travels in carries it, with space for its envelope.
+/// Returns the largest entry size that fits every kind of frame, with room for the envelope.
 fn submission_max(config: &Config) -> usize {
     const ENVELOPE: u64 = 1024 * 1024;
     let frames = &config.transport.frame_max;
@@ -372,7 +372,7 @@ fn submission_max(config: &Config) -> usize {
     usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
-/// Hands each incoming stream to its module.
+/// Dispatches each incoming stream to its module.
 async fn accept(node: Node, mut incoming: Incoming) {
     while let Some(inbound) = incoming.accept().await {
         tokio::spawn(serve(node.clone(), inbound));

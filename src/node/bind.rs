@@ -1,7 +1,6 @@
 //! Matches a command's keys against the `[[bind]]` patterns of the configuration.
 //!
-//! Pure. The caller knows the client, and so chooses the owner. Invariant: without patterns, no
-//! command is inspected.
+//! The caller chooses the owner. Without patterns, commands are not inspected at all.
 
 use std::sync::Arc;
 
@@ -10,31 +9,31 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Command, made};
 
-/// `[[bind]]`: keys whose writes go with their writer.
+/// A `[[bind]]` rule: data written to matching keys is removed when its writer ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bind {
-    /// The keys, as a pattern of Redis (`*`, `?`, `[…]`, `\`). It needs one.
+    /// A Redis glob pattern (`*`, `?`, `[…]`, `\`). Required.
     pub key: String,
-    /// With whose end goes what a Redis client writes there. Default: with its connection. What a program writes through
-    /// [`Node::execute`](super::Node::execute) goes with the node either way.
+    /// The owner of a Redis client's writes; by default, its connection. Writes through
+    /// [`Node::execute`](super::Node::execute) are always bound to the node.
     #[serde(default)]
     pub to: BindTo,
 }
 
-/// With whose end a bound write goes.
+/// The owner whose end removes a bound write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BindTo {
-    /// The connection it came through, and with its node.
+    /// The client's connection, which also ends with its node.
     #[default]
     Connection,
-    /// The session of the node it came through.
+    /// The session of the node that received the write.
     Node,
 }
 
 impl Bind {
-    /// What is wrong with the pattern, if anything is.
+    /// Returns a description of the expected value if the pattern is invalid.
     pub(crate) fn pattern_error(&self, key_max: u64) -> Option<&'static str> {
         let bytes = self.key.as_bytes();
         if bytes.is_empty() || bytes.len() as u64 > key_max {
@@ -70,14 +69,16 @@ impl Patterns {
         self.0.is_empty()
     }
 
-    /// All patterns in their order, with whose end goes what matches: for scripts, whose writes are not known yet.
+    /// Returns every pattern with its owner, in order. Used for scripts, whose keys are not known
+    /// yet.
     pub(crate) fn all(&self) -> impl Iterator<Item = (Bytes, BindTo)> {
         self.0.iter().map(|(pattern, to)| (Bytes::copy_from_slice(pattern), *to))
     }
 
-    /// Tells with whose end the effect of a command goes, if a pattern says so. Of several patterns that match the first one
-    /// decides; a command that writes several keys (MSET) is bound only if all of them match, and then as its first key is.
-    /// Cost: nothing without patterns, else O(patterns) for a write that can be bound.
+    /// Returns the owner given by the first pattern that matches the key written by `command`.
+    ///
+    /// A multi-key write such as `MSET` is bound only if all keys match; its first key decides the
+    /// owner. Takes O(patterns) for a bindable write.
     #[must_use]
     pub fn to(&self, command: &Command) -> Option<BindTo> {
         if self.is_empty() {

@@ -1,7 +1,6 @@
 //! The API for bound state, which is removed when its writer ends.
 //!
-//! Provides the bound scope and this node's clients. `keyspace` decides what is bound and removed.
-//! Invariant: a pattern never overrides a caller's own binding.
+//! Invariant: a pattern never overrides a caller's explicit binding.
 
 use super::bind::{BindTo, Patterns};
 use super::{Error, Node};
@@ -9,14 +8,15 @@ use crate::command::entry::Binding;
 use crate::command::{Command, Operation, Reply, Request, ScriptCommand};
 use crate::consensus::Client;
 
-/// A node whose writes go with it: keys, hash fields, members of sets and sorted sets, and shares of counters that are written through this
-/// are gone on all nodes, in one step, when the session of this process ends: at [`Node::leave`], or when the process has died
-/// or has been silent for `cluster.session_timeout`. A counter is lowered by what was added through this.
+/// A node handle whose writes are removed when this process's session ends.
 ///
-/// A process that was only silent puts them back by itself, except where another write has taken
-/// their place, and is told: see [`Event::SessionRenewed`](super::Event::SessionRenewed). Lists and
-/// float increments are not bound. A later write of the same key or field that is not bound makes
-/// it stay.
+/// The session ends at [`Node::leave`], when the process dies, or after `cluster.session_timeout`
+/// of silence. Its keys, hash fields, and set and sorted set members are then removed atomically on
+/// all nodes, and its increments are subtracted from counters.
+///
+/// A process that was only unresponsive restores its data automatically, except where it was
+/// overwritten; see [`Event::SessionRenewed`](super::Event::SessionRenewed). Lists and float
+/// increments are not bound. A later unbound write makes a key or field permanent.
 #[derive(Clone, Debug)]
 pub struct Bound(Node);
 
@@ -33,7 +33,7 @@ impl Bound {
     /// Executes one command as [`Node::command`] does, and binds what it writes.
     ///
     /// # Errors
-    /// As [`Node::command`].
+    /// See [`Node::command`].
     ///
     /// # Cancel safety
     /// The command may still take effect.
@@ -45,29 +45,29 @@ impl Bound {
 }
 
 impl Node {
-    /// Gives a handle whose writes go with this process.
+    /// Returns a handle whose writes are removed when this process's session ends.
     #[must_use]
     #[doc(hidden)]
     pub fn bound(&self) -> Bound {
         Bound(self.clone())
     }
 
-    /// Lets a client in whose writes can go with it, earlier than with the node: give the operations that it writes
-    /// [`Client::bind`]. When it is dropped, the node sees to it that they go, however long that takes.
+    /// Registers a client that can own bound writes; see [`Client::bind`]. When the client is
+    /// dropped, the node retries until those writes are removed.
     #[must_use]
     #[doc(hidden)]
     pub fn client(&self) -> Client {
         self.0.consensus.clients().enter()
     }
 
-    /// The patterns of `[[bind]]`.
+    /// Returns the `[[bind]]` patterns.
     #[must_use]
     #[doc(hidden)]
     pub fn patterns(&self) -> &Patterns {
         &self.0.patterns
     }
 
-    /// Binds to the node what matches a pattern and is not bound yet.
+    /// Binds to the node each unbound operation that matches a pattern.
     pub(super) fn bind_by_pattern(&self, requests: &mut [Request]) {
         let patterns = &self.0.patterns;
         if patterns.is_empty() {

@@ -1,8 +1,7 @@
-//! The tasks of a cache: reports of reads, eviction after a lower limit, and the contact with the
-//! leader while clients cache.
+//! Background tasks for caching: read reports, eviction, and staleness checks for tracking clients.
 //!
-//! Invariant: within [`STALE_MAX`] of a write's reply, this node has applied the write or has told
-//! its clients to drop all that they have cached.
+//! Invariant: within [`STALENESS_MAX`] of a write's reply, this node has applied the write or told
+//! its clients to flush their caches.
 
 use std::time::Duration;
 
@@ -14,16 +13,15 @@ use crate::command::{ClusterCommand, Command, Operation, Request};
 use crate::consensus::Tracker;
 use crate::time::beat;
 
-/// How often reads are reported, and how often a node without eviction looks at the policy.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 const POLICY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a node with caching clients confirms that it has all writes, and for how long it may fail.
+/// How often a node with caching clients confirms that it is up to date.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(250);
 const STALENESS_MAX: Duration = Duration::from_millis(1500);
 
 impl Node {
-    /// Adds a client that caches what it reads.
+    /// Registers a client that uses client-side caching.
     pub(crate) fn track(&self) -> Tracker {
         let (tracker, is_first) = self.consensus().trackers().open();
         if is_first {
@@ -33,7 +31,7 @@ impl Node {
     }
 }
 
-/// Confirms reads while there are caching clients. That fails without a leader, and also if this node falls behind.
+/// Flushes the clients' caches whenever this node loses the leader or falls behind.
 async fn watch_staleness(node: Node) {
     let (consensus, mut fresh_at) = (node.consensus(), Instant::now());
     while consensus.trackers().keep_watching() {
@@ -41,7 +39,7 @@ async fn watch_staleness(node: Node) {
         if let Ok(Ok(_)) = timeout_at(deadline, consensus.confirm_read_by(deadline)).await {
             fresh_at = started;
         } else {
-            // What clients read from now on is confirmed later than this.
+            // After the flush, clients can cache only reads confirmed after this instant.
             fresh_at = Instant::now();
             consensus.trackers().mark_cut_off();
             tracing::debug!("no contact with the leader; told clients to drop their caches");
@@ -50,7 +48,7 @@ async fn watch_staleness(node: Node) {
     }
 }
 
-/// Reports this node's reads. While it leads, it evicts what is above the limit.
+/// Reports this node's reads and, on the leader, evicts keys above the size limit.
 pub(super) async fn run(node: Node) {
     let consensus = node.consensus();
     while node.phase() != Phase::Leaving && node.0.failure.borrow().is_none() {
@@ -61,7 +59,7 @@ pub(super) async fn run(node: Node) {
         let keys = consensus.take_unreported();
         if !keys.is_empty() {
             let report = Operation::new(0, Command::Cluster(ClusterCommand::Used(keys)));
-            // A key that is still in use is in a later report.
+            // No retry: a key that is still in use appears in a later report.
             if let Err(error) = consensus.submit(vec![Request::One(report)]).await {
                 tracing::debug!(%error, "a report of reads was lost");
             }

@@ -18,27 +18,29 @@ use crate::consensus::Vacancies;
 use crate::ids::NodeId;
 use crate::keyspace::merge::MARKER_PREFIX;
 
-/// Why a call on a claim failed. The text begins with a code word.
+/// An error from a claim operation. The message starts with a Redis-style error code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClaimError {
-    /// Surely not done: this claim does not own the name any more. Stop working on it.
+    /// The claim no longer owns the name, and the call had no effect. Stop working on the name.
     #[error("LOST the claim on '{name}' with epoch {epoch} has ended; this had no effect")]
     Lost {
-        /// The name.
+        /// The claimed name.
         name: String,
         /// The epoch of the claim.
         epoch: u64,
     },
-    /// Surely not done: a limit, or the feature level, stands against it.
+    /// A limit or the feature level prevented the call, which had no effect.
     #[error("{0}")]
     Refused(command::Error),
-    /// The cluster did not answer. The error says what is known of the effect.
+    /// The cluster did not reply. The inner error says whether the call may have taken effect.
     #[error("{0}")]
     Unanswered(#[from] Error),
 }
 
-/// The ownership of a name. It ends with the session of this process. Dropping it frees the name and keeps the saved state.
+/// Exclusive ownership of a name, which ends with this process's session.
+///
+/// Dropping the claim releases the name and keeps the saved state.
 #[derive(Debug)]
 pub struct Claim {
     node: Node,
@@ -46,95 +48,98 @@ pub struct Claim {
     epoch: u64,
     saved: Option<Bytes>,
     is_given_up: bool,
-    /// Its sender is dropped when the claim ends.
+    /// The sender is dropped when the claim ends.
     lost_rx: watch::Receiver<()>,
 }
 
-/// Where a name lives.
+/// The current owner of a name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClaimOwner {
-    /// The node that owns it.
+    /// The owning node.
     pub node: NodeId,
-    /// That node's name for people.
+    /// The owning node's human-readable name.
     pub name: String,
-    /// The epoch of its claim.
+    /// The epoch of the owner's claim.
     pub epoch: u64,
 }
 
-/// The names with a prefix that have a saved state and no owner.
+/// A stream of names that have a saved state and no owner. Created by [`Node::vacant`].
 #[derive(Debug)]
 pub struct Vacant {
     node: Node,
     prefix: Bytes,
     vacancies: watch::Receiver<Vacancies>,
-    /// How far it has told.
+    /// The position up to which vacancies have been returned.
     cursor: Vacancies,
 }
 
 impl Claim {
-    /// How long the saved state of a name without an owner stays, unless [`Node::claim_keeping`] says otherwise.
+    /// The default retention of an unowned name's saved state. See [`Node::claim_keeping`].
     pub const KEEP: Duration = Duration::from_secs(60 * 60);
 
-    /// The name.
+    /// Returns the claimed name.
     #[must_use]
     pub const fn name(&self) -> &Bytes {
         &self.name
     }
 
-    /// A number above that of every earlier claim. Give it to other stores, so that they can refuse a former owner.
+    /// Returns a fencing token greater than that of every earlier claim. Pass it to external
+    /// stores, so that they can reject a former owner.
     #[must_use]
     pub const fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// What was saved last before this claim began.
+    /// Returns the last state saved before this claim began.
     #[must_use]
     pub const fn saved(&self) -> Option<&Bytes> {
         self.saved.as_ref()
     }
 
-    /// Tells whether there was a saved state, which was dropped because five owners in a row ended soon after they got it.
+    /// Returns `true` if the saved state was discarded because five consecutive owners died soon
+    /// after receiving it.
     #[must_use]
     pub const fn is_given_up(&self) -> bool {
         self.is_given_up
     }
 
-    /// Tells whether this node knows that the claim has ended.
+    /// Returns `true` if this node knows that the claim has ended.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.lost_rx.has_changed().is_err()
     }
 
-    /// Waits until this node knows that the claim has ended, also by [`Claim::release`] or [`Claim::finish`]. A node that is cut
-    /// off knows it only when it is back.
+    /// Waits until the claim ends, including through [`Claim::release`] or [`Claim::finish`]. A
+    /// partitioned node learns of the loss only after it reconnects.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut lost_rx = self.lost_rx.clone();
         async move { while lost_rx.changed().await.is_ok() {} }
     }
 
-    /// Replaces the saved state. The next owner gets it.
+    /// Replaces the saved state that the next owner receives.
     ///
     /// # Errors
-    /// [`ClaimError::Lost`] when the claim has ended. After any other error it may still own the name.
+    /// Returns [`ClaimError::Lost`] if the claim has ended. After other errors it may still be
+    /// held.
     ///
     /// # Cancel safety
-    /// It may still take effect.
+    /// A cancelled call may still take effect.
     pub async fn save(&self, state: Bytes) -> Result<(), ClaimError> {
         self.node.check_size("state", &state, Setting::ValueMax)?;
         self.submit(ClaimCommand::Save { name: self.name.clone(), epoch: self.epoch, state }).await
     }
 
-    /// Frees the name. With a state, it saves in the same step.
+    /// Releases the name, atomically saving `state` if given.
     ///
     /// # Errors
-    /// As [`Claim::save`].
+    /// See [`Claim::save`].
     ///
     /// # Cancel safety
-    /// It may still take effect.
+    /// A cancelled call may still take effect.
     pub async fn release(&self, state: Option<Bytes>) -> Result<(), ClaimError> {
         self.node.check_size("state", state.as_deref().unwrap_or_default(), Setting::ValueMax)?;
         let (name, epoch) = (self.name.clone(), Some(self.epoch));
@@ -144,10 +149,10 @@ impl Claim {
     /// Deletes the name and its saved state.
     ///
     /// # Errors
-    /// As [`Claim::save`].
+    /// See [`Claim::save`].
     ///
     /// # Cancel safety
-    /// It may still take effect.
+    /// A cancelled call may still take effect.
     pub async fn finish(&self) -> Result<(), ClaimError> {
         self.submit(ClaimCommand::Finish { name: self.name.clone(), epoch: self.epoch }).await
     }
@@ -171,25 +176,25 @@ impl Drop for Claim {
 }
 
 impl Node {
-    /// Claims a name. Gives none if it has an owner, which may be this process. Cost: one write.
+    /// Claims a name with one write. Returns `None` if it is already owned, even by this process.
     ///
     /// # Errors
-    /// When the name is longer than `cluster.key_max`, the state is full, a node of an older release is a member, or the cluster does
-    /// not answer. This process then does not own the name, or frees it again.
+    /// Fails if the name exceeds `cluster.key_max`, the state is full, a member runs an older
+    /// release, or the cluster does not reply. A name acquired despite the error is released.
     ///
     /// # Cancel safety
-    /// Safe: a name that was taken is freed again.
+    /// This method is cancel safe: a name acquired by a cancelled call is released.
     pub async fn claim(&self, name: &[u8]) -> Result<Option<Claim>, ClaimError> {
         self.claim_keeping(name, Claim::KEEP).await
     }
 
-    /// The same. Once the name has no owner, its saved state stays for `keep`.
+    /// Like [`Node::claim`], but retains the saved state for `keep` once the name has no owner.
     ///
     /// # Errors
-    /// As [`Node::claim`].
+    /// See [`Node::claim`].
     ///
     /// # Cancel safety
-    /// As [`Node::claim`].
+    /// See [`Node::claim`].
     pub async fn claim_keeping(
         &self,
         name: &[u8],
@@ -203,6 +208,7 @@ impl Node {
         let reply = self.submit_claim(ClaimCommand::Take { name: name.clone(), keep }).await;
         let reply = match reply {
             Ok(Reply::Array(reply)) => reply,
+            // The name may have been acquired. Dropping `pending` releases it.
             Err(error @ ClaimError::Unanswered(Error::Unknown)) => return Err(error),
             other => {
                 pending.refused();
@@ -215,7 +221,8 @@ impl Node {
         let saved = if let Reply::Bulk(saved) = saved { Some(saved.clone()) } else { None };
         let (epoch, is_given_up) = (epoch.cast_unsigned(), *given_up == Reply::Integer(1));
         if epoch <= highest_epoch {
-            // This node went to another cluster meanwhile, which has yet to raise its epochs. Dropping `asking` frees the name.
+            // This node has moved to a cluster whose epochs are still lower. Dropping `pending`
+            // releases the name.
             return Err(Error::TryAgain.into());
         }
         if is_given_up {
@@ -229,13 +236,13 @@ impl Node {
         Ok(Some(Claim { node: self.clone(), name, epoch, saved, is_given_up, lost_rx }))
     }
 
-    /// Tells who owns a name. Cost: one linearizable read.
+    /// Returns the owner of a name, using one linearizable read.
     ///
     /// # Errors
-    /// As for a read.
+    /// Fails if no leader confirms the read in time, or the node has stopped.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub async fn owner(&self, name: &[u8]) -> Result<Option<ClaimOwner>, Error> {
         self.confirm(self.consensus().deadline()).await?;
         Ok(self.consensus().with_claims(|claims, sessions| {
@@ -245,19 +252,20 @@ impl Node {
         }))
     }
 
-    /// Gives what was saved last for a name, without claiming it. Cost: one linearizable read.
+    /// Returns a name's saved state without claiming it, using one linearizable read.
     ///
     /// # Errors
-    /// As for a read.
+    /// Fails if no leader confirms the read in time, or the node has stopped.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub async fn saved(&self, name: &[u8]) -> Result<Option<Bytes>, Error> {
         self.confirm(self.consensus().deadline()).await?;
         Ok(self.consensus().with_claims(|claims, _| claims.saved(name)))
     }
 
-    /// Tells of names that begin with `prefix`, have a saved state and have no owner: first those that there are, then each new one.
+    /// Returns a stream of the names under `prefix` that have a saved state and no owner: first the
+    /// existing ones, then each new one.
     #[must_use]
     pub fn vacant(&self, prefix: &[u8]) -> Vacant {
         let (node, prefix) = (self.clone(), Bytes::copy_from_slice(prefix));
@@ -269,7 +277,8 @@ impl Node {
         }
     }
 
-    /// Has the cluster go on above the highest epoch that this node knows. That needs a write only after a split or a recovery.
+    /// Raises the cluster's epoch counter to this node's highest. Writes only after a split or
+    /// recovery.
     pub(super) async fn raise_epochs(&self) -> Result<(), ClaimError> {
         let above = self.0.local_claims.highest_epoch();
         if self.consensus().with_claims(|claims, _| claims.last_epoch()) < above {
@@ -279,7 +288,8 @@ impl Node {
     }
 
     async fn submit_claim(&self, command: ClaimCommand) -> Result<Reply, ClaimError> {
-        // Without the box, a caller's future nests deeper than the compiler's default recursion limit.
+        // Without the box, a caller's future nests deeper than the compiler's default recursion
+        // limit.
         let reply = Box::pin(self.command(Command::Claim(command))).await?;
         if let Reply::Error(error) = reply { Err(ClaimError::Refused(error)) } else { Ok(reply) }
     }
@@ -296,17 +306,19 @@ impl Node {
     }
 }
 
-/// Returns whether the cluster itself uses this name, to record a merge.
+/// Returns `true` for a name that the cluster reserves to record a merge.
 fn is_marker(name: &[u8]) -> bool {
     name.starts_with(MARKER_PREFIX.as_bytes())
 }
 
 impl Vacant {
-    /// Waits for the next name; gives none when the node leaves. Another process may have claimed the name by now. A node that
-    /// catches up by a snapshot tells all vacant names again.
+    /// Waits for the next vacant name. Returns `None` once the node leaves.
+    ///
+    /// Another process may have claimed the name by now. After installing a snapshot, the node
+    /// yields all vacant names again.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub async fn next(&mut self) -> Option<Bytes> {
         while self.node.phase() < Phase::Leaving {
             let generation = self.vacancies.borrow_and_update().generation;

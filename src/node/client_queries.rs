@@ -1,11 +1,11 @@
-//! Questions from one Redis port to all others of the cluster, such as `CLIENT LIST`.
+//! Queries from one Redis port to all others in the cluster, such as `CLIENT LIST`.
 //!
 //! ```text
 //! question: the words of a command, then the end of the stream          answer: what the node's ports say, then the end
 //! ```
 //!
-//! Carries them on byte streams, which no Redis client can open. The ports give them their meaning. Invariants: answers are bounded
-//! in size and time; a node that is left out for its silence is logged.
+//! Queries use byte streams, which Redis clients cannot open. Replies are bounded in size and time,
+//! and a node that does not reply is logged.
 
 use std::fmt;
 use std::io;
@@ -27,30 +27,28 @@ use crate::tunnel::{self, ByteStream, Listener};
 
 const SERVICE: &[u8] = b"quorate.clients";
 const QUERY_BYTES_MAX: u64 = 256 * 1024;
-/// How many questions are answered at once. Further ones wait.
 const CONCURRENT_QUERIES_MAX: usize = 16;
-/// How long a node may be silent, and how long a whole exchange may take.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A port that answers questions about its clients.
+/// A port that answers queries about its clients.
 pub(crate) trait ClientQueryHandler: Send + Sync {
-    /// Gives whole lines; none for a question that it does not know.
+    /// Returns complete lines, or an empty string for an unknown query.
     fn answer<'a>(&'a self, words: &'a [Bytes]) -> BoxFuture<'a, String>;
 }
 
-/// The ports of this node. None until the first one has opened.
+/// This node's Redis ports. `None` until the first one opens.
 #[derive(Default)]
 pub(super) struct QueryHandlers(Mutex<Option<Vec<Weak<dyn ClientQueryHandler>>>>);
 
 impl fmt::Debug for QueryHandlers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Attendants")
+        f.write_str("QueryHandlers")
     }
 }
 
 impl Node {
-    /// Lets a port answer questions for as long as it lives.
+    /// Registers a port to answer queries until it is dropped.
     pub(crate) fn add_query_handler(&self, port: Weak<dyn ClientQueryHandler>) {
         let mut ports = self.0.ports.query_handlers.0.lock();
         let ports = ports.get_or_insert_with(|| {
@@ -64,7 +62,7 @@ impl Node {
         ports.push(port);
     }
 
-    /// Joins the answers of all ports but `asker`. Stops reading once they exceed `bytes_max`.
+    /// Concatenates the replies of all ports except `origin`. Stops reading beyond `bytes_max`.
     pub(crate) async fn query_other_ports(
         &self,
         origin: &dyn ClientQueryHandler,
@@ -86,7 +84,7 @@ impl Node {
         answers
     }
 
-    /// The other nodes that have a session and are not known to be dead.
+    /// Returns the other nodes that have a session and are not known to be dead.
     pub(super) fn live_peers(&self) -> Vec<NodeId> {
         let dead = self.consensus().dead().borrow().clone();
         let sessions = self.consensus().sessions();
@@ -103,7 +101,7 @@ impl Node {
     ) -> io::Result<Vec<u8>> {
         let mut stream = match timeout(IDLE_TIMEOUT, self.connect(node, SERVICE)).await? {
             Ok(stream) => stream,
-            // It has no Redis port, or runs release 0.2.0.
+            // The node has no Redis port, or runs release 0.2.0.
             Err(tunnel::Error::Refused(_)) => return Ok(Vec::new()),
             Err(error @ tunnel::Error::Unreachable(_)) => return Err(io::Error::other(error)),
         };
@@ -145,7 +143,8 @@ async fn accept(node: Node, mut listener: Listener) {
     {
         let node = node.clone();
         tokio::spawn(async move {
-            // Longer than the caller waits, so that it never takes half an answer for a whole one.
+            // Outlast the caller's timeout, so that it never mistakes a truncated reply for a
+            // complete one.
             let result = timeout(QUERY_TIMEOUT * 2, serve_query(&node, stream)).await;
             if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 tracing::warn!(%error, "another node did not get its answer about this node's clients");

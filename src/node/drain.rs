@@ -1,7 +1,7 @@
 //! Draining: a node gives its vote away long before it leaves, and keeps serving.
 //!
-//! The node gossips that it drains, so every later leader knows. `consensus/voters` moves the votes.
-//! Invariant: a node that drains can still vote when no other node stays.
+//! The node gossips that it drains, so every later leader knows. `consensus/voters` moves the
+//! votes. Invariant: a node that drains can still vote when no other node stays.
 
 use std::time::Duration;
 
@@ -12,21 +12,22 @@ use super::Node;
 use super::lifecycle::Phase;
 use crate::membership::{Facts, State};
 
-/// Set by a node that drains, and that may vote by its configuration.
+/// Gossip fact set by a draining node whose configuration allows it to vote.
 const DRAIN_FACT: &str = "drains";
-/// Leaders of release 0.3.0 know only this fact. It is false while another node stays.
+/// The only fact that 0.3.0 leaders understand. A draining node sets it to false while another
+/// stays.
 const VOTE_FACT: &str = "vote";
 /// How long [`Node::drain`] waits for the vote to move.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Returns whether a member drains. It may then vote, whatever its fact `vote` says.
+/// Returns `true` if the member is draining. It may then vote regardless of [`VOTE_FACT`].
 pub(super) fn is_draining(facts: &Facts) -> bool {
     facts.others.contains_key(DRAIN_FACT)
 }
 
 impl Node {
-    /// Gives the lead and the vote of this node to nodes that stay, and keeps serving.
+    /// Transfers this node's leadership and vote to nodes that stay, and keeps serving.
     ///
     /// Call it when the process begins to shut down, and [`Node::leave`] when its work is done. A
     /// kill in between then costs the cluster no voter. While all nodes drain, they vote as usual.
@@ -35,7 +36,7 @@ impl Node {
     /// Returns when this node has no vote, when no other node stays, or after 10 s.
     ///
     /// # Cancel safety
-    /// Safe: a drain that has begun goes on.
+    /// This method is cancel safe: a drain that has started continues.
     pub fn drain(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             if self.0.config.node.vote {
@@ -49,7 +50,7 @@ impl Node {
         })
     }
 
-    /// Returns whether another member could vote, and neither drains nor leaves.
+    /// Returns `true` if another member may vote and is neither draining nor leaving.
     fn has_staying_peer(&self) -> bool {
         let (view, sessions) = (self.0.membership.view(), self.0.consensus.sessions());
         let others: Vec<_> = sessions.borrow().values().map(|peer| peer.node).collect();
@@ -61,7 +62,7 @@ impl Node {
     }
 }
 
-/// Tells consensus which members drain. Runs until the node leaves.
+/// Reports draining members to consensus until the node leaves.
 pub(super) async fn run(node: Node) {
     let (mut views, mut sessions) = (node.0.membership.changes(), node.0.consensus.sessions());
     let mut offers_vote = true;
@@ -71,6 +72,7 @@ pub(super) async fn run(node: Node) {
         let draining: Vec<_> = draining.collect();
         node.0.consensus.set_draining(&draining);
         let drains = draining.contains(&node.0.id);
+        // Offer the vote exactly when no other node stays.
         if drains && offers_vote == node.has_staying_peer() {
             offers_vote = !offers_vote;
             node.0.membership.put(VOTE_FACT, &offers_vote.to_string()).await;

@@ -1,7 +1,7 @@
-//! The RDB files that Redis clients ask a node for: where `SAVE` writes, and how the last one went.
+//! RDB files requested by Redis clients: the path for `SAVE`, and the status of the last save.
 //!
-//! `adapters/resp/commands/saving.rs` has the commands. Invariants: a node makes one such file at a
-//! time; the file at the path is whole, and no client chooses the path.
+//! Invariants: a node produces one file at a time, the file at the path is always complete, and
+//! clients cannot choose the path.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -20,35 +20,33 @@ use crate::keyspace::Keyspace;
 use crate::rdb::FileWriter;
 use crate::time::{Clock, Timestamp};
 
-/// What a node knows about its RDB files.
 #[derive(Debug)]
 pub(crate) struct Dumps {
-    /// None if the node has no folder at all.
+    /// `None` if the node has no folder to write to.
     pub(crate) path: Option<PathBuf>,
     clock: Clock,
     status: Mutex<SaveStatus>,
 }
 
-/// What `LASTSAVE` and `INFO` tell.
+/// The values reported by `LASTSAVE` and `INFO`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SaveStatus {
-    /// Since when a file is being saved or sent.
+    /// The start of the save or transfer in progress.
     pub(crate) busy_since: Option<Instant>,
     /// When the last file was saved, or else when the node started.
     pub(crate) saved_at: Timestamp,
-    /// The revision of the keyspace when that file began.
+    /// The keyspace revision at the start of the last successful save.
     pub(crate) revision: u64,
     pub(crate) saves: u64,
-    /// How long the last attempt took.
     pub(crate) last_duration: Option<Duration>,
     pub(crate) has_failed: bool,
 }
 
-/// The right to make a file, until it is dropped.
+/// Exclusive permission to produce an RDB file, released on drop.
 #[derive(Debug)]
 pub(crate) struct Permit(Arc<Dumps>);
 
-/// Where a node saves. Nodes without a data folder share the folder of the machine, so the name has their id.
+/// Returns the path for `SAVE`. In the machine's shared folder, the name includes the node id.
 pub(super) fn dump_path(
     config: &Config,
     shared_folder: Option<&Path>,
@@ -78,7 +76,7 @@ impl Dumps {
         *self.status.lock()
     }
 
-    /// None while another file is being made.
+    /// Returns `None` while another file is being produced.
     pub(crate) fn permit(self: Arc<Self>) -> Option<Permit> {
         if self.status.lock().try_begin() { Some(Permit(self)) } else { None }
     }
@@ -93,7 +91,7 @@ impl SaveStatus {
 }
 
 impl Permit {
-    /// Writes the pieces of a file that began at `revision`, and notes the outcome. Blocks.
+    /// Writes a dump started at `revision` and records the outcome. Blocks the thread.
     pub(crate) fn save(self, chunks: mpsc::Receiver<Bytes>, revision: u64) -> io::Result<()> {
         let path = self
             .0
@@ -126,11 +124,11 @@ impl Drop for Permit {
     }
 }
 
-/// Writes a file that only this user can read. It gets its name when it is whole and on disk.
+/// Writes an owner-only file, and renames it into place once it is complete and synced.
 fn write_atomically(path: &Path, mut chunks: mpsc::Receiver<Bytes>) -> io::Result<()> {
     let temp_path = path.with_extension("rdb.part");
     let mut options = OpenOptions::new();
-    // A crash may have left one. It is not opened: in a shared folder it could be a link.
+    // Remove a crash's leftover instead of opening it: in a shared folder it could be a symlink.
     let _absent = fs::remove_file(&temp_path);
     options.write(true).create_new(true);
     #[cfg(unix)]
@@ -147,10 +145,11 @@ fn write_atomically(path: &Path, mut chunks: mpsc::Receiver<Bytes>) -> io::Resul
         fs::rename(&temp_path, path)
     });
     if result.is_err() {
-        // The next save tries again.
+        // Best effort: the next save removes it too.
         let _ignored = fs::remove_file(&temp_path);
     }
     result?;
+    // Sync the folder to make the rename durable.
     match path.parent().filter(|_| cfg!(unix)) {
         Some(folder) => fs::File::open(folder)?.sync_all(),
         None => Ok(()),
@@ -162,13 +161,13 @@ impl Node {
         Arc::clone(&self.0.dumps)
     }
 
-    /// As [`Node::backup_for_redis`], but with the libraries of functions alone.
+    /// Like [`Node::backup_for_redis`], but includes only the function libraries.
     pub(crate) async fn libraries_for_redis(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         self.confirm(self.consensus().deadline()).await?;
         let snapshot = self.consensus().with_state(Keyspace::snapshot);
         let (sender, chunks) = mpsc::channel(1);
         let _task = tokio::task::spawn_blocking(move || {
-            // A receiver that has gone does not need the rest.
+            // An error means that the receiver was dropped.
             let _ignored =
                 snapshot.libraries_file().try_for_each(|chunk| sender.blocking_send(chunk));
         });

@@ -1,76 +1,73 @@
-//! Why a node does not start, and why a request is not answered.
-//!
-//! Invariant: the text of a request's error begins with a code word, as Redis' errors do.
+//! Errors from starting a node and from executing requests.
 
 use crate::{consensus, host, membership, pubsub, storage, transport};
 
-/// Why a request was not answered. The text is what a client is told, code word first.
+/// A request failed. The message is sent to clients and starts with a Redis-style error code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Surely not done: no leader took it within its deadline. Retry.
+    /// No leader accepted the request before its deadline. It had no effect and can be retried.
     #[error("TRYAGAIN no leader within the deadline; the command surely had no effect")]
     TryAgain,
-    /// May have been done: its deadline passed, or its session ended, while it was under way.
+    /// The request may have taken effect: it timed out, or its session ended, while in flight.
     #[error("UNKNOWN no outcome within the deadline; the command may have had its effect")]
     Unknown,
-    /// The majority of the voters cannot be reached. Only messages and local reads go on.
+    /// A majority of the voters is unreachable. Only messages and local reads still work.
     #[error("CLUSTERDOWN {alive} of {voters} voters alive, no majority; the command had no effect")]
     ClusterDown {
-        /// How many voters gossip believes to be alive.
+        /// The number of voters that gossip considers alive.
         alive: usize,
-        /// How many there are.
+        /// The total number of voters.
         voters: usize,
     },
-    /// Surely not done: too large for one log entry.
+    /// The request is too large for one log entry, and had no effect.
     #[error(
         "ERR request of {size} bytes exceeds the limit of {limit} bytes; raise transport.frame_max to allow it"
     )]
     TooLarge {
-        /// How large it is.
+        /// The request's size in bytes.
         size: usize,
-        /// The most there may be.
+        /// The maximum size in bytes.
         limit: usize,
     },
-    /// Surely not done: the node is leaving or has stopped. Go to another.
+    /// The node is leaving or has stopped. The request had no effect; use another node.
     #[error("CLUSTERDOWN this node has stopped")]
     Stopped,
 }
 
-/// Why a node does not start, or does not go on.
+/// An error that prevents a node from starting or running.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A key of the configuration, or a file that it names. The operator must change it.
+    /// A configuration key, or a file that it names, is invalid.
     #[error("{0}")]
     Config(#[from] super::config::Error),
     /// The cluster port or the credentials cannot be used. The operator must change them.
     #[error("{0}")]
     Transport(#[from] transport::Error),
-    /// Gossip cannot go on.
+    /// Gossip failed.
     #[error("{0}")]
     Membership(#[from] membership::Error),
-    /// Consensus cannot go on.
+    /// Consensus failed.
     #[error("{0}")]
     Consensus(#[from] consensus::Error),
-    /// The lock of this process cannot be taken. The operator must change its folder, or stop the
-    /// process that holds it.
+    /// The node's lock cannot be acquired. Change its folder, or stop the process that holds it.
     #[error("{0}")]
     Host(#[from] host::Error),
-    /// Pub/sub refuses its settings.
+    /// The pub/sub settings are invalid.
     #[error("{0}")]
     PubSub(#[from] pubsub::Error),
-    /// The data folder cannot be used: it is in use, damaged, or the system refuses.
+    /// The data folder is in use, corrupt or inaccessible.
     #[error("{0}")]
     Storage(#[from] storage::Error),
-    /// The backup that the cluster was to begin with. The operator must name another.
+    /// The backup to restore is unusable.
     #[error("cannot restore: {0}")]
     Restore(#[from] consensus::BackupError),
-    /// The system has no random bytes.
+    /// The OS random number generator failed.
     #[error("the system gives no random bytes: {0}")]
     Random(String),
 }
 
 impl StartError {
-    /// Tells whether the operator must change the configuration before another try can succeed.
+    /// Returns `true` if the operator must change the configuration before a retry can succeed.
     #[must_use]
     pub const fn is_configuration(&self) -> bool {
         match self {

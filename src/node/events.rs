@@ -1,7 +1,7 @@
 //! Events that an application needs to know about its node.
 //!
-//! One task makes them from the notices of consensus, and sends them through a bounded channel.
-//! Invariant: a slow receiver blocks nothing, and learns how many events it has missed.
+//! One task converts consensus notices into events on a bounded channel. A slow receiver blocks
+//! nothing, and learns how many events it missed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,65 +16,64 @@ use crate::ids::{NodeId, SessionId};
 use crate::keyspace::Taken;
 use crate::time::beat;
 
-/// How many events wait for a listener; the oldest give way.
+/// When the channel is full, the oldest events are dropped.
 const CHANNEL_CAPACITY: usize = 1024;
-/// How often the node looks who leads.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Something that an application must know.
+/// A change in the node or its cluster that an application may need to handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The session of this process has ended while the process lives: it was silent for `cluster.session_timeout`. What it had
-    /// bound is gone on all nodes, and others may have taken its place. Comes as soon as this node hears of it.
+    /// This process's session expired after `cluster.session_timeout` of silence. Its bound state
+    /// was removed on all nodes and may have been replaced. Sent as soon as this node finds out.
     SessionLost {
-        /// The session.
+        /// The expired session.
         session: SessionId,
     },
-    /// Another session is open in its place, and what the lost one had bound is back, but for what clients have bound that
-    /// have ended since. Comes once for each loss, after [`Event::SessionLost`], when all of it is known.
+    /// A new session is open and the bound state is restored, except that of clients that have
+    /// since ended. Sent once per loss, after [`Event::SessionLost`].
     SessionRenewed {
-        /// The session that was lost; the first one, if several were before all was back.
+        /// The lost session, or the first if several were lost before the restore completed.
         old: SessionId,
-        /// The one that is open now.
+        /// The new session.
         new: SessionId,
-        /// How many keys, fields, members and shares are back.
+        /// The number of keys, fields, members and counter shares restored.
         restored: usize,
-        /// What is not back: a client has put something else there meanwhile, which stays.
+        /// The items not restored because a client has overwritten them.
         lost: Arc<[Taken]>,
     },
-    /// Another node leads, or none does for the moment. Comes within 50 ms.
+    /// The leader has changed or is currently unknown. Checked every 100 ms.
     LeaderChanged {
-        /// Who leads now.
+        /// The current leader, if any.
         leader: Option<NodeId>,
     },
-    /// There has been no sign of a leader with a majority for `cluster.session_timeout`. Writes and linearizable reads wait for
-    /// one, and fail; by now the session of this process may have ended.
+    /// No leader with a quorum has been seen for `cluster.session_timeout`. Writes and linearizable
+    /// reads wait and then fail, and this process's session may have expired.
     Halted,
-    /// There is one again. Comes after [`Event::Halted`] only.
+    /// A leader with a quorum is available again. Only follows [`Event::Halted`].
     Resumed,
-    /// The session of another process has ended, and what it had bound went with it in one step.
+    /// Another process's session ended, and its bound state was removed atomically.
     BoundTaken {
-        /// The session.
+        /// The session that ended.
         session: SessionId,
-        /// Its node.
+        /// The node that owned the session.
         node: NodeId,
-        /// How many keys, fields, members and shares went.
+        /// The number of keys, fields, members and counter shares removed.
         count: usize,
     },
-    /// Keyspace notifications were not given to the listeners of this node, who are told the same: more happened at once than
-    /// can wait, or the node has taken over a whole state.
+    /// Keyspace notifications were dropped because their queue overflowed or the node installed a
+    /// snapshot. This node's subscribers are informed too.
     NotificationsLost {
-        /// How many; none when the number is unknown.
+        /// The number of dropped notifications, if known.
         count: Option<u64>,
     },
-    /// So many events before this one are lost, because they were not taken in time.
+    /// Earlier events were dropped because the receiver lagged.
     Missed {
-        /// How many.
+        /// The number of dropped events.
         count: u64,
     },
 }
 
-/// The events of a node from the moment when this was made.
+/// A receiver for a node's events. Created by [`Node::events`].
 #[derive(Debug)]
 pub struct Events {
     receiver: broadcast::Receiver<Event>,
@@ -82,10 +81,10 @@ pub struct Events {
 }
 
 impl Events {
-    /// Waits for the next event; gives none when the node leaves.
+    /// Waits for the next event. Returns `None` once the node leaves.
     ///
     /// # Cancel safety
-    /// Safe: an event is taken only when it is returned.
+    /// This method is cancel safe: no event is lost.
     pub async fn next(&mut self) -> Option<Event> {
         tokio::select! {
             biased;
@@ -100,8 +99,8 @@ impl Events {
 }
 
 impl Node {
-    /// Gives what happens from now on that an application must know. At most 1,024 events wait; a slow listener is told how
-    /// many it missed.
+    /// Subscribes to future events. A receiver more than 1,024 events behind gets
+    /// [`Event::Missed`].
     #[must_use]
     pub fn events(&self) -> Events {
         Events { receiver: self.0.events.subscribe(), phase: self.0.phase.subscribe() }
@@ -109,17 +108,15 @@ impl Node {
 
     pub(super) fn emit(&self, event: Event) {
         self.record_event(&event);
-        // There may be no listener.
         let _no_receivers = self.0.events.send(event);
     }
 }
 
-/// Makes the way to listeners.
 pub(super) fn channel() -> broadcast::Sender<Event> {
     broadcast::Sender::new(CHANNEL_CAPACITY)
 }
 
-/// Tells what consensus tells, and who leads. Runs until the node leaves.
+/// Emits events for consensus notices, leader changes and halts, until the node leaves.
 pub(super) async fn run(node: Node, mut notices: mpsc::Receiver<Notice>) {
     let mut ticks = beat::every(LEADER_POLL_INTERVAL);
     let (mut leader, mut is_halted) = (None, false);

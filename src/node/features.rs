@@ -11,28 +11,28 @@ use crate::command::settings::{Setting, Settings};
 use crate::consensus::{FleetPolicy, LocalSettings};
 
 impl Node {
-    /// Gives the shared settings that this node follows. They are the cluster's, and may differ from [`Node::config`].
-    /// `QUORATE.SET` changes them.
+    /// Returns the cluster's shared settings, which may differ from [`Node::config`]. `QUORATE.SET`
+    /// changes them.
     #[must_use]
     #[doc(hidden)]
     pub fn settings(&self) -> Settings {
         self.consensus().settings()
     }
 
-    /// Gives the feature level of the cluster, as far as this node has applied the log. `QUORATE.UPGRADE` raises it.
+    /// Returns the cluster's feature level as applied on this node. `QUORATE.UPGRADE` raises it.
     #[must_use]
     #[doc(hidden)]
     pub fn level(&self) -> Level {
         self.consensus().level()
     }
 
-    /// The longest key, in bytes.
+    /// Returns the maximum key length in bytes.
     pub(crate) fn key_max(&self) -> usize {
         self.settings().count(Setting::KeyMax)
     }
 }
 
-/// What a node's program and configuration bring to its cluster.
+/// Returns the settings, capacity and feature level that this node offers its cluster.
 pub(super) fn local_offer(config: &Config, is_simulated: bool) -> LocalSettings {
     let (cluster, frames) = (&config.cluster, &config.transport.frame_max);
     let frame = frames.append.min(frames.forward).min(frames.snapshot).min(frames.follow);

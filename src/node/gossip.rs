@@ -11,16 +11,15 @@ use crate::transport::{Class, Inbound, Purpose, Transport};
 const PURPOSE: Purpose =
     Purpose { class: Class::Gossip, group: GroupId(0), formation: FormationId::NONE };
 
-/// Makes the way out for gossip.
+/// Creates the sender for outgoing gossip.
 pub(super) fn wire(transport: &Transport) -> Wire {
     let queues = transport.send_queues(PURPOSE);
     Wire::new(move |to, message| {
-        // What does not fit is dropped.
         let _dropped = queues.push(to, message);
     })
 }
 
-/// Tells membership which nodes are linked, until the node ends.
+/// Reports the connected nodes to membership until the node ends.
 pub(super) async fn report_links(node: Node) {
     let mut linked = node.0.transport.linked();
     loop {
@@ -38,7 +37,7 @@ pub(super) async fn serve(node: Node, inbound: Inbound) {
     let Inbound { remote, mut receiver, .. } = inbound;
     while let Ok(Some(message)) = receiver.receive().await {
         if let Err(error) = node.0.membership.receive(remote.address, &message) {
-            tracing::debug!(peer = %remote.address, %error, "a peer's gossip ended");
+            tracing::debug!(peer = %remote.address, %error, "closing a peer's gossip stream");
             return;
         }
     }

@@ -1,7 +1,6 @@
-//! Hooks in a node's leave, at which a higher layer can hand the state over or save it.
+//! Hooks that let a higher layer hand over or save the state while a node leaves.
 //!
-//! `rendezvous` uses them. Invariant: after the first hook the node serves no new client, and at
-//! the last one it answers nothing.
+//! Invariant: the node serves no new client after the first hook, and has stopped by the last.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,30 +9,27 @@ use async_trait::async_trait;
 
 use super::Node;
 
-/// Sees to it that the state outlives a node that leaves.
+/// Preserves the state when a node leaves. Every method must complete in bounded time.
 #[async_trait]
 pub(crate) trait LeaveHook: fmt::Debug + Send + Sync {
-    /// Is called when a leave begins, while the node still serves and others can join through it;
-    /// more than once when [`Node::hand_over`] comes before [`Node::leave`]. Must end in bounded
-    /// time. Tells whether this is the last node, so that it has no peer to say goodbye to.
+    /// Called while the node still serves and accepts joins; again if [`Node::hand_over`] precedes
+    /// [`Node::leave`]. Returns `true` if this is the last node.
     async fn before_leave(&self, node: &Node) -> bool;
 
-    /// Is called when the node has given away what it could, just before it stops. `is_relieved` tells whether others have taken
-    /// over. Must end in bounded time.
+    /// Called after the hand-over. `is_relieved` is `true` if other nodes have taken over.
     async fn before_stop(&self, is_relieved: bool);
 
-    /// Is called when the node has stopped. Must end in bounded time.
+    /// Called after consensus has stopped.
     async fn after_stop(&self, node: &Node);
 }
 
 impl Node {
-    /// Has `succession` called when this node leaves. The first one stays.
+    /// Installs the leave hook. Later calls have no effect.
     pub(crate) fn set_leave_hook(&self, hook: impl LeaveHook + 'static) {
-        // Only the module that has started the node does this, once.
         let _already_set = self.0.leave_hook.set(Box::new(hook));
     }
 
-    /// Waits until the other processes of this host that took part have left, so that this node has all that they answered.
+    /// Waits until this host's other nodes have left, so that this node has all their writes.
     pub(crate) async fn wait_until_last(&self, max_wait: Duration) {
         self.0.consensus.outlast(max_wait).await;
     }

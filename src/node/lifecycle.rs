@@ -16,7 +16,7 @@ use crate::membership::State;
 
 type Task = JoinHandle<()>;
 
-/// Where a node is in its life; later phases are greater.
+/// A node's lifecycle phase, in chronological order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     Joining,
@@ -40,7 +40,7 @@ impl Node {
         });
     }
 
-    /// Ends the node because it cannot keep its promises.
+    /// Marks the node as failed. Only the first reason is kept.
     pub(super) fn fail(&self, why: &str) {
         if self.phase() == Phase::Leaving {
             return;
@@ -55,21 +55,25 @@ impl Node {
         });
     }
 
-    /// Gives the lead and the vote of this node to others, while it goes on to serve: the first part of [`Node::leave`], to be
-    /// done before the ports are closed. Takes about 1.5 s at most, or 7 s if a node is 200 ms away; the last node of a rendezvous also
-    /// waits for others that join or leave.
+    /// Transfers this node's leadership and vote while it keeps serving.
+    ///
+    /// This is the first part of [`Node::leave`]; call it before closing the ports. Takes up to
+    /// about 1.5 s, or 7 s if a node is 200 ms away. The last node of a rendezvous also waits for
+    /// others that are joining or leaving.
     pub fn hand_over(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             self.before_leave().await;
             self.advance_to(Phase::Leaving);
-            // Clients that look for a node are sent to others from here on.
+            // From now on, discovery directs clients to other nodes.
             self.advertise_redis_endpoint(None).await;
             self.0.consensus.hand_over().await;
         })
     }
 
-    /// Leaves the cluster on purpose: hands over, ends the session, says goodbye, and stops. Takes about 3 s at most, or 11 s if a node is 200 ms away. The last node
-    /// of a rendezvous also waits for others that join or leave, and saves the state.
+    /// Leaves the cluster gracefully: hands over, ends the session, notifies the peers, and stops.
+    ///
+    /// Takes up to about 3 s, or 11 s if a node is 200 ms away. The last node of a rendezvous also
+    /// waits for others that are joining or leaving, and saves the state.
     pub fn leave(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             let is_last = self.before_leave().await;
@@ -80,7 +84,7 @@ impl Node {
             } else {
                 tokio::join!(self.0.membership.leave(), self.0.consensus.leave());
             }
-            // The last messages to a peer that has just died would keep the state waiting, and who is to have it.
+            // Run concurrently: flushing messages to a dead peer must not delay saving the state.
             tokio::join!(self.0.pubsub.stop(), async {
                 self.before_stop().await;
                 self.0.consensus.stop().await;
@@ -91,17 +95,19 @@ impl Node {
         })
     }
 
-    /// Forms the cluster anew of this node alone, under the next epoch: for an operator who knows that the majority is gone for
-    /// good. What it had acknowledged and this node has not heard of is lost.
+    /// Restarts the cluster from this node alone, in the next epoch.
+    ///
+    /// Use this only if the majority is permanently lost. Acknowledged writes that this node has
+    /// not received are lost.
     ///
     /// # Errors
-    /// When there is a leader with a quorum, or nothing to go on from.
+    /// Fails if a leader still has a quorum, or if this node has no state to recover from.
     pub fn recover(&self) -> BoxFuture<'_, Result<Recovered, Refusal>> {
         Box::pin(self.0.consensus.recover())
     }
 }
 
-/// What a node tells about itself before it is in a cluster.
+/// Returns the state that a node gossips before it joins a cluster.
 pub(super) fn initial_state(config: &Config) -> State {
     match BootstrapMode::from_config(config) {
         BootstrapMode::Counted(_) => {
@@ -111,11 +117,11 @@ pub(super) fn initial_state(config: &Config) -> State {
     }
 }
 
-/// Takes the node from its start to ready, and keeps its links in step with the sessions. Runs until the node leaves.
+/// Bootstraps or joins, then keeps the peer links in sync with the sessions until the node leaves.
 pub(super) async fn run(node: Node, mut backup: Option<Backup>) {
     node.limit_scripts();
     let mode = BootstrapMode::from_config(&node.0.config);
-    // With seeds, a restore first looks at the fleet.
+    // With seeds, a restore must first check for an existing cluster.
     let result = match backup.take_if(|_| node.0.config.node.seeds.is_empty()) {
         Some(backup) => node.0.consensus.form_from(backup).await,
         None if mode == BootstrapMode::Alone => node.0.consensus.form_alone().await,
@@ -133,7 +139,7 @@ pub(super) async fn run(node: Node, mut backup: Option<Backup>) {
     );
 }
 
-/// Tells pub/sub which processes of this host have died, for which it need not wait until their sessions end.
+/// Reports this host's dead processes to pub/sub, so it need not wait for their sessions to end.
 async fn report_deaths(node: &Node) {
     let mut deaths = node.0.consensus.dead();
     let mut reported = BTreeSet::new();
@@ -150,7 +156,7 @@ async fn report_deaths(node: &Node) {
     }
 }
 
-/// Tells consensus where nodes are reached, and the history who they are, as gossip has it.
+/// Forwards gossiped addresses to consensus, and member details to the history.
 async fn sync_addresses(node: &Node) {
     let mut views = node.0.membership.changes();
     while node.phase() < Phase::Leaving {
@@ -164,7 +170,7 @@ async fn sync_addresses(node: &Node) {
     }
 }
 
-/// Links this node to every other whose session is open, and makes it ready once the first links are up both ways.
+/// Links to every node with an open session. Marks this node ready once the first links are up.
 async fn maintain_links(node: Node) {
     let mut sessions = node.0.consensus.sessions();
     let mut linked: BTreeMap<SessionId, SessionPeer> = BTreeMap::new();
@@ -172,7 +178,7 @@ async fn maintain_links(node: Node) {
     let mut last_session = None;
     loop {
         let open = sessions.borrow_and_update().clone();
-        // What comes from a disk may still hold the session of the process before this one.
+        // State loaded from disk may still contain the previous process's session.
         let session = node.0.consensus.session().filter(|session| open.contains_key(session));
         relink(&node, &linked, &open);
         node.record_session_changes(&linked, &open);
@@ -180,7 +186,7 @@ async fn maintain_links(node: Node) {
         if session.is_some() {
             let previous = std::mem::replace(&mut last_session, session);
             if previous.is_some() && previous != session {
-                // This node was out of the cluster: others may have come, published and left meanwhile.
+                // While this node had no session, others may have joined, published and left.
                 node.0.pubsub.was_apart();
             }
         }
@@ -188,7 +194,7 @@ async fn maintain_links(node: Node) {
             && !is_attaching
         {
             is_attaching = true;
-            // Beside this loop, which goes on to unlink those whose session ends meanwhile.
+            // Spawned, so that this loop keeps unlinking peers whose sessions end meanwhile.
             tokio::spawn(become_ready(node.clone(), session, linked.clone()));
         }
         if node.phase() == Phase::Leaving || sessions.changed().await.is_err() {
@@ -207,7 +213,7 @@ async fn become_ready(node: Node, session: SessionId, sessions: SessionPeers) {
 }
 
 fn relink(node: &Node, before: &SessionPeers, after: &SessionPeers) {
-    // A node that comes back with its id may come back under another address.
+    // A restarted node may keep its id but change its address.
     let contains = |peers: &SessionPeers, peer: &SessionPeer| {
         let mut others = peers.values();
         others.any(|o| o.node == peer.node && o.placement.address == peer.placement.address)
@@ -220,8 +226,8 @@ fn relink(node: &Node, before: &SessionPeers, after: &SessionPeers) {
     }
 }
 
-/// Waits until each node whose session is older has its peer stream to this one up. A node whose session is younger sees to it
-/// itself. One that cannot be reached is as good as dead: its session will end.
+/// Waits for a peer stream from each node with an older session; newer nodes connect on their own.
+/// An unreachable node is skipped, since its session will expire.
 async fn attach_all(node: &Node, session: SessionId, sessions: &SessionPeers) {
     let older = sessions.iter().filter(|(id, peer)| **id < session && peer.node != node.0.id);
     let attach = |(_, peer): (&SessionId, &SessionPeer)| {
@@ -235,7 +241,7 @@ async fn attach_all(node: &Node, session: SessionId, sessions: &SessionPeers) {
     join_all(older.map(attach)).await;
 }
 
-/// Ends the node when gossip, consensus or a task of its own has ended by itself.
+/// Fails the node if gossip, consensus or one of the given tasks stops unexpectedly.
 pub(super) async fn watch_failures(
     node: Node,
     (accept_task, lifecycle_task, event_task, notify_task): (Task, Task, Task, Task),

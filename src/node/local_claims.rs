@@ -16,36 +16,35 @@ use tokio::time::{sleep, timeout, timeout_at};
 use super::{ClaimError, Error, Event, Node};
 use crate::command::{ClaimCommand, Command, Operation, Request};
 
-/// How many names one entry frees.
+/// Maximum number of names released in one log entry.
 const RELEASE_BATCH_MAX: usize = 256;
-/// How long to wait before a release that was not answered is sent again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How long a node that leaves waits for the release of its names.
+/// How long a leaving node waits for its names to be released.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Names that come from one node within this time are one line of the history.
+/// Claims taken over from one node within this window become one history entry.
 const MOVE_BATCH_WINDOW: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 struct ClaimTable {
-    /// With the epoch, and what tells the claim of its end by being dropped.
+    /// Each claim's epoch, and a sender that signals the claim's end when dropped.
     held: BTreeMap<Bytes, (u64, watch::Sender<()>)>,
     pending: BTreeSet<Bytes>,
     to_release: BTreeSet<Bytes>,
 }
 
-/// What this process does with names.
+/// The names that this process holds, is acquiring or is releasing.
 #[derive(Debug, Default)]
 pub(super) struct LocalClaims {
     names: Mutex<ClaimTable>,
-    /// A name is no longer asked for, or no longer unwanted.
+    /// Notified when a name leaves `pending` or `to_release`.
     settled: Notify,
     release_queued: Notify,
-    /// For each former owner, how many names came from it and the first one, until the history has them. Rooms are counted apart.
+    /// Takeovers not yet in the history: `(former owner, is_room)` to `(count, first name)`.
     moves: Mutex<BTreeMap<(u64, bool), (usize, Bytes)>>,
     moved: Notify,
-    /// The highest epoch that this node was given, or has brought from another cluster.
+    /// The highest epoch granted to this node or carried over from another cluster.
     highest_epoch: AtomicU64,
-    /// The state may be behind `highest_epoch`.
+    /// Notified when the replicated epoch counter may be below `highest_epoch`.
     epoch_check: Notify,
     /// Set by [`Node::note_crash`].
     has_crashed: AtomicBool,
@@ -63,12 +62,12 @@ impl ClaimTable {
 }
 
 impl LocalClaims {
-    /// Notes that the state no longer has a claim.
+    /// Ends a claim that the replicated state no longer has.
     pub(super) fn end(&self, name: &Bytes, epoch: u64) {
         self.names.lock().end(name, epoch);
     }
 
-    /// Has a name freed if this claim still holds it.
+    /// Queues `name` for release if it is still held under `epoch`.
     pub(super) fn queue_release(&self, name: &Bytes, epoch: u64) {
         let mut names = self.names.lock();
         if names.end(name, epoch) {
@@ -81,13 +80,13 @@ impl LocalClaims {
         self.highest_epoch.load(Ordering::Relaxed)
     }
 
-    /// Notes the last epoch of a cluster that this node has left.
+    /// Records the last epoch of a cluster that this node has left.
     pub(super) fn carry_over_epoch(&self, epoch: u64) {
         self.highest_epoch.fetch_max(epoch, Ordering::Relaxed);
         self.epoch_check.notify_one();
     }
 
-    /// Counts a name that came from the node with this id.
+    /// Counts a claim taken over from the node `former`.
     pub(super) fn count_move(&self, former: u64, name: &Bytes) {
         let is_room = name.starts_with(super::overview::ROOM_PREFIX.as_bytes());
         self.moves.lock().entry((former, is_room)).or_insert_with(|| (0, name.clone())).0 += 1;
@@ -95,7 +94,8 @@ impl LocalClaims {
     }
 }
 
-/// The one call of this process that asks for a name. Dropped without an outcome, it has the name freed.
+/// Guards this process's only in-flight request for a name. If dropped unresolved, it releases the
+/// name.
 pub(super) struct PendingClaim<'a> {
     node: &'a Node,
     name: &'a Bytes,
@@ -103,10 +103,11 @@ pub(super) struct PendingClaim<'a> {
 }
 
 impl<'a> PendingClaim<'a> {
-    /// Waits for its turn. Gives none if this process holds the name.
+    /// Waits for other local operations on `name`. Returns `None` if this process holds it.
     pub(super) async fn begin(node: &'a Node, name: &'a Bytes) -> Result<Option<Self>, Error> {
         let (local, deadline) = (&node.0.local_claims, node.consensus().deadline());
         loop {
+            // Create the future before checking, so that no wakeup is missed.
             let settled = local.settled.notified();
             {
                 let mut names = local.names.lock();
@@ -123,12 +124,13 @@ impl<'a> PendingClaim<'a> {
         }
     }
 
-    /// The name was surely not taken.
+    /// Records that the name was definitely not acquired.
     pub(super) fn refused(mut self) {
         self.release_on_drop = false;
     }
 
-    /// The name was taken. Gives what tells of the claim's end, which may have come already.
+    /// Records the grant. The returned channel closes when the claim ends, and may already be
+    /// closed.
     pub(super) fn granted(mut self, epoch: u64) -> watch::Receiver<()> {
         self.node.0.local_claims.highest_epoch.fetch_max(epoch, Ordering::Relaxed);
         let (sender, receiver) = watch::channel(());
@@ -161,14 +163,14 @@ fn release(name: &Bytes) -> Request {
 }
 
 impl Node {
-    /// Makes the leave of this node count as a crash for its claims. For a program that leaves
-    /// because of an error, which a saved state may have caused.
+    /// Makes this node's leave count as a crash for its claims. Call this when exiting because of
+    /// an error that a saved state may have caused.
     #[doc(hidden)]
     pub fn note_crash(&self) {
         self.0.local_claims.has_crashed.store(true, Ordering::Relaxed);
     }
 
-    /// Releases the names for which the end of the session would count as a crash of their owner.
+    /// Releases the claims on probation, so that ending the session does not count as a crash.
     pub(super) async fn release_claims(&self) {
         let (local, consensus) = (&self.0.local_claims, self.consensus());
         let is_clean = !local.has_crashed.load(Ordering::Relaxed);
@@ -177,19 +179,20 @@ impl Node {
         let releases: Vec<_> =
             consensus.with_claims(|claims, _| claims.on_probation(session).map(release).collect());
         if !releases.is_empty() {
-            // Without an answer, the end of the session frees them.
+            // On a timeout, the end of the session releases them.
             let _timed_out = timeout(RELEASE_TIMEOUT, Box::pin(self.execute(releases))).await;
         }
     }
 
-    /// Tells whether the open session of this node owns a name under an epoch, by the state here.
+    /// Returns `true` if the local state shows this node's session owning `name` under `epoch`.
     fn owns(&self, name: &[u8], epoch: u64) -> bool {
         let expected = self.consensus().session().map(|session| (session, epoch));
         expected.is_some()
             && self.consensus().with_claims(|claims, _| claims.owner(name)) == expected
     }
 
-    /// Ends the claims that the state does not have. Frees names that only the state has: a recovery may undo a release.
+    /// Drops local claims missing from the replicated state, and releases names held only there,
+    /// since a recovery can undo a release.
     fn reconcile_claims(&self) {
         let local = &self.0.local_claims;
         let mut names = local.names.lock();
@@ -206,7 +209,7 @@ impl Node {
     }
 }
 
-/// Runs until the node leaves or stops. Then all its claims have ended.
+/// Runs the claim tasks until the node leaves or fails, then ends all its claims.
 pub(super) async fn run(node: Node) {
     tokio::select! {
         biased;
@@ -219,7 +222,7 @@ pub(super) async fn run(node: Node) {
     node.0.local_claims.names.lock().held.clear();
 }
 
-/// The sessions change when one ends, and when a snapshot replaces the state.
+/// Reconciles the claims whenever a session ends or a snapshot replaces the state.
 async fn reconcile_loop(node: &Node) {
     let (mut sessions, mut events) = (node.consensus().sessions(), node.events());
     loop {
@@ -261,7 +264,7 @@ async fn release_loop(node: &Node) {
 async fn raise_epochs(node: &Node) {
     loop {
         node.0.local_claims.epoch_check.notified().await;
-        // A cluster that refuses this has no claims yet. The next claim of this node asks again.
+        // A cluster that refuses this has no claims yet. This node's next claim retries.
         while let Err(ClaimError::Unanswered(_)) = node.raise_epochs().await {
             sleep(RETRY_DELAY).await;
         }

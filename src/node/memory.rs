@@ -14,15 +14,13 @@ use crate::command::settings::Setting;
 use crate::keyspace::{KeySize, Usage};
 use crate::time::beat;
 
-/// From how many percent of the limit on a node warns, and below how many the warning ends.
+/// The warning starts at this share of the limit, and ends below [`CLEAR_PERCENT`].
 const WARN_PERCENT: u64 = 80;
 const CLEAR_PERCENT: u64 = 70;
 
-/// How often the size is looked at, and how often a warning is repeated.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const WARN_INTERVAL: Duration = Duration::from_secs(600);
 
-/// How many keys a warning names, and how many bytes of each name.
 const LOGGED_KEYS_MAX: usize = 5;
 const LOGGED_KEY_BYTES_MAX: usize = 80;
 
@@ -39,7 +37,7 @@ fn format_keys(keys: &[KeySize]) -> String {
 }
 
 impl Node {
-    /// The size of the state and its limit, as far as this node has applied the log. It never waits.
+    /// Returns the size and limit of the state as applied on this node. Never blocks.
     #[must_use]
     pub fn usage(&self) -> Usage {
         self.consensus().usage()

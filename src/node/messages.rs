@@ -12,7 +12,7 @@ use super::Node;
 use crate::consensus::{Consensus, Notifications, Progress};
 use crate::pubsub::{Draft, Error, Kind, Positions, PubSub, RequestError, Responder, Subscriber};
 
-/// Tells pub/sub how far consensus has come.
+/// Exposes the log's progress to pub/sub.
 #[derive(Debug)]
 pub(super) struct LogPositions(Progress, Arc<Notifications>);
 
@@ -44,12 +44,13 @@ impl Positions for LogPositions {
 }
 
 impl Node {
-    /// Publishes. When this returns, the message is on its way to every listener, behind all that this node has published
-    /// before. The future gives how many subscriptions received it over the whole cluster, as Redis' PUBLISH does; it need
-    /// not be awaited.
+    /// Publishes a message, queueing it for every subscriber after this node's earlier messages.
+    ///
+    /// The future resolves to the cluster-wide number of subscriptions that received the message,
+    /// like Redis' `PUBLISH`. It need not be awaited.
     ///
     /// # Errors
-    /// When the message is larger than allowed; then no subscriber received it.
+    /// Fails if the message is too large. Nothing is delivered in that case.
     pub fn publish(
         &self,
         kind: Kind,
@@ -59,10 +60,10 @@ impl Node {
         self.pubsub().publish(kind, channel, payload, true)
     }
 
-    /// Publishes many messages in their order, as [`Node::publish`] each of them, at less cost.
+    /// Publishes several messages in order, more cheaply than repeated calls to [`Node::publish`].
     ///
     /// # Errors
-    /// In the place of each message as [`Node::publish`]; the others are published.
+    /// Each message can fail as in [`Node::publish`], without affecting the others.
     #[doc(hidden)]
     pub fn publish_all(
         &self,
@@ -71,14 +72,15 @@ impl Node {
         self.pubsub().publish_all(drafts, true)
     }
 
-    /// Publishes what may be lost, for state that the next message replaces (positions, cursors):
-    /// one QUIC datagram to each node that may listen. Older ones never come after newer ones of
-    /// the same channel; subscribe with [`Policy::LatestOnly`](crate::pubsub::Policy::LatestOnly)
-    /// to have waiting ones replaced too. Neither publisher nor subscriber is told of those that
-    /// are lost. Gives how many subscriptions of this node it reached.
+    /// Publishes a message as one QUIC datagram per interested node, and returns the number of
+    /// local subscriptions reached.
+    ///
+    /// Use this for state that the next message replaces, such as positions. Messages may be lost
+    /// silently, but are never reordered within a channel. Subscribe with
+    /// [`Policy::LatestOnly`](crate::pubsub::Policy::LatestOnly) to replace queued messages too.
     ///
     /// # Errors
-    /// When channel and payload have more than [`UNRELIABLE_MAX`](crate::pubsub::UNRELIABLE_MAX) bytes.
+    /// Fails if channel and payload exceed [`UNRELIABLE_MAX`](crate::pubsub::UNRELIABLE_MAX) bytes.
     pub fn publish_unreliable(
         &self,
         kind: Kind,
@@ -88,27 +90,28 @@ impl Node {
         self.pubsub().publish_unreliable(kind, channel, payload)
     }
 
-    /// Opens a subscriber with its own bounded queue. Subscribe only once [`Node::ready`] has returned: from then on every
-    /// later publish on any node is delivered. Made [causal](Subscriber::causal), it gives a message only once this node has
-    /// applied what the publisher's node had written before, so that a
-    /// [local read](crate::Db::local) sees that.
+    /// Creates a subscriber with its own bounded queue.
+    ///
+    /// Subscribe after [`Node::ready`] returns to receive every later publish from any node. A
+    /// [causal](Subscriber::causal) subscriber delays each message until this node has applied the
+    /// publishing node's earlier writes, so that a [local read](crate::Db::local) sees them.
     #[must_use]
     pub fn subscriber(&self) -> Subscriber {
         self.pubsub().subscriber()
     }
 
-    /// Sends a request to one responder to `channel`, wherever in the cluster it is, and waits for its reply. At most one
-    /// responder gets it: one of this node if there is one.
+    /// Sends a request to at most one responder on `channel`, preferring a local one, and waits for
+    /// its reply.
     ///
-    /// Cost: one round trip between nodes, and another one when this node does not know yet where there is a responder.
+    /// Costs one round trip between nodes, plus one if a responder must first be located.
     ///
     /// # Errors
-    /// At once when the channel has no responder, and when the responder's process is known to be
-    /// gone; and in all other cases of [`RequestError`], which says whether a responder may have
-    /// got the request: [`RequestError::effect_is_none`].
+    /// Fails immediately if the channel has no responder or its process is known to be dead. See
+    /// [`RequestError`] for other cases, and [`RequestError::effect_is_none`] for whether a
+    /// responder may have received the request.
     ///
     /// # Cancel safety
-    /// A responder may have got the request, or may still get it; its reply is dropped.
+    /// A responder may still receive a cancelled request; its reply is dropped.
     pub async fn request(
         &self,
         channel: &[u8],
@@ -118,33 +121,33 @@ impl Node {
         self.pubsub().request(channel, payload, timeout).await
     }
 
-    /// Responds to requests to `channel`, beside all others who do. In effect when it returns: every later request on any
-    /// node finds it. Call it only once [`Node::ready`] has returned.
+    /// Adds a responder for `channel`, visible to every later request on any node. Call this only
+    /// after [`Node::ready`] returns.
     ///
     /// # Errors
-    /// When there are too many responders, the name is too long, or the node has stopped.
+    /// Fails if there are too many responders, the name is too long, or the node has stopped.
     pub fn respond(&self, channel: &[u8]) -> Result<Responder, Error> {
         self.pubsub().respond(channel)
     }
 
-    /// Gives pub/sub itself, for what the Redis port needs beyond these.
+    /// Returns the underlying pub/sub handle, for the Redis port.
     #[must_use]
     #[doc(hidden)]
     pub fn pubsub(&self) -> &PubSub {
         &self.0.pubsub
     }
 
-    /// Gives the channels with a subscriber anywhere in the cluster, that match `pattern`.
+    /// Returns the channels that match `pattern` and have a subscriber anywhere in the cluster.
     pub async fn channels(&self, kind: Kind, pattern: Option<Bytes>) -> Vec<Bytes> {
         self.pubsub().channels(kind, pattern).await
     }
 
-    /// Gives how many subscribers each channel has over the whole cluster.
+    /// Returns the cluster-wide number of subscribers of each channel.
     pub async fn subscriber_counts(&self, kind: Kind, channels: Vec<Bytes>) -> Vec<u64> {
         self.pubsub().subscriber_counts(kind, channels).await
     }
 
-    /// Gives how many distinct patterns are subscribed to, over the whole cluster.
+    /// Returns the number of distinct subscribed patterns in the cluster.
     pub async fn pattern_count(&self) -> u64 {
         self.pubsub().pattern_count().await
     }

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use super::status::RequestsStatus;
 
-/// Up to how many microseconds each class goes; the last class has what took longer.
+/// Inclusive upper bounds of the buckets, in microseconds. One more bucket holds slower requests.
 pub const CLASSES: [u64; 14] = [
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
     1_000_000, 2_500_000,
 ];
 
-/// The counts since the start of the node.
+/// Request counters since the node started.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
     failed: AtomicU64,
@@ -22,7 +22,7 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    /// Notes requests that were answered together, each with the time of all.
+    /// Records a batch of requests, attributing the batch's duration to each.
     pub(super) fn record(&self, requests: usize, failed: usize, elapsed: Duration) {
         let requests = requests as u64;
         let micros = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);

@@ -1,8 +1,6 @@
 //! The assembled node: the API for programs and for the Redis and HTTP ports.
 //!
-//! Owns the configuration, the assembly of the lower modules, the lifecycle, the status, and the
-//! split of requests into log entries and local reads. Does not know the ports. Invariant: a node
-//! that cannot keep its guarantees stops, and says why.
+//! Invariant: a node that cannot keep its guarantees stops and reports why.
 
 mod assembly;
 #[cfg_attr(not(clippy), doc(hidden))]
@@ -84,7 +82,8 @@ use crate::time::Timestamp;
 use crate::transport::Transport;
 use crate::tunnel::Tunnels;
 
-/// A running node. Cheap to clone; all clones are the same node. It runs until [`Node::leave`], even if all clones are dropped.
+/// A running node. Cheap to clone; all clones are the same node. It runs until [`Node::leave`],
+/// even if all clones are dropped.
 ///
 /// ```no_run
 /// # async fn example() -> quorate::Result<()> {
@@ -114,59 +113,61 @@ struct Inner {
     dumps: Arc<dumps::Dumps>,
     patterns: Patterns,
     ports: ports::Addresses,
-    /// What `cluster.users_file` had when it was read last.
+    /// The most recently read contents of `cluster.users_file`.
     users_file: Mutex<Option<Arc<UsersFile>>>,
     /// The bits of [`Flags`].
     notify_bits: AtomicU16,
-    /// Whether keyspace notifications are given already: what a node catches up with at its start is no news.
+    /// `false` during the initial catch-up, whose entries must not trigger notifications.
     is_notifying: Mutex<bool>,
     events: broadcast::Sender<Event>,
     meter: Meter,
-    /// When it began, by the wall clock.
+    /// The wall-clock time at which the node started.
     started: Timestamp,
-    /// What has happened in the cluster, as this node saw it.
+    /// Recent cluster events observed by this node.
     history: History,
     phase: watch::Sender<Phase>,
     failure: watch::Sender<Option<String>>,
-    /// The hook, if any, that takes care of the state when this node leaves.
+    /// An optional hook that preserves the state when this node leaves.
     leave_hook: OnceLock<Box<dyn LeaveHook>>,
     stalled_since: stall::StalledSince,
 }
 
 impl Node {
-    /// Gives the node's id.
+    /// Returns the node's id.
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.0.id
     }
 
-    /// Gives the address at which other nodes reach this one.
+    /// Returns the address at which other nodes reach this one.
     #[must_use]
     pub fn address(&self) -> std::net::SocketAddr {
         self.0.transport.advertised()
     }
 
-    /// Gives the node's configuration.
+    /// Returns the node's configuration.
     #[must_use]
     pub fn config(&self) -> &Config {
         &self.0.config
     }
 
-    /// Waits until the node has been in sync with its cluster once: its session is open, and messages from every other
-    /// node reach it. Returns at once ever after, and when the node stops.
+    /// Waits until the node's session is open and it receives messages from every other node.
+    ///
+    /// Returns immediately if the node has been ready before or is leaving.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub async fn ready(&self) {
         let mut phase = self.0.phase.subscribe();
-        // The sender lives in the node itself.
+        // Cannot fail: the node owns the sender.
         let _ready = phase.wait_for(|phase| *phase >= Phase::Ready).await;
     }
 
-    /// Waits until the node cannot go on; gives why. A program should end then, or start another node.
+    /// Waits until the node fails, and returns the reason. The program should then exit or start a
+    /// new node.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub async fn stopped(&self) -> String {
         let mut failure = self.0.failure.subscribe();
         match failure.wait_for(Option::is_some).await {
@@ -175,36 +176,36 @@ impl Node {
         }
     }
 
-    /// Waits until the node leaves or cannot go on: from then on no other node should join through
-    /// it.
+    /// Waits until the node starts leaving or fails. Other nodes should then not join through it.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub async fn ends(&self) {
         let mut phase = self.0.phase.subscribe();
         tokio::select! {
-            // The sender lives in the node itself.
+            // Cannot fail: the node owns the sender.
             _leaving = phase.wait_for(|phase| *phase == Phase::Leaving) => {}
             _why = self.stopped() => {}
         }
     }
 
-    /// Reads the certificate files again, for every link that is made from now on. Changed files are also read by themselves.
+    /// Reloads the certificate files for new connections. Changed files are also reloaded
+    /// automatically.
     ///
     /// # Errors
-    /// When the files cannot be used: the certificate before them stays.
+    /// Fails if the files are unusable. The previous certificate stays in use.
     pub fn reload_certificates(&self) -> Result<(), crate::transport::Error> {
         self.0.transport.reload_certificates()
     }
 
-    /// Which keyspace notifications this node gives its listeners now.
+    /// Returns the keyspace notifications that are enabled on this node.
     #[must_use]
     pub fn notify_flags(&self) -> Flags {
         let local_flags = || Flags::from_bits(self.0.notify_bits.load(Ordering::Relaxed));
         self.consensus().notifications().cluster_flags().unwrap_or_else(local_flags)
     }
 
-    /// Changes which keyspace notifications this node gives its listeners, until it stops or a client sets them for the cluster.
+    /// Sets this node's keyspace notifications, until it stops or a client sets them cluster-wide.
     pub fn set_notify_flags(&self, flags: Flags) {
         let is_notifying = self.0.is_notifying.lock();
         self.0.notify_bits.store(flags.bits(), Ordering::Relaxed);

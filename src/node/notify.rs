@@ -13,11 +13,10 @@ use super::{Event, Node};
 use crate::consensus::Announcement;
 use crate::keyspace::{Flags, Notification};
 
-/// How the channels of all notifications begin.
 const CHANNEL_PREFIXES: [&[u8]; 2] = [b"__keyspace@", b"__keyevent@"];
 
 impl Node {
-    /// Begins to give keyspace notifications and the messages of entries: this node has caught up.
+    /// Enables keyspace notifications and logged messages, once this node has caught up.
     pub(super) fn begin_notifying(&self) {
         let mut is_notifying = self.0.is_notifying.lock();
         *is_notifying = true;
@@ -29,7 +28,7 @@ impl Node {
         self.consensus().notifications().set_flags(own);
     }
 
-    /// Gives one notification to those who listen for it here.
+    /// Delivers a notification to this node's subscribers.
     pub(super) fn announce(&self, flags: Flags, notification: &Notification) {
         for (channel, payload) in messages(flags, notification) {
             self.0.pubsub.announce(&channel, payload);
@@ -37,7 +36,7 @@ impl Node {
     }
 }
 
-/// Gives what is noted of the entries that are applied. Runs until consensus stops.
+/// Delivers the notifications and messages of applied entries until consensus stops.
 pub(super) async fn run(node: Node) {
     let queue = node.consensus().notifications().clone();
     while let Some(announcement) = queue.next().await {
@@ -69,7 +68,7 @@ pub(super) async fn run(node: Node) {
     }
 }
 
-/// Gives the messages about a change: channel and payload, none when the flags leave it out.
+/// Returns the `(channel, payload)` pairs that `flags` enables for a notification.
 fn messages(flags: Flags, notification: &Notification) -> impl Iterator<Item = (Bytes, Bytes)> {
     let Notification { database, key, what } = notification;
     let is_enabled = notification.is_in(flags);

@@ -4,8 +4,8 @@
 //! request: one line of text          answer: 0 and the body, or 1 and the reason for a refusal; then the end of the stream
 //! ```
 //!
-//! Owns that exchange, on a byte stream. The caller has the cluster's secret and is no member. Invariant: it needs no leader and no
-//! session, so it also works while the cluster is halted.
+//! The caller has the cluster's secret but is not a member. Invariant: the exchange needs no leader
+//! or session, so it works while the cluster is halted.
 
 use std::io;
 use std::sync::Arc;
@@ -21,22 +21,20 @@ use super::Node;
 use crate::consensus::Recovered;
 use crate::tunnel::{ByteStream, Listener};
 
-/// The service of byte streams on which every node answers.
+/// The byte-stream service that every node listens on.
 pub(crate) const SERVICE: &[u8] = b"quorate.operator";
-/// The name in a caller's hello. No node can have it, because it is not a label.
+/// The name in an operator's hello. It is not a valid label, so no node can have it.
 pub(crate) const OPERATOR_NAME: &str = "(operator)";
-/// The first byte of an answer.
+/// The first byte of a successful reply.
 pub(crate) const REPLY_OK: u8 = 0;
 const REPLY_ERROR: u8 = 1;
 
-/// The longest request.
 const REQUEST_BYTES_MAX: u64 = 64;
-/// How many requests are answered at once. Further ones wait.
 const CONCURRENT_REQUESTS_MAX: usize = 16;
-/// How long a caller may take to send its request, or to read one piece of the answer.
+/// How long a caller may take to send its request, or to read more of the reply.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What an operator asks of a node.
+/// An operator's command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
     /// The status as JSON.
@@ -50,7 +48,7 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    /// Gives the request as it is sent. These lines never change.
+    /// Returns the request's wire format, which must never change.
     pub(crate) const fn line(self) -> &'static [u8] {
         match self {
             Self::Status => b"status\n",
@@ -71,7 +69,7 @@ enum Body {
     Chunks(mpsc::Receiver<Bytes>),
 }
 
-/// Describes a recovery, as `POST /recover` and the cluster port answer it.
+/// Returns the JSON reply to a recovery, for `POST /recover` and the cluster port.
 pub(crate) fn recovery_json(recovered: &Recovered) -> Value {
     let Recovered { before, formation, last, voters } = recovered;
     json!({

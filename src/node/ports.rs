@@ -1,7 +1,6 @@
 //! The addresses of an embedded node's HTTP port and Redis port.
 //!
-//! Owns what the node and its neighbours know about them. Opens nothing; `adapters` does. Invariant: an address is announced to other
-//! nodes only while this process listens on it.
+//! Invariant: an address is announced to other nodes only while this process listens on it.
 
 use std::net::SocketAddr;
 
@@ -11,7 +10,7 @@ use super::Node;
 use super::client_queries::QueryHandlers;
 use crate::membership::Facts;
 
-/// The gossip fact with the address of the HTTP port. An empty text stands for none.
+/// The gossip fact that holds the HTTP address; empty if there is none.
 const HTTP_FACT: &str = "http";
 
 /// The addresses at which this machine serves the node's ports.
@@ -23,14 +22,14 @@ pub(super) struct Addresses {
 }
 
 impl Node {
-    /// Gives the address of the page, if [`Ports`](crate::adapters::Ports) has opened it. Another process of this machine may be the one
-    /// that serves it.
+    /// Returns the HTTP address, if [`Ports`](crate::adapters::Ports) has opened that port. Another
+    /// process of this machine may be serving it.
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {
         *self.0.ports.http.lock()
     }
 
-    /// Gives the address of the Redis port in the same way.
+    /// Returns the address of the Redis port. See [`Node::http_address`].
     #[must_use]
     pub fn redis_address(&self) -> Option<SocketAddr> {
         *self.0.ports.redis.lock()
@@ -44,13 +43,13 @@ impl Node {
         *self.0.ports.redis.lock() = Some(address);
     }
 
-    /// Tells the other nodes where this process listens for HTTP, or that it no longer does.
+    /// Gossips this process's HTTP address, or withdraws it with `None`.
     pub(crate) async fn announce_http_port(&self, address: Option<SocketAddr>) {
         let text = address.map(|address| address.to_string()).unwrap_or_default();
         self.0.membership.put(HTTP_FACT, &text).await;
     }
 
-    /// Tells whether a living member on this machine announces `port` in the fact that `read` picks.
+    /// Returns `true` if a live member on this machine announces `port` in the selected fact.
     pub(crate) fn is_announced_locally(
         &self,
         select_fact: fn(&Facts) -> Option<SocketAddr>,

@@ -1,8 +1,8 @@
 //! Answers reads from this node's state.
 //!
-//! If a read finds a key whose deadline has passed but which the log has not expired, it asks the
-//! log, because a pending entry may extend the deadline. Invariant: once a confirmed read has seen
-//! a key expired, no later one sees it.
+//! A key is overdue if its deadline has passed but the log has not expired it. Reading one waits
+//! for the log, because a pending entry may extend the deadline. Invariant: once a confirmed read
+//! has seen a key expired, no later read sees the key.
 
 use std::time::Duration;
 
@@ -16,24 +16,23 @@ use crate::consensus::Consensus;
 use crate::keyspace::Seen;
 use crate::time::Timestamp;
 
-/// How long a local read waits for the log's word on a key whose time has passed.
+/// How long a local read waits for the log to decide on an overdue key.
 const LOCAL_EXPIRY_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// What is done about a key whose time has passed, but not by the log.
+/// How a read treats an overdue key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OnOverdue {
-    /// There is no answer.
+    /// Return no replies.
     Abort,
-    /// It is hidden.
+    /// Treat the key as missing.
     Hide,
 }
 
 impl Node {
-    /// Answers requests that do not write. A request that writes is answered as an error of its own kind by the
-    /// keyspace's rules, and changes nothing.
+    /// Executes read-only requests. A write gets an error reply and changes nothing.
     ///
     /// # Errors
-    /// As [`Node::execute`]; never for [`Consistency::Local`].
+    /// See [`Node::execute`]. Never fails for [`Consistency::Local`].
     #[doc(hidden)]
     pub async fn read(
         &self,
@@ -50,8 +49,8 @@ impl Node {
         }
     }
 
-    /// Answers reads that were confirmed at `at`. Where one looks at a key whose time has passed, it is the log that says whether
-    /// the key is gone: an entry that was stamped before may still put the deadline off.
+    /// Executes reads confirmed at `at`. An overdue key makes them wait for the log, since an entry
+    /// with an earlier timestamp may still extend its deadline.
     pub(super) async fn read_confirmed(
         &self,
         at: Timestamp,
@@ -63,14 +62,14 @@ impl Node {
         }
         self.consensus().pass(deadline).await.map_err(|error| {
             let error = self.client_error(error);
-            // A read has no effect that the caller could be in doubt about.
+            // A read has no side effects, so it is always safe to retry.
             if matches!(error, Error::Unknown) { Error::TryAgain } else { error }
         })?;
         Ok(self.read_after_write(requests).await)
     }
 
-    /// Answers reads from this node's state. They hide what is due as confirmed reads do, as long as the cluster answers soon; else
-    /// by this node's reckoning of the time.
+    /// Executes unconfirmed reads. The log decides on overdue keys if the cluster replies quickly;
+    /// otherwise this node's clock does.
     async fn read_local(&self, requests: &[Request]) -> Vec<Reply> {
         let at = self.consensus().now();
         if let Some(replies) = self.read_state(at, requests, OnOverdue::Abort).await {
@@ -85,13 +84,13 @@ impl Node {
         self.read_state(at, requests, OnOverdue::Hide).await.unwrap_or_default()
     }
 
-    /// Reads this node's state behind an entry that it has just applied: what that entry let live is alive.
+    /// Reads the state just after an applied entry, judging expiry by that entry's time.
     pub(super) async fn read_after_write(&self, requests: &[Request]) -> Vec<Reply> {
         self.read_state(Timestamp::ZERO, requests, OnOverdue::Hide).await.unwrap_or_default()
     }
 
-    /// Reads this node's state as it is; gives nothing if the log has to be asked first. Listeners hear of keys that are not there,
-    /// if they want to.
+    /// Reads the local state and publishes `keymiss` events. Returns `None` if an overdue key
+    /// aborts it.
     async fn read_state(
         &self,
         at: Timestamp,
@@ -109,22 +108,22 @@ impl Node {
         Some(replies)
     }
 
-    /// Unix time, as `TIME` tells it: by the wall clock of this machine or, where that is far from what most voters have, by theirs.
-    /// Absolute deadlines follow it.
+    /// Returns the Unix time used by `TIME` and absolute deadlines: this machine's wall clock, or
+    /// that of most voters if the two differ widely.
     pub async fn unix_time(&self) -> Timestamp {
         self.consensus().unix_time().await
     }
 
-    /// Gives the revision of the state for a transaction that shall be refused if one of these keys changes from now on. That a key
-    /// goes whose time has passed already is no change.
+    /// Returns the revision for a `WATCH` of `keys`. Overdue keys are expired first, so that their
+    /// removal does not abort the transaction.
     ///
     /// # Errors
-    /// As for a read.
+    /// Fails if no leader confirms the read in time, or the node has stopped.
     #[doc(hidden)]
     pub async fn watch(&self, database: u8, keys: &[Bytes]) -> Result<u64, Error> {
         let mut at = self.confirm(self.consensus().deadline()).await?;
         while self.consensus().has_overdue(at, database, keys) {
-            // Each entry removes what has been due for the longest time.
+            // Each entry expires the longest-overdue keys first, so several may be needed.
             let result = self.consensus().pass(self.consensus().deadline()).await;
             result.map_err(|error| self.client_error(error))?;
             at = Timestamp::ZERO;
@@ -132,10 +131,10 @@ impl Node {
         Ok(self.consensus().revision())
     }
 
-    /// Gives the revision of the state, linearizably: what a watched key of a later transaction carries.
+    /// Returns the state's revision linearizably, for the watched keys of a later transaction.
     ///
     /// # Errors
-    /// As for a read.
+    /// Fails if no leader confirms the read in time, or the node has stopped.
     #[doc(hidden)]
     pub async fn revision(&self) -> Result<u64, Error> {
         self.confirm(self.consensus().deadline()).await?;

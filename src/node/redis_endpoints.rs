@@ -15,29 +15,29 @@ use crate::consensus::SessionPeers;
 use crate::ids::NodeId;
 use crate::membership::{Member, State, View};
 
-/// The name of the fact that says where a node's Redis port is; an empty text stands for no port.
+/// The gossip fact that holds the Redis port's address; empty if there is none.
 const ADDRESS_FACT: &str = "resp";
-/// The facts with the port's host name, and with whether it needs TLS. An empty text stands for none.
+/// Gossip facts for the port's host name and TLS requirement; empty if unset.
 const HOST_FACT: &str = "resp_host";
 const TLS_FACT: &str = "resp_tls";
-/// How long gossip may take to tell of a node that has joined.
+/// How long to wait for gossip about a node that has just joined.
 const GOSSIP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The Redis port of a node that serves.
+/// The Redis port of a serving node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedisEndpoint {
-    /// Whose it is.
+    /// The node that serves the port.
     pub node: NodeId,
-    /// Whether it is the port of the node that was asked.
+    /// Whether the port belongs to the local node.
     pub is_own: bool,
-    /// Where clients reach it.
+    /// The address for Redis clients.
     pub address: SocketAddr,
-    /// Where other nodes reach the node.
+    /// The address of the node's cluster port.
     pub cluster: SocketAddr,
 }
 
 impl Node {
-    /// Tells the other nodes where clients reach this node's Redis port, or that it has none.
+    /// Gossips the address of this node's Redis port, or withdraws it with `None`.
     #[doc(hidden)]
     pub async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) {
         let text = address.map(|address| address.to_string()).unwrap_or_default();
@@ -46,7 +46,8 @@ impl Node {
         }
     }
 
-    /// Tells the other nodes how clients reach this node's Redis port. Call it before the address is told.
+    /// Gossips the Redis port's host name and TLS requirement. Call this before advertising its
+    /// address.
     pub(crate) async fn advertise_redis_access(&self, host: Option<&str>, needs_tls: bool) {
         let tls = needs_tls.then_some("yes");
         for (name, text) in [(HOST_FACT, host), (TLS_FACT, tls)] {
@@ -56,7 +57,7 @@ impl Node {
         }
     }
 
-    /// The host name under which clients reach the Redis port of a node, if it has told one.
+    /// Returns the host name that `node` advertises for its Redis port.
     pub(crate) fn redis_host(&self, node: NodeId) -> Option<String> {
         self.fact_of(node, HOST_FACT)
     }
@@ -65,8 +66,8 @@ impl Node {
         fact(self.0.membership.view().get(&node)?, name).map(str::to_owned)
     }
 
-    /// Gives the Redis ports of all nodes that serve, the one that has served longest first. None when gossip believes that
-    /// the majority of the voters is gone, because no node that this one knows can serve then. Never waits.
+    /// Returns the Redis ports of all serving nodes, oldest first, without waiting. The list is
+    /// empty if gossip shows no live majority of voters, since no node can serve then.
     #[must_use]
     #[doc(hidden)]
     pub fn redis_endpoints(&self) -> Vec<RedisEndpoint> {
@@ -81,11 +82,11 @@ impl Node {
         serving_endpoints(self.0.id, &sessions, &excluded, &self.0.membership.view())
     }
 
-    /// As [`Node::redis_endpoints`], once gossip has told of every node with an open session, which takes a moment after its start; without
-    /// those that are not told of within a second.
+    /// Like [`Node::redis_endpoints`], but first waits up to a second for gossip about every node
+    /// with an open session.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     #[doc(hidden)]
     pub async fn all_redis_endpoints(&self) -> Vec<RedisEndpoint> {
         let converged = self.watch_endpoints(|node| node.has_gossip_for_all().then_some(()));
@@ -100,10 +101,10 @@ impl Node {
         self.0.consensus.sessions().borrow().values().all(|peer| is_known(&peer.node))
     }
 
-    /// Waits until the ports that serve are others than `known`, and gives them.
+    /// Waits until the serving ports differ from `known`, and returns them.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     #[doc(hidden)]
     pub async fn redis_endpoints_other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint> {
         self.watch_endpoints(|node| {
@@ -112,7 +113,7 @@ impl Node {
         .await
     }
 
-    /// Looks until there is something, each time that what ports depend on has changed.
+    /// Calls `check` whenever the endpoints may have changed, until it returns `Some`.
     async fn watch_endpoints<T>(&self, check: impl Fn(&Self) -> Option<T>) -> T {
         let mut sessions = self.0.consensus.sessions();
         let mut deaths = self.0.consensus.dead();
@@ -169,8 +170,8 @@ fn fact<'a>(member: &'a Member, name: &str) -> Option<&'a str> {
     member.facts.others.get(name).map(String::as_str).filter(|text| !text.is_empty())
 }
 
-/// The ports of the nodes with an open session, the oldest session first, without those that are gone or going. A client of a port with
-/// TLS cannot use one without, nor the reverse, so only those of the own kind count.
+/// Returns the ports of live, ready nodes, oldest session first. Only ports with this node's TLS
+/// mode are listed, since a client cannot switch modes.
 fn serving_endpoints(
     local: NodeId,
     sessions: &SessionPeers,

@@ -1,6 +1,4 @@
 //! Builds the node's status from the reports of its modules.
-//!
-//! Invariant: it never waits.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +14,6 @@ use crate::ids::NodeId;
 use crate::time::Timestamp;
 use crate::{consensus, membership, pubsub};
 
-/// How entries come to this node, and whom it feeds.
 fn follow_status(raft: &consensus::Status) -> FollowStatus {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     FollowStatus {
@@ -30,7 +27,6 @@ fn follow_status(raft: &consensus::Status) -> FollowStatus {
     }
 }
 
-/// What the peer streams to and from one node have carried.
 fn peer_stream_status(report: &pubsub::PeerStreamReport) -> PeerStreamStatus {
     let unreliable = report.unreliable;
     PeerStreamStatus {
@@ -55,7 +51,6 @@ fn peer_stream_status(report: &pubsub::PeerStreamReport) -> PeerStreamStatus {
     }
 }
 
-/// What waits for this node's subscribers, and what they lost.
 fn subscribers_status(report: &pubsub::SubscribersReport) -> SubscribersStatus {
     let pubsub::QueueReport { queued, queued_bytes, counters } = report.queues;
     SubscribersStatus {
@@ -77,7 +72,7 @@ const fn messages_status(traffic: pubsub::Traffic) -> MessagesStatus {
 }
 
 impl Node {
-    /// Tells how the node is and what it knows of its cluster. Cheap, and never waits.
+    /// Returns the status of this node and its view of the cluster. Cheap, and never blocks.
     #[must_use]
     pub fn status(&self) -> Status {
         let raft = self.0.consensus.status();
@@ -163,7 +158,7 @@ impl Node {
         match self.phase() {
             Phase::Joining => (State::Joining, stuck.or_else(|| with_causes("in no cluster yet"))),
             Phase::Syncing => {
-                // A node cannot catch up with a halted cluster, so it names the halt and its remedy.
+                // A node cannot catch up with a halted cluster, so report the halt and its remedy.
                 let halted = stuck.or_else(|| raft.halted.clone());
                 (State::Syncing, halted.or_else(|| with_causes("catching up with the cluster")))
             }
@@ -222,7 +217,8 @@ impl Node {
             host: placement.host.clone(),
             zone: placement.zone.clone(),
             version: String::new(),
-            // Gossip is slower than consensus: a node that has just joined is known by its session first.
+            // Gossip is slower than consensus: a node that has just joined is known by its session
+            // first.
             alive: *id == self.0.id || has_session(id),
             role: role(id),
             session: session(id).map(|id| id.to_string()),
@@ -233,7 +229,7 @@ impl Node {
         members
     }
 
-    /// Says that the majority of voters is gone, if gossip believes so.
+    /// Returns [`Error::ClusterDown`] if gossip shows no live majority of voters.
     pub(super) fn quorum_error(&self) -> Option<Error> {
         let voters = self.0.consensus.status().voters;
         let view = self.0.membership.view();

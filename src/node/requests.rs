@@ -19,37 +19,38 @@ use crate::ids::WaitId;
 use crate::keyspace::Size;
 use crate::time::Timestamp;
 
-/// How many bytes of requests of one call share a log entry, unless one alone is larger.
+/// Maximum bytes of one call's requests per log entry. A larger request is sent alone.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
-/// How a wait on a list ends early.
+/// How a blocking command is interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interrupt {
-    /// As if its time had run out: nil. `CLIENT UNBLOCK id TIMEOUT`.
+    /// Reply with nil, as on a timeout or `CLIENT UNBLOCK id TIMEOUT`.
     Timeout,
-    /// With the error of `CLIENT UNBLOCK id ERROR`.
+    /// Reply with the error of `CLIENT UNBLOCK id ERROR`.
     Error,
 }
 
 /// How fresh a read must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Consistency {
-    /// Sees everything that was done before it began, anywhere. Costs a share of a round trip to the leader.
+    /// Observes every write completed before the read began. Concurrent reads share a round trip to
+    /// the leader.
     #[default]
     Linearizable,
-    /// This node's state as it is, which may be behind. Costs nothing unless it looks at a key whose time has just passed, and
-    /// works without a leader.
+    /// Reads this node's possibly stale state, even without a leader. Waits only for a key that has
+    /// just expired.
     Local,
 }
 
 impl Node {
-    /// Executes requests that take effect in their order, and answers each. What they write stays, unless it is bound: an
-    /// operation by its own [`binding`](crate::command::entry::Binding), or by a pattern of `[[bind]]` to this node (see
-    /// [`Node::bound`]).
+    /// Executes requests in order and returns one result for each. Writes are permanent unless
+    /// bound by their [`binding`](crate::command::entry::Binding) or by a `[[bind]]` pattern; see
+    /// [`Node::bound`].
     ///
-    /// Reads are linearizable; a read behind a
-    /// write sees it. A blocking command (see [`Command::is_blocking`]) belongs to [`Node::wait`]. Cost: reads in front
-    /// share one read index. The requests from the first write to the last share log entries of up to 1 MiB.
+    /// Reads are linearizable and see earlier writes. Use [`Node::wait`] for [blocking
+    /// commands](Command::is_blocking). Leading reads share one read index; the requests from the
+    /// first write to the last share log entries of up to 1 MiB.
     ///
     /// # Cancel safety
     /// The requests may still take effect.
@@ -58,8 +59,7 @@ impl Node {
         self.execute_by(requests, self.consensus().deadline()).await
     }
 
-    /// The same, with a deadline of the caller's own in place of `consensus.request_timeout`: for callers that have waited
-    /// already.
+    /// Like [`Node::execute`], with `deadline` in place of `consensus.request_timeout`.
     ///
     /// # Cancel safety
     /// The requests may still take effect.
@@ -73,8 +73,7 @@ impl Node {
         self.execute_bound_by(None, requests, deadline).await
     }
 
-    /// Executes requests whose operations are bound already, as far as they are to be: for ports, which have patterns of
-    /// connections too.
+    /// Like [`Node::execute`], but skips the `[[bind]]` patterns, which ports apply themselves.
     ///
     /// # Cancel safety
     /// The requests may still take effect.
@@ -83,7 +82,8 @@ impl Node {
         self.execute_for(None, requests).await
     }
 
-    /// The same for a user of the Redis port. If that has changed since the requests were checked, they have no effect and reply so.
+    /// Like [`Node::execute_as_bound`], for an ACL user. If the user has changed since the
+    /// permission check, the requests have no effect and get an "outdated" reply.
     pub(crate) async fn execute_for(
         &self,
         caller: Option<&Caller>,
@@ -105,7 +105,7 @@ impl Node {
         replies
     }
 
-    /// All parts of one call have one deadline, which moves on with each that is answered.
+    /// Executes the requests under one deadline, which is extended whenever a batch completes.
     async fn execute_in_order(
         &self,
         caller: Option<&Caller>,
@@ -124,14 +124,15 @@ impl Node {
         if let Some(first_write) = first_write {
             let writes = requests.split_off(first_write);
             self.read_into(caller, &requests, &mut deadline, &mut replies).await;
-            // The port repeats everything from an outdated reply on, so nothing behind one may take effect.
+            // The port retries from the first outdated reply, so no later request may take effect.
             if replies.iter().flatten().any(users::is_outdated) {
                 replies.extend(writes.iter().chain(&trailing).map(|_| Ok(users::outdated())));
                 return replies;
             }
             self.write_into(caller, writes, &mut deadline, &mut replies).await;
             if replies.last().is_some_and(Result::is_ok) {
-                // What this node has just applied came after everything that was done before this call.
+                // The write just applied follows everything before this call, so no read index is
+                // needed.
                 let read = self.read_after_write(&trailing).await;
                 replies.extend(self.withhold_if_outdated(caller, read).into_iter().map(Ok));
             } else {
@@ -146,7 +147,7 @@ impl Node {
     /// Executes one command.
     ///
     /// # Errors
-    /// When it was not answered; the error says what is known of its effect.
+    /// Fails if there is no reply. The error says whether the command may have taken effect.
     ///
     /// # Cancel safety
     /// The command may still take effect.
@@ -156,25 +157,25 @@ impl Node {
         self.execute(vec![request]).await.pop().unwrap_or(Err(Error::Stopped))
     }
 
-    /// How many keys each database has, as far as this node has applied the log. It never waits.
+    /// Returns the key counts of each database, as applied on this node. Never blocks.
     #[must_use]
     #[doc(hidden)]
     pub fn sizes(&self) -> Vec<Size> {
         self.consensus().sizes()
     }
 
-    /// Executes a blocking command (`BLPOP` and its kin, `XREAD` and `XREADGROUP` with `BLOCK`): waits until it is served, or until `interrupt` resolves (the
-    /// caller's time-out, `CLIENT UNBLOCK`). The place in the queue is cluster-wide and survives a change of leader.
+    /// Executes a blocking command, such as `BLPOP` or `XREAD BLOCK`, until it is served or
+    /// `interrupt` resolves. The wait queue is cluster-wide and survives a leader change.
     ///
-    /// An element that it takes belongs to the caller once this returns, and is gone if the caller loses it: see
-    /// [`Node::wait_unconfirmed`]. The cluster hears of that some milliseconds later; if this process dies or is cut off before,
-    /// the element goes back to its list, and is delivered twice.
+    /// A popped element belongs to the caller once this returns; to confirm it later, use
+    /// [`Node::wait_unconfirmed`]. The confirmation takes a few milliseconds. If this process dies
+    /// or is partitioned before then, the element is put back and delivered twice.
     ///
     /// # Errors
-    /// As for a write. What was taken all the same goes back to its list.
+    /// Fails like a write. An element popped despite the error is put back.
     ///
     /// # Cancel safety
-    /// Dropping the future ends the wait. An element that was given at that very moment goes back to its list.
+    /// Dropping the future ends the wait. An element popped concurrently is put back.
     #[doc(hidden)]
     pub async fn wait(
         &self,
@@ -188,15 +189,17 @@ impl Node {
         Ok(reply)
     }
 
-    /// As [`Node::wait`], but elements that were taken off a list come with a receipt. Until it is confirmed, they go back to
-    /// their list when it is dropped, or when this process dies: confirm it when the work is done, and each element is
-    /// worked on at least once. `BLMOVE` and `BRPOPLPUSH` give no receipt: their element is safe in its destination.
+    /// Like [`Node::wait`], but returns a receipt with popped elements.
+    ///
+    /// The elements are put back if the receipt is dropped unconfirmed or this process dies, so
+    /// confirming after the work gives at-least-once processing. `BLMOVE` and `BRPOPLPUSH` return
+    /// no receipt, since their element is safe in its destination.
     ///
     /// # Errors
-    /// As [`Node::wait`].
+    /// See [`Node::wait`].
     ///
     /// # Cancel safety
-    /// As [`Node::wait`].
+    /// See [`Node::wait`].
     #[doc(hidden)]
     pub async fn wait_unconfirmed(
         &self,
@@ -206,7 +209,8 @@ impl Node {
         self.wait_for(None, operation, interrupt).await
     }
 
-    /// The same for a user of the Redis port, as [`Node::execute_for`]. The port checks the user again before it replies.
+    /// Like [`Node::wait_unconfirmed`], for an ACL user. The port rechecks the user before it
+    /// replies.
     pub(crate) async fn wait_for(
         &self,
         caller: Option<Caller>,
@@ -222,7 +226,7 @@ impl Node {
         }
         let (interrupt_tx, interrupt_rx) = oneshot::channel();
         let consensus = self.consensus().clone();
-        // A task of its own, so that a wait is ended in the state even when the caller goes away.
+        // Spawn, so that the replicated wait is ended even if the caller drops this future.
         let mut task = tokio::spawn(wait(consensus, caller, operation, interrupt_rx));
         let mut interrupt = pin!(interrupt);
         let outcome = tokio::select! {
@@ -235,31 +239,32 @@ impl Node {
         };
         match outcome {
             Ok(reply) => reply.map_err(|error| self.client_error(error)),
-            // Its task has ended with the node, served or not.
+            // The task stopped with the node, so the wait may or may not have been served.
             Err(_) => Err(Error::Unknown),
         }
     }
 
-    /// Takes a backup of the whole state: every write that was acknowledged before is in it. Gives the bytes of the file piece by
-    /// piece, the next ones when these are taken; the last piece says that it is whole. Cost: that of encoding everything, on a
-    /// thread of its own.
+    /// Streams a backup that contains every write acknowledged before this call.
+    ///
+    /// The state is encoded on a separate thread as the chunks are consumed. The last chunk marks
+    /// the file as complete.
     ///
     /// # Errors
-    /// As for a read.
+    /// Fails if no leader confirms the read in time, or the node has stopped.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub async fn backup(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         self.consensus().backup().await.map_err(|error| self.client_error(error))
     }
 
-    /// The same as an RDB file, which Redis loads. What is bound to a process is not in it.
+    /// Like [`Node::backup`], but produces an RDB file that Redis can load. Bound state is omitted.
     ///
     /// # Errors
-    /// As for a read.
+    /// Fails if no leader confirms the read in time, or the node has stopped.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub async fn backup_for_redis(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         self.consensus().backup_for_redis().await.map_err(|error| self.client_error(error))
     }
@@ -293,7 +298,7 @@ impl Node {
         }
     }
 
-    /// Writes what fits one log entry at a time, in order.
+    /// Submits `requests` in order, one log entry at a time.
     async fn write_into(
         &self,
         caller: Option<&Caller>,
@@ -328,7 +333,7 @@ impl Node {
         }
     }
 
-    /// Says what a failure of consensus means to a client.
+    /// Converts a consensus error into the error that a client sees.
     pub(super) fn client_error(&self, error: consensus::Error) -> Error {
         match error {
             consensus::Error::TryAgain => self.quorum_error().unwrap_or(Error::TryAgain),
@@ -341,7 +346,7 @@ impl Node {
     }
 }
 
-/// How many of the requests, at least one, have at most [`TOGETHER_MAX`] bytes together.
+/// Returns how many leading requests fit into [`BATCH_BYTES_MAX`]; at least one.
 fn batch_len(requests: &[Request]) -> usize {
     if requests.len() == 1 {
         return 1;
@@ -368,14 +373,14 @@ async fn wait(
         let Reply::Blocked(id) = reply else {
             return Ok((reply, None));
         };
-        // From here on, whatever ends this early gives back what was taken.
+        // From here on, an early return drops the receipt, which puts popped elements back.
         let receipt = consensus.receipt(id);
         let mut served = pin!(consensus.served(id));
         let outcome = tokio::select! {
             outcome = &mut served => outcome,
             signal = &mut interrupt_rx, if cause.is_none() => {
                 let Ok(signal) = signal else {
-                    // The caller has gone away, and its receipt ends the wait.
+                    // The caller is gone. Dropping the receipt ends the wait.
                     return Ok((Reply::NilArray, None));
                 };
                 cause = Some(signal);
@@ -388,12 +393,14 @@ async fn wait(
                 let receipt = receipt.for_reply(&reply);
                 return Ok((reply, receipt));
             }
-            // What its consumer got meanwhile is pending, and no reply would tell the consumer.
+            // Entries delivered meanwhile are pending for the consumer, and a retry would not
+            // return them.
             (Err(consensus::Error::SessionLost), None) if is_consumer => {
                 return Err(consensus::Error::Unknown);
             }
+            // The wait ended with its session, so block again under the new one.
             (Err(consensus::Error::SessionLost), None) => {}
-            // The wait ended with its session, after it was to end anyway.
+            // The wait was already being interrupted when its session ended.
             (Err(consensus::Error::SessionLost), Some(_)) => return Ok((Reply::NilArray, None)),
             (Err(error), _) => return Err(error),
         }

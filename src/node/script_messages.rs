@@ -16,12 +16,12 @@ pub(super) fn draft(message: Message) -> Draft {
 }
 
 impl Node {
-    /// Tells whether messages can be put into the log without raising the feature level.
+    /// Returns `true` if the current feature level allows messages in the log.
     pub(crate) fn logs_messages(&self) -> bool {
         self.consensus().with_state(|state| state.level() >= Level::V0_3)
     }
 
-    /// Says what scripts may use while this node leads.
+    /// Sets the limits that apply to scripts while this node is the leader.
     pub(super) fn limit_scripts(&self) {
         let config = self.config();
         let key_max = usize::try_from(config.cluster.key_max.as_u64()).unwrap_or(usize::MAX);
@@ -29,12 +29,13 @@ impl Node {
         self.consensus().set_script_settings(settings);
     }
 
-    /// Ends the Lua script that runs in the cluster, if one does: it has no effect then. Tells whether one ran.
+    /// Aborts the cluster's running Lua script, discarding its effects. Returns `true` if one was
+    /// running.
     pub async fn kill_script(&self) -> bool {
         self.consensus().kill_script().await
     }
 
-    /// Sends what scripts have published, and leaves their replies.
+    /// Publishes the messages attached to script replies, and unwraps those replies.
     pub(super) async fn publish_script_messages(&self, replies: &mut [Reply]) {
         self.consensus().notifications().delivered().await;
         for reply in replies {
@@ -48,7 +49,7 @@ impl Node {
             } else if let Reply::Array(items) = reply
                 && items.iter().any(|item| matches!(item, Reply::Published(..)))
             {
-                // A transaction.
+                // The replies of a transaction.
                 Box::pin(self.publish_script_messages(items)).await;
             }
         }

@@ -1,8 +1,8 @@
-//! Prepares a request whose scripts may call `PUBSUB`, and asks all nodes for what they want to know.
+//! Answers the `PUBSUB` calls of a script by querying all nodes and rerunning its request.
 //!
-//! `command/subscribers.rs` describes the exchange. Only the caller of that request waits for the
-//! other nodes. Invariants: each answer was gathered after the request came; a script never hears
-//! that no subscriber listens while a node has not answered.
+//! `command/subscribers.rs` describes the exchange; only the script's caller waits for it.
+//! Invariants: answers are gathered after the request arrives, and a count of zero is reported only
+//! if every node replied.
 
 use std::time::Duration;
 
@@ -14,9 +14,8 @@ use crate::command::subscribers::{BYTES_MAX, Question, SubscribersCommand};
 use crate::command::{self, Command, Level, Operation, Reply, Request, ScriptCommand};
 use crate::pubsub::Kind;
 
-/// How often a request is run at most. Each run can find questions that depend on the answers before.
+/// Maximum runs of one request. Each run can raise queries that depend on earlier answers.
 const RUNS_MAX: usize = 8;
-/// How long to wait before nodes that did not answer are asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 fn scripts(request: &Request) -> impl Iterator<Item = &ScriptCommand> {
@@ -33,19 +32,19 @@ const fn kind(is_sharded: bool) -> Kind {
     if is_sharded { Kind::Sharded } else { Kind::Channel }
 }
 
-/// The request of one caller that may ask, from run to run.
+/// The state kept between the runs of a request that may call `PUBSUB`.
 #[derive(Debug, Default)]
 pub(super) struct PubSubExchange {
-    /// It, while it is being written.
     in_flight: Option<Request>,
     answers: Vec<(Question, Reply)>,
     runs: usize,
-    /// When its time is up. The caller's own deadline moves on with each run.
+    /// The deadline for all runs together. The caller's deadline is extended after each run.
     deadline: Option<Instant>,
 }
 
 impl PubSubExchange {
-    /// Leaves in `requests` what is written next, and gives the rest. A request that may ask goes alone, between its marks.
+    /// Truncates `requests` to the next batch and returns the rest. A request that may call
+    /// `PUBSUB` forms its own batch, between `Begin` and `End` markers.
     pub(super) fn split_off(
         &mut self,
         node: &Node,
@@ -64,12 +63,13 @@ impl PubSubExchange {
         rest
     }
 
-    /// Tells whether the last three replies are those of such a request and its marks.
+    /// Returns `true` if the last batch was a request between markers.
     pub(super) const fn is_in_flight(&self) -> bool {
         self.in_flight.is_some()
     }
 
-    /// Leaves one of those replies. Or it answers the leader's questions, and puts the request before the `later` ones again.
+    /// Strips the markers' replies. If the leader returned queries, answers them and requeues the
+    /// request at the front of `rest`.
     pub(super) async fn finish_run(
         &mut self,
         node: &Node,
@@ -119,9 +119,9 @@ impl PubSubExchange {
 }
 
 impl Node {
-    /// How many requests come before the first one that may call `PUBSUB`.
+    /// Returns the number of requests before the first that may call `PUBSUB`.
     fn plain_prefix_len(&self, requests: &[Request]) -> usize {
-        // After a load, this node does not know a function's code yet.
+        // The code of a function loaded earlier in this batch is not in the local state yet.
         let mut is_after_load = false;
         let mut may_query = |command: &ScriptCommand| {
             is_after_load |= matches!(command, ScriptCommand::Function(it) if it.needs_lua());
@@ -135,7 +135,7 @@ impl Node {
         first.unwrap_or(requests.len())
     }
 
-    /// Asks until the answers can be trusted.
+    /// Queries all nodes, retrying until the answers are conclusive.
     async fn query_subscribers(&self, questions: &[Question]) -> Vec<(Question, Reply)> {
         self.ready().await;
         loop {
@@ -146,7 +146,7 @@ impl Node {
         }
     }
 
-    /// None if a node has not answered, unless the others show that each channel has a subscriber.
+    /// Returns `None` if a node did not reply, unless only counts are needed and all are non-zero.
     async fn try_query_subscribers(
         &self,
         questions: &[Question],
@@ -167,7 +167,7 @@ impl Node {
                 }
             };
             answers.push((question.clone(), answer));
-            // The caller refuses so much.
+            // Stop early: the caller rejects oversized answers.
             if codec::size_of(&answers) > BYTES_MAX {
                 return Some(answers);
             }

@@ -1,7 +1,8 @@
-//! A program that hangs while its node runs on, such as JavaScript in an endless loop.
+//! Handles a program that hangs while its node keeps running, such as JavaScript in an endless
+//! loop.
 //!
-//! Owns since when it hangs, and whether its bound state is hidden. Does not detect the hang: the program's watchdog does.
-//! Invariant: the node itself keeps a session, so it votes and serves its ports as before.
+//! The program's watchdog detects the hang. Invariant: the node keeps a session, so it still votes
+//! and serves its ports.
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
@@ -9,14 +10,15 @@ use tokio::time::{Instant, timeout};
 use super::{Event, Node};
 use crate::command::settings::Setting;
 
-/// Since when the program hangs.
 pub(super) type StalledSince = Mutex<Option<Instant>>;
 
 impl Node {
-    /// Reports that the program has not run since `since`. A watchdog calls this repeatedly, until [`Node::resume_program`].
+    /// Reports that the program has not run since `since`. A watchdog calls this repeatedly, until
+    /// [`Node::resume_program`].
     ///
-    /// While another node is in the cluster, the effect is that of a stalled process: claims end, and what [`Node::bound`] has
-    /// written is hidden. The program must have no write under way, and must begin none until it has resumed.
+    /// If the cluster has another node, this acts like a stalled process: claims end, and data
+    /// written through [`Node::bound`] is hidden. The program must have no write in flight, and
+    /// must start none until it resumes.
     pub fn stall_program(&self, since: Instant) {
         *self.0.stalled_since.lock() = Some(since);
         let consensus = self.consensus();
@@ -27,10 +29,11 @@ impl Node {
         }
     }
 
-    /// Reports that the program runs again. Waits until its bound state is restored, for `cluster.session_timeout` at most.
+    /// Reports that the program is running again, and waits up to `cluster.session_timeout` for its
+    /// bound state to be restored.
     ///
     /// # Cancel safety
-    /// Safe: the state is restored anyway.
+    /// This method is cancel safe: the state is restored regardless.
     pub async fn resume_program(&self) {
         *self.0.stalled_since.lock() = None;
         let mut events = self.events();
@@ -40,11 +43,11 @@ impl Node {
         let restored = async {
             while !matches!(events.next().await, None | Some(Event::SessionRenewed { .. })) {}
         };
-        // Without a leader it takes longer. Later writes still come after it.
+        // Without a leader this times out, but later writes are still ordered after the restore.
         let _timed_out = timeout(self.settings().duration(Setting::SessionTimeout), restored).await;
     }
 
-    /// For how many milliseconds the program has been hanging.
+    /// Returns how long the program has been stalled, in milliseconds.
     pub(super) fn stalled_ms(&self) -> Option<u64> {
         let time = self.0.stalled_since.lock().map(|since| since.elapsed())?;
         Some(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))

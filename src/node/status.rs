@@ -12,138 +12,138 @@ use serde::{Serialize, Serializer};
 use crate::consensus;
 use crate::ids::{Label, NodeId};
 
-/// Everything at one glance.
+/// A snapshot of a node's state and its view of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Status {
     /// This node.
     pub node: NodeStatus,
-    /// Its cluster.
+    /// The node's cluster.
     pub cluster: ClusterStatus,
-    /// Agreement, as this node knows it.
+    /// This node's Raft state.
     pub raft: RaftStatus,
-    /// How committed entries come to this node if it does not vote, and whom it passes them on to.
+    /// The replication of committed entries to and from this node, outside the voter set.
     pub follow: FollowStatus,
-    /// The nodes that vote, in the order of their ids.
+    /// The voters, sorted by id.
     #[serde(serialize_with = "texts")]
     pub voters: Vec<NodeId>,
-    /// All nodes that this one knows of, itself too, in the order of their ids.
+    /// All known members, including this node, sorted by id.
     pub members: Vec<MemberStatus>,
-    /// The peer streams on which messages go to and come from each other node, in the order of their ids.
+    /// The pub/sub peer streams of each other node, sorted by id.
     pub lanes: Vec<PeerStreamStatus>,
-    /// Who listens to messages on this node, what waits for them and what they lost.
+    /// This node's subscribers, with their queues and losses.
     pub subscribers: SubscribersStatus,
-    /// How many processes have an open session in the replicated state.
+    /// The number of open sessions in the replicated state.
     pub sessions: u64,
-    /// How many keys, fields, members and shares of counters are bound to sessions.
+    /// The number of keys, fields, members and counter shares bound to sessions.
     pub bound: u64,
-    /// How many clients of the cluster wait for an element of a list.
+    /// The number of clients in the cluster that are blocked on a list.
     pub waiting: u64,
-    /// What the manager of voters decided last and why; none where this node does not lead.
+    /// The voter manager's last decision, or `None` if this node is not the leader.
     pub manager: Option<ManagerStatus>,
     /// The requests that this node has answered.
     pub requests: RequestsStatus,
     /// The messages that this node has published and delivered.
     pub messages: MessagesStatus,
-    /// How many keys of each type there are in all databases, by the names that `TYPE` gives.
+    /// Key counts over all databases, by `TYPE` name.
     pub keys: BTreeMap<&'static str, u64>,
-    /// What is wrong between this node and the others, for people: silent seeds, blocked links, a split.
+    /// Human-readable network problems, such as unresponsive seeds, blocked links or a split.
     pub problems: Vec<String>,
     /// The size of the state in bytes, by the formula that all nodes share.
     pub state_bytes: u64,
-    /// Its limit; none before the cluster has agreed on one.
+    /// The limit of `state_bytes`, or `None` until the cluster has agreed on one.
     pub state_max_bytes: Option<u64>,
     /// Whether a write at the limit would find a key to evict.
     pub state_is_evictable: bool,
-    /// How many keys were evicted by the entries that this node has applied since its start.
+    /// The number of evictions that this node has applied since it started.
     pub evicted_keys: u64,
 }
 
-/// The requests of Redis clients and of the program that one node has answered since its start. Those that wait for an element of
-/// a list are not counted.
+/// Counters for the requests answered since the node started, excluding blocking commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct RequestsStatus {
-    /// How many there were.
+    /// The total number of requests.
     pub count: u64,
-    /// How many of them were not done, or perhaps not: for want of a leader, or of time.
+    /// The number of requests that failed or had an unknown outcome.
     pub failed: u64,
-    /// How many microseconds all of them took together.
+    /// The total duration of all requests, in microseconds.
     pub micros: u64,
-    /// How many took how long: see [`CLASSES`](super::meter::CLASSES); the last number counts the slower ones.
+    /// Counts per duration bucket of [`CLASSES`](super::meter::CLASSES), plus one for slower
+    /// requests.
     pub classes: Vec<u64>,
 }
 
-/// The messages that one node has had to do with since its start.
+/// Message counters since the node started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct MessagesStatus {
-    /// How many were published on it, the unreliable ones apart.
+    /// Reliable messages published on this node.
     pub published: u64,
-    /// How many unreliable ones were published on it.
+    /// Unreliable messages published on this node.
     pub unreliable: u64,
-    /// How many it has handed to its subscriptions.
+    /// Messages delivered to this node's subscriptions.
     pub delivered: u64,
 }
 
-/// What the manager of voters decided last.
+/// The voter manager's last decision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ManagerStatus {
-    /// What it does, and why.
+    /// The chosen step and its reason.
     pub decision: String,
-    /// When it came to that, in milliseconds since 1970 by the leader's clock.
+    /// The time of the decision, in Unix milliseconds by the leader's clock.
     pub at_ms: u64,
 }
 
-/// One node about itself.
+/// The identity and state of the local node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NodeStatus {
-    /// Its id.
+    /// The node's id.
     #[serde(serialize_with = "text")]
     pub id: NodeId,
-    /// Its name for people.
+    /// The node's human-readable name.
     pub name: String,
-    /// The address that it tells others.
+    /// The node's advertised address.
     pub address: SocketAddr,
-    /// Where it is in its life.
+    /// The node's lifecycle state.
     pub state: State,
-    /// Why it cannot serve, unless it is ready.
+    /// The reason why the node is not ready, if it is not.
     pub reason: Option<String>,
-    /// When its certificate expires, in milliseconds since 1970; none when it is derived from a secret.
+    /// The certificate's expiry in Unix milliseconds, or `None` if it is derived from a secret.
     pub certificate_expires_ms: Option<u64>,
-    /// For how many milliseconds the program that embeds it has been hanging; none while that runs.
+    /// How long the embedding program has been stalled, or `None` if it is running.
     pub stalled_ms: Option<u64>,
 }
 
-/// Where a node is in its life.
+/// A node's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// Not yet in a cluster: it forms one, or looks for one.
+    /// Bootstrapping or searching for a cluster.
     Joining,
     /// In a cluster, and not yet up to date.
     Syncing,
-    /// Up to date, with a leader: it serves.
+    /// Up to date, in contact with a leader, and serving.
     Ready,
     /// There is no leader: no writes, no linearizable reads.
     Halted,
-    /// On its way out.
+    /// Leaving the cluster.
     Leaving,
 }
 
 /// The cluster that the node is in.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ClusterStatus {
-    /// Its name.
+    /// The cluster's name.
     pub id: Label,
-    /// Grows each time that the cluster is formed anew from survivors; zero before the node is in it.
+    /// Increases whenever survivors re-form the cluster. Zero until this node joins.
     pub epoch: u64,
-    /// Which incarnation of that name it is; none before the node is in it.
+    /// The id of the cluster's current formation, or `None` until this node joins.
     pub formation: Option<String>,
-    /// Why it was formed anew last, if this node did it since its start.
+    /// The reason for the last re-formation, if this process performed it.
     pub origin: Option<String>,
-    /// Its feature level, as far as this node has applied the log.
+    /// The cluster's feature level, as applied on this node.
     pub level: u16,
     /// The highest feature level that this node supports.
     pub level_supported: u16,
-    /// Why the level does not rise now, or when it will; none where this node does not lead.
+    /// When the level will rise, or why it cannot. `None` if this node is not the leader.
     pub level_outlook: Option<String>,
     /// The shared settings in effect, by their keys in `[cluster]`.
     pub settings: BTreeMap<&'static str, String>,
@@ -151,10 +151,10 @@ pub struct ClusterStatus {
     pub settings_overridden: BTreeMap<&'static str, String>,
 }
 
-/// Agreement as one node knows it.
+/// A node's Raft state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RaftStatus {
-    /// What this node is in it.
+    /// This node's role.
     pub role: Role,
     /// The leader, if there is one.
     #[serde(serialize_with = "maybe_text")]
@@ -165,114 +165,114 @@ pub struct RaftStatus {
     pub applied: u64,
     /// The index of the last entry in this node's log.
     pub last_log: u64,
-    /// The term in which that entry was made.
+    /// The term of the last log entry.
     pub last_log_term: u64,
-    /// How many entries of its log this node has yet to apply.
+    /// The number of log entries not yet applied.
     pub lag: u64,
-    /// How many entries its log holds in memory.
+    /// The number of log entries in memory.
     pub log_entries: u64,
-    /// How many bytes they have.
+    /// The total size of the log entries in memory.
     pub log_bytes: u64,
 }
 
-/// The way of committed entries outside the votes.
+/// The state of replication to observers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct FollowStatus {
-    /// The node that feeds this one; none while it votes, or while it seeks one.
+    /// The node that this observer follows. `None` for a voter, or while searching for a source.
     #[serde(serialize_with = "maybe_text")]
     pub source: Option<NodeId>,
-    /// How many committed entries, as far as the source has told, this node has yet to apply.
+    /// The number of entries that the source has reported committed and this node has not applied.
     pub lag_entries: u64,
-    /// For how many milliseconds it has known of the first of them.
+    /// Milliseconds since this node learned of the oldest unapplied entry.
     pub lag_ms: u64,
-    /// Milliseconds from the leader's stamp on an entry to its application here, by both machines' clocks, over the last 1024
-    /// frames: the one in the middle.
+    /// The median delay from an entry's timestamp to its application here, over the last 1024
+    /// frames. Includes the clock skew between the leader and this node.
     pub delay_median_ms: u64,
-    /// The slowest of a hundred.
+    /// The 99th percentile of the same delay.
     pub delay_p99_ms: u64,
-    /// How many chunks of snapshots, of about 1 MiB each, came from sources.
+    /// The number of snapshot chunks received, about 1 MiB each.
     pub snapshot_chunks: u64,
-    /// How many nodes this one feeds.
+    /// The number of observers that follow this node.
     pub feeds: u64,
 }
 
-/// The two peer streams between this node and one other, since the peer stream to it began.
+/// Counters for the streams to and from one peer, since the outgoing stream was created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PeerStreamStatus {
     /// The other node.
     #[serde(serialize_with = "text")]
     pub peer: NodeId,
-    /// Whether messages go to it at once; if not they wait.
+    /// Whether the outgoing stream is connected. If not, messages are queued.
     pub up: bool,
-    /// How many bytes wait for it.
+    /// Bytes queued for the peer.
     pub queued_bytes: u64,
-    /// How many messages to it were dropped because too much waited.
+    /// Messages dropped because the peer's queue was full.
     pub dropped: u64,
-    /// How many messages were sent to it.
+    /// Messages sent to the peer.
     pub sent: u64,
-    /// How many bytes they had, with all that stands around them.
+    /// Bytes sent to the peer, including framing.
     pub sent_bytes: u64,
-    /// How many messages were not sent to it because no subscriber there listens to their channel.
+    /// Messages not sent because the peer has no subscriber for their channel.
     pub withheld: u64,
-    /// Of how many channels it has said so.
+    /// Channels that the peer has asked this node not to send.
     pub prunes_held: u64,
-    /// Of how many channels this node has said so to it.
+    /// Channels that this node has asked the peer not to send.
     pub prunes_made: u64,
-    /// How often this node has asked it for such channels again.
+    /// Requests from this node to resume pruned channels.
     pub grafts: u64,
-    /// How often the peer stream to it was opened again.
+    /// The number of times the outgoing stream was reopened.
     pub reconnects: u64,
-    /// How many messages came from it.
+    /// Messages received from the peer.
     pub received: u64,
-    /// How many messages from it are known to be missing.
+    /// Messages from the peer that are known to be lost.
     pub missed: u64,
-    /// How many unreliable messages were sent to it; these five are in none of the numbers above.
+    /// Unreliable messages sent to the peer. The counters above exclude unreliable messages.
     pub unreliable_sent: u64,
-    /// How many were not, because no link to it was up or it was too slow for so many.
+    /// Unreliable messages not sent because the link was down or congested.
     pub unreliable_unsent: u64,
-    /// How many came from it and were new.
+    /// Unreliable messages received from the peer, excluding stale ones.
     pub unreliable_received: u64,
-    /// How many from it have not come.
+    /// Unreliable messages from the peer that have not arrived.
     pub unreliable_missing: u64,
-    /// How many from it came behind a newer one of their channel, and were dropped.
+    /// Unreliable messages dropped because a newer one of their channel arrived first.
     pub unreliable_stale: u64,
 }
 
 /// The earlier name of [`PeerStreamStatus`].
 pub use self::PeerStreamStatus as LaneStatus;
 
-/// The subscribers of one node all together: Redis clients that have subscribed, and those of the program.
+/// Totals over a node's subscribers, both Redis clients and embedded ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct SubscribersStatus {
-    /// How many there are.
+    /// The number of subscribers.
     pub count: u64,
-    /// How many subscriptions they have.
+    /// The number of subscriptions.
     pub subscriptions: u64,
-    /// How many messages wait for them.
+    /// The number of queued messages.
     pub queued: u64,
-    /// How many bytes those have, with bookkeeping. A payload that waits for several counts for each.
+    /// Queued bytes, including overhead. A shared payload counts once per subscriber.
     pub queued_bytes: u64,
-    /// How many messages they lost since the node's start because they were too slow.
+    /// Messages lost by slow subscribers since the node started.
     pub lost_slow: u64,
-    /// How many they were told that links have lost: one counts for each subscriber.
+    /// Messages reported lost on links, counted once per subscriber.
     pub lost_link: u64,
-    /// How often they were told that links have lost an unknown number of messages.
+    /// The number of reports that a link lost an unknown number of messages.
     pub lost_uncounted: u64,
-    /// How many messages were replaced by later ones, for subscriptions that want the latest only.
+    /// Messages replaced by newer ones in latest-only subscriptions.
     pub replaced: u64,
-    /// How many subscribers were cut off because they were too slow.
+    /// Subscribers disconnected for being too slow.
     pub cut: u64,
 }
 
-/// What a node is in agreement.
+/// A node's role in consensus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// It orders the writes.
+    /// The voter that orders writes.
     Leader,
-    /// It votes.
+    /// A voter other than the leader.
     Follower,
-    /// It follows without a vote.
+    /// A node that replicates the log without voting.
     Observer,
 }
 
@@ -286,29 +286,29 @@ impl From<consensus::Role> for Role {
     }
 }
 
-/// One node as another sees it.
+/// A cluster member, as seen by this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MemberStatus {
-    /// Its id.
+    /// The member's id.
     #[serde(serialize_with = "text")]
     pub id: NodeId,
-    /// Its name for people.
+    /// The member's human-readable name.
     pub name: String,
-    /// Where it is reached.
+    /// The member's advertised address.
     pub address: SocketAddr,
-    /// The host it runs on; nodes of one host fail together.
+    /// The member's host. Nodes on one host are assumed to fail together.
     pub host: String,
-    /// The zone that the host stands in, or empty.
+    /// The host's zone, or empty if unknown.
     pub zone: String,
-    /// The version of its program; empty when it is not known from gossip.
+    /// The member's quorate version, or empty until gossip reports it.
     pub version: String,
-    /// Whether it is believed to be alive.
+    /// Whether the member is believed to be alive.
     pub alive: bool,
-    /// What it is in agreement; none when it is known from gossip alone.
+    /// The member's role, or `None` if it is known only from gossip.
     pub role: Option<Role>,
-    /// Its open session; none when it has none.
+    /// The member's open session, if any.
     pub session: Option<String>,
-    /// How many keys, fields, members and shares of counters are bound to that.
+    /// The number of keys, fields, members and counter shares bound to the session.
     pub bound: u64,
 }
 

@@ -1,7 +1,6 @@
-//! Readers that wait for entries of streams (`XREAD` with `BLOCK`).
+//! Blocking stream reads (`XREAD` with `BLOCK`).
 //!
-//! The keyspace provides the entries, and consensus says when to look again. Invariant: nothing
-//! enters the log, so a wait costs the cluster no more than a read.
+//! Invariant: nothing enters the log, so a wait costs the cluster no more than a read.
 
 use std::pin::pin;
 
@@ -10,10 +9,10 @@ use super::{Error, Node};
 use crate::command::{self, Command, Operation, Reply, Request, StreamCommand};
 
 impl Node {
-    /// Reads streams that have entries behind those that the client knows, or waits until one has, or until it is interrupted.
+    /// Executes `XREAD`, waiting until a stream has new entries or `interrupt` resolves.
     ///
     /// # Errors
-    /// As for a read.
+    /// Fails if no leader confirms the read in time, or the node has stopped.
     pub(super) async fn wait_for_entries(
         &self,
         mut operation: Operation,
@@ -26,7 +25,7 @@ impl Node {
                 &[]
             };
         let keys = streams.iter().map(|(key, _)| key.clone());
-        // Before the first look: what comes behind it is not missed.
+        // Register before the first read, so that no later entry is missed.
         let wait = self.consensus().wait_for_streams(operation.database, keys);
         let deadline = self.consensus().deadline();
         let at = self.confirm(deadline).await?;
@@ -50,7 +49,7 @@ impl Node {
                     .into(),
                 }),
             }
-            // What is applied here is later than what was seen before.
+            // The local state only advances, so the first confirmation still holds.
             replies = self.read_after_write(&requests).await;
             let is_wrong_type = replies == [Reply::Error(command::Error::WrongType)];
             if is_wrong_type && !self.has_stream_entries(&requests[0]).await {
@@ -59,7 +58,8 @@ impl Node {
         }
     }
 
-    /// Tells whether one of the streams has entries for a reader. Another type at a key does not end a wait; only an entry does.
+    /// Returns `true` if any requested stream has new entries. A wrong-typed key alone ends no
+    /// wait.
     async fn has_stream_entries(&self, request: &Request) -> bool {
         let Request::One(Operation {
             database,

@@ -1,25 +1,21 @@
-//! Reads the memory and processor time of this process and its machine, from Linux' /proc and
-//! cgroups.
+//! Reads memory and CPU usage from Linux's `/proc` and cgroups.
 //!
-//! Does not ask the allocator, which belongs to the program. Invariant: an unknown figure is
-//! absent, never zero.
+//! The allocator belongs to the program and is not queried. Unknown values are `None`, never zero.
 
 use std::path::Path;
 use std::time::Duration;
 
 use crate::consensus::Budget;
 
-/// How many of them make a second in `/proc/<pid>/stat`, on every architecture that Rust's Linux has.
+/// `USER_HZ`, which is the same on every Linux architecture that Rust supports.
 const TICKS_PER_SECOND: u32 = 100;
 
 /// Memory of this process, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Memory {
-    /// What it has in the machine's memory now.
     pub(crate) resident: Option<u64>,
-    /// The most that was.
     pub(crate) resident_peak: Option<u64>,
-    /// What the machine has.
+    /// The machine's total memory.
     pub(crate) machine: Option<u64>,
 }
 
@@ -35,7 +31,7 @@ impl Memory {
     }
 }
 
-/// How much memory this process may use, with a log of `log` bytes.
+/// Returns this process's memory budget, given a log of `log` bytes.
 pub(super) fn budget(log: u64) -> Budget {
     // PM2 passes its settings in the environment, this one in bytes.
     let pm2 = std::env::var("max_memory_restart").ok().and_then(|bytes| bytes.parse().ok());
@@ -54,7 +50,8 @@ fn soft_limit(lines: &str, name: &str) -> Option<u64> {
     lines.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
 }
 
-/// Finds the least limit among the cgroups of a process and their parents, in version 2 or 1. `groups` is `/proc/<pid>/cgroup`.
+/// Returns the lowest memory limit of a process's cgroups (v1 or v2) and their ancestors, with the
+/// number of processes that share it. `groups` is the content of `/proc/<pid>/cgroup`.
 fn cgroup_limit(root: &Path, groups: &str) -> Option<(u64, u64)> {
     let read = |path: &Path, file| std::fs::read_to_string(path.join(file)).unwrap_or_default();
     let mut limits = Vec::new();
@@ -81,7 +78,7 @@ fn cgroup_limit(root: &Path, groups: &str) -> Option<(u64, u64)> {
     limits.into_iter().min()
 }
 
-/// Processor time of this process: in the kernel, and outside of it.
+/// Returns this process's system and user CPU time.
 pub(crate) fn processor_time() -> Option<[Duration; 2]> {
     parse_cpu_times(&read_or_empty("/proc/self/stat"))
 }
@@ -96,7 +93,7 @@ fn parse_size(lines: &str, name: &str) -> Option<u64> {
     value.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1_024)
 }
 
-/// Reads the 15th and the 14th field; the second one is the program's name in parentheses, with whatever stands in it.
+/// Parses `stime` and `utime` (fields 15 and 14). The name in field 2 may contain spaces and `)`.
 fn parse_cpu_times(stat: &str) -> Option<[Duration; 2]> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_whitespace().skip(11);

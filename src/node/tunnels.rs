@@ -1,8 +1,7 @@
 //! Byte streams between the nodes of the cluster.
 //!
-//! Finds a node's address, and decides when its streams break. `tunnel` carries the bytes.
-//! Invariant: a stream ends with the session of either end, so a peer's death shows as soon as the
-//! cluster knows of it.
+//! Invariant: a stream closes when the session of either end does, so a peer's death is visible as
+//! soon as the cluster detects it.
 
 use super::Node;
 use crate::ids::NodeId;
@@ -10,10 +9,10 @@ use crate::transport::Peer;
 use crate::tunnel::{ByteStream, Error, Listener};
 
 impl Node {
-    /// Takes the byte streams that nodes open to `service` on this node.
+    /// Listens for byte streams that nodes open to `service` on this node.
     ///
     /// # Errors
-    /// When this node listens to it already, or the name has more than 255 bytes.
+    /// Fails if `service` already has a listener here, or its name exceeds 255 bytes.
     pub fn listen(&self, service: &[u8]) -> Result<Listener, Error> {
         self.0.tunnels.listen(service)
     }
@@ -21,19 +20,18 @@ impl Node {
     /// Opens a byte stream to a service of a node, which may be this one. Cost: one round trip.
     ///
     /// # Errors
-    /// [`Error::Refused`] when the service has no listener there, or the node runs
-    /// release 0.2.0.
-    /// [`Error::Unreachable`] when it is no member, or does not answer within 5 s.
+    /// Returns [`Error::Refused`] if the service has no listener or the node runs release 0.2.0,
+    /// and [`Error::Unreachable`] if the node is not a member or does not reply within 5 s.
     ///
     /// # Cancel safety
-    /// Safe: the other end may see a stream that ends at once.
+    /// This method is cancel safe, though the peer may see a stream that closes immediately.
     pub async fn connect(&self, node: NodeId, service: &[u8]) -> Result<ByteStream, Error> {
         let find = || {
             let sessions = self.consensus().sessions();
             let sessions = sessions.borrow();
             sessions.values().find(|peer| peer.node == node).map(|peer| peer.placement.address)
         };
-        // This node may not have applied the start of the other one yet.
+        // This node may not have applied the peer's session yet.
         if find().is_none() {
             let confirmed = self.confirm(self.consensus().deadline()).await;
             confirmed.map_err(|error| Error::Unreachable(error.to_string()))?;
@@ -42,7 +40,7 @@ impl Node {
             || Error::Unreachable(format!("node {node} is no member of the cluster"));
         let peer = Peer { id: Some(node), address: find().ok_or_else(not_a_member)? };
         let mut sessions = self.consensus().sessions();
-        // A dial to a frozen process takes longer than its session.
+        // A frozen process's session expires before a dial to it times out.
         tokio::select! {
             biased;
             stream = self.0.tunnels.connect(node, &peer, service) => stream,

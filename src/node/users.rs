@@ -1,7 +1,8 @@
-//! Puts the users file into the cluster, and tells whether this node's copy of the users is current.
+//! Loads the users file into the cluster, and tracks whether this node's copy of the ACL is
+//! current.
 //!
-//! `requests.rs` executes requests for a user. Invariant: the copy is not current before the node
-//! has caught up, nor while there are users and no leader confirms it.
+//! Invariant: the copy is stale until the node has caught up, and whenever users are defined but no
+//! leader confirms reads.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,18 +19,17 @@ use crate::command::{Level, Reply};
 use crate::consensus::{self, KnownUsers};
 use crate::keyspace::Users;
 
-/// How often a node has its copy confirmed, while there are users.
+/// How often the local copy is confirmed while users are defined.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
-/// How soon it tries again while the copy is not current.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The largest users file. It must fit one log entry.
 const FILE_BYTES_MAX: u64 = 512 * 1024;
 
 impl ClusterConfig {
-    /// Reads `users_file`, if one is named.
+    /// Reads `users_file`, if it is set.
     ///
     /// # Errors
-    /// When it cannot be read or a line is wrong; the text names the file and the line.
+    /// Fails if the file is unreadable or invalid. The message names the file and the line.
     #[doc(hidden)]
     pub fn read_users(&self) -> Result<Option<UsersFile>, config::Error> {
         let Some(path) = &self.users_file else { return Ok(None) };
@@ -48,12 +48,12 @@ fn read(path: &Path) -> Result<UsersFile, String> {
 }
 
 impl Node {
-    /// This node's copy of the users, as it changes.
+    /// Subscribes to this node's copy of the users.
     pub(crate) fn users(&self) -> watch::Receiver<KnownUsers> {
         self.consensus().users().subscribe()
     }
 
-    /// Waits until the copy is current.
+    /// Waits until this node's copy of the users is current.
     pub(crate) async fn await_users(&self, deadline: Instant) -> Result<(), Error> {
         let is_current = self.consensus().users().borrow().is_current;
         if is_current {
@@ -67,14 +67,14 @@ impl Node {
         }
     }
 
-    /// Waits until the copy has every change that was answered before.
+    /// Waits until this node has applied every acknowledged change to the users.
     pub(crate) async fn confirm_users(&self) -> Result<(), Error> {
         let deadline = self.consensus().deadline();
         self.await_users(deadline).await?;
         self.confirm(deadline).await.map(drop)
     }
 
-    /// Waits until the other nodes have a change of the users that this node has made.
+    /// Waits until the other nodes have applied this node's change to the users.
     pub(crate) async fn propagate_users(&self) {
         let silent = self.consensus().wait_all_applied().await;
         if !silent.is_empty() {
@@ -82,7 +82,6 @@ impl Node {
         }
     }
 
-    /// Reads the users file again.
     pub(crate) async fn reread_users(&self) -> Result<Option<UsersFile>, String> {
         let cluster = self.config().cluster.clone();
         let read = tokio::task::spawn_blocking(move || cluster.read_users()).await;
@@ -91,12 +90,13 @@ impl Node {
         Ok(file)
     }
 
-    /// The caller for a guard in the log. Below level 3 there are no users and no guards.
+    /// Returns `caller` if its writes need an ACL guard in the log, which requires feature level 3.
     pub(super) fn guarded_caller<'a>(&self, caller: Option<&'a Caller>) -> Option<&'a Caller> {
         caller.filter(|_| self.level() >= Level::V0_3)
     }
 
-    /// Withholds what was read, if the caller's user has changed. The read was confirmed, so the copy has each earlier change.
+    /// Replaces the replies with "outdated" if the caller's user has changed. The read was
+    /// confirmed, so the local copy has every earlier change.
     pub(super) fn withhold_if_outdated(
         &self,
         caller: Option<&Caller>,
@@ -110,7 +110,7 @@ impl Node {
     }
 }
 
-/// Runs until the node leaves.
+/// Keeps the local copy of the users current until the node leaves.
 pub(super) async fn run(node: Node) {
     tokio::select! {
         biased;
@@ -120,7 +120,7 @@ pub(super) async fn run(node: Node) {
 }
 
 async fn keep_current(node: &Node) {
-    // The entry that opens its session stands behind all that happened before its start.
+    // Once its own session is applied, the node has every change made before it started.
     let mut sessions = node.consensus().sessions();
     loop {
         let open = sessions.borrow_and_update().clone();
@@ -138,7 +138,7 @@ async fn keep_current(node: &Node) {
         let mut is_current = true;
         if let Some(file) = &file {
             let problem = submit_file(node, &users, file).await;
-            // Any other user that is missing has no rights.
+            // Only the default user matters: any other missing user simply has no permissions.
             is_current = !file.users.contains_key(&DEFAULT) || was_loaded(node, file);
             if let Some(text) = problem.as_ref().filter(|_| problem != warning) {
                 tracing::warn!("cluster.users_file is not in effect: {text}");
@@ -171,7 +171,7 @@ fn set_current(node: &Node, is_current: bool) {
     }
 }
 
-/// Puts the file into the cluster, unless that has had it. Tells why it is not in effect.
+/// Submits `file` unless the cluster has loaded it before. Returns why it is not in effect, if so.
 async fn submit_file(node: &Node, users: &Users, file: &UsersFile) -> Option<String> {
     if users.files.contains(&file.digest) {
         let text =

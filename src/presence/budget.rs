@@ -9,16 +9,15 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-/// How often the clock is looked at; a step that took longer than twice this was a stall.
+/// Interval for sampling the clock. A gap of more than twice this counts as a stall.
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The pause between two tries.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// How long a try may take at least, also where no time is left: a majority that is there answers within it.
+/// Minimum timeout per attempt, even with no budget left. Enough for a healthy majority to reply.
 const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_millis(250);
 
-/// Since when this process has run without a standstill, for queues: a call that waited in one has spent that time.
+/// Tracks how long the process has run without a stall, so that queues can measure waiting time.
 #[derive(Debug)]
 pub struct Running {
     since: Instant,
@@ -33,10 +32,10 @@ impl Default for Running {
 }
 
 impl Running {
-    /// How often to look while a call waits.
+    /// Interval at which to call [`Running::look`] while calls are waiting.
     pub const LOOK: Duration = TICK_INTERVAL;
 
-    /// Looks whether the process stood still since the last look.
+    /// Checks whether the process has stalled since the previous check.
     pub fn look(&mut self) {
         let now = Instant::now();
         if now.saturating_duration_since(self.last_tick) > TICK_INTERVAL.saturating_mul(2) {
@@ -45,13 +44,13 @@ impl Running {
         self.last_tick = now;
     }
 
-    /// Gives how long a call has waited that was made at `called`. Time before a standstill does not count.
+    /// Returns the time since `called`, or since the last stall if that is later.
     #[must_use]
     pub fn waited(&self, called: Instant) -> Duration {
         Instant::now().saturating_duration_since(called.max(self.since))
     }
 
-    /// Waits for what others wait behind, and looks meanwhile.
+    /// Awaits `work` while checking for stalls.
     pub(super) async fn watch<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
@@ -64,18 +63,17 @@ impl Running {
     }
 }
 
-/// Gives how long a try may take when `waited` of `most` is spent.
+/// Returns the timeout for an attempt when `waited` out of `limit` has been spent.
 #[must_use]
 pub fn left(limit: Duration, waited: Duration) -> Duration {
     limit.saturating_sub(waited).max(ATTEMPT_TIMEOUT_MIN.min(limit))
 }
 
-/// The time that a call has spent, and how much it may.
+/// The time that a call may spend, and has spent so far.
 #[derive(Debug)]
 pub(super) struct RetryBudget {
     spent: Duration,
     limit: Duration,
-    /// When it was last looked at.
     last_tick: Instant,
 }
 
@@ -84,17 +82,17 @@ impl RetryBudget {
         Self::with_spent(Duration::ZERO, limit)
     }
 
-    /// That of a call that has waited already.
+    /// Creates a budget of which `spent` is already used.
     pub(super) fn with_spent(spent: Duration, limit: Duration) -> Self {
         Self { spent, limit, last_tick: Instant::now() }
     }
 
-    /// When a try that begins now is to be given up, if it may take `longest`.
+    /// Returns the deadline for an attempt that starts now and may take at most `longest`.
     pub(super) fn deadline(&self, longest: Duration) -> Instant {
         Instant::now() + left(self.limit, self.spent).min(longest)
     }
 
-    /// Waits for one try, however long it takes.
+    /// Awaits `work` to completion, charging its time to the budget.
     pub(super) async fn charge<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
@@ -106,7 +104,7 @@ impl RetryBudget {
         }
     }
 
-    /// Waits for what may be given up; `None` when it did not end in time.
+    /// Awaits `work`, or returns `None` if the budget runs out first.
     pub(super) async fn timeout<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
         loop {
@@ -121,7 +119,7 @@ impl RetryBudget {
         }
     }
 
-    /// Waits a little before the next try; gives false when there shall be none.
+    /// Sleeps before a retry. Returns `false` if the budget is exhausted.
     pub(super) async fn back_off(&mut self) -> bool {
         if self.is_exhausted() {
             return false;
@@ -131,7 +129,6 @@ impl RetryBudget {
         true
     }
 
-    /// The time spent.
     pub(super) const fn spent(&self) -> Duration {
         self.spent
     }
@@ -144,6 +141,7 @@ impl RetryBudget {
         let now = Instant::now();
         let passed = now.saturating_duration_since(self.last_tick);
         self.last_tick = now;
+        // Cap each gap, so that a suspended process does not use up its budget.
         self.spent = self.spent.saturating_add(passed.min(TICK_INTERVAL.saturating_mul(2)));
     }
 }

@@ -22,14 +22,16 @@ use crate::node::bind::Patterns;
 use crate::node::{self, Interrupt, Node};
 use crate::pubsub::{Kind, Subscription as Local};
 
-/// The presence of a cluster, within one of its processes. Cheap to clone; all clones are the same, and many may use one node.
+/// A presence backed by a cluster node. Clones are cheap and share state; several presences may use
+/// one node.
 ///
-/// It can be used before the node is ready: calls wait. While there is no leader, they are tried again; see
+/// Calls wait until the node is ready, and are retried while there is no leader; see
 /// [`Config::patience`].
 ///
-/// A write that may have been done, because its process stalled or its leader died at the wrong moment, is done again if that
-/// leaves the same behind (`SET`, `SETEX`, `DEL`, `EXPIRE`, `HSET`, `HDEL`, `SADD`, `SREM`), and then
-/// says what the last time said: `hset` may give false for a field that it made. Others fail with [`Error::Unknown`].
+/// A stall or a leader failure can leave a write's outcome unknown. Idempotent writes (`SET`,
+/// `SETEX`, `DEL`, `EXPIRE`, `HSET`, `HDEL`, `SADD`, `SREM`) are then retried and return the last
+/// attempt's reply, so `hset` may return `false` for a field it created. Other writes fail with
+/// [`Error::Unknown`].
 #[derive(Clone, Debug)]
 pub struct ClusterPresence {
     inner: Arc<Inner>,
@@ -45,7 +47,7 @@ struct Inner {
     calls: Calls,
 }
 
-/// Brings a subscription into effect on all nodes.
+/// Waits for subscriptions to take effect on all nodes.
 #[derive(Debug)]
 struct ClusterUpstream {
     node: Node,
@@ -66,7 +68,7 @@ impl Upstream for ClusterUpstream {
     fn unsubscribe(&self, _topic: &Bytes) {}
 }
 
-/// Waits until the node is ready, as long as the patience lasts.
+/// Waits until the node is ready or the budget runs out.
 async fn ready(node: &Node, budget: &mut RetryBudget) -> Result<(), Error> {
     let ready = node.ready();
     let mut ready = std::pin::pin!(ready);
@@ -87,7 +89,7 @@ impl ClusterPresence {
     /// Opens a presence over a node.
     ///
     /// # Errors
-    /// [`Error::Setting`] when a pattern of `bind` can only be a mistake.
+    /// Returns [`Error::Setting`] if a `bind` pattern is invalid.
     pub fn with(node: Node, config: &Config) -> Result<Self, Error> {
         let key_max = node.config().cluster.key_max;
         for bind in &config.bind {
@@ -110,15 +112,16 @@ impl ClusterPresence {
         Self { inner: Arc::new(inner), is_bound: false }
     }
 
-    /// Gives the same presence with writes that go with this process: keys, fields, members and shares of counters are gone in
-    /// one step when it has died, left, or was silent for `cluster.session_timeout`, and come back by themselves
-    /// when it was only stalled. See [`Node::bound`]. Topics and subscriptions are shared with the other.
+    /// Returns a handle whose writes are bound to this process. Its keys, fields, members and
+    /// counter shares are removed atomically when the process dies, leaves or is silent for
+    /// `cluster.session_timeout`, and are restored if it was only stalled. See [`Node::bound`].
+    /// Subscriptions are shared with `self`.
     #[must_use]
     pub fn bound(&self) -> Self {
         Self { inner: Arc::clone(&self.inner), is_bound: true }
     }
 
-    /// Gives the node.
+    /// Returns the underlying node.
     #[must_use]
     pub fn node(&self) -> &Node {
         &self.inner.node
@@ -128,12 +131,12 @@ impl ClusterPresence {
         if self.inner.listeners.is_closed() { Err(Error::ShutDown) } else { Ok(()) }
     }
 
-    /// Whether what a command writes goes with this process, as far as this presence knows.
+    /// Returns `true` if this presence binds the command's writes to the process.
     pub(super) fn binds(&self, command: &Command) -> bool {
         self.is_bound || self.inner.patterns.to(command).is_some()
     }
 
-    /// Asks the node until each has its answer or must not be asked again.
+    /// Executes `calls`, retrying each until it is answered or must not be retried.
     async fn execute_with_retry(
         &self,
         calls: &[ParsedRequest],
@@ -148,7 +151,7 @@ impl ClusterPresence {
             let deadline = budget.deadline(node.config().consensus.request_timeout);
             let replies = budget.charge(node.execute_by(requests, deadline)).await;
             let is_last = replies.iter().all(Result::is_ok) || !budget.back_off().await;
-            // Behind a write that failed, a read of the same call may have read too early.
+            // A read that follows a failed write in the same batch may have run too early.
             let mut earlier_error = None;
             for ((index, parsed), reply) in pending.iter().zip(parsed()).zip(replies) {
                 let may_repeat = match &reply {
@@ -191,7 +194,8 @@ impl ClusterPresence {
             let reply = budget.charge(node.wait(operation.clone(), interrupt.clone())).await;
             let waited = budget.spent().saturating_sub(before);
             if waited > node.config().consensus.request_timeout.saturating_mul(2) {
-                // It had its place among those who wait; what failed is to get another.
+                // The wait had been registered and only re-registering failed, so start a new
+                // budget.
                 budget = RetryBudget::new(self.inner.retry_timeout);
             }
             match reply {
@@ -203,7 +207,6 @@ impl ClusterPresence {
     }
 }
 
-/// The place of what has no answer yet.
 fn pending_index<T>((index, answer): (usize, &Option<T>)) -> Option<usize> {
     answer.is_none().then_some(index)
 }

@@ -20,33 +20,33 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::node::bind::{Bind, BindTo};
 use crate::pubsub::{Error, Kind, PubSub, Reach};
 
-/// What a caller is told: the error that Colyseus itself makes of a call that was not answered, so that all goes on from there.
+/// The error that Colyseus itself raises for an unanswered call, so that its usual handling
+/// applies.
 const IPC_TIMEOUT_REPLY: &[u8] = br#"[1,"ipc_timeout"]"#;
 
-/// How often this node checks whether a subscriber still listens to the targets of calls that are not answered yet.
+/// Interval for checking that the targets of pending calls still have subscribers.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How many calls are remembered; of more, the oldest are left to the caller's own time-out.
+/// Maximum number of tracked calls. Older ones fall back to the caller's own timeout.
 const PENDING_MAX: usize = 4096;
 
-/// How many targets are asked about at once.
 const TARGETS_PER_POLL: usize = 512;
 
-/// For how long a call is remembered. Colyseus gives up after two seconds, unless it is told to wait longer.
+/// How long a call is tracked. Colyseus times out after two seconds unless configured otherwise.
 const PENDING_TTL: Duration = Duration::from_secs(60);
 
-/// In which keys a process of Colyseus writes what is true only while it lives.
+/// Keys whose entries are valid only while the Colyseus process that wrote them is alive.
 const BOUND_KEYS: [&str; 4] =
     ["roomcaches", "roomcount", "colyseus:nodes", "colyseus:user-rooms:*"];
 
-/// Gives the keys whose writes are to go with a process of Colyseus, for [`Config::bind`](super::Config::bind): the listings of its
-/// rooms, its load, its address (0.16), and the rooms of its clients (0.18).
+/// Returns the [`Config::bind`](super::Config::bind) patterns for a Colyseus process: its room
+/// listings, its load, its address (0.16) and its clients' rooms (0.18).
 #[must_use]
 pub fn bind() -> Vec<Bind> {
     BOUND_KEYS.map(|key| Bind { key: key.to_owned(), to: BindTo::Node }).into()
 }
 
-/// The calls of one process. Cheap to clone; all clones are the same.
+/// Tracks the pending remote calls of one process. Clones are cheap and share state.
 #[derive(Clone)]
 pub struct Calls {
     pubsub: PubSub,
@@ -59,7 +59,7 @@ struct State {
     is_watching: bool,
 }
 
-/// A call that a subscriber may answer still.
+/// A remote call that awaits its reply.
 #[derive(Debug)]
 struct Call {
     target: Bytes,
@@ -74,23 +74,23 @@ impl fmt::Debug for Calls {
 }
 
 impl Calls {
-    /// Makes the calls of a process over its pub/sub.
+    /// Creates a tracker that publishes through `pubsub`.
     #[must_use]
     pub fn new(pubsub: PubSub) -> Self {
         Self { pubsub, state: Arc::default() }
     }
 
-    /// Publishes. If it is a call, the caller that waits for the reply on this node is told as soon as no subscriber
-    /// can give one. The reply is sent to this node only.
+    /// Publishes a message. If it is a remote call, the local caller gets an error as soon as no
+    /// subscriber is left to answer. The reply is sent to this node only.
     ///
-    /// Cost: for a call, a count of its listeners, which comes with the answers of the peers; for anything else, none. A call
-    /// that is not answered in time costs a question to each peer ten times a second, all calls together.
+    /// Cost: a call needs a subscriber count from the peers; other messages cost nothing extra.
+    /// While calls are pending, each peer gets one combined query every 100 ms.
     ///
     /// # Errors
     /// As [`PubSub::publish`].
     ///
     /// # Panics
-    /// Outside a tokio runtime, when it is a call.
+    /// Panics if a remote call is published outside a Tokio runtime.
     pub fn publish(&self, topic: &[u8], payload: Bytes) -> Result<(), Error> {
         let reply = reply_topic(topic, &payload)
             .filter(|reply| self.pubsub.is_heard_here(Kind::Channel, reply));
@@ -111,7 +111,7 @@ impl Calls {
         Ok(())
     }
 
-    /// Gives the error to the caller that waits for a reply on this node.
+    /// Sends the timeout error to the local caller.
     fn fail(&self, reply: &[u8]) {
         self.pubsub.announce(reply, Bytes::from_static(IPC_TIMEOUT_REPLY));
     }
@@ -127,7 +127,7 @@ impl Calls {
         }
     }
 
-    /// Asks again about the targets of calls that are not answered, until there are none.
+    /// Polls the targets of pending calls until none is left.
     async fn watch(self) {
         let mut ticks = tokio::time::interval_at(Instant::now() + POLL_INTERVAL, POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -146,8 +146,8 @@ impl Calls {
         }
     }
 
-    /// Forgets the calls that no caller waits for any more, and gives the targets of the others;
-    /// none when there are none.
+    /// Prunes finished and expired calls. Returns the remaining targets, or `None` if there are
+    /// none.
     fn targets(&self) -> Option<Vec<Bytes>> {
         let mut state = self.state.lock();
         let now = Instant::now();
@@ -164,7 +164,7 @@ impl Calls {
         Some(targets.into_iter().take(TARGETS_PER_POLL).cloned().collect())
     }
 
-    /// Takes the calls to these targets out; gives where their replies would come.
+    /// Removes the calls to `targets` and returns their reply topics.
     fn take(&self, targets: &BTreeSet<Bytes>) -> Vec<Bytes> {
         if targets.is_empty() {
             return Vec::new();
@@ -178,7 +178,7 @@ impl Calls {
     }
 }
 
-/// Where the reply to a call comes; none for what is no call.
+/// Returns the reply topic, or `None` if the message is not a remote call.
 fn reply_topic(topic: &[u8], payload: &[u8]) -> Option<Bytes> {
     if !(topic.starts_with(b"p:") || topic.starts_with(b"$")) || payload.first() != Some(&b'[') {
         return None;
@@ -187,7 +187,7 @@ fn reply_topic(topic: &[u8], payload: &[u8]) -> Option<Bytes> {
     Some(Bytes::from(format!("ipc:{id}")))
 }
 
-/// `[method, requestId, arguments]`; the method is a text, or null to create a module.
+/// `[method, requestId, arguments]`; the method is a string, or null to create a room.
 struct Request {
     id: String,
 }
@@ -284,7 +284,7 @@ mod tests {
         tokio::time::sleep(Duration::from_secs(10)).await;
         assert_eq!(caller.try_receive(), Ok(None), "slow is not gone");
         assert_eq!(calls.state.lock().pending.len(), 2);
-        // The one was answered, and does not wait any more.
+        // The second caller stops waiting, as if it had been answered.
         drop(other);
         drop(room);
         assert_eq!(next(&caller).await, IPC_TIMEOUT_REPLY);

@@ -1,7 +1,7 @@
 //! The presence trait: the 33 calls that game servers know from Redis-based presences.
 //!
-//! Defines each call, and implements those that are one Redis command. Invariant: Redis 7.2's
-//! replies are the reference; a reply that a Node.js presence hides is returned here.
+//! Calls that map to one Redis command have default implementations. Replies follow Redis 7.2,
+//! including those that the Node.js presences discard.
 
 use std::time::Duration;
 
@@ -12,25 +12,29 @@ use super::typed_reply::TypedReply;
 use super::{Asked, Error, Subscription};
 use crate::command::Reply;
 
-/// What the processes of a game share: strings, hashes, sets, lists, counters, and messages to topics.
+/// State and messaging shared by a game's processes: strings, hashes, sets, lists, counters and
+/// topics.
 ///
-/// Keys, fields and topics are text, values are bytes. All processes see one order of writes; a read sees every write that
-/// was answered before it began. Messages are delivered at most once, and one publisher's in their order, across topics too.
+/// Keys, fields and topics are text; values are bytes. All processes see the same order of writes,
+/// and a read sees every write acknowledged before it began. Messages are delivered at most once
+/// and in each publisher's order, even across topics.
 ///
 /// # Errors
-/// Every call: [`Error::Unavailable`] when no node or server accepted it in time, [`Error::Unknown`] when it may have been done
-/// nevertheless, [`Error::ShutDown`] after [`Presence::shutdown`]. [`Error::Refused`] with Redis' text as said at the call;
-/// `WRONGTYPE` stands for the refusal of a key that holds another type.
+/// Any call can fail with [`Error::Unavailable`] if it was not accepted in time, [`Error::Unknown`]
+/// if it may have taken effect, or [`Error::ShutDown`] after [`Presence::shutdown`]. Each method
+/// lists the Redis errors that it returns as [`Error::Refused`]; `WRONGTYPE` means that the key
+/// holds another type.
 ///
 /// # Cancel safety
 /// A command whose future is dropped may still take effect.
 #[async_trait]
 pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
-    /// Asks commands that take effect in their order, and gives each its reply; a refusal is a reply. The other calls are
-    /// made of this, and any other command of Redis on keys can be.
+    /// Executes Redis key commands in order and returns one reply each. Redis errors are returned
+    /// as replies. The typed methods are built on this one.
     async fn execute(&self, calls: Vec<Asked>) -> Vec<Result<Reply, Error>>;
 
-    /// The same for commands that have `waited` for their turn already: a presence that tries again takes so much less time.
+    /// Like [`Presence::execute`], but deducts `waited`, the time spent in a queue, from the retry
+    /// budget.
     async fn execute_after(
         &self,
         waited: Duration,
@@ -40,69 +44,70 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
         self.execute(calls).await
     }
 
-    /// Asks a command that waits for an element of a list (`BRPOP`, `BLPOP`, `BLMOVE`, …), by its words.
+    /// Executes a blocking command such as `BRPOP`, `BLPOP` or `BLMOVE`.
     async fn wait(&self, words: Vec<Bytes>) -> Result<Reply, Error>;
 
-    /// Opens a subscription to nothing yet: see [`Subscription::add`]. Messages to all topics that are added come in the order
-    /// in which their publisher sent them.
+    /// Creates an empty subscription; see [`Subscription::add`]. Each publisher's messages arrive
+    /// in order across all of its topics.
     fn listen(&self) -> Subscription;
 
-    /// Ends all subscriptions of this presence to `topic`. What came before can still be taken from them; then they end.
+    /// Ends all of this presence's subscriptions to `topic`. Queued messages can still be received.
     ///
     /// ```text
     /// UNSUBSCRIBE topic
     /// ```
     async fn unsubscribe(&self, topic: &str) -> Result<(), Error>;
 
-    /// Publishes to every subscriber of `topic`, in any process and this one. On its way when this returns, behind all
-    /// that this presence published before.
+    /// Publishes to all subscribers of `topic` in every process. On return, the message is in
+    /// flight, ordered after this presence's earlier messages.
     ///
     /// ```text
     /// PUBLISH topic payload
     /// ```
     ///
-    /// Refused: a message or a topic that is too large ([`Error::Messages`]).
+    /// Fails with [`Error::Messages`] if the message or topic is too large.
     async fn publish(&self, topic: &str, payload: Bytes) -> Result<(), Error>;
 
-    /// Gives the topics that match a glob of Redis and that a client has subscribed to, in any process, in their order.
+    /// Returns the sorted topics that match a Redis glob and have a subscriber in any process.
     ///
     /// ```text
     /// PUBSUB CHANNELS pattern
     /// ```
     async fn channels(&self, pattern: &str) -> Result<Vec<String>, Error>;
 
-    /// Sets how many subscriptions of this presence one topic may have before a warning is logged, once for each topic; 0 for
-    /// none at all, which is the default.
+    /// Logs a warning when a topic exceeds this many subscriptions. The default, 0, disables the
+    /// warning.
     fn set_max_listeners(&self, limit: usize);
 
-    /// Ends the presence: its subscriptions end, and later calls fail with [`Error::ShutDown`]. A node beneath it stays.
+    /// Ends all subscriptions and makes later calls fail with [`Error::ShutDown`]. An underlying
+    /// node keeps running.
     ///
     /// ```text
     /// QUIT
     /// ```
     async fn shutdown(&self);
 
-    /// Asks one command by its words, its name first; a refusal is a reply.
+    /// Executes one command, given as its name and arguments. Redis errors are returned as replies.
     async fn command(&self, words: Vec<Bytes>) -> Result<Reply, Error> {
         let mut replies = self.execute(vec![Asked::one(words)]).await;
         replies.pop().unwrap_or(Err(Error::ShutDown))
     }
 
-    /// Subscribes to one topic; a process may have several subscriptions to it, which each get everything. In effect when
-    /// this returns: every later publish, by any process, is delivered. Ends when it is dropped.
+    /// Subscribes to `topic` until the subscription is dropped. It receives every message that any
+    /// process publishes after this returns. Each subscription to a topic gets its own copy.
     ///
     /// ```text
     /// SUBSCRIBE topic
     /// ```
     ///
-    /// Refused: a topic that is too long, or one subscription too many ([`Error::Messages`]).
+    /// Fails with [`Error::Messages`] if the topic is too long or there are too many subscriptions.
     async fn subscribe(&self, topic: &str) -> Result<Subscription, Error> {
         let subscription = self.listen().single_topic();
         subscription.add(topic).await?;
         Ok(subscription)
     }
 
-    /// Tells whether a key exists, of any type.
+    /// Returns `true` if the key exists, whatever its type.
     ///
     /// ```text
     /// EXISTS key
@@ -111,13 +116,13 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
         query(self, "EXISTS", &[key]).await?.flag()
     }
 
-    /// Sets a key to a string, whatever it held, and drops its deadline.
+    /// Sets a key to a string, replacing any previous value and expiry.
     ///
     /// ```text
     /// SET key value
     /// ```
     ///
-    /// Refused: a value that is too large.
+    /// Fails if the value is too large.
     async fn set(&self, key: &str, value: Bytes) -> Result<(), Error> {
         query_with(self, "SET", &[key], [value]).await?.ok()
     }
@@ -128,34 +133,35 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     /// SETEX key seconds value
     /// ```
     ///
-    /// Refused: `ERR invalid expire time in 'setex' command` for 0 seconds and less; nothing is stored then.
+    /// Fails with `ERR invalid expire time in 'setex' command`, storing nothing, if `seconds <= 0`.
     async fn setex(&self, key: &str, value: Bytes, seconds: i64) -> Result<(), Error> {
         query_with(self, "SETEX", &[key, &seconds.to_string()], [value]).await?.ok()
     }
 
-    /// Lets a key expire; at 0 seconds and less it is gone at once. Gives false when there is no such key.
+    /// Sets a key's time to live, or deletes it if `seconds <= 0`. Returns `false` if the key is
+    /// missing.
     ///
     /// ```text
     /// EXPIRE key seconds
     /// ```
     ///
-    /// Refused: `ERR invalid expire time in 'expire' command` for a time that cannot be.
+    /// Fails with `ERR invalid expire time in 'expire' command` if the time is out of range.
     async fn expire(&self, key: &str, seconds: i64) -> Result<bool, Error> {
         query(self, "EXPIRE", &[key, &seconds.to_string()]).await?.flag()
     }
 
-    /// Gives the string at a key, if there is one.
+    /// Returns the string at `key`, if any.
     ///
     /// ```text
     /// GET key
     /// ```
     ///
-    /// Refused: `WRONGTYPE`.
+    /// Fails with `WRONGTYPE` if the key holds another type.
     async fn get(&self, key: &str) -> Result<Option<Bytes>, Error> {
         query(self, "GET", &[key]).await?.value()
     }
 
-    /// Removes a key of any type; gives false when there was none.
+    /// Removes a key of any type. Returns `false` if it did not exist.
     ///
     /// ```text
     /// DEL key
@@ -164,95 +170,96 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
         query(self, "DEL", &[key]).await?.flag()
     }
 
-    /// Adds members to a set; gives how many were new.
+    /// Adds members to a set and returns how many were new.
     ///
     /// ```text
     /// SADD key member [member …]
     /// ```
     ///
-    /// Refused: `WRONGTYPE`, and no member at all.
+    /// Fails with `WRONGTYPE`, or if `members` is empty.
     async fn sadd(&self, key: &str, members: Vec<Bytes>) -> Result<u64, Error> {
         query_with(self, "SADD", &[key], members).await?.count()
     }
 
-    /// Gives the members of a set, none if there is no such key.
+    /// Returns the members of a set. A missing key counts as empty.
     ///
     /// ```text
     /// SMEMBERS key
     /// ```
     ///
-    /// Refused: `WRONGTYPE`.
+    /// Fails with `WRONGTYPE` if the key holds another type.
     async fn smembers(&self, key: &str) -> Result<Vec<Bytes>, Error> {
         query(self, "SMEMBERS", &[key]).await?.values()
     }
 
-    /// Tells whether a set has a member.
+    /// Returns `true` if the set contains `member`.
     ///
     /// ```text
     /// SISMEMBER key member
     /// ```
     ///
-    /// Refused: `WRONGTYPE`.
+    /// Fails with `WRONGTYPE` if the key holds another type.
     async fn sismember(&self, key: &str, member: Bytes) -> Result<bool, Error> {
         query_with(self, "SISMEMBER", &[key], [member]).await?.flag()
     }
 
-    /// Removes members from a set; gives how many were there.
+    /// Removes members from a set and returns how many were present.
     ///
     /// ```text
     /// SREM key member [member …]
     /// ```
     ///
-    /// Refused: `WRONGTYPE`, and no member at all.
+    /// Fails with `WRONGTYPE`, or if `members` is empty.
     async fn srem(&self, key: &str, members: Vec<Bytes>) -> Result<u64, Error> {
         query_with(self, "SREM", &[key], members).await?.count()
     }
 
-    /// Gives how many members a set has.
+    /// Returns the number of members in a set.
     ///
     /// ```text
     /// SCARD key
     /// ```
     ///
-    /// Refused: `WRONGTYPE`.
+    /// Fails with `WRONGTYPE` if the key holds another type.
     async fn scard(&self, key: &str) -> Result<u64, Error> {
         query(self, "SCARD", &[key]).await?.count()
     }
 
-    /// Gives the members that all sets have; none as soon as one key is missing.
+    /// Returns the intersection of the sets. A missing key counts as empty.
     ///
     /// ```text
     /// SINTER key [key …]
     /// ```
     ///
-    /// Refused: `WRONGTYPE`, and `ERR wrong number of arguments for 'sinter' command` without a key.
+    /// Fails with `WRONGTYPE`, or if `keys` is empty.
     async fn sinter(&self, keys: &[&str]) -> Result<Vec<Bytes>, Error> {
         query(self, "SINTER", keys).await?.values()
     }
 
-    /// Sets a field of a hash; gives true when it is new, false when it was overwritten.
+    /// Sets a hash field. Returns `true` if the field is new.
     ///
     /// ```text
     /// HSET key field value
     /// ```
     ///
-    /// Refused: `WRONGTYPE`, and a value that is too large.
+    /// Fails with `WRONGTYPE`, or if the value is too large.
     async fn hset(&self, key: &str, field: &str, value: Bytes) -> Result<bool, Error> {
         query_with(self, "HSET", &[key, field], [value]).await?.flag()
     }
 
-    /// Adds to the number in a field of a hash, which counts as 0 when it is missing; gives the sum.
+    /// Increments a hash field, treating a missing one as 0. Returns the new value.
     ///
     /// ```text
     /// HINCRBY key field by
     /// ```
     ///
-    /// Refused: `WRONGTYPE`, `ERR hash value is not an integer`, and `ERR increment or decrement would overflow`.
+    /// Fails with `WRONGTYPE`, `ERR hash value is not an integer` or
+    /// `ERR increment or decrement would overflow`.
     async fn hincrby(&self, key: &str, field: &str, by: i64) -> Result<i64, Error> {
         query(self, "HINCRBY", &[key, field, &by.to_string()]).await?.number()
     }
 
-    /// As [`Presence::hincrby`], and lets the whole hash expire, in one indivisible step.
+    /// Like [`Presence::hincrby`], but also sets the hash's time to live, atomically.
     ///
     /// ```text
     /// MULTI
@@ -261,8 +268,8 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     /// EXEC
     /// ```
     ///
-    /// Refused: as [`Presence::hincrby`]; the deadline is set nevertheless. A deadline that cannot be is passed over, and the
-    /// sum is kept, as a Redis presence does.
+    /// Fails like [`Presence::hincrby`], but still sets the expiry. As in a Redis presence, an
+    /// invalid expiry is ignored and the increment is kept.
     async fn hincrbyex(&self, key: &str, field: &str, by: i64, seconds: i64) -> Result<i64, Error> {
         let add = words("HINCRBY", &[key, field, &by.to_string()]);
         let expire = words("EXPIRE", &[key, &seconds.to_string()]);
@@ -271,141 +278,141 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
         TypedReply::new("HINCRBY", reply)?.first()?.number()
     }
 
-    /// Gives a field of a hash, if it is there.
+    /// Returns the value of a hash field, if any.
     ///
     /// ```text
     /// HGET key field
     /// ```
     ///
-    /// Refused: `WRONGTYPE`.
+    /// Fails with `WRONGTYPE` if the key holds another type.
     async fn hget(&self, key: &str, field: &str) -> Result<Option<Bytes>, Error> {
         query(self, "HGET", &[key, field]).await?.value()
     }
 
-    /// Gives all fields of a hash with their values, in no certain order; none if there is no such key.
+    /// Returns all fields and values of a hash in arbitrary order. A missing key counts as empty.
     ///
     /// ```text
     /// HGETALL key
     /// ```
     ///
-    /// Refused: `WRONGTYPE`.
+    /// Fails with `WRONGTYPE` if the key holds another type.
     async fn hgetall(&self, key: &str) -> Result<Vec<(String, Bytes)>, Error> {
         query(self, "HGETALL", &[key]).await?.pairs()
     }
 
-    /// Removes a field of a hash; gives false when it was not there.
+    /// Removes a hash field. Returns `false` if it did not exist.
     ///
     /// ```text
     /// HDEL key field
     /// ```
     ///
-    /// Refused: `WRONGTYPE`.
+    /// Fails with `WRONGTYPE` if the key holds another type.
     async fn hdel(&self, key: &str, field: &str) -> Result<bool, Error> {
         query(self, "HDEL", &[key, field]).await?.flag()
     }
 
-    /// Gives how many fields a hash has.
+    /// Returns the number of fields in a hash.
     ///
     /// ```text
     /// HLEN key
     /// ```
     ///
-    /// Refused: `WRONGTYPE`.
+    /// Fails with `WRONGTYPE` if the key holds another type.
     async fn hlen(&self, key: &str) -> Result<u64, Error> {
         query(self, "HLEN", &[key]).await?.count()
     }
 
-    /// Adds 1 to the number at a key, which counts as 0 when it is missing; gives the sum.
+    /// Increments a counter, treating a missing key as 0. Returns the new value.
     ///
     /// ```text
     /// INCR key
     /// ```
     ///
-    /// Refused: `WRONGTYPE`, `ERR value is not an integer or out of range`, and `ERR increment or decrement would overflow`.
+    /// Fails with `WRONGTYPE`, `ERR value is not an integer or out of range` or
+    /// `ERR increment or decrement would overflow`.
     async fn incr(&self, key: &str) -> Result<i64, Error> {
         query(self, "INCR", &[key]).await?.number()
     }
 
-    /// Takes 1 from the number at a key, as [`Presence::incr`].
+    /// Decrements a counter, treating a missing key as 0. Returns the new value.
     ///
     /// ```text
     /// DECR key
     /// ```
     ///
-    /// Refused: as [`Presence::incr`].
+    /// Fails like [`Presence::incr`].
     async fn decr(&self, key: &str) -> Result<i64, Error> {
         query(self, "DECR", &[key]).await?.number()
     }
 
-    /// Gives how many elements a list has.
+    /// Returns the length of a list.
     ///
     /// ```text
     /// LLEN key
     /// ```
     ///
-    /// Refused: `WRONGTYPE`.
+    /// Fails with `WRONGTYPE` if the key holds another type.
     async fn llen(&self, key: &str) -> Result<u64, Error> {
         query(self, "LLEN", &[key]).await?.count()
     }
 
-    /// Appends elements to the right of a list, one after the other; gives how many it has then.
+    /// Appends elements to a list and returns its new length.
     ///
     /// ```text
     /// RPUSH key element [element …]
     /// ```
     ///
-    /// Refused: `WRONGTYPE`, and no element at all.
+    /// Fails with `WRONGTYPE`, or if `elements` is empty.
     async fn rpush(&self, key: &str, elements: Vec<Bytes>) -> Result<u64, Error> {
         query_with(self, "RPUSH", &[key], elements).await?.count()
     }
 
-    /// Appends elements to the left of a list, one after the other, so that the last one stands first; gives how many it has
-    /// then.
+    /// Prepends elements one by one, so the last ends up first. Returns the list's new length.
     ///
     /// ```text
     /// LPUSH key element [element …]
     /// ```
     ///
-    /// Refused: `WRONGTYPE`, and no element at all.
+    /// Fails with `WRONGTYPE`, or if `elements` is empty.
     async fn lpush(&self, key: &str, elements: Vec<Bytes>) -> Result<u64, Error> {
         query_with(self, "LPUSH", &[key], elements).await?.count()
     }
 
-    /// Takes the right-most element of a list, if there is one.
+    /// Removes and returns the last element of a list, if any.
     ///
     /// ```text
     /// RPOP key
     /// ```
     ///
-    /// Refused: `WRONGTYPE`.
+    /// Fails with `WRONGTYPE` if the key holds another type.
     async fn rpop(&self, key: &str) -> Result<Option<Bytes>, Error> {
         query(self, "RPOP", &[key]).await?.value()
     }
 
-    /// Takes the left-most element of a list, if there is one.
+    /// Removes and returns the first element of a list, if any.
     ///
     /// ```text
     /// LPOP key
     /// ```
     ///
-    /// Refused: `WRONGTYPE`.
+    /// Fails with `WRONGTYPE` if the key holds another type.
     async fn lpop(&self, key: &str) -> Result<Option<Bytes>, Error> {
         query(self, "LPOP", &[key]).await?.value()
     }
 
-    /// Takes the right-most element of the first list that has one, or waits for it, at most `timeout`, or for ever. Gives the
-    /// key and the element. The caller that has waited longest, in any process, is served first; the other calls go on
-    /// meanwhile.
+    /// Pops the last element of the first non-empty list, waiting up to `timeout` (forever if
+    /// `None`). Returns the key and the element. Waiters in all processes are served in FIFO order,
+    /// and do not block other calls.
     ///
     /// ```text
     /// BRPOP key [key …] timeout
     /// ```
     ///
-    /// Refused: `WRONGTYPE`, and no key at all.
+    /// Fails with `WRONGTYPE`, or if `keys` is empty.
     ///
     /// # Cancel safety
-    /// Dropping the future ends the wait. An element that was given at that moment goes back to its list in a cluster; in one
-    /// process and at a Redis it is gone.
+    /// Dropping the future cancels the wait. An element popped at that moment is put back in a
+    /// cluster, but lost with the local and Redis presences.
     async fn brpop(
         &self,
         keys: &[&str],
@@ -418,7 +425,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     }
 }
 
-/// A time-out as Redis reads it, where 0 is for ever and anything shorter than a millisecond is one.
+/// Formats a timeout for Redis: 0 for `None`, otherwise at least one millisecond.
 pub(super) fn timeout_arg(timeout: Option<Duration>) -> String {
     let shortest = Duration::from_millis(1);
     timeout.map_or_else(|| "0".to_owned(), |time| time.max(shortest).as_secs_f64().to_string())

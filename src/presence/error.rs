@@ -6,60 +6,60 @@ use std::time::Duration;
 
 use crate::{command, node, pubsub};
 
-/// Why a call of a presence failed.
+/// An error from a presence call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The command was refused, and a retry would be too. Give up. The text is Redis', code word first.
+    /// The command was rejected, and retrying will not help. The text is the Redis error.
     #[error("{text}")]
     Refused {
         /// `WRONGTYPE Operation against …`, `ERR value is not an integer or out of range`, …
         text: String,
     },
-    /// Surely not done: no node or server accepted it for so long. Retry later.
+    /// No node or server accepted the command in time, so it had no effect. Retry later.
     #[error("{text}; given up after {} ms", waited.as_millis())]
     Unavailable {
-        /// What the last try was told.
+        /// The error of the last attempt.
         text: String,
-        /// How long it was tried.
+        /// The time spent retrying.
         waited: Duration,
     },
-    /// May have been done: it was under way when its process stalled, its deadline passed or its connection broke. Look
-    /// whether it was.
+    /// The command may have taken effect: it was in flight during a stall, a timeout or a
+    /// disconnect. Check before retrying.
     #[error("{text}")]
     Unknown {
-        /// What the last try was told.
+        /// The error of the last attempt.
         text: String,
     },
-    /// A topic or a message that is refused, at a limit that the text names.
+    /// Pub/sub rejected a topic or message. The text names the exceeded limit.
     #[error("{0}")]
     Messages(#[from] pubsub::Error),
-    /// Surely not done: too many calls wait in the [`Queue`](super::Queue). Await some of them.
+    /// The [`Queue`](super::Queue) is full, so the call had no effect. Await earlier calls first.
     #[error("{waiting} calls wait, which is the limit of the queue")]
     QueueFull {
-        /// How many there may be.
+        /// The capacity of the queue.
         waiting: usize,
     },
-    /// Surely not done: the presence is shut down, or its node has stopped.
+    /// The presence is shut down or its node has stopped. The call had no effect.
     #[error("this presence is shut down")]
     ShutDown,
-    /// A reply of a shape that the command never has; the server that gave it is not Redis.
+    /// The reply has the wrong shape for the command, so the server is not Redis-compatible.
     #[error("unexpected reply to {command}: {reply}")]
     Unexpected {
-        /// The command.
+        /// The name of the command.
         command: String,
-        /// What came.
+        /// The reply that was received.
         reply: String,
     },
-    /// A setting that cannot be used. The caller must change it.
+    /// A setting is invalid.
     #[error("{text}")]
     Setting {
-        /// Which one, and why.
+        /// The setting's name and the problem.
         text: String,
     },
 }
 
 impl Error {
-    /// Tells whether the call surely had no effect.
+    /// Returns `true` if the call certainly had no effect.
     #[must_use]
     pub const fn effect_is_none(&self) -> bool {
         match self {
@@ -73,7 +73,7 @@ impl Error {
         }
     }
 
-    /// Takes what a node says, after it was asked for `waited`.
+    /// Converts a node error after retrying for `waited`.
     pub(super) fn from_node(error: &node::Error, waited: Duration) -> Self {
         let text = error.to_string();
         match error {

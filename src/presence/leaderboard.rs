@@ -11,21 +11,21 @@ use super::contract::{query, query_with, timeout_arg, words};
 use super::typed_reply::TypedReply;
 use super::{Asked, Error, Presence};
 
-/// How often the members around one are asked for while it moves.
+/// Attempts that `zaround` makes while the member's rank keeps changing.
 const ATTEMPTS_MAX: usize = 4;
 
-/// A member of a leaderboard where it stands.
+/// A leaderboard entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Standing {
-    /// How many have a higher score, or the same one and a greater name.
+    /// The number of members with a higher score, or an equal score and a greater name.
     pub rank: u64,
-    /// The member.
+    /// The member's name.
     pub member: Bytes,
-    /// Its score.
+    /// The member's score.
     pub score: f64,
 }
 
-/// Members with scores. Every [`Presence`] has it. The name of each call is that of its Redis command.
+/// Sorted-set methods for every [`Presence`], named after their Redis commands.
 ///
 /// ```
 /// use quorate::presence::{Leaderboard, LocalPresence};
@@ -43,35 +43,35 @@ pub struct Standing {
 /// ```
 ///
 /// # Errors
-/// Every call as in [`Presence`]; refused with `WRONGTYPE` when the key holds another type.
+/// See [`Presence`]. Every call fails with `WRONGTYPE` if the key holds another type.
 ///
 /// # Cancel safety
 /// A command whose future is dropped may still take effect.
 #[async_trait]
 pub trait Leaderboard: Presence {
-    /// Gives a member a score, whatever it had; gives true when the member is new.
+    /// Sets a member's score. Returns `true` if the member is new.
     ///
     /// ```text
     /// ZADD key score member
     /// ```
     ///
-    /// Refused: `ERR value is not a valid float` for NaN.
+    /// Fails with `ERR value is not a valid float` for NaN.
     async fn zadd(&self, key: &str, member: Bytes, score: f64) -> Result<bool, Error> {
         query_with(self, "ZADD", &[key, &score.to_string()], [member]).await?.flag()
     }
 
-    /// Adds to the score of a member, which counts as 0 when it is missing; gives the sum.
+    /// Increments a member's score, treating a missing one as 0. Returns the new score.
     ///
     /// ```text
     /// ZINCRBY key by member
     /// ```
     ///
-    /// Refused: `ERR value is not a valid float` for NaN.
+    /// Fails with `ERR value is not a valid float` for NaN.
     async fn zincrby(&self, key: &str, member: Bytes, by: f64) -> Result<f64, Error> {
         query_with(self, "ZINCRBY", &[key, &by.to_string()], [member]).await?.required_score()
     }
 
-    /// Gives the score of a member, if it is there.
+    /// Returns a member's score, if present.
     ///
     /// ```text
     /// ZSCORE key member
@@ -80,7 +80,7 @@ pub trait Leaderboard: Presence {
         query_with(self, "ZSCORE", &[key], [member]).await?.score()
     }
 
-    /// Gives the rank of a member, 0 for the highest score; none if it is not there.
+    /// Returns a member's rank, if present. The highest score has rank 0.
     ///
     /// ```text
     /// ZREVRANK key member
@@ -89,8 +89,8 @@ pub trait Leaderboard: Presence {
         query_with(self, "ZREVRANK", &[key], [member]).await?.rank()
     }
 
-    /// Gives the members from one rank to another, both included, the highest first. The best ten are those from 0 to 9; from -1
-    /// ranks count from the lowest.
+    /// Returns the members with ranks `start..=stop`, highest score first: 0 to 9 is the top ten.
+    /// Negative ranks count from the lowest score.
     ///
     /// ```text
     /// ZREVRANGE key start stop WITHSCORES
@@ -105,14 +105,15 @@ pub trait Leaderboard: Presence {
         query(self, "ZREVRANGE", &[key, &start, &stop, "WITHSCORES"]).await?.scored()
     }
 
-    /// Gives a member with those around it, up to `reach` on each side, the highest first; none if it is not there.
+    /// Returns a member and up to `reach` neighbours on each side, highest first. Empty if the
+    /// member is missing.
     ///
     /// ```text
     /// ZREVRANK key member
     /// ZREVRANGE key rank-reach rank+reach WITHSCORES
     /// ```
     ///
-    /// All ranks are of one moment. In a leaderboard that changes all the time, the member may stand off the middle.
+    /// All ranks come from one snapshot. If scores change constantly, the member may be off-centre.
     async fn zaround(&self, key: &str, member: Bytes, reach: u32) -> Result<Vec<Standing>, Error> {
         let mut rank = self.zrevrank(key, member.clone()).await?;
         for attempt in 1.. {
@@ -137,18 +138,18 @@ pub trait Leaderboard: Presence {
         Ok(Vec::new())
     }
 
-    /// Removes members; gives how many were there.
+    /// Removes members and returns how many were present.
     ///
     /// ```text
     /// ZREM key member [member …]
     /// ```
     ///
-    /// Refused: no member at all.
+    /// Fails if `members` is empty.
     async fn zrem(&self, key: &str, members: Vec<Bytes>) -> Result<u64, Error> {
         query_with(self, "ZREM", &[key], members).await?.count()
     }
 
-    /// Gives how many members there are.
+    /// Returns the number of members.
     ///
     /// ```text
     /// ZCARD key
@@ -157,15 +158,15 @@ pub trait Leaderboard: Presence {
         query(self, "ZCARD", &[key]).await?.count()
     }
 
-    /// Takes the member with the lowest score off the first key that has one, or waits for it, at most `timeout`, or for ever.
-    /// Gives the key, the member and its score. Who waits longest is served first, in any process. A queue of players whose scores
-    /// are the times at which they came gives the one that came first.
+    /// Pops the lowest-scored member of the first non-empty key, waiting up to `timeout` (forever
+    /// if `None`). Returns the key, member and score. Waiters in all processes are served in FIFO
+    /// order. With arrival times as scores, this yields the player who has waited longest.
     ///
     /// ```text
     /// BZPOPMIN key [key …] timeout
     /// ```
     ///
-    /// Refused: no key at all.
+    /// Fails if `keys` is empty.
     ///
     /// # Cancel safety
     /// As [`Presence::brpop`].

@@ -1,7 +1,7 @@
 //! The topics and listeners of all subscriptions of one presence.
 //!
-//! Each listener has its queue in `pubsub`. Invariant: the message source is told when a topic gets
-//! its first listener and loses its last, in the order of these events.
+//! Each listener has its queue in `pubsub`. Invariant: the upstream is notified, in order, when a
+//! topic gains a listener and when it loses its last.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,16 +16,17 @@ use tokio::sync::watch;
 use super::{Delivery, Error, Subscription};
 use crate::pubsub::{Kind, Policy, PubSub, QueueLimits, Subscriber, Subscription as Local};
 
-/// Where messages come from.
+/// The source of a presence's messages.
 pub(super) trait Upstream: std::fmt::Debug + Send + Sync {
-    /// A topic has one listener more. The future resolves when every later publish is delivered to it. Must not wait before.
+    /// Called for each new listener; must not block. The future resolves once all later messages
+    /// will be delivered.
     fn subscribe(&self, topic: &Bytes, local: Local) -> BoxFuture<'static, Result<(), Error>>;
 
-    /// A topic has no listener any more.
+    /// Called when a topic loses its last listener.
     fn unsubscribe(&self, topic: &Bytes);
 }
 
-/// Messages come from this process alone.
+/// An upstream for messages published in this process only.
 #[derive(Debug)]
 pub(super) struct LocalUpstream;
 
@@ -43,7 +44,7 @@ pub(super) struct Listener {
     id: u64,
     subscriber: Subscriber,
     ends_when_unsubscribed: AtomicBool,
-    /// No more messages will come.
+    /// Set when no more messages will arrive.
     ended: watch::Sender<bool>,
 }
 
@@ -53,7 +54,7 @@ struct Table {
     /// Invariant: no topic is without a listener.
     topics: BTreeMap<Bytes, BTreeMap<u64, Weak<Listener>>>,
     listeners: BTreeMap<u64, Weak<Listener>>,
-    /// How many listeners a topic may have before a warning; 0 for any number.
+    /// Listeners per topic above which a warning is logged; 0 disables it.
     max_listeners: usize,
     is_closed: bool,
 }
@@ -76,7 +77,6 @@ impl Listeners {
         Arc::new(Self { pubsub, limits, upstream, table: Mutex::default() })
     }
 
-    /// Tells whether it was shut.
     pub(super) fn is_closed(&self) -> bool {
         self.table.lock().is_closed
     }
@@ -85,7 +85,7 @@ impl Listeners {
         self.table.lock().max_listeners = limit;
     }
 
-    /// Opens a subscription to nothing yet.
+    /// Creates a subscription with no topics.
     pub(super) fn listen(self: &Arc<Self>) -> Subscription {
         let subscriber = self.pubsub.subscriber_with(self.limits);
         let mut table = self.table.lock();
@@ -131,18 +131,17 @@ impl Listeners {
         was_subscribed
     }
 
-    /// Forgets a subscription that is dropped.
+    /// Unregisters a dropped subscription.
     pub(super) fn forget(&self, listener: &Listener) {
         let mut table = self.table.lock();
         table.listeners.remove(&listener.id);
         for topic in listener.topics() {
-            // The rest of its name in the tables goes with the subscriber.
             let _was_subscribed = listener.subscriber.unsubscribe(Kind::Channel, &topic);
             self.detach(&mut table, listener, &topic);
         }
     }
 
-    /// Ends what listens to `topic`.
+    /// Unsubscribes all listeners from `topic`.
     pub(super) fn unsubscribe(&self, topic: &str) {
         let mut table = self.table.lock();
         let Some((topic, listeners)) = table.topics.remove_entry(topic.as_bytes()) else {
@@ -157,7 +156,7 @@ impl Listeners {
         self.upstream.unsubscribe(&topic);
     }
 
-    /// Ends everything, for ever.
+    /// Ends all current and future subscriptions.
     pub(super) fn close(&self) {
         let mut table = self.table.lock();
         table.is_closed = true;
@@ -195,7 +194,7 @@ impl Listener {
     }
 
     pub(super) fn try_next(&self) -> Option<Delivery> {
-        // When the node has stopped, nothing is there any more.
+        // An error means that the node has stopped, so there are no more messages.
         self.subscriber.try_receive().ok().flatten().map(Delivery::from)
     }
 
@@ -210,7 +209,7 @@ impl Listener {
             }
             tokio::select! {
                 received = self.subscriber.receive() => return received.ok().map(Delivery::from),
-                // What came before the end is taken first.
+                // Loop again to drain queued messages before reporting the end.
                 _ended = ended.changed() => {}
             }
         }
@@ -218,7 +217,7 @@ impl Listener {
 
     pub(super) fn take_more(&self, first: Delivery, bytes_max: u64) -> Vec<Delivery> {
         let mut more = Vec::new();
-        // When the node has stopped, nothing is there any more.
+        // An error means that the node has stopped, so there are no more messages.
         let _ended = self.subscriber.try_receive_many(&mut more, bytes_max);
         std::iter::once(first).chain(more.into_iter().map(Delivery::from)).collect()
     }

@@ -19,7 +19,7 @@ use crate::keyspace::Limits;
 use crate::pubsub::{self, Kind, PubSub, QueueLimits};
 use crate::time::Clock;
 
-/// A presence within one process, for tests and games that need no second one. Cheap to clone; all clones are the same.
+/// An in-process presence, for tests and single-process games. Clones are cheap and share state.
 ///
 /// ```
 /// use quorate::presence::{LocalPresence, Presence};
@@ -44,7 +44,7 @@ struct Inner {
     listeners: Arc<Listeners>,
 }
 
-/// Ends a wait that no caller waits for any more.
+/// Cancels a blocking command on drop.
 struct WaitGuard<'a>(&'a Inner, WaitId);
 
 impl Drop for WaitGuard<'_> {
@@ -55,7 +55,7 @@ impl Drop for WaitGuard<'_> {
 }
 
 impl LocalPresence {
-    /// Makes an empty presence whose keys expire by `clock`.
+    /// Creates an empty presence that uses `clock` for expiry.
     #[must_use]
     pub fn new(clock: Clock) -> Self {
         let pubsub = PubSub::local(pubsub::Config::default());
@@ -111,6 +111,7 @@ impl Presence for LocalPresence {
             Some(time) => match timeout(time, &mut served).await {
                 Ok(reply) => reply,
                 Err(_elapsed) => {
+                    // Cancelling sends the timeout reply, unless an element arrived first.
                     drop(waiter);
                     served.await
                 }

@@ -14,20 +14,17 @@ use crate::ids::{NodeId, Placement, SessionId, WaitId};
 use crate::keyspace::{Event, Keyspace, Limits};
 use crate::time::{DRIFT_TOLERANCE, Reading, Timestamp, UnixOffset};
 
-/// What came of a command that may wait.
+/// The result of starting a blocking command.
 #[derive(Debug)]
 pub(super) enum BlockingOutcome {
-    /// It was answered at once.
     Ready(Reply),
-    /// It waits.
     Blocked(WaitId, oneshot::Receiver<Reply>),
 }
 
-/// The state of one process.
 #[derive(Debug)]
 pub(super) struct State {
     keyspace: Keyspace,
-    /// What the clocks said when it was made.
+    /// The clock reading at creation.
     created_at: Reading,
     index: u64,
     session: SessionId,
@@ -47,7 +44,6 @@ impl State {
         state
     }
 
-    /// Does what is asked, or reads it.
     pub(super) fn execute(&mut self, clocks: Reading, request: Request) -> Reply {
         let now = self.advance_clock(clocks);
         if !request.is_write() {
@@ -56,7 +52,6 @@ impl State {
         self.write(now, request)
     }
 
-    /// Does what may have to wait.
     pub(super) fn wait(&mut self, clocks: Reading, operation: Operation) -> BlockingOutcome {
         let now = self.advance_clock(clocks);
         let reply = self.write(now, Request::One(operation));
@@ -68,7 +63,7 @@ impl State {
         BlockingOutcome::Blocked(wait, waiting)
     }
 
-    /// Ends a wait, if it is still there, as if its time had run out.
+    /// Ends a pending wait as if it had timed out.
     pub(super) fn end_wait(&mut self, clocks: Reading, wait: WaitId) {
         if self.blocked.contains_key(&wait) {
             let now = self.advance_clock(clocks);
@@ -95,7 +90,7 @@ impl State {
         }
     }
 
-    /// Moves the state's clock by the time that has gone by, tells it of a wall clock that was set, and removes what is due.
+    /// Advances the keyspace's clock, records any wall-clock jump, and removes expired keys.
     fn advance_clock(&mut self, clocks: Reading) -> Timestamp {
         let passed = clocks.steady.saturating_sub(self.created_at.steady);
         let now = self.created_at.unix.saturating_add(passed);
@@ -108,7 +103,7 @@ impl State {
         now
     }
 
-    /// Removes what is due, all of it.
+    /// Removes all expired keys.
     fn expire(&mut self, now: Timestamp) {
         while self.keyspace.next_deadline().is_some_and(|deadline| deadline <= now) {
             self.apply(now, Action::Tick);
@@ -120,7 +115,7 @@ impl State {
         let outcome = self.keyspace.apply(self.index, &Entry { at, action });
         for (wait, reply) in outcome.served {
             if let Some(served) = self.blocked.remove(&wait) {
-                // Who does not wait any more needs no element.
+                // The caller may have stopped waiting.
                 let _gone = served.send(reply);
             }
         }

@@ -1,8 +1,8 @@
 //! The presence of game servers: shared state, messages, and the listing of game rooms.
 //!
-//! Has [`Presence`], its subscriptions and the matchmaking [`driver`]. Each is implemented in one
-//! process, over a [`Node`](crate::node::Node), and against a Redis server. Invariant: the
-//! implementations give the same replies as Redis, so switching takes one line.
+//! Provides [`Presence`], its subscriptions and the matchmaking [`driver`]. Each has three
+//! implementations: in-process, on a [`Node`](crate::node::Node), and against a Redis server. All
+//! reply as Redis does, so switching takes one line.
 
 mod budget;
 mod cluster;

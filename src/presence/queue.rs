@@ -16,18 +16,17 @@ use super::budget::Running;
 use super::{Asked, Error, Presence};
 use crate::command::Reply;
 
-/// The most calls that go to the presence together.
 const BATCH_LEN_MAX: usize = 1024;
 
-/// The most bytes of them, unless one alone is larger: they shall fit one log entry.
+/// Keeps a batch within one log entry. A larger call is sent alone.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
 
-/// Calls that were made further apart do not go together: each of them has its own time in which it is to be answered.
+/// Calls submitted further apart are not batched, because a batch shares one deadline.
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
 
 type ReplySender<T> = oneshot::Sender<Result<T, Error>>;
 
-/// What is done when its turn comes.
+/// Runs when it reaches the front of the queue.
 type Callback = Box<dyn FnOnce(&Arc<dyn Presence>) + Send>;
 
 enum Job {
@@ -38,7 +37,7 @@ enum Job {
 
 impl Job {
     fn refuse(self, error: Error) {
-        // Who does not wait any more needs no answer.
+        // The caller may have stopped waiting.
         match self {
             Self::Execute(_, reply_tx, _) => drop(reply_tx.send(Err(error))),
             Self::Publish(_, _, reply_tx) | Self::Run(_, reply_tx) => {
@@ -48,12 +47,12 @@ impl Job {
     }
 }
 
-/// A presence that may not be there yet.
+/// `None` until the presence has started or failed to start.
 type StartResult = Option<Result<Arc<dyn Presence>, Error>>;
 
-/// Calls in the order in which they were made: each takes its place when it is made and not when its future is polled, and works
-/// before the presence is there. Calls that wait together go to the presence together, so that under load many
-/// share a log entry. Cheap to clone; all clones are the same.
+/// Runs presence calls in submission order, whenever their futures are polled. Accepts calls before
+/// the presence has started. Queued calls are batched, so under load many share one log entry.
+/// Clones are cheap and share the queue.
 #[derive(Clone)]
 pub struct Queue {
     outbox: mpsc::Sender<Job>,
@@ -62,8 +61,9 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Makes a queue of at most `most` calls before a presence that `starting` will give, and the work that serves it, which is
-    /// to be spawned. It ends when all clones of the queue are dropped. When starting fails, every call fails so.
+    /// Creates a queue of up to `capacity` calls for the presence that `starting` yields. Also
+    /// returns the worker future, which must be spawned and ends when all clones are dropped. If
+    /// `starting` fails, every call fails with its error.
     pub fn new(
         capacity: usize,
         starting: impl Future<Output = Result<Arc<dyn Presence>, Error>> + Send + 'static,
@@ -78,22 +78,22 @@ impl Queue {
         (Self { outbox, presence, capacity }, work)
     }
 
-    /// Asks a command. It has its place in the order when this returns; the future gives the reply and may be dropped.
+    /// Enqueues a command immediately. The future yields the reply and may be dropped.
     pub fn submit(&self, call: Asked) -> BoxFuture<'static, Result<Reply, Error>> {
         let (reply_tx, reply) = oneshot::channel();
         self.push(Job::Execute(call, reply_tx, Instant::now()));
         await_reply(reply)
     }
 
-    /// Publishes, behind the effect of everything that was submitted before.
+    /// Publishes after all earlier calls have taken effect.
     pub fn publish(&self, topic: String, payload: Bytes) -> BoxFuture<'static, Result<(), Error>> {
         let (reply_tx, published) = oneshot::channel();
         self.push(Job::Publish(topic, payload, reply_tx));
         await_reply(published)
     }
 
-    /// Does something with the presence when everything that was submitted before has been answered; it must not wait. With
-    /// an empty `act`, the future tells when that is so.
+    /// Runs `callback`, which must not block, after all earlier calls are answered. An empty
+    /// callback acts as a flush.
     pub fn turn(
         &self,
         callback: impl FnOnce(&Arc<dyn Presence>) + Send + 'static,
@@ -103,13 +103,13 @@ impl Queue {
         await_reply(ended)
     }
 
-    /// Asks a command that waits, as [`Presence::wait`]: outside the order, as on a connection of its own.
+    /// Runs a blocking command like [`Presence::wait`], bypassing the queue.
     pub fn wait(&self, words: Vec<Bytes>) -> BoxFuture<'static, Result<Reply, Error>> {
         let presence = self.presence();
         async move { presence.await?.wait(words).await }.boxed()
     }
 
-    /// Waits for the presence.
+    /// Waits until the presence has started.
     pub fn presence(&self) -> BoxFuture<'static, Result<Arc<dyn Presence>, Error>> {
         let mut presence = self.presence.clone();
         async move {
@@ -167,7 +167,7 @@ async fn serve(started: Result<Arc<dyn Presence>, Error>, mut inbox: mpsc::Recei
                 next_job = execute_batch(presence, &mut inbox, &mut running, first).await;
             }
             Job::Publish(topic, payload, reply_tx) => {
-                // Who does not wait any more needs no answer, here and below.
+                // Send errors are ignored: the caller may have stopped waiting.
                 let _gone = reply_tx.send(presence.publish(&topic, payload).await);
             }
             Job::Run(callback, reply_tx) => {
@@ -178,7 +178,8 @@ async fn serve(started: Result<Arc<dyn Presence>, Error>, mut inbox: mpsc::Recei
     }
 }
 
-/// Asks a command and those that wait behind it; gives what is next in the order and no command.
+/// Executes `first` together with the commands queued behind it. Returns a job that was dequeued
+/// but did not fit.
 async fn execute_batch(
     presence: &Arc<dyn Presence>,
     inbox: &mut mpsc::Receiver<Job>,

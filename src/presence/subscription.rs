@@ -12,8 +12,8 @@ use super::Error;
 use super::listeners::{Listener, Listeners};
 use crate::pubsub;
 
-/// Listens to one topic or to several, with a bounded queue of its own: at its limit the oldest messages are dropped, and the
-/// owner is told how many. Dropped, it listens to nothing any more.
+/// A subscription to one or more topics. When its bounded queue is full, the oldest messages are
+/// dropped and the loss is reported. Unsubscribes on drop.
 #[derive(Debug)]
 #[must_use = "it listens only as long as it is held"]
 pub struct Subscription {
@@ -21,38 +21,38 @@ pub struct Subscription {
     listener: Arc<Listener>,
 }
 
-/// A message, as a subscriber gets it. Cheap to clone: all subscribers of a process share its payload.
+/// A received message. Cheap to clone: all subscribers in a process share the payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     /// Invariant: UTF-8, since only text was subscribed to.
     topic: Bytes,
-    /// What was published.
+    /// The published bytes.
     pub payload: Bytes,
 }
 
 impl Message {
-    /// Gives the topic it was published to.
+    /// Returns the topic to which the message was published.
     #[must_use]
     pub fn topic(&self) -> &str {
         std::str::from_utf8(&self.topic).unwrap_or_default()
     }
 }
 
-/// What a subscriber gets.
+/// An item received from a [`Subscription`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Delivery {
     /// A message.
     Message(Message),
-    /// Messages are missing, because a connection broke or this subscriber was too slow. They may belong before, between
-    /// or behind those that wait already, and to topics of others.
+    /// Messages were lost because a connection broke or the subscriber was too slow. The gap may
+    /// lie anywhere among the queued messages, and may concern other topics.
     Lost {
-        /// How many, if the count is known.
+        /// The number of lost messages, if known.
         count: Option<u64>,
     },
 }
 
 impl Delivery {
-    /// Gives the message, if it is one.
+    /// Returns the message, or `None` for a loss notice.
     #[must_use]
     pub fn message(self) -> Option<Message> {
         match self {
@@ -61,7 +61,7 @@ impl Delivery {
         }
     }
 
-    /// Gives the payload of the message, if it is one.
+    /// Returns the payload, or `None` for a loss notice.
     #[must_use]
     pub fn payload(self) -> Option<Bytes> {
         self.message().map(|message| message.payload)
@@ -84,35 +84,37 @@ impl Subscription {
         Self { listeners, listener }
     }
 
-    /// Makes it end with its last topic.
+    /// Makes the subscription end when its topic is unsubscribed.
     pub(super) fn single_topic(self) -> Self {
         self.listener.end_when_unsubscribed();
         self
     }
 
-    /// Listens to another topic too. What this process publishes from now on is delivered; once the future has resolved, what
-    /// any process publishes is. The future may be dropped: the topic stays added. Adding a topic again changes nothing.
+    /// Adds a topic; idempotent. Takes effect at once for this process's messages, and for all
+    /// processes when the future resolves. Dropping the future does not remove the topic.
     ///
     /// # Errors
-    /// [`Error::Messages`] at a limit, [`Error::Unavailable`] when it did not come into effect for long, and
+    /// Fails with [`Error::Messages`] at a limit, [`Error::Unavailable`] on timeout, or
     /// [`Error::ShutDown`].
     pub fn add(&self, topic: &str) -> BoxFuture<'static, Result<(), Error>> {
         self.listeners.add(&self.listener, topic)
     }
 
-    /// Listens to a topic no more; gives false when it did not. What came before can still be taken.
+    /// Removes a topic. Returns `false` if it was not subscribed. Queued messages can still be
+    /// received.
     pub fn remove(&self, topic: &str) -> bool {
         self.listeners.remove(&self.listener, topic)
     }
 
-    /// Gives the topics, in no certain order.
+    /// Returns the topics in arbitrary order.
     #[must_use]
     pub fn topics(&self) -> Vec<String> {
         self.listener.topics().iter().map(super::typed_reply::text).collect()
     }
 
-    /// Waits for the next message, or for the news that some are missing; `None` once it has ended: its presence was shut
-    /// down, its node has stopped, or [`Presence::unsubscribe`](super::Presence::unsubscribe) took its only topic.
+    /// Waits for the next message or loss notice. Returns `None` once the presence is shut down,
+    /// the node has stopped, or [`Presence::unsubscribe`](super::Presence::unsubscribe) has removed
+    /// the only topic.
     ///
     /// # Cancel safety
     /// Safe: a message is taken only when it is returned.
@@ -120,13 +122,14 @@ impl Subscription {
         self.listener.next().await
     }
 
-    /// Takes the next message, or the news that some are missing, if it is there.
+    /// Returns the next message or loss notice without waiting.
     #[must_use]
     pub fn try_next(&self) -> Option<Delivery> {
         self.listener.try_next()
     }
 
-    /// Waits as [`Subscription::next`] and takes what else is there, until it weighs about `bytes_max`. Empty once it has ended.
+    /// Like [`Subscription::next`], but also takes queued deliveries up to about `bytes_max`.
+    /// Returns an empty batch once the subscription has ended.
     ///
     /// # Cancel safety
     /// Safe.

@@ -1,7 +1,6 @@
 //! Converts replies to the values that a presence returns.
 //!
-//! Pure. Invariant: an error reply becomes [`Error::Refused`] with its text, and a reply of the
-//! wrong shape becomes [`Error::Unexpected`].
+//! An error reply becomes [`Error::Refused`], and a reply of the wrong shape [`Error::Unexpected`].
 
 use bytes::Bytes;
 
@@ -9,7 +8,7 @@ use super::Error;
 use crate::command::Reply;
 use crate::command::score::parse_score;
 
-/// What a command replied.
+/// A successful reply, with conversions to Rust types.
 #[derive(Debug)]
 pub(super) struct TypedReply {
     command: &'static str,
@@ -17,7 +16,6 @@ pub(super) struct TypedReply {
 }
 
 impl TypedReply {
-    /// Takes the reply to `command`.
     pub(super) fn new(command: &'static str, reply: Reply) -> Result<Self, Error> {
         if let Reply::Error(error) = reply {
             return Err(error.into());
@@ -25,12 +23,10 @@ impl TypedReply {
         Ok(Self { command, reply })
     }
 
-    /// A number.
     pub(super) fn number(self) -> Result<i64, Error> {
         if let Reply::Integer(number) = self.reply { Ok(number) } else { self.unexpected() }
     }
 
-    /// How many.
     pub(super) fn count(self) -> Result<u64, Error> {
         let command = self.command;
         let number = self.number()?;
@@ -38,18 +34,17 @@ impl TypedReply {
         u64::try_from(number).or_else(|_| Self { command, reply }.unexpected())
     }
 
-    /// Whether at least one was concerned.
+    /// Returns `true` for a positive integer.
     pub(super) fn flag(self) -> Result<bool, Error> {
         Ok(self.number()? > 0)
     }
 
-    /// That it is done.
+    /// Expects `OK`.
     pub(super) fn ok(self) -> Result<(), Error> {
         let is_done = matches!(self.reply, Reply::Ok | Reply::Status("OK"));
         if is_done { Ok(()) } else { self.unexpected() }
     }
 
-    /// A value, if there is one.
     pub(super) fn value(self) -> Result<Option<Bytes>, Error> {
         if let Reply::Bulk(value) = self.reply {
             return Ok(Some(value));
@@ -73,21 +68,19 @@ impl TypedReply {
         self.unexpected()
     }
 
-    /// Values in their order.
     pub(super) fn values(self) -> Result<Vec<Bytes>, Error> {
         let command = self.command;
         let values = self.items()?.into_iter().map(|item| Self::new(command, item)?.value());
         values.filter_map(Result::transpose).collect()
     }
 
-    /// Fields and their values.
     pub(super) fn pairs(self) -> Result<Vec<(String, Bytes)>, Error> {
         let values = self.values()?;
         let (pairs, _) = values.as_chunks::<2>();
         Ok(pairs.iter().map(|[field, value]| (text(field), value.clone())).collect())
     }
 
-    /// A score, if there is one: a double, or its text from a Redis that speaks RESP2.
+    /// Returns an optional score, which RESP2 sends as text.
     pub(super) fn score(self) -> Result<Option<f64>, Error> {
         if let Reply::Double(score) = self.reply {
             return Ok(Some(score));
@@ -100,18 +93,16 @@ impl TypedReply {
         }
     }
 
-    /// A score that there must be.
     pub(super) fn required_score(self) -> Result<f64, Error> {
         let command = self.command;
         self.score()?.map_or_else(|| Self { command, reply: Reply::Nil }.unexpected(), Ok)
     }
 
-    /// A rank, if there is one.
     pub(super) fn rank(self) -> Result<Option<u64>, Error> {
         if matches!(self.reply, Reply::Nil) { Ok(None) } else { self.count().map(Some) }
     }
 
-    /// Members and their scores, in turn or in pairs.
+    /// Returns members with their scores, from a flat or a nested array.
     pub(super) fn scored(self) -> Result<Vec<(Bytes, f64)>, Error> {
         let command = self.command;
         let items = self.items()?.into_iter();
@@ -125,7 +116,7 @@ impl TypedReply {
         Ok(pairs)
     }
 
-    /// What a blocking pop of sorted sets gave: the key, the member and its score.
+    /// Returns the key, member and score of a blocking sorted-set pop.
     pub(super) fn popped(self) -> Result<Option<(String, Bytes, f64)>, Error> {
         let mut parts = self.split()?.into_iter();
         let (Some(key), Some(member), Some(score)) = (parts.next(), parts.next(), parts.next())
@@ -136,7 +127,7 @@ impl TypedReply {
         Ok(key.zip(member).zip(score).map(|((key, member), score)| (text(&key), member, score)))
     }
 
-    /// The replies of the commands of a transaction, unless one was refused.
+    /// Splits an array into its replies. Fails if any is an error.
     pub(super) fn split(self) -> Result<Vec<Self>, Error> {
         let command = self.command;
         self.items()?.into_iter().map(|item| Self::new(command, item)).collect()
@@ -159,7 +150,7 @@ impl TypedReply {
     }
 }
 
-/// A name as text; what is not UTF-8 there is replaced, as it is by clients of Redis that have no bytes.
+/// Decodes a name lossily, as string-only Redis clients do.
 pub(super) fn text(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

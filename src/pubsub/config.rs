@@ -1,90 +1,92 @@
 //! The settings of pub/sub on this node.
-//!
-//! Invariant: each limit is enforced where its key says, with an error or a counter that names it.
 
 use std::time::Duration;
 
 use bytesize::ByteSize;
 use serde::{Deserialize, Serialize};
 
-/// How this node publishes and listens.
+/// Pub/sub limits and timeouts of this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// The most bytes that a channel's name and a payload may have together. Default 16 MiB. Raised: one message takes
-    /// more memory on every node, and the transport's `frame_max.publish` must hold it and some more. Lowered: larger
-    /// messages are refused with both numbers.
+    /// Maximum size of a message's channel name plus payload. Default 16 MiB. A higher value lets a
+    /// message use more memory on every node, and must fit the transport's `frame_max.publish` with
+    /// some overhead. Larger messages are rejected.
     pub message_max: ByteSize,
-    /// The most bytes of a channel's name or of a pattern. Default 8 KiB; more than 512 KiB counts as 512 KiB. Raised: a
-    /// client can claim more memory by subscribing, and more time: a pattern made to be slow takes some milliseconds with
-    /// each channel of 8 KiB, and four times that for twice the length. Lowered: longer names are refused with both numbers.
+    /// Maximum length of a channel name or pattern. Default 8 KiB, capped at 512 KiB. A higher
+    /// value lets a client use more memory and CPU: a pathological pattern takes a few milliseconds
+    /// per 8 KiB channel name, growing quadratically with the length. Longer names are rejected.
     pub name_max: ByteSize,
-    /// How many channels and patterns one subscriber may listen to. Default 65,536. Raised: one client can claim more
-    /// memory. Lowered: more of them are refused with both numbers.
+    /// Maximum number of subscriptions per subscriber, which bounds its memory. Default 65,536.
     pub subscriptions_per_subscriber_max: usize,
-    /// How many subscriptions all subscribers of this node may have together; and how many responders it may have. Default
-    /// 1,048,576. Raised: more memory. Lowered: more of them are refused with both numbers.
+    /// Maximum number of subscriptions on this node, and separately of responders. Default
+    /// 1,048,576. A higher value allows more memory use.
     pub subscriptions_max: usize,
-    /// How far a subscriber of this node may fall behind unless its port sets other limits.
+    /// Default queue limits of a subscriber. A port may override them.
     pub subscriber: QueueLimits,
-    /// How many bytes may wait for one peer. Default 32 MiB. Raised: a slow or unreachable peer holds more memory here
-    /// and loses later. Lowered: it loses earlier. What is lost is counted in the peer stream's report.
+    /// Maximum bytes queued for one peer. Default 32 MiB. Further messages are dropped and counted
+    /// in the peer stream's report. A higher value lets a slow or unreachable peer tie up more
+    /// memory.
     pub outbox_max: ByteSize,
-    /// How many requests of this node may wait for replies at once. Default 65,536. Raised: more memory when responders are
-    /// slow. Lowered: more of them are refused with both numbers.
+    /// Maximum number of this node's requests in flight. Default 65,536. Further requests are
+    /// rejected. A higher value uses more memory when responders are slow.
     pub requests_max: usize,
-    /// How many bytes these may have together. Default 64 MiB; a single one is never too large. Raised and lowered: as
-    /// `requests_max`.
+    /// Maximum total size of the requests in flight. Default 64 MiB. A lone request may exceed it.
     pub requests_bytes_max: ByteSize,
-    /// How many requests one responder may have that it has not replied to. Default 4,096. Raised: a slow responder holds
-    /// more memory, and its requests wait longer. Lowered: more of them are refused as busy, with both numbers.
+    /// Maximum number of unanswered requests per responder. Default 4,096. Further requests are
+    /// rejected as busy. With a higher value, a slow responder uses more memory and adds more
+    /// delay.
     pub responder_requests_max: usize,
-    /// How many bytes these may have together. Default 32 MiB; a single one is never too large. Raised and lowered: as
-    /// `responder_requests_max`.
+    /// Maximum total size of a responder's unanswered requests. Default 32 MiB. A lone request may
+    /// exceed it.
     pub responder_bytes_max: ByteSize,
-    /// After how many messages from one node to a channel that no subscriber here listens to, that node is told to send it
-    /// no more. Default 8; 0 for never. Raised: more is sent in vain. Lowered: channels used a few times are pruned too,
-    /// which costs a message each, and a round trip when a client subscribes to them.
+    /// Number of messages from one node to a channel without local subscribers after which that
+    /// node is told to stop sending it (a prune). Default 8; 0 disables pruning. A higher value
+    /// wastes more traffic. A lower value also prunes rarely used channels, which costs one message
+    /// each and a round trip on the next subscribe.
     pub prune_after: u32,
-    /// How many channels, counted once for each other node, this node notes as not to be sent to it, and as many that
-    /// others have told it not to send. Default 65,536. Raised: up to about 200 bytes and the name for each, twice, and longer
-    /// pauses when a link comes back. Lowered: what has no space is sent in vain.
+    /// Maximum number of prunes, one per channel and peer, in each direction. Default 65,536. Each
+    /// takes up to about 200 bytes plus the name, and more prunes lengthen the pause on a
+    /// reconnect. Channels beyond the limit are sent even if unwanted.
     pub prunes_max: usize,
-    /// How many bytes the names of these may have, in either role. Default 16 MiB. Raised and lowered: as `prunes_max`.
+    /// Maximum total size of the pruned channel names, in each direction. Default 16 MiB.
     pub prunes_bytes_max: ByteSize,
-    /// How long another node may take to acknowledge that it sends a channel again that it was told not to send, before the
-    /// link to it is taken for broken; at most twice as long. Default 5 s. Raised: a node that hangs holds up subscribers
-    /// longer. Lowered: a slow network breaks links, and messages are lost.
+    /// Timeout for a peer to confirm that it has resumed a pruned channel (a graft), after which
+    /// its stream is dropped. Default 5 s; detection may take twice that. A higher value lets a
+    /// hung node block subscribers longer. A lower value drops streams and messages on a slow
+    /// network.
     #[serde(with = "crate::time::duration_text")]
     pub graft_timeout: Duration,
-    /// How long a publisher or a question waits for the count of a peer whose link is alive. Default 5 s. A link that breaks ends
-    /// the wait at once, and a silent one as soon as the transport gives it up (`transport.idle_timeout`). Raised: a peer that
-    /// hangs holds up publishers longer, once. Lowered: a busy peer's receivers are missing from the count.
+    /// How long a publish or query waits for a connected peer's count. Default 5 s. The wait also
+    /// ends when the link breaks or hits `transport.idle_timeout`. A higher value lets a hung peer
+    /// delay publishers longer, once. A lower value leaves busy peers out of the count.
     #[serde(with = "crate::time::duration_text")]
     pub count_timeout: Duration,
-    /// How long a message to a causal subscriber waits for this node's state, from its arrival. Default 1 s. Raised: messages
-    /// come later from a node whose state is behind. Lowered: more of them come before the state, and are marked so.
+    /// How long after its arrival a message for a causal subscriber waits for this node's state to
+    /// catch up. Default 1 s. A higher value delays messages longer on a lagging node. A lower
+    /// value delivers more messages early, marked as ahead.
     #[serde(with = "crate::time::duration_text")]
     pub causal_wait_max: Duration,
-    /// How long a joining node waits until a member's peer stream to it is up. Default 5 s. Raised: a member that hangs holds up
-    /// the start longer. Lowered: a slow network fails the start.
+    /// How long a joining node waits for a member's peer stream. Default 5 s. A higher value lets a
+    /// hung member delay startup longer. A lower value fails startup on a slow network.
     #[serde(with = "crate::time::duration_text")]
     pub attach_timeout: Duration,
-    /// How long after a peer stream broke it is dialled again, at first; each failure doubles it. Default 20 ms. Raised: more is
-    /// queued meanwhile. Lowered: more dials to a peer that is gone.
+    /// Initial delay before redialling a broken peer stream, doubled on each failure. Default 20
+    /// ms. A higher value queues more messages meanwhile. A lower value dials dead peers more
+    /// often.
     #[serde(with = "crate::time::duration_text")]
     pub redial_min: Duration,
-    /// The longest pause between two dials. Default 1 s. Raised: a healed link is noticed later. Lowered: more dials to a
-    /// peer that is gone.
+    /// Maximum delay between redials. Default 1 s. A higher value notices a recovered link later. A
+    /// lower value dials dead peers more often.
     #[serde(with = "crate::time::duration_text")]
     pub redial_max: Duration,
 }
 
-/// What a name may have at most, so that lists of names fit frames whatever the configuration says.
+/// Hard cap on `name_max`, so that lists of names always fit in frames.
 const NAME_MAX_CAP: u64 = 512 * 1024;
 
 impl Config {
-    /// Gives the most bytes of a name.
+    /// Returns the effective maximum name length in bytes.
     pub(super) fn name_limit(&self) -> u64 {
         self.name_max.as_u64().min(NAME_MAX_CAP)
     }
@@ -116,40 +118,41 @@ impl Default for Config {
     }
 }
 
-/// What becomes of a subscription's messages when its subscriber does not keep up.
+/// How a subscription's messages are handled when the subscriber falls behind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Policy {
-    /// None is dropped: the subscriber ends with [`Error::Overflow`](super::Error::Overflow) at its limits, as a Redis
-    /// client is disconnected.
+    /// Drop nothing. At its limits the subscriber fails with
+    /// [`Error::Overflow`](super::Error::Overflow), just as Redis disconnects a slow client.
     #[default]
     Disconnect,
-    /// The oldest are dropped, so that what waits never exceeds the hard limit, and are told as
-    /// [`Cause::Slow`](super::Cause::Slow). The subscriber stays, however slow it is.
+    /// Drop the oldest messages at the hard limit and report them as
+    /// [`Cause::Slow`](super::Cause::Slow). The subscriber is never disconnected.
     #[serde(rename = "oldest")]
     DropOldest,
-    /// A message takes the place of the one to the same channel that still waits, and stands where the newest stands:
-    /// [`Message::replaced`](super::Message::replaced) tells for how many it does. At the hard limit as
-    /// [`Policy::DropOldest`].
+    /// Keep only the newest queued message of each channel, at the newest one's position.
+    /// [`Message::replaced`](super::Message::replaced) counts the messages it replaced. At the hard
+    /// limit this behaves like [`Policy::DropOldest`].
     #[serde(rename = "latest")]
     LatestOnly,
 }
 
-/// How far a subscriber may fall behind before it is cut off. Source: Redis, `client-output-buffer-limit pubsub 32mb 8mb
-/// 60`. A message counts with its channel, its payload and about 150 bytes of bookkeeping. All subscribers of a node together
-/// may hold as much as their number times `hard`; a payload that waits for many of them is held once.
+/// Limits on a subscriber's queue, modelled on Redis'
+/// `client-output-buffer-limit pubsub 32mb 8mb 60`.
+///
+/// A message counts as its channel, its payload and about 150 bytes of overhead. Every subscriber
+/// may hold up to `hard`, but a payload queued for several of them is stored once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct QueueLimits {
-    /// What may wait at most. Above it, messages of subscriptions that may lose some are dropped, oldest first; without
-    /// such, the subscriber is cut off at once: see [`Policy`]. Default 32 MiB. Raised: a slow client holds more memory.
-    /// Lowered: a burst cuts off clients that would have caught up.
+    /// Maximum queue size. Default 32 MiB. Above it, the oldest droppable messages are dropped, or
+    /// else the subscriber is disconnected; see [`Policy`]. A higher value lets a slow client use
+    /// more memory. With a lower value, bursts disconnect clients that would have caught up.
     pub hard: ByteSize,
-    /// At more than this for longer than `soft_time` it is cut off; what may be dropped does not count. Default 8 MiB; not
-    /// below `hard` switches it off.
-    /// Raised: a client that stays behind holds more memory. Lowered: it is cut off at a smaller backlog.
+    /// The subscriber is disconnected if its undroppable messages exceed this size for longer than
+    /// `soft_time`. Default 8 MiB. A value of at least `hard` disables the limit.
     pub soft: ByteSize,
-    /// See `soft`. Default 60 s. Raised: a client may stay behind longer. Lowered: it has less time to catch up.
+    /// How long a subscriber may stay above `soft`. Default 60 s.
     #[serde(with = "crate::time::duration_text")]
     pub soft_time: Duration,
 }

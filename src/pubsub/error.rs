@@ -1,78 +1,76 @@
-//! The errors of subscribing and publishing, by what the caller can do about them.
-//!
-//! Invariant: an error about a limit names the limit and both numbers.
+//! Pub/sub errors. An error about a limit states both the limit and the actual value.
 
 use std::time::Duration;
 
 use crate::ids::NodeId;
 
-/// Why a subscription, a message or a peer stream was refused or has ended.
+/// An error from subscribing, publishing or attaching to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The subscriber fell too far behind and was dropped, with all that waited for it. Cut its connection, or subscribe
-    /// anew and take it that messages are missing.
+    /// The subscriber fell too far behind and was dropped along with its queue. Close its
+    /// connection, or resubscribe and assume that messages were missed.
     #[error(
         "subscriber is too slow: {messages} messages of {bytes} bytes waited, the limit is {limit} bytes"
     )]
     Overflow {
-        /// How many messages waited, and are lost.
+        /// The number of queued messages that were lost.
         messages: u64,
-        /// How many bytes they had.
+        /// The total size of the lost messages in bytes.
         bytes: u64,
         /// The limit that was exceeded: the hard one, or the soft one for too long.
         limit: u64,
     },
-    /// This node has stopped. Go to another one.
+    /// This node has stopped. Use another node.
     #[error("this node has stopped")]
     Closed,
-    /// The message is too large. Give up on it.
+    /// The message is too large. Do not retry.
     #[error("message of {size} bytes exceeds message_max of {limit} bytes")]
     MessageTooLarge {
-        /// How many bytes the channel and the payload have.
+        /// The size of channel and payload in bytes.
         size: u64,
-        /// The limit.
+        /// The limit in bytes.
         limit: u64,
     },
-    /// The message does not fit one datagram on every path. Give up on it, or publish it reliably.
+    /// The message is too large for a datagram. Publish it reliably instead.
     #[error("unreliable message of {size} bytes exceeds the limit of {limit} bytes")]
     DatagramTooLarge {
-        /// How many bytes the channel and the payload have.
+        /// The size of channel and payload in bytes.
         size: usize,
-        /// The limit.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// The name of a channel or pattern is too long to be subscribed or published to. Give up on it.
+    /// The channel name or pattern is too long. Do not retry.
     #[error("name of {size} bytes exceeds name_max of {limit} bytes")]
     NameTooLong {
-        /// How many bytes it has.
+        /// The name's length in bytes.
         size: u64,
-        /// The limit.
+        /// The limit in bytes.
         limit: u64,
     },
-    /// The subscriber listens to too much. Unsubscribe from something first.
+    /// The subscriber has too many subscriptions. Unsubscribe from some first.
     #[error(
         "{count} subscriptions of this subscriber reach subscriptions_per_subscriber_max of {limit}"
     )]
     SubscriberFull {
-        /// How many it has.
+        /// The subscriber's current number of subscriptions.
         count: usize,
         /// The limit.
         limit: usize,
     },
-    /// The node's subscribers listen to too much. Go to another node.
+    /// The node has too many subscriptions. Use another node.
     #[error("{count} subscriptions of this node reach subscriptions_max of {limit}")]
     TableFull {
-        /// How many there are.
+        /// The node's current number of subscriptions.
         count: usize,
         /// The limit.
         limit: usize,
     },
-    /// The peer's stream to this node did not come up. Retry, or go on without that peer once it is no member any more.
+    /// The peer did not open its stream to this node. Retry for as long as it is a member.
     #[error("no peer stream from node {peer} within {} ms", waited.as_millis())]
     NotAttached {
         /// The member that was asked.
         peer: NodeId,
-        /// The deadline.
+        /// The timeout that applied.
         waited: Duration,
     },
 }

@@ -1,8 +1,7 @@
 //! All pub/sub tables of this node, behind one lock.
 //!
-//! Nothing waits while the lock is held. Invariant: a message goes to local subscribers and to the
-//! peer streams under the lock, so this node has one order of messages, subscribes and
-//! unsubscribes.
+//! The lock is never held across an await. Messages are queued for local subscribers and peers
+//! under it, so messages, subscribes and unsubscribes have a single order on this node.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,20 +27,20 @@ use super::traffic::Traffic;
 use super::{Config, Policy, QueueLimits};
 use crate::ids::NodeId;
 
-/// What all handles and tasks of one node's pub/sub share.
+/// State shared by all pub/sub handles and tasks of a node.
 pub(super) struct Hub {
     pub(super) config: Config,
-    /// How peers are reached; none for a process that is alone.
+    /// Access to the peers, or `None` for a standalone process.
     pub(super) links: Option<Links>,
-    /// How far the replicated state has come.
+    /// The progress of the replicated log on this node.
     pub(super) positions: Arc<dyn Positions>,
-    /// What its subscribers did not get.
+    /// Loss counters summed over all subscribers.
     pub(super) totals: Arc<Totals>,
     state: Mutex<State>,
     stopped: watch::Sender<bool>,
 }
 
-/// One subscription, where messages are delivered.
+/// The queue and overflow policy of one subscription.
 #[derive(Clone, Debug)]
 pub(super) struct Listener {
     pub(super) queue: Arc<Queue>,
@@ -54,21 +53,21 @@ pub(super) struct State {
     pub(super) interest: Interest,
     pub(super) peer_streams: BTreeMap<NodeId, PeerStream>,
     pub(super) arrivals: InboundStreams,
-    /// How each publisher whose stream is heard is answered.
+    /// The return path of each publisher's current incoming stream.
     pub(super) return_paths: BTreeMap<NodeId, Arc<ReturnPath>>,
-    /// Who waits until a subscription is in effect.
+    /// Subscribe calls that are waiting for their grafts to be acknowledged.
     pub(super) graft_waiters: BTreeMap<Ticket, oneshot::Sender<()>>,
     pub(super) counts: Collector<Tally>,
     pub(super) queries: Collector<Vec<Answer>>,
-    /// The members that were asked for their peer stream, by the id of the request.
+    /// Pending attach requests by id, each with the member that was asked.
     pub(super) pending_attaches: BTreeMap<u64, (NodeId, oneshot::Sender<()>)>,
     pub(super) requests: Requests,
     pub(super) replies: ReplyRoutes,
-    /// The last number given to a request, a peer stream or a QUIC stream.
+    /// The last id assigned to a request, a peer stream or a QUIC stream.
     last_number: u64,
-    /// Peers that are linked later have missed the messages published before.
+    /// Message counters. Also show whether a newly linked peer has missed earlier messages.
     pub(super) traffic: Traffic,
-    /// The position of the last log entry in which this node has published; 0 if there is none.
+    /// Position of the last log entry through which this node published, or 0.
     pub(super) logged_position: u64,
     pub(super) is_stopped: bool,
 }
@@ -96,7 +95,7 @@ impl Hub {
         Self { config, links, positions, totals: Arc::default(), state, stopped }
     }
 
-    /// Locks the tables. Held for a short while, never while anything is awaited.
+    /// Locks the tables. Never hold the guard across an await.
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
@@ -114,7 +113,7 @@ impl Hub {
         Subscriber::new(Arc::clone(self), id, queue)
     }
 
-    /// Ends every subscriber and lets every peer stream send what waits in it.
+    /// Closes all subscribers and lets the peer streams flush.
     pub(super) fn stop(&self) {
         let mut state = self.state();
         state.is_stopped = true;
@@ -128,7 +127,7 @@ impl Hub {
 
     /// Waits until this node's pub/sub is stopped.
     pub(super) async fn stopped(&self) {
-        // The sender lives in this hub, so the wait ends only by what it waits for.
+        // Cannot fail: `self` owns the sender.
         let mut stopped = self.stopped.subscribe();
         let _stopped = stopped.wait_for(|is_stopped| *is_stopped).await;
     }
@@ -136,13 +135,13 @@ impl Hub {
 
 impl fmt::Debug for Hub {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The tables may be large, and their lock may be held.
+        // Skip the tables: they may be large, and their lock may be held.
         f.debug_struct("Hub").field("links", &self.links).finish_non_exhaustive()
     }
 }
 
 impl State {
-    /// Gives a number that was not given before.
+    /// Returns a fresh id.
     pub(super) const fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number

@@ -7,62 +7,62 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::NodeId;
 
-/// What a subscriber listens by.
+/// The kind of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Kind {
     /// An exact channel: `SUBSCRIBE`.
     Channel,
     /// A glob over channels: `PSUBSCRIBE`.
     Pattern,
-    /// A sharded channel, a space of its own: `SSUBSCRIBE`.
+    /// A sharded channel, in a separate namespace: `SSUBSCRIBE`.
     Sharded,
 }
 
-/// A message that is to be published.
+/// A message to publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Draft {
-    /// [`Kind::Pattern`] counts as [`Kind::Channel`].
+    /// The channel's namespace. [`Kind::Pattern`] is treated as [`Kind::Channel`].
     pub kind: Kind,
-    /// The channel.
+    /// The channel to publish to.
     pub channel: Bytes,
-    /// The content.
+    /// The message body.
     pub payload: Bytes,
 }
 
-/// A message as one subscriber gets it.
+/// A message as delivered to a subscriber.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// By which kind of subscription it came; a client with a channel and two matching patterns gets it three times.
+    /// The kind of the matching subscription. A message is delivered once per matching
+    /// subscription.
     pub kind: Kind,
     /// The pattern that matched, for [`Kind::Pattern`].
     pub pattern: Option<Bytes>,
-    /// The channel it was published to.
+    /// The channel that the message was published to.
     pub channel: Bytes,
-    /// What was published.
+    /// The message body.
     pub payload: Bytes,
-    /// The log position of the last write of the publisher's node before it published this; 0 if it has written nothing.
+    /// The log position of the publishing node's last write before this message, or 0 if none.
     pub position: u64,
-    /// For a causal subscriber: this node had not applied [`Message::position`] within `causal_wait_max`, so that a local read
-    /// may not see what the publisher wrote before. Always false for others.
+    /// Whether a causal subscriber's node failed to apply [`Message::position`] within
+    /// `causal_wait_max`, so a local read may miss the publisher's writes. Otherwise `false`.
     pub is_ahead: bool,
-    /// How many older messages to this channel it stands for, that came by this subscription and were not received in
-    /// time: see [`Policy::LatestOnly`](super::Policy::LatestOnly). 0 under the other policies.
+    /// The number of unreceived messages that this one replaced under
+    /// [`Policy::LatestOnly`](super::Policy::LatestOnly). Always 0 under other policies.
     pub replaced: u64,
 }
 
-/// What a subscriber receives.
+/// An item received by a subscriber: a message or a loss report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Delivery {
     /// A message.
     Message(Message),
-    /// Messages that it should have got are missing. Told before the next message, so as early as it can be: the missing ones
-    /// may belong before, between or after the messages that wait already. Losses of one cause are added up until they
-    /// are told.
+    /// Messages were lost. The report overtakes queued messages, so the gap may lie before, between
+    /// or after them. Unreported losses with the same cause are summed.
     Lost(Lost),
 }
 
 impl Delivery {
-    /// Gives the message, if it is one.
+    /// Returns the message, or `None` for a loss report.
     #[must_use]
     pub fn message(self) -> Option<Message> {
         match self {
@@ -72,14 +72,13 @@ impl Delivery {
     }
 }
 
-/// Messages that are missing.
+/// A report of lost messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lost {
-    /// Where they were lost.
+    /// Where the messages were lost.
     pub cause: Cause,
-    /// How many; none when this node cannot know, because the publisher died or the link to it broke while it did
-    /// not send them. Where some were counted and others were not, there are two of these, the one with the count
-    /// first.
+    /// The number of lost messages, or `None` if unknown because the publisher died or its link
+    /// broke. Partly counted losses produce two reports, the counted one first.
     pub count: Option<u64>,
 }
 
@@ -88,17 +87,18 @@ pub struct Lost {
 pub enum Cause {
     /// In this subscriber's own queue, because it was too slow.
     Slow,
-    /// On the way from the node that published them: its link to this node broke, or too much waited for it there. They may
-    /// have been to channels that this subscriber does not listen to.
+    /// In transit, because the publisher's link to this node broke or its outbox overflowed. The
+    /// messages may have been for channels that this subscriber is not subscribed to.
     Link {
-        /// That node.
+        /// The node that published the messages.
         publisher: NodeId,
     },
-    /// As [`Cause::Link`], from several nodes, when there are too many to tell them apart, or from nodes that this one does not
-    /// know of, because it was out of the cluster while they were there. Also messages of scripts and transactions whose log
-    /// entries this node has skipped, or could not keep up with.
+    /// Like [`Cause::Link`], but from too many publishers to list, or from nodes that came and went
+    /// while this node was out of the cluster. Also covers messages of scripts and transactions
+    /// whose log entries this node skipped or could not keep up with.
     Links,
-    /// Keyspace notifications that this node did not give, because more happened at once than can wait, or because it has taken
-    /// over a whole state (then the count is unknown). They may have been of keys that this subscriber does not listen to.
+    /// Keyspace notifications were skipped because their queue overflowed, or because this node
+    /// installed a snapshot (with an unknown count). They may concern keys that this subscriber
+    /// does not watch.
     Keyspace,
 }

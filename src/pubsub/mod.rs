@@ -1,9 +1,8 @@
 //! Pub/sub: messages to subscribers on this node, and over one ordered peer stream to each other
 //! node. Does not use Raft.
 //!
-//! Owns subscriptions, delivery and the peer streams. The node tells it which peers to link.
-//! Invariants: after `subscribe` has returned, every later publish on any linked node is delivered
-//! here; one publisher's messages arrive in order, each at most once.
+//! The node decides which peers to link. Once a subscription is in effect, every later publish on a
+//! linked node is delivered to it. A publisher's messages arrive in order, each at most once.
 //!
 //! ```text
 //!  publish ──► hub (one lock) ──► table ──► queue ──► Subscriber::receive
@@ -45,7 +44,7 @@ pub use self::message::{Cause, Delivery, Draft, Kind, Lost, Message};
 use self::peers::peer_stream::{Links, PeerStream};
 pub(crate) use self::queries::count::Counts;
 pub use self::queries::reach::Reach;
-/// The earlier name of [`PeerStreamReport`].
+/// The former name of [`PeerStreamReport`].
 pub use self::report::PeerStreamReport as LaneReport;
 pub use self::report::{PeerStreamReport, SlowSubscriber, SubscribersReport};
 pub use self::requests::{Request, RequestError, Responder, Unit};
@@ -57,14 +56,15 @@ pub use self::traffic::Traffic;
 use crate::ids::NodeId;
 use crate::transport::{Inbound, Transport};
 
-/// How long [`PubSub::stop`] waits for the peer streams to send what waits in them.
+/// How long [`PubSub::stop`] waits for the peer streams to flush.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Pub/sub on one node. Cheap to clone; when the last clone is dropped, all its subscribers and peer streams end.
+/// Pub/sub on one node. Cheap to clone; when the last clone is dropped, all its subscribers and
+/// peer streams end.
 #[derive(Clone, Debug)]
 pub struct PubSub(Arc<Handle>);
 
-/// Ends everything with the last [`PubSub`]; tasks and subscribers hold only what is inside.
+/// Stops the hub when the last [`PubSub`] is dropped. Tasks and subscribers hold only the [`Hub`].
 #[derive(Debug)]
 struct Handle(Arc<Hub>);
 
@@ -75,17 +75,20 @@ impl Drop for Handle {
 }
 
 impl PubSub {
-    /// Starts pub/sub without peers, for a process that is alone.
+    /// Starts pub/sub for a standalone process without peers.
     #[must_use]
     pub fn local(config: Config) -> Self {
         Self(Arc::new(Handle(Arc::new(Hub::new(config, None, Arc::new(Stateless))))))
     }
 
-    /// Starts pub/sub over `transport`, with no peer linked yet. `generation` must be higher at each start of a node that
-    /// keeps its id. The transport's `frame_max.publish` must exceed `message_max` by 64 bytes. `positions` tells how far this
-    /// node's state has come, for messages to [causal](Subscriber::causal) subscribers.
+    /// Starts pub/sub over `transport`, with no peers linked yet.
     ///
-    /// Give it the incoming streams of [`Class::Publish`](crate::transport::Class::Publish) by [`PubSub::handle`].
+    /// `generation` must increase with each restart under the same node id. The transport's
+    /// `frame_max.publish` must exceed `message_max` by 64 bytes. `positions` reports this node's
+    /// log progress, for [causal](Subscriber::causal) subscribers.
+    ///
+    /// Pass incoming [`Class::Publish`](crate::transport::Class::Publish) streams to
+    /// [`PubSub::handle`].
     #[must_use]
     pub fn start(
         config: Config,
@@ -101,25 +104,27 @@ impl PubSub {
         Self(Arc::new(Handle(hub)))
     }
 
-    /// Opens a subscriber with the limits of the configuration.
+    /// Creates a subscriber with the configured queue limits.
     #[must_use]
     pub fn subscriber(&self) -> Subscriber {
         self.subscriber_with(self.hub().config.subscriber)
     }
 
-    /// Opens a subscriber with limits of its own.
+    /// Creates a subscriber with the given queue limits.
     #[must_use]
     pub fn subscriber_with(&self, limits: QueueLimits) -> Subscriber {
         self.hub().subscriber(limits)
     }
 
-    /// Publishes. When this returns, the message waits in the queue of every local listener and on its way to every linked
-    /// peer, behind all that this node has published before. The future gives how many subscriptions received it over the
-    /// whole cluster if `want_count`, else how many did here; it waits for each peer as long as its link is alive, but no
-    /// longer than `count_timeout`, and need not be awaited. [`Kind::Pattern`] counts as [`Kind::Channel`].
+    /// Publishes a message. On return it is queued for every local subscriber and linked peer,
+    /// after this node's earlier messages. [`Kind::Pattern`] is treated as [`Kind::Channel`].
+    ///
+    /// The future need not be awaited. It yields the number of subscriptions reached: cluster-wide
+    /// if `want_count`, otherwise on this node. It waits up to `count_timeout` for connected peers.
     ///
     /// # Errors
-    /// [`Error::NameTooLong`], [`Error::MessageTooLarge`] and [`Error::Closed`]; no subscriber has received it then.
+    /// [`Error::NameTooLong`], [`Error::MessageTooLarge`] or [`Error::Closed`]. Nothing is
+    /// delivered.
     pub fn publish(
         &self,
         kind: Kind,
@@ -131,11 +136,11 @@ impl PubSub {
         Ok(async move { count.wait_one().await.count })
     }
 
-    /// Publishes many messages in their order, as [`PubSub::publish`] each of them: cheaper, because peer streams and listeners are woken
-    /// for many of them at once.
+    /// Publishes several messages in order. Cheaper than calling [`PubSub::publish`] for each,
+    /// because wakeups of peer streams and subscribers are batched.
     ///
     /// # Errors
-    /// In the place of each message as [`PubSub::publish`]; the others are published.
+    /// Each message fails independently, with the errors of [`PubSub::publish`].
     pub fn publish_all(
         &self,
         drafts: &[Draft],
@@ -157,19 +162,21 @@ impl PubSub {
         results
     }
 
-    /// The same, with one wait for each run of messages to one channel.
+    /// Like [`PubSub::publish_all`], but with one result per run of messages to the same channel.
     pub(crate) fn publish_runs(&self, drafts: &[Draft]) -> Vec<Result<Counts, Error>> {
         self.hub().publish_all(drafts, true)
     }
 
-    /// Publishes what may be lost, for state that the next message replaces: one QUIC datagram to each peer that may listen
-    /// and whose link is up. When this returns, it waits in the queue of every local listener; it gives how many subscriptions
-    /// that were. Of one publisher's unreliable messages to one channel, no older one comes after a newer one. Lost
-    /// ones are counted in [`LaneReport::unreliable`], and no subscriber is told of them. Order with other messages is not kept.
+    /// Publishes a message that may be lost, for state that the next message replaces. Returns the
+    /// number of local subscriptions reached.
+    ///
+    /// Sends one QUIC datagram to each connected peer that may have subscribers. For one publisher
+    /// and channel, an older message never follows a newer one, but there is no ordering with other
+    /// messages. Losses are counted in [`LaneReport::unreliable`] and not reported to subscribers.
     ///
     /// # Errors
-    /// [`Error::DatagramTooLarge`] when channel and payload have more than [`UNRELIABLE_MAX`] bytes; otherwise as
-    /// [`PubSub::publish`].
+    /// [`Error::DatagramTooLarge`] when channel and payload have more than [`UNRELIABLE_MAX`]
+    /// bytes; otherwise as [`PubSub::publish`].
     pub fn publish_unreliable(
         &self,
         kind: Kind,
@@ -179,16 +186,16 @@ impl PubSub {
         self.hub().publish_unreliable(kind, channel, payload)
     }
 
-    /// Sends a request to one responder to `channel`, on this node if it has one, else on any linked peer, and waits for its
-    /// reply. At most one responder gets it.
+    /// Sends a request to at most one responder of `channel` and waits for the reply. A local
+    /// responder is preferred over one on a linked peer.
     ///
-    /// Cost: one round trip, and another one when this node does not know yet which of several peers has a responder.
+    /// Costs one round trip, plus another if this node must first find the peer with a responder.
     ///
     /// # Errors
-    /// [`RequestError`] says what is known about the request's effect: [`RequestError::effect_is_none`].
+    /// Use [`RequestError::effect_is_none`] to check whether the request is safe to retry.
     ///
     /// # Cancel safety
-    /// A responder may have got the request, or may still get it; its reply is dropped.
+    /// A cancelled request may still reach a responder. Its reply is discarded.
     pub async fn request(
         &self,
         channel: &[u8],
@@ -198,8 +205,7 @@ impl PubSub {
         self.hub().request(channel, payload, timeout).await
     }
 
-    /// Responds to requests to `channel`, beside all others who do. When this returns, every later request on a linked
-    /// node finds it.
+    /// Adds a responder for `channel`. On return, later requests on any linked node can reach it.
     ///
     /// # Errors
     /// [`Error::NameTooLong`], [`Error::TableFull`] and [`Error::Closed`].
@@ -207,115 +213,116 @@ impl PubSub {
         self.hub().respond(channel)
     }
 
-    /// Gives how many requests of this node wait for replies, and how many responders it has.
+    /// Returns this node's number of pending requests and number of responders.
     #[must_use]
     pub fn request_counts(&self) -> (usize, usize) {
         self.hub().state().requests.counts()
     }
 
-    /// Begins the peer stream to a member, or brings its address up to date. It is dialled until it is unlinked.
+    /// Starts the peer stream to a member or updates its address. Redials until it is unlinked.
     pub fn link(&self, peer: NodeId, address: SocketAddr) {
-        // No peer stream when this node is alone, is that peer, or has stopped.
+        // `None` if this node is standalone, has stopped or is `peer` itself.
         let _outbox = self.hub().link(peer, address, true);
     }
 
-    /// Ends the peer stream to a node that is no member any more. What waits for it is dropped.
+    /// Closes the peer stream to a former member and drops its queued messages.
     pub fn unlink(&self, peer: NodeId) {
         self.hub().unlink(peer);
     }
 
-    /// Takes in that this node was out of the cluster for a while. Others may have come, published and left meanwhile, so each
-    /// subscriber is told [`Cause::Links`].
+    /// Reports [`Cause::Links`] to all subscribers after this node was out of the cluster, since
+    /// other nodes may have joined, published and left meanwhile.
     pub fn was_apart(&self) {
         self.hub().state().report_unknown_losses();
     }
 
-    /// Takes in that the process of a linked peer has ended: requests that it held, and counts that it was asked for, end at
-    /// once. Its peer stream stays until it is unlinked, and counts as a new one once it reconnects.
+    /// Reports that a linked peer's process has died, which immediately ends the requests and
+    /// counts waiting on it. Its peer stream remains until unlinked and resumes if it reconnects.
     pub fn died(&self, peer: NodeId) {
         self.hub().state().mark_dead(peer);
     }
 
-    /// Links `peer` and waits until its peer stream to this node is up, so that everything published there from then on arrives
-    /// here. A node that joins does this with every member before it says that it is ready.
+    /// Links `peer` and waits until its peer stream to this node is up, so that all its later
+    /// messages arrive here. A joining node attaches to every member before it reports ready.
     ///
     /// # Errors
-    /// [`Error::NotAttached`] after `attach_timeout`, or when the peer is unlinked meanwhile; [`Error::Closed`].
+    /// [`Error::NotAttached`] after `attach_timeout`, or when the peer is unlinked meanwhile;
+    /// [`Error::Closed`].
     ///
     /// # Cancel safety
-    /// Safe: the peer stream stays.
+    /// This method is cancel safe. The peer stays linked.
     pub async fn attach(&self, peer: NodeId, address: SocketAddr) -> Result<(), Error> {
         self.hub().attach(peer, address).await
     }
 
-    /// Reads a peer's incoming stream, until it ends.
+    /// Spawns a task that serves an incoming peer stream until it ends.
     pub fn handle(&self, inbound: Inbound) {
         tokio::spawn(peers::server::serve(Arc::clone(self.hub()), inbound));
     }
 
-    /// Gives the channels that a subscriber in the cluster listens to, by their names and not by patterns, in order; only
-    /// those that match `pattern`, if there is one. [`Kind::Pattern`] gives the patterns themselves. A peer whose link
-    /// breaks, or that does not answer within `count_timeout`, is left out.
+    /// Returns the sorted names of the channels with a direct subscriber anywhere in the cluster,
+    /// optionally filtered by `pattern`. For [`Kind::Pattern`], returns the subscribed patterns.
+    /// Peers that disconnect or do not reply within `count_timeout` are left out.
     pub async fn channels(&self, kind: Kind, pattern: Option<Bytes>) -> Vec<Bytes> {
         self.hub().names(kind, pattern).await.0.into_iter().collect()
     }
 
-    /// The same, but none unless every peer has answered.
+    /// Like [`PubSub::channels`], but returns `None` unless every peer has replied.
     pub(crate) async fn all_names(&self, kind: Kind, pattern: Option<Bytes>) -> Option<Vec<Bytes>> {
         let (names, is_complete) = self.hub().names(kind, pattern).await;
         is_complete.then(|| names.into_iter().collect())
     }
 
-    /// Gives how many subscribers in the cluster listen to each of `channels` by its name, as [`PubSub::channels`].
+    /// Returns the cluster-wide number of direct subscribers of each channel. Unresponsive peers
+    /// are left out, as in [`PubSub::channels`].
     pub async fn subscriber_counts(&self, kind: Kind, channels: Vec<Bytes>) -> Vec<u64> {
         let counts = self.hub().subscriber_counts(kind, channels).await;
         counts.iter().map(|reach| reach.count).collect()
     }
 
-    /// Gives how many subscriptions in the cluster each of these messages would reach. A peer answers once it has delivered what this
-    /// node has published through the log.
+    /// Returns how many subscriptions in the cluster each message would reach. A peer replies only
+    /// after it has delivered the messages that this node published through the log.
     pub(crate) async fn receivers(&self, drafts: &[Draft]) -> Vec<u64> {
         self.hub().receivers(drafts.iter().map(|it| (it.kind, it.channel.clone())).collect()).await
     }
 
-    /// Gives how many different patterns the cluster listens to, as [`PubSub::channels`].
+    /// Returns the number of distinct subscribed patterns, gathered as in [`PubSub::channels`].
     pub async fn pattern_count(&self) -> u64 {
         self.hub().names(Kind::Pattern, None).await.0.len() as u64
     }
 
-    /// Reports on the peer streams, by peer.
+    /// Returns statistics of the peer streams, ordered by peer.
     #[must_use]
     pub fn peer_stream_report(&self) -> Vec<PeerStreamReport> {
         self.hub().state().report()
     }
 
-    /// The earlier name of [`PubSub::peer_stream_report`].
+    /// The former name of [`PubSub::peer_stream_report`].
     #[must_use]
     pub fn lane_report(&self) -> Vec<PeerStreamReport> {
         self.peer_stream_report()
     }
 
-    /// Reports on the subscribers of this node. Cost: O(subscribers).
+    /// Returns statistics of this node's subscribers. Takes O(subscribers) time.
     #[must_use]
     pub fn subscribers_report(&self) -> SubscribersReport {
         self.hub().subscribers_report()
     }
 
-    /// Gives up to so many subscribers of this node that do not keep up, or did not: those that lost most first. Cost:
-    /// O(subscribers).
+    /// Returns up to `limit` lagging local subscribers, most losses first. Takes O(subscribers)
+    /// time.
     #[must_use]
     pub fn slowest(&self, limit: usize) -> Vec<SlowSubscriber> {
         self.hub().slowest(limit)
     }
 
-    /// Gives how many messages this node has had to do with.
+    /// Returns this node's message counters.
     #[must_use]
     pub fn traffic(&self) -> Traffic {
         self.hub().state().traffic
     }
 
-    /// Ends all subscribers, who may still receive what waits for them, and all peer streams, which are given a second to send
-    /// what waits in them.
+    /// Stops pub/sub. Subscribers can still drain their queues, and peer streams get 1 s to flush.
     pub async fn stop(&self) {
         self.hub().stop();
         let tasks: Vec<_> = self
@@ -327,7 +334,6 @@ impl PubSub {
             .collect();
         let deadline = Instant::now() + STOP_TIMEOUT;
         for task in tasks {
-            // A peer stream that takes longer is not waited for.
             let _timed_out = timeout_at(deadline, task).await;
         }
     }

@@ -16,17 +16,17 @@ use super::queries::tally::Tally;
 use super::subscribers::deliver::MessageRef;
 use super::{Draft, Error, Kind};
 
-/// How many runs may wait for their counts at once; a publisher beyond it gets the count of its own node only.
+/// Maximum number of runs awaiting counts. Beyond it, publishers get only the local count.
 const COUNTS_MAX: usize = 65_536;
 
-/// The most messages of a run: messages to one channel that are published under one lock.
+/// Maximum length of a run: consecutive messages to one channel, published under one lock.
 const RUN_MAX: usize = 256;
-/// The most bytes of their payloads, unless one alone is larger.
+/// Maximum total payload size of a run with more than one message.
 const RUN_BYTES_MAX: usize = 64 * 1024;
 
 impl State {
-    /// Puts a run on the stream to every peer that has not pruned its channel, or a reply to its caller alone. Tells
-    /// who will count it, if it has an id.
+    /// Queues a run for every peer that has not pruned its channel, or a reply for its caller only.
+    /// The returned tally lists the peers that will report counts, if `id` is nonzero.
     fn forward(
         &mut self,
         kind: Kind,
@@ -39,7 +39,7 @@ impl State {
         traffic.published += run.len() as u64;
         let caller = if kind == Kind::Sharded { None } else { replies.take(channel) };
         let caller = caller.filter(|peer| run.len() == 1 && peer_streams.contains_key(peer));
-        // In the order of the peer streams, and no others are there.
+        // `pruners` is a sorted subset of `peer_streams`, so one pass merges the two.
         let mut pruners = interest.pruners(kind, channel);
         let (mut frames, mut pending, mut is_complete) = (None, Vec::new(), true);
         for (peer, peer_stream) in peer_streams {
@@ -72,7 +72,6 @@ impl State {
 }
 
 impl Hub {
-    /// Publishes a message.
     pub(super) fn publish(
         self: &Arc<Self>,
         kind: Kind,
@@ -93,7 +92,7 @@ impl Hub {
         reply: Bytes,
     ) -> Result<Counts, Error> {
         self.check(channel, &payload)?;
-        // No such reply can be published.
+        // Skip the hint if the reply channel's name is too long to publish to.
         let is_valid = self.check(&reply, b"").is_ok();
         let control = Control::ReplyTo { channel: Bytes::copy_from_slice(channel), reply };
         let reply_to = is_valid.then(|| wire::control(&control));
@@ -101,7 +100,7 @@ impl Hub {
         self.publish_run(Kind::Channel, channel, &mut [post], true, reply_to.as_ref())
     }
 
-    /// Publishes messages in their order. Gives the counts of each run, and an error for each message that is refused.
+    /// Publishes messages in order. Returns counts per run and an error per rejected message.
     pub(super) fn publish_all(
         self: &Arc<Self>,
         drafts: &[Draft],
@@ -136,7 +135,7 @@ impl Hub {
         counts
     }
 
-    /// Gives messages to one channel their position, and publishes them.
+    /// Stamps a run of messages with the current log position and publishes it.
     fn publish_run(
         self: &Arc<Self>,
         kind: Kind,
@@ -159,7 +158,7 @@ impl Hub {
         Ok(Counts::begin(self, &mut state, id, tally))
     }
 
-    /// Refuses a message that is too large.
+    /// Checks a message against the size limits.
     pub(super) fn check(&self, channel: &[u8], payload: &[u8]) -> Result<(), Error> {
         let (size, limit) = (channel.len() as u64, self.config.name_limit());
         if size > limit {

@@ -1,7 +1,7 @@
-//! Remembers which peer waits for the next message of a channel. Pure.
+//! Routes the next message on a reply channel to the one peer that awaits it.
 //!
-//! A caller that opens a channel for one reply says so before its call, and the reply then goes to
-//! no other peer. Invariant: the table is bounded, and a forgotten channel is sent to all peers.
+//! A caller announces its single-use reply channel before the call. The table is bounded: a reply
+//! on an evicted channel goes to all peers.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use bytes::Bytes;
 
 use crate::ids::NodeId;
 
-/// How many channels are remembered.
+/// Maximum number of tracked reply channels.
 const CHANNELS_MAX: usize = 8_192;
-/// The most bytes of a name that is remembered.
+/// Maximum length of a tracked channel name.
 const NAME_MAX: usize = 256;
 
-/// The channels on which a peer awaits a reply, each with that peer. None stands for several.
+/// Maps a reply channel to the peer that awaits it, or to `None` if several do.
 #[derive(Debug, Default)]
 pub(super) struct ReplyRoutes {
     newer: BTreeMap<Bytes, Option<NodeId>>,
@@ -34,7 +34,7 @@ impl ReplyRoutes {
         self.newer.insert(Bytes::copy_from_slice(channel), peer);
     }
 
-    /// Gives the only peer that the next message of a channel is for, and forgets it.
+    /// Removes the route for `channel` and returns its peer, if there is exactly one.
     pub(super) fn take(&mut self, channel: &[u8]) -> Option<NodeId> {
         self.remove(channel).flatten()
     }

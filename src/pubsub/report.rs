@@ -1,6 +1,6 @@
 //! Status reports on the peer streams and the subscribers: what was sent, queued and lost.
 //!
-//! Invariant: every loss appears in one of the numbers.
+//! Every loss shows up in one of the counters.
 
 use std::cmp::Reverse;
 use std::net::SocketAddr;
@@ -13,73 +13,73 @@ use super::subscribers::queue::{Queue, QueueReport};
 use super::{Kind, UnreliableReport};
 use crate::ids::NodeId;
 
-/// The two peer streams between this node and one peer.
+/// Statistics of the peer streams to and from one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerStreamReport {
     /// The peer.
     pub peer: NodeId,
-    /// Where this node dials it.
+    /// The address at which this node dials the peer.
     pub address: SocketAddr,
-    /// Whether messages go to it at once; if not they wait.
+    /// Whether the outgoing stream is connected. If not, messages are queued.
     pub is_up: bool,
-    /// How many frames wait for it.
+    /// Frames queued for the peer.
     pub queued: u64,
-    /// How many bytes they weigh.
+    /// Size of the queued frames in bytes, including overhead.
     pub queued_bytes: u64,
-    /// How many messages to it were dropped because too much waited.
+    /// Messages to the peer dropped because its outbox was full.
     pub dropped: u64,
-    /// How many messages were put on the peer stream to it.
+    /// Messages written to the peer stream.
     pub sent: u64,
-    /// How many bytes were: messages with all that stands around them.
+    /// Bytes written to the peer stream, including framing and control frames.
     pub sent_bytes: u64,
-    /// How many messages were not sent to it because it had said that no subscriber there listens to their channel.
+    /// Messages not sent because the peer has no subscriber for them.
     pub withheld: u64,
-    /// How many channels it has said that of.
+    /// Channels that the peer has asked this node not to send.
     pub prunes_held: u64,
-    /// How many channels this node has said that of to it.
+    /// Channels that this node has asked the peer not to send.
     pub prunes_made: u64,
-    /// How often this node has asked it for such channels again, because a subscriber here began to listen.
+    /// Requests from this node to the peer to resume pruned channels.
     pub grafts: u64,
-    /// How often the peer stream to it was opened again.
+    /// Number of times the outgoing stream was reopened.
     pub reconnects: u64,
-    /// How many messages came from it.
+    /// Messages received from the peer.
     pub received: u64,
-    /// How many messages from it are known to be missing: dropped there, or lost with a broken stream.
+    /// Messages from the peer known to be lost, in its outbox or with a broken stream.
     pub missed: u64,
-    /// How unreliable messages have fared, which are in none of the numbers above.
+    /// Counters of unreliable messages, which the sent, received and loss counts above exclude.
     pub unreliable: UnreliableReport,
 }
 
-/// The subscribers of this node, all together.
+/// Totals over all subscribers of this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SubscribersReport {
-    /// How many there are.
+    /// Number of subscribers.
     pub subscribers: u64,
-    /// How many subscriptions they have.
+    /// Number of subscriptions.
     pub subscriptions: u64,
-    /// To how many different channels.
+    /// Number of distinct subscribed channels.
     pub channels: u64,
-    /// To how many different sharded channels.
+    /// Number of distinct subscribed sharded channels.
     pub sharded: u64,
-    /// By how many different patterns.
+    /// Number of distinct subscribed patterns.
     pub patterns: u64,
-    /// What waits for them now, and what was lost since the node's start, also by subscribers that are gone.
+    /// Current queue sizes, and all losses since startup, including those of former subscribers.
     pub queues: QueueReport,
 }
 
-/// A subscriber that does not keep up, or did not.
+/// A subscriber that has queued messages or has lost some by being too slow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlowSubscriber {
-    /// One of the channels or patterns that it listens to.
+    /// One of the subscriber's channels or patterns.
     pub name: Bytes,
-    /// How many subscriptions it has.
+    /// The subscriber's number of subscriptions.
     pub subscriptions: usize,
-    /// What waits for it, and what it lost.
+    /// The subscriber's queue size and losses.
     pub queue: QueueReport,
 }
 
 impl Hub {
-    /// Gives the subscribers with messages that wait or are lost, those that lost most first.
+    /// Returns up to `limit` subscribers with queued or lost messages, most losses first.
     pub(super) fn slowest(&self, limit: usize) -> Vec<SlowSubscriber> {
         let state = self.state();
         let entries = state.table.summaries();
@@ -104,7 +104,7 @@ impl Hub {
         slow
     }
 
-    /// Reports on the subscribers. Their queues are read after the lock is given back.
+    /// Collects subscriber statistics. The queues are read after the hub's lock is released.
     pub(super) fn subscribers_report(&self) -> SubscribersReport {
         let state = self.state();
         let queues: Vec<_> =
@@ -129,7 +129,7 @@ impl Hub {
 }
 
 impl State {
-    /// Reports on every peer stream, by peer.
+    /// Returns statistics of every peer stream, ordered by peer.
     pub(super) fn report(&self) -> Vec<PeerStreamReport> {
         let report = |(peer, peer_stream): (&NodeId, &super::peers::peer_stream::PeerStream)| {
             let stats = peer_stream.outbox.stats();

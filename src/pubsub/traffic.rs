@@ -1,14 +1,14 @@
-//! Counts the messages that this node has handled, without losses.
+//! Counters of published and delivered messages.
 //!
-//! The counts change under the lock of the tables. Invariant: they never decrease.
+//! The counters are updated under the hub's lock and never decrease.
 
-/// How many messages this node has had to do with since its start.
+/// Message counters of this node since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// Published here, the unreliable ones apart.
+    /// Reliable messages published on this node.
     pub published: u64,
-    /// Unreliable ones published here.
+    /// Unreliable messages published on this node.
     pub unreliable: u64,
-    /// Handed to subscriptions of this node, wherever they were published.
+    /// Deliveries to local subscriptions, from any publisher.
     pub delivered: u64,
 }

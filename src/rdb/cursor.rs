@@ -1,14 +1,14 @@
-//! A cursor over a string that holds several elements.
+//! A bounds-checked cursor over a packed encoding, such as a listpack.
 //!
 //! Invariant: it never reads past the end.
 
 use bytes::Bytes;
 
-/// What makes no sense in a packed string.
+/// The error for malformed packed data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PackError;
 
-/// What is left of a packed string.
+/// The unread part of the packed data.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor<'a>(pub(super) &'a [u8]);
 
@@ -29,7 +29,7 @@ impl<'a> Cursor<'a> {
         self.array().map(|[byte]| byte)
     }
 
-    /// An integer of up to eight bytes, the lowest first.
+    /// Reads a signed little-endian integer of up to eight bytes.
     pub(super) fn integer(&mut self, width: usize) -> Result<i64, PackError> {
         let head = self.take(width)?;
         let mut bytes = [if head.last().is_some_and(|high| *high > 0x7f) { 0xff } else { 0 }; 8];

@@ -22,13 +22,13 @@ const VERSION_CHECKSUM: u32 = 5;
 
 const MAGIC: &[u8] = b"REDIS";
 
-/// Valkey has a name and versions of its own since 9.0.
+/// Valkey has used its own magic string and version numbers since 9.0.
 const MAGIC_VALKEY: &[u8] = b"VALKEY";
 
 /// The opcode of a field that describes the file, such as the version of its server.
 const AUXILIARY: u8 = 250;
 
-/// How many bytes of a key or of a server's version an error shows.
+/// Maximum number of bytes of a key or server version to quote in an error.
 const EXCERPT_MAX: usize = 128;
 
 /// Fails for a version that is later than those of Redis 8.8 and Valkey 9.1.
@@ -46,7 +46,7 @@ fn excerpt(text: &[u8]) -> String {
     text.get(..EXCERPT_MAX).unwrap_or(text).escape_ascii().to_string()
 }
 
-/// Tells whether a file that begins with these bytes is an RDB file.
+/// Returns `true` if `prefix` starts with the magic string of an RDB file.
 #[must_use]
 pub fn is_file(prefix: &[u8]) -> bool {
     prefix.starts_with(MAGIC) || prefix.starts_with(MAGIC_VALKEY)
@@ -55,26 +55,26 @@ pub fn is_file(prefix: &[u8]) -> bool {
 /// A key with its value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FileEntry {
-    /// The number of its database.
+    /// The database number.
     pub database: u64,
-    /// Its name.
+    /// The key.
     pub key: Bytes,
-    /// When it expires, in milliseconds since the Unix epoch.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub deadline: Option<u64>,
-    /// What it holds.
+    /// The value.
     pub value: Value,
 }
 
-/// What a file holds beside keys.
+/// Data in a file that is skipped when reading keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LeftOut {
-    /// A library of functions; [`FileReader::take_libraries`] gives it.
+    /// A function library, available from [`FileReader::take_libraries`].
     Functions,
-    /// The data that this module keeps beside its keys.
+    /// Auxiliary data of the named module.
     Module(String),
 }
 
-/// Reads a file from its beginning to its end.
+/// A streaming reader for RDB files.
 #[derive(Debug)]
 pub struct FileReader<R> {
     input: Input<R>,
@@ -90,24 +90,25 @@ pub struct FileReader<R> {
 }
 
 impl<R: Read> FileReader<R> {
-    /// Reads how the file begins.
+    /// Reads and validates the file header.
     ///
     /// # Errors
-    /// When it is no such file, or of a later version.
+    /// Fails if `source` is not an RDB file, or has an unsupported version.
     pub fn new(source: R) -> Result<Self, Error> {
         let reader = Self::open(source)?;
         check_version(reader.version)?;
         Ok(reader)
     }
 
-    /// As [`FileReader::new`], but [`FileReader::next_key`] refuses a later version, once the file has named its server.
+    /// Like [`FileReader::new`], but defers the version check to [`FileReader::next_key`], so that
+    /// the error can name the server.
     pub(crate) fn open(source: R) -> Result<Self, Error> {
         let mut input = Input::new(source, Limits::NONE);
         let head = input.array::<9>()?;
         let digits = head.strip_prefix(MAGIC).or_else(|| head.strip_prefix(MAGIC_VALKEY));
         let digits = digits.and_then(|digits| std::str::from_utf8(digits).ok());
         let version = digits.and_then(|digits| digits.parse().ok()).filter(|version| *version > 0);
-        let version = version.ok_or_else(|| input.damaged("this is no RDB file"))?;
+        let version = version.ok_or_else(|| input.damaged("no RDB header"))?;
         let (left_out, server, failed_key) = (BTreeSet::new(), None, None);
         Ok(Self {
             input,
@@ -121,18 +122,18 @@ impl<R: Read> FileReader<R> {
         })
     }
 
-    /// Says for an error who wrote the file, and which key could not be read.
+    /// Describes the server that wrote the file, and the unreadable key, for error messages.
     pub(crate) fn origin(&self) -> String {
         let server = self.server.as_deref().unwrap_or("an unknown server");
         let key = self.failed_key.as_ref().map(|key| format!(", key '{key}'")).unwrap_or_default();
         format!("written by {server} in RDB version {}{key}", self.version)
     }
 
-    /// Gives the next key, or nothing behind the last. A collection without elements, which old versions of Redis wrote, is passed
-    /// over as Redis does.
+    /// Returns the next key, or `None` at the end. Like Redis, skips the empty collections that old
+    /// versions wrote.
     ///
     /// # Errors
-    /// When the file cannot be read on.
+    /// Fails on an I/O error, or on corrupt or unsupported data.
     pub fn next_key(&mut self) -> Result<Option<FileEntry>, Error> {
         let mut deadline = None;
         while !self.is_ended {
@@ -142,7 +143,7 @@ impl<R: Read> FileReader<R> {
                 check_version(self.version)?;
             }
             match opcode {
-                // Valkey has given the number another meaning. The file has only some keys of those slots.
+                // In Valkey this opcode marks a slot import, whose keys are incomplete.
                 KEY_METADATA if self.version == VERSION_VALKEY => {
                     return Err(
                         input.damaged("an unfinished import of slots (save again after it)")
@@ -152,7 +153,7 @@ impl<R: Read> FileReader<R> {
                     skip_key_metadata(input)?;
                     self.left_out.insert(LeftOut::Module("metadata of keys".to_owned()));
                 }
-                // In cluster mode: a slot, how many keys it has, and how many of them expire.
+                // Slot info (cluster mode): slot, key count and expiring key count.
                 244 => drop((input.length()?, input.length()?, input.length()?)),
                 246 => return Err(input.damaged("functions of a release candidate of Redis 7.0")),
                 LIBRARY => {
@@ -164,11 +165,11 @@ impl<R: Read> FileReader<R> {
                     skip_module(input)?;
                     self.left_out.insert(LeftOut::Module(module));
                 }
-                // How long it was not used, and how often it was.
+                // LRU idle time and LFU frequency.
                 248 => drop(input.length()?),
                 249 => drop(input.byte()?),
                 AUXILIARY => self.auxiliary()?,
-                // How many keys come, and how many of them expire.
+                // Resize hint: key count and expiring key count.
                 251 => drop((input.length()?, input.length()?)),
                 252 => deadline = Some(input.number()?),
                 253 => deadline = Some(u64::from(u32::from_le_bytes(input.array()?)) * 1000),
@@ -217,17 +218,17 @@ impl<R: Read> FileReader<R> {
         }
         let computed = self.input.checksum();
         let stored = self.input.number()?;
-        // Zero says that Redis was told to reckon none.
+        // Redis writes zero if checksums are disabled.
         let is_valid = stored == 0 || stored == computed;
-        if is_valid { Ok(()) } else { Err(self.input.damaged("a checksum that does not fit")) }
+        if is_valid { Ok(()) } else { Err(self.input.damaged("a checksum mismatch")) }
     }
 
-    /// Takes the code of the libraries of functions that were passed over so far.
+    /// Takes the code of the function libraries read so far.
     pub fn take_libraries(&mut self) -> Vec<Bytes> {
         std::mem::take(&mut self.libraries)
     }
 
-    /// What was passed over so far.
+    /// Returns the kinds of data skipped so far.
     #[must_use]
     pub const fn left_out(&self) -> &BTreeSet<LeftOut> {
         &self.left_out

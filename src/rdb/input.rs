@@ -10,43 +10,43 @@ use bytes::Bytes;
 use super::crc::crc64;
 use super::lzf;
 
-/// Why bytes are no value. Give up on them.
+/// An error from decoding RDB data. Do not retry.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// They cannot be had.
-    #[error("cannot read on behind byte {offset}: {source}")]
+    /// Reading from the source failed.
+    #[error("read failed after byte {offset}: {source}")]
     Io {
-        /// How many came.
+        /// The number of bytes read.
         offset: u64,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// They end too early.
+    /// The data is truncated.
     #[error("cut short at byte {offset}")]
     Short {
-        /// How many there are.
+        /// The number of bytes read.
         offset: u64,
     },
-    /// They make no sense.
+    /// The data is corrupt.
     #[error("{what} before byte {offset}")]
     Damaged {
-        /// Where that was found out.
+        /// The byte offset at which the problem was detected.
         offset: u64,
-        /// What is wrong.
+        /// A description of the problem.
         what: &'static str,
     },
-    /// They were written by a later version of Redis, or by something else.
+    /// The data has an unsupported version, or is not in RDB format.
     #[error(
         "RDB version {found} is not supported; the latest that can be read is {known} ({})",
         if *.known == super::read::VERSION_VALKEY { "Valkey 9.1" } else { "Redis 8.8" }
     )]
     Version {
-        /// Theirs.
+        /// The version of the data.
         found: u32,
-        /// The latest that can be read.
+        /// The latest supported version.
         known: u32,
     },
-    /// They hold a value of a module of Redis.
+    /// The data contains a value of a Redis module type.
     #[error(
         "the key '{key}' holds a value of the module type '{name}', which only Redis with that module can read"
     )]
@@ -56,30 +56,30 @@ pub enum Error {
         /// The name of the type.
         name: String,
     },
-    /// They hold a type that is not known.
+    /// The data contains a value of an unknown type.
     #[error("the RDB type {kind} before byte {offset} is not supported")]
     Unknown {
-        /// Where it was found.
+        /// The byte offset at which the problem was detected.
         offset: u64,
-        /// Its number.
+        /// The type code.
         kind: u8,
     },
-    /// One value is more than is allowed.
+    /// A value exceeds the [`Limits`].
     #[error("a value of more than {limit} {what}, which is the limit")]
     TooLarge {
         /// `bytes` or `elements`.
         what: &'static str,
-        /// The most there may be.
+        /// The limit that was exceeded.
         limit: u64,
     },
 }
 
-/// How large one value may be.
+/// Size limits for one value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The most bytes of all its elements together, uncompressed.
+    /// The maximum total size of the uncompressed elements.
     pub bytes: u64,
-    /// The most elements; a field of a hash counts as two.
+    /// The maximum number of elements. A hash field counts as two.
     pub elements: u64,
 }
 
@@ -88,25 +88,25 @@ impl Limits {
     pub const NONE: Self = Self { bytes: u64::MAX, elements: u64::MAX };
 }
 
-/// What a length can be.
+/// A decoded length prefix.
 enum Length {
     Count(u64),
-    /// A string in a form of its own.
+    /// A special string encoding: an integer, or LZF.
     Special(u8),
 }
 
-/// Where bytes come from.
+/// A reader that tracks the offset, the checksum and the limits of the current value.
 #[derive(Debug)]
 pub(super) struct Input<R> {
     source: R,
     offset: u64,
     checksum: u64,
     limits: Limits,
-    /// What is left of the limits for the value that is being read.
+    /// The remaining budget of the current value.
     budget: Limits,
 }
 
-/// So much memory is taken at once at most, before any byte has come.
+/// Maximum allocation for a string before its bytes have arrived.
 const PREALLOC_MAX: u64 = 64 * 1024;
 
 impl<R: Read> Input<R> {
@@ -118,12 +118,11 @@ impl<R: Read> Input<R> {
         self.offset
     }
 
-    /// The checksum of all bytes so far.
     pub(super) const fn checksum(&self) -> u64 {
         self.checksum
     }
 
-    /// Begins another value, for which the limits hold anew.
+    /// Resets the limits for the next value.
     pub(super) const fn begin_value(&mut self) {
         self.budget = self.limits;
     }
@@ -157,7 +156,7 @@ impl<R: Read> Input<R> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// Takes a place for so many more elements of the value.
+    /// Charges `count` elements against the limit of the current value.
     pub(super) fn charge_elements(&mut self, count: u64) -> Result<(), Error> {
         let remaining = self.budget.elements.checked_sub(count);
         let limit = self.limits.elements;
@@ -197,7 +196,7 @@ impl<R: Read> Input<R> {
         })
     }
 
-    /// A length or a number that is stored as one.
+    /// Reads a length-encoded integer.
     pub(super) fn length(&mut self) -> Result<u64, Error> {
         match self.any_length()? {
             Length::Count(count) => Ok(count),
@@ -205,7 +204,7 @@ impl<R: Read> Input<R> {
         }
     }
 
-    /// A string in any of its forms.
+    /// Reads a string in any encoding.
     pub(super) fn text(&mut self) -> Result<Bytes, Error> {
         let number = match self.any_length()? {
             Length::Count(count) => {
@@ -226,6 +225,7 @@ impl<R: Read> Input<R> {
         let (packed_len, raw_len) = (self.length()?, self.length()?);
         self.charge_bytes(raw_len)?;
         let packed = self.bytes(packed_len)?;
+        // Reject impossible ratios before `decompress` allocates the declared length.
         let length =
             Some(raw_len).filter(|raw_len| *raw_len <= packed_len.saturating_mul(lzf::RATIO_MAX));
         let length = length.and_then(|length| usize::try_from(length).ok());

@@ -1,7 +1,7 @@
 //! Libraries of Lua functions in RDB files and in the payloads of `FUNCTION DUMP`.
 //!
-//! Each is its opcode and its code as a string. Invariant: a payload with a wrong checksum is not
-//! parsed.
+//! A library is encoded as an opcode followed by its code. Invariant: a payload with a wrong
+//! checksum is not parsed.
 
 use bytes::Bytes;
 
@@ -12,7 +12,7 @@ use super::write::{put_text, seal_payload};
 /// The opcode of a library.
 pub(super) const LIBRARY: u8 = 245;
 
-/// The version of Redis 7.0, which brought functions.
+/// The RDB version of Redis 7.0, which introduced functions.
 const VERSION: u16 = 10;
 
 /// Writes the code of a library.
@@ -21,7 +21,7 @@ pub(crate) fn put_library(out: &mut Vec<u8>, code: &[u8]) {
     put_text(out, code);
 }
 
-/// Makes the payload of `FUNCTION DUMP`.
+/// Builds the payload of `FUNCTION DUMP`.
 pub(crate) fn dump_libraries<'a>(codes: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut payload = Vec::new();
     codes.into_iter().for_each(|code| put_library(&mut payload, code));
@@ -29,7 +29,7 @@ pub(crate) fn dump_libraries<'a>(codes: impl IntoIterator<Item = &'a [u8]>) -> V
     payload
 }
 
-/// Reads such a payload. The limits hold for all libraries together.
+/// Parses a `FUNCTION DUMP` payload. `limits` applies to all libraries together.
 pub(crate) fn restore_libraries(payload: &[u8], limits: Limits) -> Result<Vec<Bytes>, Error> {
     let (content, _) = unseal(payload)?;
     let (mut input, mut codes) = (Input::new(content, limits), Vec::new());

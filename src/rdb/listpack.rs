@@ -12,7 +12,6 @@ use bytes::Bytes;
 
 use super::cursor::{Cursor, PackError, number};
 
-/// How long what stands before the elements is.
 pub(super) const HEADER_LEN: usize = 6;
 
 /// Reads the next element.
@@ -47,7 +46,7 @@ pub(super) fn element(cursor: &mut Cursor<'_>) -> Result<Bytes, PackError> {
     Ok(element)
 }
 
-/// How many bytes tell the length of an element from behind.
+/// Returns the size of the back-length field after an element of `length` bytes.
 const fn backlen_size(length: usize) -> usize {
     match length {
         0..=127 => 1,
@@ -111,7 +110,7 @@ impl Writer {
     pub(super) fn end(mut self) -> Vec<u8> {
         self.bytes.push(0xff);
         let length = u32::try_from(self.bytes.len()).unwrap_or(u32::MAX).to_le_bytes();
-        // The highest number means that they have to be counted.
+        // `u16::MAX` means that the count is unknown.
         let elements = u16::try_from(self.elements).unwrap_or(u16::MAX).to_le_bytes();
         let head = length.into_iter().chain(elements);
         self.bytes.iter_mut().zip(head).for_each(|(slot, byte)| *slot = byte);

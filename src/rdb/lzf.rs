@@ -3,10 +3,10 @@
 //! Invariant: the output never exceeds the length that the caller gave, whatever the input says.
 //! Source: LibLZF, `lzf_d.c`.
 
-/// The most bytes that one byte of input can become: three of them copy 264.
+/// Maximum expansion ratio: a 3-byte back-reference copies up to 264 bytes.
 pub(super) const RATIO_MAX: u64 = 88;
 
-/// Gives the `length` bytes that were compressed; nothing if `input` is no such thing.
+/// Decompresses `input` to exactly `length` bytes, or returns `None` if it is invalid.
 pub(super) fn decompress(input: &[u8], length: usize) -> Option<Vec<u8>> {
     let mut output = Vec::with_capacity(length);
     let mut input = input.iter().copied();
@@ -27,7 +27,7 @@ pub(super) fn decompress(input: &[u8], length: usize) -> Option<Vec<u8>> {
         if output.len() + count > length {
             return None;
         }
-        // What is copied may be made by this very copy.
+        // Copy byte by byte, because the source may overlap the destination.
         for index in start..start + count {
             output.push(*output.get(index)?);
         }

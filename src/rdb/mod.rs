@@ -40,7 +40,7 @@ pub(crate) use self::valkey::payload_for_valkey;
 pub(crate) use self::write::seal_payload;
 pub use self::write::{FileWriter, Kind, end_payload, put_count, put_field, put_score, put_text};
 
-/// A value as plain data. Its elements are in the order in which they stand in the file; an element may stand there twice.
+/// A decoded value. Elements are in file order, and may contain duplicates.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Value {
     /// A string.
@@ -60,16 +60,16 @@ pub enum Value {
 /// A field of a hash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Field {
-    /// Its name.
+    /// The field name.
     pub name: Bytes,
-    /// Its value.
+    /// The value.
     pub value: Bytes,
-    /// When it expires, in milliseconds since the Unix epoch.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub deadline: Option<u64>,
 }
 
 impl Value {
-    /// How many elements it has; a string is one.
+    /// Returns the number of elements; 1 for a string.
     #[must_use]
     pub fn len(&self) -> usize {
         match self {
@@ -81,13 +81,13 @@ impl Value {
         }
     }
 
-    /// Tells whether it is a collection without elements, which no key can hold. A stream without entries is none.
+    /// Returns `true` for an empty collection, which no key can hold. Always `false` for a stream.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0 && !matches!(self, Self::Stream(_))
     }
 
-    /// Tells whether it is a hash with a field that has a deadline. Redis and Valkey store such a hash differently.
+    /// Returns `true` for a hash with expiring fields, which Redis and Valkey encode differently.
     #[must_use]
     pub fn has_expiring_fields(&self) -> bool {
         matches!(self, Self::Hash(fields) if fields.iter().any(|field| field.deadline.is_some()))

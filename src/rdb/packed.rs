@@ -11,20 +11,20 @@ use super::cursor::{Cursor, PackError, number};
 use super::input::{Error, Input};
 use super::listpack;
 
-/// How elements stand in the string.
+/// The encoding of a packed collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Packing {
     Listpack,
     Ziplist,
-    /// Fields and values by turns.
+    /// Alternating fields and values.
     Zipmap,
     Intset,
 }
 
-/// The end of every form but the intset, which has none.
+/// The terminator of every encoding except the intset.
 const END: u8 = 0xff;
 
-/// Reads a packed string; gives its elements.
+/// Reads a packed string and returns its elements.
 pub(super) fn unpack<R: Read>(input: &mut Input<R>, form: Packing) -> Result<Vec<Bytes>, Error> {
     let text = input.text()?;
     let mut elements = Vec::new();
@@ -32,7 +32,7 @@ pub(super) fn unpack<R: Read>(input: &mut Input<R>, form: Packing) -> Result<Vec
     Ok(elements)
 }
 
-/// Adds the elements of a packed string to those that are there.
+/// Appends the elements packed in `text` to `elements`.
 pub(super) fn unpack_into<R: Read>(
     input: &mut Input<R>,
     text: &[u8],
@@ -79,7 +79,7 @@ pub(super) fn unpack_into<R: Read>(
 }
 
 fn zip_element(cursor: &mut Cursor<'_>) -> Result<Bytes, PackError> {
-    // How long the element before it is.
+    // Skip the length of the previous element.
     match cursor.byte()? {
         0xff => return Err(PackError),
         0xfe => drop(cursor.take(4)?),
@@ -107,7 +107,7 @@ fn map_element(cursor: &mut Cursor<'_>, is_value: bool) -> Result<Bytes, PackErr
         0xfe => usize::try_from(u32::from_le_bytes(cursor.array()?)).map_err(|_| PackError)?,
         length => length.into(),
     };
-    // A value may be shorter than the place that it has.
+    // A value may be followed by unused bytes.
     let free = if is_value { cursor.byte()? } else { 0 };
     let element = cursor.take(length).map(Bytes::copy_from_slice)?;
     cursor.take(free.into())?;

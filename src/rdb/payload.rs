@@ -6,14 +6,13 @@ use super::crc::crc64;
 use super::input::{Error, Input, Limits};
 use super::{Value, file, read};
 
-/// How long what stands behind the value is.
 const FOOTER_LEN: usize = 10;
 
-/// Reads a value as `DUMP` gives it.
+/// Decodes a `DUMP` payload.
 ///
 /// # Errors
-/// [`Error::Version`] for a payload of a later version, and with version 0 for a damaged one or what is no payload;
-/// others when the value cannot be read, is larger than the limits, or has no elements.
+/// Returns [`Error::Version`] for an unsupported version, or with version 0 for a bad footer. Also
+/// fails if the value is malformed, empty, or exceeds `limits`.
 pub fn restore(payload: &[u8], limits: Limits) -> Result<Value, Error> {
     let (value, version) = unseal(payload)?;
     let mut input = Input::new(value, limits);
@@ -32,7 +31,7 @@ pub fn restore(payload: &[u8], limits: Limits) -> Result<Value, Error> {
     Ok(restored)
 }
 
-/// Checks the end of a payload. Gives what stands before it, and the version.
+/// Verifies the footer of a payload. Returns the body and the version.
 pub(super) fn unseal(payload: &[u8]) -> Result<(&[u8], u32), Error> {
     let damaged = Error::Version { found: 0, known: file::VERSION_MAX };
     let Some((value, footer)) = payload.split_last_chunk::<FOOTER_LEN>() else {

@@ -13,14 +13,14 @@ use super::{Field, Value, stream, valkey};
 /// The version of the format that Valkey 9 writes.
 pub(super) const VERSION_VALKEY: u32 = valkey::VERSION as u32;
 
-/// What stands between the members of a sorted set.
+/// The encoding of the scores in a sorted set.
 #[derive(Clone, Copy)]
 enum Score {
     Text,
     Binary,
 }
 
-/// Reads what stands behind a key, whose type is `kind`.
+/// Reads a value with the type code `kind`.
 pub(super) fn value<R: Read>(input: &mut Input<R>, kind: u8, version: u32) -> Result<Value, Error> {
     // From this number on, Valkey's types are not those of Redis.
     if version == VERSION_VALKEY && kind > valkey::EXPIRING_HASH {
@@ -104,10 +104,10 @@ fn text_score<R: Read>(input: &mut Input<R>) -> Result<f64, Error> {
 
 fn parse<R: Read, T: std::str::FromStr>(input: &Input<R>, text: &[u8]) -> Result<T, Error> {
     let number = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
-    number.ok_or_else(|| input.damaged("a text that should be a number"))
+    number.ok_or_else(|| input.damaged("an invalid number"))
 }
 
-/// In Valkey each field may be followed by its deadline, or by -1.
+/// Reads hash fields. With `has_deadlines` (Valkey), a deadline or -1 follows each value.
 fn fields<R: Read>(input: &mut Input<R>, has_deadlines: bool) -> Result<Vec<Field>, Error> {
     let mut fields = Vec::new();
     for _ in 0..input.length()? {
@@ -119,7 +119,7 @@ fn fields<R: Read>(input: &mut Input<R>, has_deadlines: bool) -> Result<Vec<Fiel
     Ok(fields)
 }
 
-/// Fields with their deadlines; those are counted from the one before the first, unless there is none.
+/// Reads fields with deadlines: 0 for none, else relative to `first - 1`, or absolute without it.
 fn expiring_fields<R: Read>(input: &mut Input<R>, first: Option<u64>) -> Result<Vec<Field>, Error> {
     let mut fields = Vec::new();
     for _ in 0..input.length()? {
@@ -135,7 +135,7 @@ fn expiring_fields<R: Read>(input: &mut Input<R>, first: Option<u64>) -> Result<
     Ok(fields)
 }
 
-const INCOMPLETE: &str = "a packed collection with a part of an element";
+const INCOMPLETE: &str = "a packed collection with an incomplete element";
 
 fn packed_fields<R: Read>(input: &mut Input<R>, form: Packing) -> Result<Vec<Field>, Error> {
     let elements = unpack(input, form)?;
@@ -170,7 +170,7 @@ fn packed_expiring<R: Read>(input: &mut Input<R>) -> Result<Vec<Field>, Error> {
     triples.iter().map(field).collect()
 }
 
-/// The packed parts of a long list. Since Redis 7, a large element stands alone and is not packed.
+/// Reads a quicklist. Since Redis 7, each node is tagged as packed or as one plain element.
 fn quicklist<R: Read>(input: &mut Input<R>, is_tagged: bool) -> Result<Vec<Bytes>, Error> {
     let mut elements = Vec::new();
     for _ in 0..input.length()? {
@@ -189,7 +189,7 @@ fn quicklist<R: Read>(input: &mut Input<R>, is_tagged: bool) -> Result<Vec<Bytes
     Ok(elements)
 }
 
-/// Names the module whose value comes next.
+/// Reads a module ID, and returns an error that names the module type.
 fn module_error<R: Read>(input: &mut Input<R>) -> Error {
     match input.length() {
         Ok(id) => Error::Module { key: String::new(), name: module_name(id) },
@@ -197,7 +197,7 @@ fn module_error<R: Read>(input: &mut Input<R>) -> Error {
     }
 }
 
-/// The name of a module's type: nine letters of six bits each, and ten bits for the version.
+/// Decodes the name from a module type ID: nine 6-bit characters above a 10-bit version.
 pub(super) fn module_name(id: u64) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let letter =
@@ -205,10 +205,10 @@ pub(super) fn module_name(id: u64) -> String {
     (0..9).rev().map(|index| char::from(letter(index))).collect()
 }
 
-/// The opcode with which Redis 8.6 and later begin what modules have attached to the next key.
+/// Opcode of the metadata that modules attach to the next key, since Redis 8.6.
 pub(super) const KEY_METADATA: u8 = 243;
 
-/// Reads past what stands behind [`KEY_METADATA`].
+/// Skips the data after a [`KEY_METADATA`] opcode.
 pub(super) fn skip_key_metadata<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
     for _ in 0..input.length()? {
         let _class = input.array::<4>()?;
@@ -217,7 +217,7 @@ pub(super) fn skip_key_metadata<R: Read>(input: &mut Input<R>) -> Result<(), Err
     Ok(())
 }
 
-/// Reads past the data of a module, whatever it means.
+/// Skips the opaque data of a module.
 pub(super) fn skip_module<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
     loop {
         match input.length()? {

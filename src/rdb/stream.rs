@@ -1,7 +1,7 @@
 //! Streams as plain data, and their encoding in Redis: entries, groups and consumers.
 //!
-//! Entries are stored in listpacks of a few hundred. Each listpack begins with the fields that most
-//! of its entries have. Source: Redis 7.2, `t_stream.c` and `rdbSaveObject`.
+//! Entries are stored in listpacks, each headed by the field names that its entries may share.
+//! Source: Redis 7.2, `t_stream.c` and `rdbSaveObject`.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -14,88 +14,88 @@ use super::input::{Error, Input};
 use super::listpack;
 use super::write::{put_count, put_text};
 
-/// The two numbers of an entry's ID.
+/// The ID of a stream entry.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct StreamId {
     /// Milliseconds since the Unix epoch.
     pub millis: u64,
-    /// Which one of that millisecond.
+    /// The sequence number within the millisecond.
     pub sequence: u64,
 }
 
-/// An entry.
+/// A stream entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamEntry {
-    /// Its ID.
+    /// The entry ID.
     pub id: StreamId,
-    /// Its fields with their values, in their order.
+    /// The field-value pairs, in order.
     pub fields: Vec<(Bytes, Bytes)>,
 }
 
 /// A stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stream {
-    /// Its entries, the earliest first.
+    /// The entries, oldest first.
     pub entries: Vec<StreamEntry>,
     /// The ID of the last entry that was ever added.
     pub last: StreamId,
     /// The highest ID of an entry that was deleted.
     pub deleted_max: StreamId,
-    /// How many entries were ever added.
+    /// The number of entries ever added.
     pub added: u64,
-    /// Its consumer groups.
+    /// The consumer groups.
     pub groups: Vec<Group>,
 }
 
 /// A consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// Its name.
+    /// The group name.
     pub name: Bytes,
     /// The ID of the last entry that was delivered.
     pub last: StreamId,
-    /// How many entries it has read, if that is known.
+    /// The number of entries that the group has read, if known.
     pub read: Option<u64>,
-    /// Its consumers, and what each of them has not acknowledged.
+    /// The consumers, with their pending entries.
     pub consumers: Vec<Consumer>,
 }
 
 /// A consumer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Consumer {
-    /// Its name.
+    /// The consumer name.
     pub name: Bytes,
-    /// When it asked last, in milliseconds since the Unix epoch.
+    /// The time of the last attempted read, in milliseconds since the Unix epoch.
     pub seen: u64,
-    /// When it got something last; none if never.
+    /// The time of the last successful read, if any.
     pub active: Option<u64>,
-    /// What it has not acknowledged, by ID.
+    /// The unacknowledged entries, ordered by ID.
     pub pending: Vec<Pending>,
 }
 
 /// An entry that was delivered and not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pending {
-    /// Its ID.
+    /// The entry ID.
     pub id: StreamId,
-    /// When it was delivered last, in milliseconds since the Unix epoch.
+    /// The time of the last delivery, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// How often it was delivered.
+    /// The delivery count.
     pub deliveries: u64,
 }
 
-/// An entry that was deleted and not yet removed.
+/// Entry flag: the entry is a tombstone.
 const DELETED: i64 = 1;
-/// An entry with the fields of the first one.
+/// Entry flag: the entry uses the field names in the listpack's header.
 const SAME_FIELDS: i64 = 2;
 
-/// A listpack is closed when it has so many entries or bytes, as in Redis.
+/// Maximum entries and bytes per listpack, as in Redis.
 const ENTRIES_MAX: usize = 100;
 const BYTES_MAX: usize = 4096;
 
-/// What stands for a number that is not known, or a time that never was.
+/// Sentinel for an unknown count or an absent time.
 const UNSET: u64 = u64::MAX;
 
 fn unless_unset(number: u64) -> Option<u64> {
@@ -118,7 +118,7 @@ fn id<R: Read>(input: &mut Input<R>) -> Result<StreamId, Error> {
     Ok(StreamId { millis: input.length()?, sequence: input.length()? })
 }
 
-/// Reads a stream as version 15, 19, 21, 26 or 27 of its type.
+/// Reads a stream with the type code 15, 19, 21, 26 or 27.
 pub(super) fn read<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream, Error> {
     const DAMAGED: &str = "entries of a stream that cannot be read";
     let mut stream = Stream::default();
@@ -154,7 +154,7 @@ pub(super) fn read<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream, Er
     Ok(stream)
 }
 
-/// Reads past the records by which Redis 8.6 recognizes a repeated `XADD … IDMP`. That option does not exist here.
+/// Skips the deduplication records of `XADD … IDMP` (Redis 8.6), which is not supported.
 fn skip_producers<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
     let (_duration, _size_max) = (input.length()?, input.length()?);
     for _ in 0..input.length()? {
@@ -167,8 +167,9 @@ fn skip_producers<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reads the entries that `XNACK` of Redis 8.8 has released. They have no consumer there, and `XPENDING` shows an empty name. Here
-/// the consumer with that name gets them. Their time of delivery is 0, so that any consumer can claim them at once.
+/// Reads the entries released by `XNACK` (Redis 8.8). They have no consumer, and Redis' `XPENDING`
+/// shows an empty name, so they go to a consumer with that name. Their delivery time is 0, so any
+/// consumer can claim them at once.
 fn read_released<R: Read>(
     input: &mut Input<R>,
     unassigned: &mut BTreeMap<StreamId, Pending>,
@@ -245,7 +246,7 @@ impl<'a> Node<'a> {
         Ok(Self { cursor, base, fields })
     }
 
-    /// The next entry that is not deleted.
+    /// Returns the next entry that is not deleted.
     fn next(&mut self) -> Result<Option<StreamEntry>, PackError> {
         while self.cursor.0 != [0xff] {
             let cursor = &mut self.cursor;
@@ -274,7 +275,7 @@ impl<'a> Node<'a> {
 }
 
 impl Stream {
-    /// Writes it as a value of [`super::Kind::Stream`].
+    /// Appends the stream to `out`, encoded as [`super::Kind::Stream`].
     pub fn put(&self, out: &mut Vec<u8>) {
         let nodes = self.nodes();
         put_count(out, nodes.len() as u64);
@@ -295,7 +296,7 @@ impl Stream {
         self.groups.iter().for_each(|group| group.put(out));
     }
 
-    /// The listpacks of its entries, each with the ID from which it counts.
+    /// Packs the entries into listpacks, each with its base ID.
     fn nodes(&self) -> Vec<(StreamId, Vec<u8>)> {
         let (mut nodes, mut rest) = (Vec::new(), self.entries.as_slice());
         while let Some(first) = rest.first() {
@@ -339,7 +340,7 @@ fn pack(first: &StreamEntry, entries: &[StreamEntry]) -> Vec<u8> {
             }
             out.text(value);
         }
-        // How many elements to go back from here to the entry's beginning.
+        // The entry's element count, for iterating backwards.
         let parts = if same_fields { entry.fields.len() + 3 } else { 2 * entry.fields.len() + 4 };
         out.number(count(parts));
     }

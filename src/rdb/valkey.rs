@@ -1,7 +1,7 @@
 //! Converts payloads and files from Redis' format to that of Valkey 9.
 //!
-//! They differ in one point: each stores a hash with deadlines in a type that the other refuses.
-//! Invariant: every other value keeps its encoding.
+//! The formats differ in one point: each stores a hash with deadlines in a type that the other
+//! refuses. Invariant: every other value keeps its encoding.
 
 use std::io::{self, Read, Write};
 
@@ -21,7 +21,7 @@ pub(crate) fn payload_for_valkey(payload: Vec<u8>) -> Vec<u8> {
     if payload.first() != Some(&Kind::ExpiringHash.number()) {
         return payload;
     }
-    // Valkey refuses what cannot be read here, and the caller reports that.
+    // Pass an unreadable payload through: Valkey rejects it, and the caller reports that.
     let Ok(value) = restore(&payload, Limits::NONE) else { return payload };
     let mut out = vec![kind(&value)];
     put(&value, &mut out);
@@ -33,10 +33,11 @@ pub(crate) fn payload_for_valkey(payload: Vec<u8>) -> Vec<u8> {
     out
 }
 
-/// Writes the keys and functions of a file as a file that Valkey 9 loads. Holds one value at a time.
+/// Writes the keys and functions of a file as a file that Valkey 9 loads. Holds one value at a
+/// time.
 ///
 /// # Errors
-/// When the file cannot be read, or `to` cannot be written.
+/// Fails if `from` cannot be read or `to` cannot be written.
 pub fn file_for_valkey<R: Read>(mut from: FileReader<R>, to: &mut impl Write) -> io::Result<()> {
     let damaged = |error: Error| io::Error::new(io::ErrorKind::InvalidData, error);
     let (mut writer, mut selected) = (FileWriter::default(), None);

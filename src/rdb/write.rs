@@ -7,27 +7,27 @@
 
 use super::crc::crc64;
 
-/// What stands behind a key, as it is written here.
+/// The encoding in which a value is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// One string.
     String,
-    /// A count, and so many strings.
+    /// A count, followed by that many strings.
     List,
-    /// A count, and so many strings.
+    /// A count, followed by that many strings.
     Set,
-    /// A count, and so many pairs of a string and a score.
+    /// A count, followed by that many pairs of a string and a score.
     Sorted,
-    /// A count, and so many pairs of strings.
+    /// A count, followed by that many pairs of strings.
     Hash,
-    /// The earliest deadline (`i64`), a count, and so many fields as [`put_field`] writes them.
+    /// The earliest deadline (`i64`), a count, and that many fields as [`put_field`] writes them.
     ExpiringHash,
-    /// What [`super::Stream::put`] writes.
+    /// The encoding written by [`super::Stream::put`].
     Stream,
 }
 
 impl Kind {
-    /// The number of the type in the format.
+    /// Returns the RDB type code.
     #[must_use]
     pub const fn number(self) -> u8 {
         match self {
@@ -42,7 +42,7 @@ impl Kind {
     }
 }
 
-/// The first version of the format that has a type, but none before that of Redis 5.
+/// Returns the oldest RDB version that supports the payload's type, at least 9 (Redis 5).
 fn version_of(payload: &[u8]) -> u16 {
     match payload.first() {
         Some(24) => 12,
@@ -76,7 +76,7 @@ pub fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     out.extend(text);
 }
 
-/// Writes the score of a member that was written before it.
+/// Writes the score that follows a sorted set member.
 pub fn put_score(out: &mut Vec<u8>, score: f64) {
     out.extend(score.to_le_bytes());
 }
@@ -88,7 +88,7 @@ pub fn put_field(out: &mut Vec<u8>, first: u64, name: &[u8], value: &[u8], deadl
     put_text(out, value);
 }
 
-/// Ends what `DUMP` gives: `payload` has the type's number and the value.
+/// Appends the `DUMP` footer to `payload`, which holds a type code and a value.
 pub fn end_payload(payload: &mut Vec<u8>) {
     let version = version_of(payload);
     seal_payload(payload, version);
@@ -101,14 +101,14 @@ pub(crate) fn seal_payload(payload: &mut Vec<u8>, version: u16) {
     payload.extend(checksum.to_le_bytes());
 }
 
-/// Makes the bytes of a file, piece by piece.
+/// An incremental encoder for RDB files.
 #[derive(Debug, Default)]
 pub struct FileWriter {
     checksum: u64,
 }
 
 impl FileWriter {
-    /// How a file begins. It claims the version of Redis 5, since each type that a later one brought has a number of its own.
+    /// Returns the file header. The version is that of Redis 5; newer types have distinct codes.
     #[must_use]
     pub fn begin() -> Vec<u8> {
         b"REDIS0009".to_vec()
@@ -120,12 +120,12 @@ impl FileWriter {
         put_count(out, number.into());
     }
 
-    /// Begins a key, behind which its value is to be written. The deadline is in milliseconds since the Unix epoch.
+    /// Writes a key, to be followed by its value. `deadline` is Unix time in milliseconds.
     pub fn put_key(out: &mut Vec<u8>, kind: Kind, key: &[u8], deadline: Option<u64>) {
         Self::put_head(out, kind.number(), key, deadline);
     }
 
-    /// The same for a type by its number.
+    /// Like `put_key`, with a raw type code.
     pub(super) fn put_head(out: &mut Vec<u8>, kind: u8, key: &[u8], deadline: Option<u64>) {
         if let Some(deadline) = deadline {
             out.push(252);
@@ -135,17 +135,17 @@ impl FileWriter {
         put_text(out, key);
     }
 
-    /// Takes the next bytes of the file into account.
+    /// Adds the next bytes of the file to the checksum.
     pub fn add(&mut self, piece: &[u8]) {
         self.checksum = crc64(self.checksum, piece);
     }
 
-    /// Tells whether a piece has the form that [`FileWriter::end`] gives.
+    /// Returns `true` if `piece` looks like the trailer from [`FileWriter::end`].
     pub(crate) const fn is_end(piece: &[u8]) -> bool {
         matches!(piece, [255, _, _, _, _, _, _, _, _])
     }
 
-    /// How it ends.
+    /// Returns the file trailer: the EOF opcode and the checksum.
     #[must_use]
     pub fn end(mut self) -> Vec<u8> {
         let mut out = vec![255];

@@ -1,5 +1,5 @@
-//! Chooses a process's address in a fleet: the one from which its machine reaches the seeds, and
-//! the first free port.
+//! Chooses a fleet process's address: the local IP that routes to the seeds, and the first free
+//! port.
 //!
 //! Sends no packet, and uses no service except DNS. Invariant: every machine that can reach a seed
 //! by IPv4 uses IPv4, so that all choose the same family.
@@ -14,14 +14,12 @@ use tokio::time::{Instant, sleep};
 use super::Error;
 use crate::membership::resolve;
 
-/// How many ports are tried.
 const PORT_ATTEMPTS: u16 = 256;
-/// How often the seeds are looked up while none has an address, and after how long that is logged first and again.
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 const FIRST_WARNING_DELAY: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The address that the system would send from to reach `to`.
+/// Returns the source address that the OS would use to reach `to`.
 fn source_ip(to: SocketAddr) -> io::Result<IpAddr> {
     if to.ip().is_loopback() {
         return Ok(to.ip());
@@ -29,11 +27,12 @@ fn source_ip(to: SocketAddr) -> io::Result<IpAddr> {
     let any: IpAddr =
         if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0))?;
+    // Connecting a UDP socket only selects a route; it sends nothing.
     socket.connect(to)?;
     Ok(socket.local_addr()?.ip())
 }
 
-/// This machine's address, with the port of a seed: of one that is this machine, if there is one.
+/// Returns this machine's IP with a seed's port, preferring a seed that is this machine.
 pub(super) fn choose(seeds: &[SocketAddr]) -> Result<SocketAddr, String> {
     let mut failure = "no seed has an address".to_owned();
     let mut route = |seed: &SocketAddr| {
@@ -49,7 +48,7 @@ pub(super) fn choose(seeds: &[SocketAddr]) -> Result<SocketAddr, String> {
     best.map(|(local, seed)| SocketAddr::new(local, seed.port())).ok_or(failure)
 }
 
-/// Waits until a seed has an address and a route, and gives what [`choose`] gives. A new name may take a while to resolve.
+/// Retries [`choose`] until a seed resolves and has a route. A new DNS name may take a while.
 pub(super) async fn find(seeds: &[String]) -> SocketAddr {
     let mut next_warning = Instant::now() + FIRST_WARNING_DELAY;
     loop {
@@ -78,7 +77,7 @@ pub(super) async fn find(seeds: &[String]) -> SocketAddr {
     }
 }
 
-/// Binds the first free port from that of `first` upwards.
+/// Binds the first free port, counting up from `first`.
 pub(super) fn bind(first: SocketAddr) -> Result<(UdpSocket, SocketAddr), Error> {
     let last = first.port().saturating_add(PORT_ATTEMPTS - 1);
     for port in first.port()..=last {

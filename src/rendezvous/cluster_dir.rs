@@ -26,23 +26,21 @@ const FIRST_LINE: &str = "quorate 1";
 #[derive(Clone, Debug)]
 pub(super) struct ClusterDir(Folder);
 
-/// What stands in the file of a member that leaves.
 const LEAVING_LINE: &str = "leaves";
 
-/// A member as the others see it.
+/// The contents of a member file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Member {
-    /// Where it is reached.
+    /// The member's cluster port.
     pub(super) address: SocketAddr,
-    /// It is about to go, and counts on others to stay.
+    /// Whether the member is leaving and relies on another to stay.
     pub(super) is_leaving: bool,
 }
 
-/// The living members.
 pub(super) type Members = BTreeMap<NodeId, Member>;
 
 impl ClusterDir {
-    /// Opens the folder of the cluster `name` within `outer`, and makes both if they are not there.
+    /// Opens the folder of the cluster `name` in `root`, creating both if necessary.
     pub(super) fn open(root: &Path, name: &str) -> Result<Self, Error> {
         let root = Folder::open(root)?;
         Ok(Self(Folder::open(&root.path().join(name))?))
@@ -61,12 +59,12 @@ impl ClusterDir {
         self.0.path()
     }
 
-    /// Where a node of this place with this lock folder shows that it lives.
+    /// Returns the location of the node locks: `folder` if set, or else this folder.
     pub(super) fn locks(&self, folder: Option<&PathBuf>) -> Place {
         folder.map_or_else(|| self.0.place(), |folder| Place::Folder(folder.clone()))
     }
 
-    /// Takes the turn, if it is free now.
+    /// Tries to take the startup lock: exclusively to bootstrap, shared to join.
     pub(super) fn startup_lock(&self, share: Share) -> Result<Option<Turn>, Error> {
         Ok(self.0.turn(STARTUP_LOCK, share)?)
     }
@@ -76,13 +74,13 @@ impl ClusterDir {
         Ok(self.0.turn(ENTRY_LOCK, Share::Alone)?)
     }
 
-    /// The secret, if one was made.
+    /// Returns the generated secret, if there is one.
     pub(super) fn secret(&self) -> Result<Option<Secret>, Error> {
         let text = self.0.read(SECRET_FILE)?;
         Ok(text.map(|text| Secret::from_text(&text)).transpose()?)
     }
 
-    /// The secret, which is made if there is none. For one process at a time.
+    /// Returns the secret, generating it if necessary. Requires the exclusive startup lock.
     pub(super) fn secret_or_new(&self) -> Result<Secret, Error> {
         if let Some(secret) = self.secret()? {
             return Ok(secret);
@@ -99,8 +97,8 @@ impl ClusterDir {
         Ok(self.0.write(SECRET_FILE, &format!("{}\n", secret.to_text()))?)
     }
 
-    /// Writes this member's file and the secret, so that no sweeper of temporary files takes them
-    /// for old.
+    /// Writes the member file and rewrites the secret, so that cleaners of temporary files keep
+    /// both.
     pub(super) fn write_member(
         &self,
         node: NodeId,
@@ -111,24 +109,24 @@ impl ClusterDir {
         secret.map_or(Ok(()), |secret| self.write_secret(secret))
     }
 
-    /// Tells the others that a member leaves. It stays on the list until it has nothing more that they may need.
+    /// Marks a member as leaving. It stays listed while others may still need its state.
     pub(super) fn mark_leaving(&self, node: NodeId, address: SocketAddr) -> Result<(), Error> {
         let text = format!("{FIRST_LINE}\naddress {address}\n{LEAVING_LINE}\n");
         Ok(self.0.write(&file_name(node), &text)?)
     }
 
-    /// Tells whether this member's file is there still, and the secret if it is the one of this place.
+    /// Returns `true` if the member file and, if `has_secret`, the secret file still exist.
     pub(super) fn has_member_files(&self, node: NodeId, has_secret: bool) -> Result<bool, Error> {
         let has_member = self.0.read(&file_name(node))?.is_some();
         Ok(has_member && (!has_secret || self.0.read(SECRET_FILE)?.is_some()))
     }
 
-    /// Takes a member off the list.
     pub(super) fn remove_member(&self, node: NodeId) -> Result<(), Error> {
         Ok(self.0.remove(&file_name(node))?)
     }
 
-    /// Returns how long earlier processes have waited for a newer copy, if they did so within `age_max`.
+    /// Returns how long earlier processes have waited for a newer copy, if they did so within
+    /// `age_max`.
     pub(super) fn waited(&self, age_max: Duration) -> Option<Duration> {
         self.age(WAITED_FILE).ok().filter(|age| *age < age_max)?;
         self.0.read(WAITED_FILE).ok()??.parse().ok().map(Duration::from_secs)
@@ -139,17 +137,15 @@ impl ClusterDir {
         Ok(self.0.write(WAITED_FILE, &time.as_secs().to_string())?)
     }
 
-    /// Lists all files.
     pub(super) fn names(&self) -> Result<Vec<String>, Error> {
         Ok(self.0.names()?)
     }
 
-    /// Removes a file of any kind, if it is there.
     pub(super) fn remove(&self, name: &str) -> Result<(), Error> {
         Ok(self.0.remove(name)?)
     }
 
-    /// Shows where a process of a fleet is reached, from its start on.
+    /// Publishes the address of a fleet process, even before it has joined.
     pub(super) fn write_address(&self, node: NodeId, address: SocketAddr) -> Result<(), Error> {
         Ok(self.0.write(
             &format!("{node}{ADDRESS_SUFFIX}"),
@@ -157,17 +153,17 @@ impl ClusterDir {
         )?)
     }
 
-    /// Lists the living processes that have shown their address.
+    /// Lists the live processes that have published an address.
     pub(super) fn fleet_processes(&self, locks: &Place) -> Result<Members, Error> {
         self.read_live(locks, ADDRESS_SUFFIX)
     }
 
-    /// Lists the members whose processes live.
+    /// Lists the members whose processes are alive.
     pub(super) fn members(&self, locks: &Place) -> Result<Members, Error> {
         self.read_live(locks, MEMBER_SUFFIX)
     }
 
-    /// Lists the addresses of the living processes, and removes no file.
+    /// Lists the addresses of the live processes, without removing stale files.
     pub(super) fn addresses(&self) -> Result<Vec<SocketAddr>, Error> {
         let mut addresses = std::collections::BTreeSet::new();
         for name in self.0.names()? {
@@ -182,7 +178,7 @@ impl ClusterDir {
         Ok(addresses.into_iter().collect())
     }
 
-    /// Reads the files with one ending whose processes live, and clears away what the others left.
+    /// Reads the `suffix` files of live processes, and removes those of dead ones.
     fn read_live(&self, locks: &Place, suffix: &str) -> Result<Members, Error> {
         let mut members = Members::new();
         for name in self.0.names()? {

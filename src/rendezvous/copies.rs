@@ -1,4 +1,4 @@
-//! Lists and reads the copies that processes have left in a machine's folder.
+//! Lists and reads the copies of the state that processes have left in a machine's folder.
 //!
 //! `consensus` chooses among them. Invariant: unreadable data is an error, except for a torn last
 //! entry and for entries that a power cut left unsynced.
@@ -23,19 +23,19 @@ use crate::ids::{FormationId, NodeId};
 use crate::keyspace::Limits;
 use crate::storage::{self, BackupFile};
 
-/// The index of a copy whose end cannot be read. It may be the newest, so it must not be passed over.
+/// The index assumed for an unreadable copy. It may be the newest, so it must not be skipped.
 const UNREADABLE_INDEX: u64 = u64::MAX;
 
-/// The copies in one folder. Cheap to clone.
+/// The stored copies of the state in one folder. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct StoredCopies {
     pub(super) dir: ClusterDir,
     pub(super) locks: Place,
-    /// A file counts if it was younger than this when the process started.
+    /// The maximum age of a usable file, measured when this process started.
     pub(super) keep_state: Duration,
     started: Instant,
     assumes_all_dead: bool,
-    /// The last index of each journal that was read, by its name and length.
+    /// Caches each journal's last index, keyed by its name and file length.
     last_indexes: Arc<Mutex<BTreeMap<(JournalName, u64), u64>>>,
 }
 
@@ -51,7 +51,6 @@ impl StoredCopies {
         }
     }
 
-    /// Treats every process as dead.
     pub(super) fn assume_all_dead(self) -> Self {
         Self { assumes_all_dead: true, ..self }
     }
@@ -72,7 +71,7 @@ impl StoredCopies {
             return Vec::new();
         }
         let (dir, age_max) = (&self.dir, self.keep_state.saturating_add(self.started.elapsed()));
-        // Deaths come first: the files that are read afterwards are final.
+        // Check for deaths first, so that a dead node's files cannot change after they are read.
         let nodes: Vec<_> = self.nodes().into_iter().map(|it| (it, self.is_dead(it))).collect();
         let (journals, mut records) = (dir.usable_journals(age_max), Vec::new());
         for (node, is_dead) in nodes {
@@ -99,7 +98,7 @@ impl StoredCopies {
         records
     }
 
-    /// Marks the files of dead processes as fresh, if they count. Returns whether there are any.
+    /// Touches the usable files of dead processes. Returns `true` if there are any.
     pub(super) fn refresh(&self) -> bool {
         let file_of = |record: &Record| match self.journal_of(record) {
             Some(name) => name.entries(),
@@ -117,7 +116,7 @@ impl StoredCopies {
         })
     }
 
-    /// Returns all records, with the true end of each stored copy. Reads each journal once.
+    /// Returns all records, with the exact last index of each stored copy. Reads each journal once.
     pub(super) async fn scan(&self) -> Vec<Record> {
         let mut records = self.records();
         for record in &mut records {
@@ -139,7 +138,8 @@ impl StoredCopies {
         records
     }
 
-    /// Blocks. A second caller waits for the result of the first.
+    /// Returns a journal's last index. Blocks, holding the lock so that concurrent callers share
+    /// one read.
     fn last_index(&self, name: JournalName, length: u64) -> Option<u64> {
         let mut cache = self.last_indexes.lock();
         cache.retain(|(name, _), _| self.dir.path().join(name.base()).exists());
@@ -178,7 +178,7 @@ impl StoredCopies {
         tokio::task::spawn_blocking(read).await.map_err(|error| self.dir.io_error(error.into()))?
     }
 
-    /// Hands over each entry of a journal. Gives the index of its base.
+    /// Calls `visit` for each entry of a journal. Returns the index of its base snapshot.
     fn read_entries(
         &self,
         name: JournalName,
@@ -210,7 +210,7 @@ impl StoredCopies {
     }
 }
 
-/// Decodes an entry whose checksum fits.
+/// Decodes an entry whose checksum has been verified.
 fn decode(chunk: &Bytes) -> Result<(u64, Entry), String> {
     let (version, newest) = (env!("CARGO_PKG_VERSION"), Level::NEWEST);
     let (index, entry): (u64, Entry) = codec::decode(chunk).map_err(|error| {

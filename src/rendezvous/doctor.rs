@@ -20,22 +20,21 @@ use crate::transport::{self, Capabilities, Identity, LinkInfo, Parts, Peer, Sock
 
 /// How long a seed may take to dial back and answer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the size of packets is probed.
 const MTU_DISCOVERY_WAIT: Duration = Duration::from_secs(1);
 /// The longest round trip between voters that the defaults are tested with.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(200);
 
-/// How the finding about this machine's address begins.
+/// The prefix of the finding about this machine's address.
 pub(crate) const OWN_ADDRESS: &str = "own address";
 
-/// How a check came out. Later ones are worse.
+/// The outcome of a check, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
-    /// It works.
+    /// The check passed.
     Good,
-    /// It works, but the operator should look at it.
+    /// The result needs an operator's attention.
     Doubtful,
-    /// It does not work.
+    /// The check failed.
     Bad,
 }
 
@@ -43,9 +42,9 @@ pub enum Verdict {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
-    /// How it came out.
+    /// The outcome of the check.
     pub verdict: Verdict,
-    /// What was checked and found, for people. It never has the secret.
+    /// A human-readable description, which never contains the secret.
     pub text: String,
 }
 
@@ -56,7 +55,7 @@ const fn finding(verdict: Verdict, text: String) -> Finding {
 /// Checks whether a node with this URL could work on this machine. Takes a few seconds.
 ///
 /// # Errors
-/// When no port can be had for the check.
+/// Fails if no port can be bound for the check.
 pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
     let (mut findings, mut addresses) = (Vec::new(), Vec::new());
     for (seed, resolved) in
@@ -103,7 +102,8 @@ pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
     Ok(findings)
 }
 
-/// Listens where the next process would, so that the seeds dial back through the same firewall rule.
+/// Listens where the next process would, so that the seeds dial back through the same firewall
+/// rule.
 async fn listen(url: &Url, first: SocketAddr) -> Result<(Transport, transport::Incoming), Error> {
     let (socket, listen) = address::bind(first)?;
     guest_transport(
@@ -115,7 +115,7 @@ async fn listen(url: &Url, first: SocketAddr) -> Result<(Transport, transport::I
     .await
 }
 
-/// Starts a transport that has the secret of `url` and belongs to no node.
+/// Starts a transport that uses the secret of `url` without being a cluster member.
 pub(crate) async fn guest_transport(
     url: &Url,
     socket: UdpSocket,
@@ -146,7 +146,7 @@ pub(crate) async fn guest_transport(
     Ok(started)
 }
 
-/// Checks one seed. Gives its incarnation too, if it has one.
+/// Checks one seed. Also returns its formation, if it has one.
 async fn check_seed(transport: &Transport, address: SocketAddr) -> (Vec<Finding>, Option<String>) {
     let seed_finding = |verdict, text: String| finding(verdict, format!("{address}: {text}"));
     let reached = match transport.reach(address).await {

@@ -1,6 +1,4 @@
-//! Why a process is in no cluster.
-//!
-//! Invariant: an error says whether the user must change something before a retry can succeed.
+//! Rendezvous errors.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -8,61 +6,61 @@ use std::time::Duration;
 
 use crate::{host, ids, node, transport};
 
-/// Why a process is in no cluster.
+/// An error from joining or bootstrapping a cluster through a rendezvous.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The name is no label. Choose another.
+    /// The cluster name is not a valid label.
     #[error("name of a cluster: {0}")]
     Name(#[from] ids::Error),
-    /// The folder cannot be used, or another user owns it. The operator must change that, or name
-    /// another.
+    /// The folder is unusable or belongs to another user. Fix it, or choose another.
     #[error("{0}")]
     Folder(#[from] host::Error),
-    /// A file in the folder holds data that no process of this cluster wrote. Remove it, once no
-    /// process of the cluster runs.
+    /// The folder has an unrecognized file, or a restore was requested while the cluster is
+    /// running. Stop all its processes before removing the file or restoring.
     #[error("rendezvous folder {}: {what}", folder.display())]
     Foreign {
         /// The folder.
         folder: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         what: String,
     },
-    /// A key that is for clusters whose nodes are told of each other. Leave it out, or use [`Node::start`](crate::Node::start).
+    /// A key for manually configured clusters is set. Remove it, or use
+    /// [`Node::start`](crate::Node::start).
     #[error("{key} cannot be set when the processes of a machine find each other automatically")]
     Key {
         /// The key.
         key: &'static str,
     },
-    /// The secret could not be made or read.
+    /// The secret could not be created or read.
     #[error("{0}")]
     Secret(#[from] transport::Error),
-    /// The system has no random bytes.
+    /// The OS random number generator failed.
     #[error("the system gives no random bytes: {0}")]
     Random(String),
-    /// The node does not start.
+    /// The node failed to start.
     #[error("{0}")]
     Node(#[from] node::StartError),
-    /// No port for the node can be had. The operator must free one, or name another.
+    /// No port could be bound. Free one, or configure another.
     #[error("{0}")]
     Address(String),
-    /// The node could not go on.
+    /// The node failed before it was ready.
     #[error("the node stopped: {0}")]
     Stopped(String),
-    /// Processes that live did not let this one in: they are stopped, or too busy. Try again.
+    /// Joining timed out because the live members are suspended or too busy. A retry may succeed.
     #[error(
         "in no cluster after {waited:?}: {members} living processes are in {}, and none let this one in",
         folder.display()
     )]
     Late {
-        /// Where they meet.
+        /// The rendezvous folder.
         folder: PathBuf,
-        /// How many there are.
+        /// The number of live members.
         members: usize,
-        /// For how long this process has tried.
+        /// How long this process tried to join.
         waited: Duration,
     },
-    /// A saved state or a journal is damaged, or a later release has written it. All files are left in place. Start the release that
-    /// wrote it, or move the file away.
+    /// A saved state or a journal is damaged, or a later release has written it. All files are left
+    /// in place. Start the release that wrote it, or move the file away.
     #[error(
         "cannot load {}: {cause}. If a later release wrote the file, start that release. To go on without the writes in it, move the file away",
         file.display()
@@ -70,7 +68,7 @@ pub enum Error {
     Unreadable {
         /// The file.
         file: PathBuf,
-        /// What is wrong with it.
+        /// The reason why the file cannot be loaded.
         cause: String,
     },
 }
@@ -82,8 +80,7 @@ impl Error {
         Self::Unreadable { file: file.to_owned(), cause }
     }
 
-    /// Tells whether the operator must change a name, a key or a folder before another try can
-    /// succeed.
+    /// Returns `true` if the operator must change a name, key or folder before a retry can succeed.
     #[must_use]
     pub const fn is_configuration(&self) -> bool {
         match self {

@@ -1,9 +1,9 @@
 //! Keeps release 0.2.0 from starting with an empty state in a folder whose files it cannot read.
 //!
-//! That release ignores a state or journal entry that it cannot read, starts without it, and then
-//! removes the journals. From feature level 3 on, three things stop it. Journals have names that it
-//! ignores. The file `state` always exists: a saved state, or else a marker in a format that it
-//! refuses. And `state.damaged`, to which it would move that file, is a folder, so its start fails.
+//! Release 0.2.0 skips a state or journal entry that it cannot read, and then removes the journals.
+//! From feature level 3 on, three things stop it. Journals have names that it ignores. The file
+//! `state` always exists, as a saved state or as a marker that it rejects. And `state.damaged`,
+//! where it would move that file, is a folder, so its start fails.
 //!
 //! Invariant: the marker never replaces a saved state.
 
@@ -18,19 +18,20 @@ use crate::command::Level;
 
 /// Where release 0.2.0 moves a state that it cannot load.
 const DAMAGED: &str = "state.damaged";
-/// What becomes of a file that it has moved there.
+/// The new name for a file that release 0.2.0 has already moved to [`DAMAGED`].
 const DAMAGED_OLD: &str = "state.damaged.old";
 /// A note for a user who finds the folder. It also keeps the folder from being empty.
 const README: &str = "state.damaged/README";
 const README_TEXT: &str = "Nothing is damaged. The state of this cluster needs quorate 0.3.0 or later, and this folder keeps 0.2.0 from starting without it.\n";
-/// Release 0.2.0 says of it: "format version 3, this program reads version 1".
+/// Release 0.2.0 rejects this with "format version 3, this program reads version 1".
 const MARKER: &[u8] =
     b"QUORSNAP\x03\0\0\0\nThe state is in the journals. It needs quorate 0.3.0 or later.\n";
-/// The marker is dated ahead by more than the time between two renewals, so that no journal outlasts it.
+/// The marker is postdated by more than the refresh interval, so that no journal outlasts it.
 const POSTDATE_BY: Duration = Duration::from_secs(30);
 
 impl ClusterDir {
-    /// Keeps release 0.2.0 out if it cannot read a state at `level`. To be renewed as often as a journal is marked as fresh.
+    /// Blocks release 0.2.0 if it cannot read a state at `level`. Repeat whenever a journal is
+    /// touched.
     pub(super) fn fence(&self, level: Level) -> io::Result<()> {
         if level < Level::V0_3 {
             return Ok(());
@@ -50,22 +51,22 @@ impl ClusterDir {
             self.write_marker()?;
         }
         let Some(mut marker) = self.open_marker() else { return Ok(()) };
-        // Writing it again sets its time to now.
+        // Rewrite the marker to set its modification time to now.
         marker.rewind()?;
         marker.write_all(MARKER)?;
         marker.set_modified(marker.metadata()?.modified()? + POSTDATE_BY)
     }
 
     fn write_marker(&self) -> io::Result<()> {
-        // The nodes of one process take turns; other processes have other names.
+        // The temporary name is unique only per process, so serialize the nodes of this process.
         static WRITE_LOCK: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
         let _guard = WRITE_LOCK.lock();
         let temp_path = self.path().join(format!(".quorate-{}-marker.new", std::process::id()));
         let mut file = create_private(&temp_path)?;
         let written = file.write_all(MARKER).and_then(|()| file.sync_data());
-        // A link, unlike a new name, never takes the place of another file.
+        // Unlike a rename, a hard link never replaces an existing file.
         let linked = written.and_then(|()| fs::hard_link(&temp_path, self.path().join(STATE_FILE)));
-        // What cannot be removed is cleared away some day.
+        // Best effort: a later sweep removes leftovers.
         let _ignored = fs::remove_file(&temp_path);
         ignore_kind(linked, io::ErrorKind::AlreadyExists)
     }
@@ -83,7 +84,7 @@ impl ClusterDir {
         self.open_marker().is_some()
     }
 
-    /// Lets release 0.2.0 start here again. For a process that forms a cluster without a state.
+    /// Lets release 0.2.0 start here again. Called when bootstrapping an empty cluster.
     pub(super) fn remove_fence(&self) -> Result<(), Error> {
         if self.has_marker() {
             self.remove(STATE_FILE)?;
@@ -96,7 +97,7 @@ impl ClusterDir {
     }
 }
 
-/// Takes one kind of error for success.
+/// Treats errors of `kind` as success.
 pub(super) fn ignore_kind(result: io::Result<()>, kind: io::ErrorKind) -> io::Result<()> {
     result.or_else(|error| if error.kind() == kind { Ok(()) } else { Err(error) })
 }

@@ -4,8 +4,8 @@
 //! `node/fleet` bootstraps or joins the cluster. Invariant: while any process of the fleet runs on
 //! a machine, one of them answers at the URL's port, or does so within two seconds.
 //!
-//! The folder is `<cluster>.<tag of the secret>`, beside those of clusters of one machine. It also
-//! has `<node id>.address`, and `waited`.
+//! The folder is named `<cluster>.<tag of the secret>`. In addition to the usual rendezvous files,
+//! it holds `<node id>.address` and `waited`.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
@@ -26,12 +26,12 @@ use crate::node::config::{NodeConfig, Url};
 use crate::node::{Config, Machine, Node, Parts};
 use crate::transport::Socket;
 
-/// How often a process looks whether the port of the URL is free.
+/// Interval between attempts to bind the URL's port.
 const REBIND_INTERVAL: Duration = Duration::from_secs(2);
-/// Interval at which a waiting process notes its wait.
+/// How often a joining process saves the time that it has waited.
 const WAIT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Starts a node of the fleet. Comes back as soon as it runs.
+/// Starts a fleet node, without waiting until it is ready.
 pub(super) async fn start(
     folder: &Path,
     url: &Url,
@@ -48,7 +48,7 @@ pub(super) async fn start(
         .advertise
         .unwrap_or_else(|| if listen.ip().is_unspecified() { detected.ip() } else { listen.ip() });
     config.node.listen = listen;
-    // Behind a translated address, only its operator knows the other ports.
+    // Behind NAT, only the operator knows how other ports are mapped.
     let has_direct_ports = config.node.advertise.is_none();
     config.node.advertise.get_or_insert(SocketAddr::new(ip, listen.port()));
     let locks = dir.locks(config.node.lock_dir.as_ref());
@@ -66,7 +66,7 @@ pub(super) async fn start(
 /// Returns as soon as the node runs.
 ///
 /// # Errors
-/// When the configuration or the folder cannot be used, or the node does not start.
+/// Fails if the configuration or the folder is unusable, or the node cannot start.
 #[doc(hidden)]
 pub fn assemble_in_fleet<'a>(
     folder: &'a Path,
@@ -97,7 +97,7 @@ async fn open_folder(
     Ok(folder)
 }
 
-/// Takes the port of the URL too, once its process has ended.
+/// Also listens on the URL's port once the process that holds it exits.
 async fn take_over_seed_port(node: Node, first: SocketAddr) {
     let socket = loop {
         tokio::select! {
@@ -117,8 +117,8 @@ async fn take_over_seed_port(node: Node, first: SocketAddr) {
     }
 }
 
-/// Keeps the copies fresh and counts the time until the node is ready. If a supervisor restarts the
-/// process meanwhile, the wait still ends, and ends with the state.
+/// Touches the stored copies and saves the elapsed wait until the node is ready. A restart by a
+/// supervisor then neither resets the wait nor lets the copies expire.
 async fn persist_wait(node: Node, copies: StoredCopies, mut waited: Duration) -> Result<(), Error> {
     loop {
         tokio::select! {
@@ -166,7 +166,7 @@ impl Machine for FleetMachine {
             let task = persist_wait(node.clone(), self.copies.clone(), self.waited);
             tokio::spawn(async move {
                 if let Err(error) = task.await {
-                    tracing::warn!(%error, "cannot note how long this machine has waited");
+                    tracing::warn!(%error, "cannot save how long this machine has waited");
                 }
             });
         }

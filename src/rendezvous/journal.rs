@@ -1,8 +1,8 @@
-//! A node's journal: a copy of its state in the machine's folder, and the record of how far it is.
+//! A node's journal: a base snapshot plus later entries, kept in the machine's folder.
 //!
-//! Decides when a journal is begun, renewed and removed. `journal_files.rs` has the files. Entries
-//! are not synced, so they survive their process but not a power cut. Invariant: a copy is removed
-//! only when a newer journal is complete, or when a cluster with a leader holds its content.
+//! Entries are not synced, so they survive a crash but not a power cut. Invariant: a copy is
+//! removed only when a newer journal is complete, or when a cluster with a leader holds its
+//! content.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -26,16 +26,15 @@ use crate::ids::NodeId;
 use crate::keyspace::{Keyspace, Limits};
 use crate::node::Node;
 
-/// A journal is renewed when its entries have more bytes than this, and more than its base.
+/// A journal is rotated once its entries exceed both this size and that of its base.
 const ROTATE_SIZE: ByteSize = ByteSize::mib(16);
-/// How often a process marks its journal as fresh, and removes those of dead processes.
+/// How often a process touches its journal and removes those of dead processes.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
-/// How long there is no journal after one could not be written. Each try may write the whole state.
+/// The pause after a failed write. Long, because each attempt may write the whole state.
 const RETRY_DELAY: Duration = Duration::from_secs(300);
-/// How long a journal goes on after the last change of the holders. The new ones write theirs meanwhile.
+/// How long a journal is kept after the set of holders changes, while the new ones write theirs.
 const HAND_OVER_GRACE: Duration = Duration::from_secs(60);
 
-/// The journal of one node.
 #[derive(Debug)]
 pub(super) struct Journal {
     dir: ClusterDir,
@@ -47,28 +46,28 @@ pub(super) struct Journal {
     inner: Mutex<Inner>,
     /// Held by the task that writes a base or removes journals.
     io_lock: tokio::sync::Mutex<()>,
-    /// Wakes the task that renews it.
+    /// Wakes the task that rotates the journal.
     changed: Notify,
-    /// The copies that the node has been given to merge.
+    /// The copies already passed to the node for merging.
     offered: tokio::sync::Mutex<Vec<Record>>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The oldest first. There are two during a renewal.
+    /// Oldest first. There are two during a rotation.
     writers: Vec<JournalWriter>,
     /// The journal of an adopted copy, until that copy is installed.
     adopted: Option<JournalWriter>,
-    /// How many were begun.
+    /// The number of journals started so far.
     generation: u64,
     /// Describes the applied state.
     record: Option<Record>,
-    /// When that last changed.
+    /// When `record` last changed, apart from its index.
     changed_at: Option<Instant>,
     promises: Vec<Record>,
     /// The index of the last entry that was applied.
     applied: u64,
-    /// How many bytes of entries make a renewal due.
+    /// The size of the entries at which the journal is rotated.
     bytes_max: u64,
     /// Why the last write failed, until that is reported.
     failure: Option<io::Error>,
@@ -80,7 +79,7 @@ impl Inner {
         self.writers.last().is_some_and(|writer| writer.bytes() > self.bytes_max)
     }
 
-    /// Ends the journal if a write has failed.
+    /// Closes the writers and stores the error if a write failed.
     fn close_on_error(&mut self, result: io::Result<()>) {
         if let Err(error) = result {
             self.writers.clear();
@@ -159,14 +158,14 @@ impl Recorder for Journal {
         if !self.is_durable
             && let Err(error) = write.await
         {
-            // It is tried again once the state is installed.
+            // The write is retried once the state is installed.
             tracing::warn!(%error, "cannot write the journal of the state that this node continues with");
         }
     }
 }
 
 impl Journal {
-    /// Creates the journal of `node`. It has only a record before [`Journal::update`].
+    /// Creates the journal of `node`. Only its position is written until [`Journal::update`] runs.
     pub(super) fn new(copies: StoredCopies, node: &Node) -> Arc<Self> {
         let journal = Arc::new(Self {
             dir: copies.dir.clone(),
@@ -212,7 +211,7 @@ impl Journal {
         }
     }
 
-    /// Begins or renews the journal, if that is due.
+    /// Starts or rotates the journal if necessary.
     pub(super) async fn update(&self, node: &Node) {
         let _guard = self.io_lock.lock().await;
         let (failure, is_due) = {
@@ -232,11 +231,11 @@ impl Journal {
             );
             tracing::warn!("{text}");
             node.set_unsaved(Some(text));
-            // A swept folder is back at the next refresh.
+            // No pause for a deleted folder: it is recreated by the next refresh.
             let pause =
                 (error.kind() != io::ErrorKind::NotFound).then(|| Instant::now() + RETRY_DELAY);
             self.inner.lock().paused_until = pause;
-            // A journal with a base stays, and goes on if only its renewal has failed.
+            // Keep every journal that has a base, so a failed rotation leaves the old one running.
             let has_base = |name: JournalName| self.dir.path().join(name.base()).exists();
             self.inner.lock().writers.retain(|writer| has_base(writer.name()));
             let (complete, closed) =
@@ -247,7 +246,8 @@ impl Journal {
         }
     }
 
-    /// Completes and syncs the journal of a node that has stopped, so that its machine keeps a copy.
+    /// Completes and syncs the journal of a node that has stopped, so that its machine keeps a
+    /// copy.
     pub(super) async fn close(&self, node: &Node) -> io::Result<()> {
         self.refresh(node).await;
         let _guard = self.io_lock.lock().await;
@@ -262,7 +262,7 @@ impl Journal {
         tokio::task::spawn_blocking(move || writers.iter().try_for_each(|it| it.sync(&dir))).await?
     }
 
-    /// Marks the files as fresh, and has those written again that were removed.
+    /// Touches the journal's files, and schedules a rewrite if any was removed.
     pub(super) async fn refresh(&self, node: &Node) {
         let _guard = self.io_lock.lock().await;
         let (level, mut inner) = (node.consensus().with_state(Keyspace::level), self.inner.lock());
@@ -287,7 +287,8 @@ impl Journal {
         inner.close_on_error(result);
     }
 
-    /// Hides the journal from release 0.2.0, before it gets an entry that raises the feature level to `level`.
+    /// Hides the journal from release 0.2.0, before it gets an entry that raises the feature level
+    /// to `level`.
     fn raise_level(&self, inner: &mut Inner, level: Level) -> io::Result<()> {
         let linked = inner.writers.iter_mut().map(|writer| writer.link(&self.dir, level));
         let old_names: Vec<_> = linked.collect::<io::Result<_>>()?;
@@ -298,7 +299,7 @@ impl Journal {
         })
     }
 
-    /// Begins the entries of the next journal, behind the state that `record` describes.
+    /// Creates the next journal's entries file, which continues from `record`.
     fn create_writer(
         &self,
         inner: &mut Inner,
@@ -331,7 +332,7 @@ impl Journal {
         let size = self.dir.write_state(name.base(), chunks).await?;
         {
             let mut inner = self.inner.lock();
-            // The level may have risen meanwhile.
+            // If the level rose during the write, the base needs its fenced name.
             let mut names = inner.writers.iter().map(JournalWriter::name);
             if let Some(current) = names.find(|current| current.is_same(name) && *current != name) {
                 let path = |name: JournalName| self.dir.path().join(name.base());
@@ -365,8 +366,8 @@ impl Journal {
         self.dir.remove_journals(|name| closed.contains(&name)).await;
     }
 
-    /// Removes the copies that the cluster holds: those of dead processes, and this node's own
-    /// needless ones.
+    /// Removes copies that the cluster has superseded: those of dead processes, and unneeded own
+    /// ones.
     async fn clean_up(&self, node: &Node) {
         let (consensus, mut dead) = (node.consensus(), self.copies.nodes());
         dead.retain(|it| self.copies.is_dead(*it));
@@ -377,7 +378,7 @@ impl Journal {
             return;
         }
         let formation = consensus.formation();
-        // After a confirmed read, this node has all that the dead had on its branch.
+        // After a confirmed read, this node has every write that dead processes had on its branch.
         if !consensus.has_leader()
             || consensus.confirm_read().await.is_err()
             || !self.merge_foreign_copies(node).await
@@ -402,7 +403,8 @@ impl Journal {
         self.dir.remove_journals(|name| dead.contains(&name.node) || closed.contains(&name)).await;
     }
 
-    /// Has the node merge the newest copy of each other history. Returns `false` if one must stay.
+    /// Starts merging the newest copy of each diverged branch. Returns `false` if one is
+    /// unreadable.
     async fn merge_foreign_copies(&self, node: &Node) -> bool {
         let (history, mut offered) = (node.consensus().history(), self.offered.lock().await);
         let is_foreign = |it: &Record| {
@@ -424,8 +426,8 @@ impl Journal {
         true
     }
 
-    /// Returns whether the node is a holder, or soon will be. An observer needs no journal: a voter
-    /// has applied each entry before it.
+    /// Returns `true` if this node must keep a copy, or soon will. An observer need not: a voter
+    /// applies each entry first.
     fn is_needed(&self, node: &Node) -> bool {
         let sessions = node.consensus().sessions().borrow().len();
         let is_small_cluster = sessions <= node.settings().count(Setting::VotersTarget);

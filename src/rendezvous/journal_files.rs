@@ -31,12 +31,12 @@ use crate::storage::Encoder;
 const BRANCH_SUFFIX: &str = "branch";
 pub(super) const RECORDS_SUFFIX: &str = "branch.json";
 
-/// Names one journal.
+/// Identifies a journal and derives its file names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct JournalName {
     pub(super) node: NodeId,
     pub(super) generation: u64,
-    /// Whether its files have the names that release 0.2.0 ignores.
+    /// Whether the files use the names that release 0.2.0 ignores.
     pub(super) is_fenced: bool,
 }
 
@@ -45,7 +45,7 @@ impl JournalName {
         Self { node, generation, is_fenced: level >= Level::V0_3 }
     }
 
-    /// Names the records that a node keeps with or without a journal.
+    /// Returns generation 0, which holds the records that a node keeps even without a journal.
     pub(super) const fn records_only(node: NodeId) -> Self {
         Self { node, generation: 0, is_fenced: false }
     }
@@ -66,12 +66,12 @@ impl JournalName {
         format!("{}.{}.{suffix}", self.node, self.generation)
     }
 
-    /// Tells whether both name one journal, before or after it was fenced.
+    /// Returns `true` if both identify the same journal, fenced or not.
     pub(super) fn is_same(self, other: Self) -> bool {
         (self.node, self.generation) == (other.node, other.generation)
     }
 
-    /// The journal to which a file belongs, also an unfinished one.
+    /// Returns the journal that a file belongs to, even if the file is incomplete.
     pub(super) fn from_file_name(file: &str) -> Option<Self> {
         let mut parts = file.split('.');
         let (node, generation) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
@@ -95,7 +95,7 @@ pub(super) struct JournalWriter {
 }
 
 impl JournalWriter {
-    /// Begins the entries behind the base that `record` describes.
+    /// Creates the entries file for the base that `record` describes.
     pub(super) fn create(dir: &ClusterDir, name: JournalName, record: &Record) -> io::Result<Self> {
         let mut file = create_private(&dir.path().join(name.entries()))?;
         let (encoder, head) = Encoder::begin(&codec::encode(&record.position.index));
@@ -113,7 +113,7 @@ impl JournalWriter {
         self.bytes
     }
 
-    /// Writes the record that holds for the next entries, and the files that release 0.3.0 reads.
+    /// Writes the record for subsequent entries, and the equivalent files for release 0.3.0.
     pub(super) fn write_record(&mut self, dir: &ClusterDir, record: &Record) -> io::Result<()> {
         let formation = record.formation();
         dir.write_records(self.name, &[record])?;
@@ -134,8 +134,8 @@ impl JournalWriter {
         self.file.write_all(&chunk)
     }
 
-    /// Gives the files their names for `level` too, so that the journal is whole under some name at each moment. Gives the name
-    /// before, if it was another.
+    /// Hard-links the files under their names for `level`, so that the journal is always complete
+    /// under some name. Returns the old name if it changed.
     pub(super) fn link(
         &mut self,
         dir: &ClusterDir,
@@ -147,13 +147,13 @@ impl JournalWriter {
         }
         let path = |name| dir.path().join(name);
         fs::hard_link(path(old.entries()), path(new.entries()))?;
-        // A base that is still being written is renamed when it is whole.
+        // A base that is still being written is renamed once it is complete.
         ignore_kind(fs::hard_link(path(old.base()), path(new.base())), io::ErrorKind::NotFound)?;
         self.name = new;
         Ok(Some(old))
     }
 
-    /// Marks its files as fresh. Fails when one is gone.
+    /// Updates the files' modification times. Fails if a file is missing.
     pub(super) fn touch(&self, dir: &ClusterDir) -> io::Result<()> {
         let (name, epoch) = (self.name, self.formation.epoch);
         let files = [
@@ -183,7 +183,7 @@ impl ClusterDir {
         file.set_modified(modified + modified.elapsed().unwrap_or_default())
     }
 
-    /// Replaces the records of a journal in one step.
+    /// Atomically replaces the records of a journal.
     pub(super) fn write_records(&self, name: JournalName, records: &[&Record]) -> io::Result<()> {
         let path = self.path().join(name.file(RECORDS_SUFFIX));
         let temp_path = path.with_added_extension("new");
@@ -198,13 +198,13 @@ impl ClusterDir {
         serde_json::from_slice(&bytes).unwrap_or_default()
     }
 
-    /// Returns the incarnation of a journal, as far as the files of release 0.3.0 name it.
+    /// Returns a journal's formation according to the files that release 0.3.0 writes.
     pub(super) fn formation_of(&self, name: JournalName) -> Option<FormationId> {
         let branch = fs::read_to_string(self.path().join(name.file(BRANCH_SUFFIX))).ok()?;
         Branch::parse_at(&branch, self.epoch_of(name)?)
     }
 
-    /// Lists the journals, whole or not. A folder that cannot be read has none.
+    /// Lists all journals, including incomplete ones. Empty if the folder is unreadable.
     pub(super) fn journals(&self) -> BTreeSet<JournalName> {
         let names = self.names().unwrap_or_default();
         names
@@ -214,7 +214,7 @@ impl ClusterDir {
             .collect()
     }
 
-    /// Lists those that a cluster may begin with.
+    /// Lists the journals that have a base and are younger than `age_max`.
     pub(super) fn usable_journals(&self, age_max: Duration) -> Vec<JournalName> {
         let is_usable = |name: &JournalName| {
             self.path().join(name.base()).exists()
@@ -223,22 +223,22 @@ impl ClusterDir {
         self.journals().into_iter().filter(is_usable).collect()
     }
 
-    /// Removes the files of some journals, on another thread: large ones take long.
+    /// Removes the matching journals on a blocking thread, since large files take long.
     pub(super) async fn remove_journals(&self, should_remove: impl Fn(JournalName) -> bool) {
         let mut files = self.names().unwrap_or_default();
         files.retain(|file| JournalName::from_file_name(file).is_some_and(&should_remove));
-        // The base goes first: without it, the other files do not count.
+        // Remove the base first: without it, the other files are ignored.
         files.sort_by_key(|file| {
             JournalName::from_file_name(file).is_some_and(|it| it.base() != *file)
         });
         for file in files {
             let path = self.path().join(file);
-            // Another process may have removed it. One that stays is found by the next look.
+            // Another process may have removed the file. Otherwise the next cleanup retries.
             let _removed = tokio::task::spawn_blocking(|| fs::remove_file(path)).await;
         }
     }
 
-    /// The last epoch that a journal has reached, if it tells.
+    /// Returns the highest epoch recorded for a journal.
     fn epoch_of(&self, name: JournalName) -> Option<u64> {
         let prefix = name.file("epoch.");
         let files = self.names().unwrap_or_default();

@@ -1,6 +1,6 @@
 //! Finds the clusters that run on this machine, for a command that is not one of their members.
 //!
-//! Owns the reading of their folders. Does not dial. Invariant: it creates, changes and removes no file.
+//! Invariant: no file is created, changed or removed.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -10,27 +10,27 @@ use super::{Error, address};
 use crate::ids::Label;
 use crate::transport::Secret;
 
-/// A cluster with living processes of this user on this machine.
+/// A cluster with live processes of this user on this machine.
 #[derive(Debug)]
 pub(crate) struct LocalCluster {
     pub(crate) name: Label,
     pub(crate) secret: SecretInfo,
-    /// The cluster ports of those processes; there is at least one.
+    /// The cluster ports of the live processes. Never empty.
     pub(crate) addresses: Vec<SocketAddr>,
 }
 
-/// What the folder of a cluster tells about its secret.
+/// The information about a cluster's secret that its folder holds.
 #[derive(Debug)]
 pub(crate) enum SecretInfo {
-    /// The secret itself, which the processes have made.
+    /// The generated secret itself.
     Secret(Secret),
-    /// The tags of the secrets that its URLs have had.
+    /// The tags of the secrets used in the fleet's URLs.
     Tags(Vec<String>),
-    /// Nothing: the processes were given a secret or certificates.
+    /// The processes use a configured secret or certificates.
     Unknown,
 }
 
-/// Lists the clusters in `folder` that have living processes, by name. A cluster whose folder cannot be read is left out.
+/// Lists the clusters in `folder` that have live processes, sorted by name. Skips unreadable ones.
 pub(crate) fn running_clusters(folder: &Path) -> Vec<LocalCluster> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();

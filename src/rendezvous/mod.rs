@@ -1,10 +1,9 @@
-//! Lets one user's processes on one machine find each other and form one cluster, without
-//! configuration. With a URL they also join other machines; see `fleet.rs`.
+//! Lets one user's processes on a machine form a cluster without configuration. With a URL, they
+//! also join other machines.
 //!
-//! The processes meet through a folder. `node` provides the node, and `host` the locks that show
-//! which processes are alive. Invariants: a process bootstraps only while it holds the folder's
-//! lock exclusively and sees no living member; a joining process holds the lock shared until it has
-//! joined or given up.
+//! The processes find each other through a shared folder. A process bootstraps only while it holds
+//! the `turn` lock exclusively and sees no live member. A joining process holds that lock shared
+//! until it has joined or given up.
 //!
 //! ```text
 //! <folder of the user>/<name of the cluster>/
@@ -55,38 +54,37 @@ use crate::ids::Label;
 use crate::node::config::Url;
 use crate::node::{Config, Node, StartError};
 
-/// How long a process looks for its cluster before it gives up.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// For how long a saved state may be taken over unless [`Options::keep_state`] says otherwise: the time of a deployment, in which
-/// all processes are stopped and others are started.
+/// The default of [`Options::keep_state`]: long enough for a deployment that restarts all
+/// processes.
 const DEFAULT_KEEP_STATE: Duration = Duration::from_secs(600);
 
-/// The environment variable that names the folder in which each cluster has a folder of its own.
+/// The environment variable that sets the rendezvous folder, which has one subfolder per cluster.
 pub const FOLDER_VARIABLE: &str = "QUORATE_RENDEZVOUS";
 
-/// Starts a node in the cluster called `name` of this user on this machine, and forms that cluster when no living process is in
-/// it. Comes back when the node is ready. The processes meet in the folder that `QUORATE_RENDEZVOUS` names, else in
-/// `quorate-<user id>` in the folder for temporary files.
+/// Joins this user's cluster `name` on this machine, or bootstraps it if it has no live member.
+/// Returns once the node is ready. The processes meet in [`default_folder`].
 ///
-/// With `QUORATE_URL` in the environment, the node is one of that fleet instead, as with [`connect`].
+/// If `QUORATE_URL` is set, the node joins that fleet instead, as with [`connect`].
 ///
-/// `config` says the rest. Unless it says otherwise the secret comes from the folder, and so do the locks by which the
-/// others know of a death at once and go on by themselves, even one of two. The last process to leave saves the state, and the next
-/// one takes it over if it starts within ten minutes; see [`Options::keep_state`].
+/// Unless `config` overrides them, the secret and the lock files live in that folder. The locks let
+/// survivors, even one of two, detect a death immediately and continue. The last process to leave
+/// saves the state, and the next loads it if it starts within ten minutes; see
+/// [`Options::keep_state`].
 ///
 /// # Errors
-/// When the folder cannot be used or belongs to another user, when `config` contradicts a
-/// rendezvous (it names seeds or a data folder), when a saved state or a journal cannot be read,
-/// when the node does not start, or when it could join no member within 30 s.
+/// Fails if the folder is unusable or belongs to another user, `config` sets seeds or a data
+/// folder, a saved state or journal is unreadable, or the node cannot start or join within 30 s.
 ///
 /// # Cancel safety
-/// Not safe: a node that was started goes on.
+/// This function is not cancel safe: a node that has started keeps running.
 pub async fn start(name: &str, config: Config) -> Result<Node, Error> {
     Options::default().start(name, config).await
 }
 
-/// Starts a node in the fleet that a URL names; see [`Url`]. Comes back when the node is ready. Until then the log says what it waits for.
+/// Starts a node in the fleet named by a [`Url`], and returns once it is ready. Meanwhile, the node
+/// logs what it is waiting for.
 ///
 /// ```no_run
 /// # async fn example(url: &str) -> Result<(), quorate::rendezvous::Error> {
@@ -96,28 +94,27 @@ pub async fn start(name: &str, config: Config) -> Result<Node, Error> {
 /// ```
 ///
 /// # Errors
-/// When the URL or the folder of this machine cannot be used, when no port is free, or when the node stops before it is ready.
+/// Fails if the URL or this machine's folder is unusable, no port is free, or the node stops early.
 ///
 /// # Cancel safety
-/// As [`start`].
+/// See [`start`].
 pub async fn connect(url: &str, config: Config) -> Result<Node, Error> {
     let (url, name) = (url.parse().map_err(StartError::Config)?, config.cluster.id.clone());
     Options::default().url(url).start(name.as_str(), config).await
 }
 
-/// As [`start`], in a folder of the caller's choice, in which each cluster has a folder of its own. It is made if it is not there,
-/// and must be on a local disk.
+/// Like [`start`], but meets in `folder`, which is created if missing and must be on a local disk.
 ///
 /// # Errors
-/// As [`start`].
+/// See [`start`].
 ///
 /// # Cancel safety
-/// As [`start`].
+/// See [`start`].
 pub async fn start_in(folder: &Path, name: &str, config: Config) -> Result<Node, Error> {
     Options::default().folder(folder).start(name, config).await
 }
 
-/// How processes meet, where [`start`] does not fit.
+/// Options for customizing [`start`].
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), quorate::rendezvous::Error> {
@@ -145,26 +142,26 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Has the processes meet in `folder`, as [`start_in`] does.
+    /// Sets the rendezvous folder; see [`start_in`].
     #[must_use]
     pub fn folder(mut self, folder: &Path) -> Self {
         self.folder = Some(folder.to_owned());
         self
     }
 
-    /// Sets for how long the state outlives the last process. That one saves it when it leaves, up to 1 GiB, as a file that its user
-    /// alone can read; the next process loads it if it is not older than this. Voters also keep a journal there, so that the state
-    /// outlives `kill -9` of all processes. What is bound to a process ends with it. Default
-    /// ten minutes. Zero: nothing is saved or loaded, and the next process starts an empty cluster. Raised: an older state
-    /// comes back. Lowered: a slow restart begins empty.
+    /// Sets how long the state is kept after the last process exits. Default ten minutes.
+    ///
+    /// The last process saves up to 1 GiB in an owner-only file, which the next process loads
+    /// unless it is older than `time`. Voters also keep a journal, so the state survives `kill -9`
+    /// of all processes. Bound state is not kept. With zero, nothing is saved or loaded.
     #[must_use]
     pub const fn keep_state(mut self, time: Duration) -> Self {
         self.keep_state = time;
         self
     }
 
-    /// Makes the node one of the fleet that `url` names, whatever the environment says. A cluster in the URL goes before the name that
-    /// the node is started with.
+    /// Joins the fleet of `url`, ignoring `QUORATE_URL`. A cluster name in the URL takes
+    /// precedence.
     #[must_use]
     pub fn url(mut self, url: Url) -> Self {
         self.url = Some(url);
@@ -181,10 +178,10 @@ impl Options {
     /// Starts a node in the cluster called `name`, as [`start`] does.
     ///
     /// # Errors
-    /// As [`start`].
+    /// See [`start`].
     ///
     /// # Cancel safety
-    /// As [`start`].
+    /// See [`start`].
     pub async fn start(&self, name: &str, config: Config) -> Result<Node, Error> {
         let node = self.begin(name, config).await?;
         tokio::select! {
@@ -194,11 +191,12 @@ impl Options {
         }
     }
 
-    /// The same, but a node of a fleet is given as soon as it runs, so that its status can be read while it seeks the others.
+    /// Like [`Options::start`], but returns a fleet node before it is ready, so that its status can
+    /// be read while it joins.
     ///
     /// # Errors
-    /// As [`start`].
-    // A plain function, so that the meeting is compiled here once and not again in each program.
+    /// See [`start`].
+    // Not an `async fn`, so that the body is compiled once here instead of in each dependent crate.
     pub fn begin<'a>(
         &'a self,
         name: &'a str,
@@ -222,10 +220,11 @@ impl Options {
     }
 }
 
-/// As [`start_in`], for a simulation: `starter` gives the nodes, which hold their locks in `locks`. See [`Node::assemble`].
+/// Like [`start_in`], for simulations: `starter` creates the nodes, which hold their locks in
+/// `locks`. See [`Node::assemble`].
 ///
 /// # Errors
-/// As [`start`].
+/// See [`start`].
 pub fn assemble_in<'a>(
     folder: &'a Path,
     config: Config,
@@ -247,12 +246,13 @@ pub fn assemble_in<'a>(
     })
 }
 
-/// The folder in which processes meet unless they are told another: the one that `QUORATE_RENDEZVOUS` names, else
-/// `quorate-<user id>` in the folder for temporary files. It is not below `XDG_RUNTIME_DIR`: a service has none, and the
-/// one of a user is taken away at the logout that a service outlives.
+/// Returns the rendezvous folder: `QUORATE_RENDEZVOUS`, or else `quorate-<user id>` in the
+/// temporary directory.
+///
+/// `XDG_RUNTIME_DIR` is not used, because services have none and a user's is removed at logout.
 ///
 /// # Errors
-/// When the user's id cannot be learnt.
+/// Fails if the user id cannot be determined.
 pub fn default_folder() -> Result<PathBuf, Error> {
     match std::env::var_os(FOLDER_VARIABLE).filter(|folder| !folder.is_empty()) {
         Some(folder) => Ok(folder.into()),
@@ -260,7 +260,7 @@ pub fn default_folder() -> Result<PathBuf, Error> {
     }
 }
 
-/// Makes the configuration one of a cluster that meets in `place`.
+/// Adapts `config` to a rendezvous in `dir`, rejecting keys that conflict with it.
 fn adapt_config(mut config: Config, name: Label, dir: &ClusterDir) -> Result<Config, Error> {
     let Config { cluster, node, .. } = &config;
     for (key, is_set) in [

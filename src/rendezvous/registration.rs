@@ -1,10 +1,9 @@
-//! A member's files in the meeting folder, from when it is listed until its process has left. Also
-//! decides which member leaves last.
+//! Maintains a member's files in the cluster folder, and decides which member leaves last.
 //!
-//! Invariants: a member relies on others only while it holds the entry lock and sees one that
-//! stays, so one of several leaving members stays to the end; it is listed until they have taken
-//! over, or until none is left that could; the last member holds the entry lock until the state is
-//! saved, so no other cluster starts meanwhile.
+//! A leaving member relies on another only if it sees one staying while it holds the entry lock, so
+//! of several concurrent leavers one becomes the last. A member stays listed until others have
+//! taken over or none can. The last member holds the entry lock until the state is saved, so no new
+//! cluster starts meanwhile.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,21 +23,19 @@ use crate::keyspace::Keyspace;
 use crate::node::{LeaveHook, Node};
 use crate::transport::Secret;
 
-/// How often the last one looks whether others still join.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long it waits for them. One that takes longer finds the saved state. PM2 kills a process 1.6 s after its signal, and a game
-/// may need half a second of that for its rooms.
+/// How long the last member waits for joining processes; slower ones load the saved state. PM2
+/// kills a process 1.6 s after its signal, and a game may need 0.5 s of that for its rooms.
 const JOINERS_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long it waits for those that began to leave before it.
+/// How long the last member waits for members that started leaving earlier.
 const LEAVERS_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// How long a leaving member without a successor waits for the entry lock.
 const ENTRY_LOCK_TIMEOUT: Duration = Duration::from_millis(300);
-/// How often a member looks whether its files are there.
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// After how long it writes them again all the same: sweepers of temporary files take what is days old, all of it at once.
+/// Files are rewritten even if present, because cleaners of temporary files remove old ones.
 const REWRITE_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// One member's place. Cheap to clone.
+/// A node's entry in the cluster folder. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Registration(Arc<Inner>);
 
@@ -48,33 +45,33 @@ struct Inner {
     locks: Place,
     node: NodeId,
     address: SocketAddr,
-    /// The secret of the place, if it is the cluster's.
+    /// The folder's generated secret, if the cluster uses it.
     secret: Option<Secret>,
     /// None if no state is kept.
     journal: Option<Arc<Journal>>,
     stage: Mutex<Stage>,
 }
 
-/// What a member is to the others.
+/// A member's progress in leaving.
 #[derive(Debug)]
 enum Stage {
-    /// It is shown to them.
+    /// Listed and serving.
     Member,
-    /// It leaves, and counts on others to stay.
+    /// Leaving, and relying on another member to stay.
     Leaving,
-    /// It has left.
+    /// No longer listed.
     Gone,
-    /// It leaves and no member stays. No process forms a cluster or becomes a member meanwhile.
+    /// Leaving as the last member. No process can bootstrap or register meanwhile.
     Last {
         #[expect(dead_code, reason = "it is held, not used")]
         entry_lock: Turn,
-        /// None when another process was joining for too long.
+        /// `None` if a joining process held the lock for too long.
         startup_lock: Option<Turn>,
     },
 }
 
 impl Registration {
-    /// Shows a node that is in the cluster to those who come later, for as long as it serves.
+    /// Lists `node` for later processes while it serves, and installs its leave hook.
     pub(super) fn register(
         copies: &StoredCopies,
         node: &Node,
@@ -92,7 +89,7 @@ impl Registration {
         Ok(())
     }
 
-    /// Sees to it that the files stay there, until the node ends.
+    /// Rewrites missing or old files until the node ends.
     async fn maintain_files(self, node: Node) {
         let mut ticks = interval(FILE_CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -115,7 +112,7 @@ impl Registration {
         }
         let mut stage = self.0.stage.lock().await;
         if matches!(*stage, Stage::Member) {
-            // It has stopped by itself, and what it has may be wrong.
+            // The node failed instead of leaving, so its state may be wrong and is not saved.
             *stage = Stage::Gone;
             self.deregister();
         }
@@ -146,7 +143,8 @@ impl Registration {
         }
     }
 
-    /// Finds out whether others stay. If not, waits for those who are joining, one of whom may be the next to stay.
+    /// Decides whether this member is the last. If so, first waits for joiners, which may stay
+    /// instead.
     async fn begin_leave(&self) -> Result<Stage, Error> {
         let Inner { dir, node, address, .. } = &*self.0;
         dir.repair()?;
@@ -163,7 +161,7 @@ impl Registration {
                     return Ok(Stage::Last { entry_lock, startup_lock });
                 }
             } else if started.elapsed() > JOINERS_TIMEOUT + LEAVERS_TIMEOUT {
-                // Another one is the last for too long; it has what this one has.
+                // Another member is holding the lock as the last one, and has the same state.
                 dir.mark_leaving(*node, *address)?;
                 return Ok(Stage::Leaving);
             }
@@ -171,14 +169,14 @@ impl Registration {
         }
     }
 
-    /// Tells whether a member lives that does not leave. The caller holds the entry lock.
+    /// Returns `true` if another live member is not leaving. The caller must hold the entry lock.
     fn has_staying_member(&self) -> Result<bool, Error> {
         let Inner { dir, locks, node, .. } = &*self.0;
         let members = dir.members(locks)?;
         Ok(members.iter().any(|(id, member)| id != node && !member.is_leaving))
     }
 
-    /// Looks once more who stays, for a node that counted on others and from which none has taken over: they may have died.
+    /// Checks again after no node took over, since the members expected to stay may have died.
     async fn recheck_last(&self) -> Result<Stage, Error> {
         let started = Instant::now();
         loop {
@@ -194,7 +192,7 @@ impl Registration {
                 });
             }
             if started.elapsed() > ENTRY_LOCK_TIMEOUT {
-                // Who has it is the last one, or begins a cluster.
+                // The lock's holder is either the last member or bootstrapping a cluster.
                 break;
             }
             sleep(LOCK_POLL_INTERVAL).await;
@@ -207,7 +205,8 @@ impl Registration {
     async fn save(&self, node: &Node) -> std::io::Result<()> {
         let (Some(journal), dir) = (&self.0.journal, &self.0.dir) else { return Ok(()) };
         if is_in_fleet(node) {
-            // Unlike a saved state, a journal names its history and who may have more.
+            // Unlike a saved state, a journal records its history and which nodes may have newer
+            // data.
             journal.close(node).await?;
             tracing::info!("saved the state for the next process");
         } else if node.consensus().newer_copy().await.is_some() {
@@ -228,7 +227,7 @@ fn is_in_fleet(node: &Node) -> bool {
     node.config().cluster.bootstrap_expect != 1
 }
 
-/// Tells whether a node of a fleet has members on other machines.
+/// Returns `true` for a fleet node whose cluster has members on other machines.
 fn has_other_machines(node: &Node) -> bool {
     is_in_fleet(node) && node.consensus().has_other_machines()
 }

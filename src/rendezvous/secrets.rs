@@ -1,7 +1,8 @@
 //! Finds a fleet's folder on this machine while its secret changes.
 //!
-//! The folder keeps the name `<cluster>.<tag>` of the secret that it was created with. An empty file
-//! `tag.<tag>` in it adds another secret. Invariant: only a process that has two secrets links them.
+//! The folder keeps the name `<cluster>.<tag>` of the secret that it was created with. An empty
+//! file `tag.<tag>` in it adds another secret. Invariant: only a process that has two secrets links
+//! them.
 
 use std::cmp::Reverse;
 use std::path::Path;
@@ -45,13 +46,13 @@ impl ClusterDir {
     }
 }
 
-/// The folder that a process uses, and what it found beside it.
+/// The folder selected for a fleet's secrets.
 #[derive(Debug)]
 pub(super) struct FleetFolder {
     pub(super) dir: ClusterDir,
-    /// The files that lead this process's secrets to `place`.
+    /// The tag files that link this process's secrets to `dir`.
     links: Vec<String>,
-    /// Another folder of the cluster, with a young state that no process uses.
+    /// Another folder of the cluster, with a recent state that no process uses.
     abandoned: Option<ClusterDir>,
 }
 
@@ -73,7 +74,8 @@ impl FleetFolder {
         let mut others: Vec<_> =
             names.iter().filter_map(|name| ClusterDir::open(root, name).ok()).collect();
         let link = |tag: &String| format!("{LINK_PREFIX}{tag}");
-        // Several match if a process has had the new secret alone too early. The older one is the fleet's.
+        // Several folders match if a process dropped the old secret too early. The older one is the
+        // fleet's.
         let matching = others.iter().filter(|it| it.tags().iter().any(|tag| tags.contains(tag)));
         let best = matching.max_by_key(|it| {
             let is_linked = tags.iter().any(|tag| it.path().join(link(tag)).exists());

@@ -24,20 +24,18 @@ use crate::node::status::State;
 use crate::node::{Config, Node, StartError};
 use crate::transport::Secret;
 
-/// How often is looked whether the turn is free; no file tells of it.
+/// Interval between attempts to take a lock, whose release cannot be awaited.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How often a process that joins looks whether those live through whom it does.
+/// How often a joining process checks that its seeds are still alive.
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a process goes on that has the state of a cluster whose other members are dead: it may be the survivor who
-/// goes on by itself.
+/// How long a joining node that has the state waits after all members die, as it may recover alone.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long it may take to give a node up.
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What starts the nodes of a meeting.
+/// A function that starts a node from its configuration.
 pub type Starter = dyn Fn(Config) -> BoxFuture<'static, Result<Node, StartError>> + Send + Sync;
 
-/// Starts a node and takes it into the cluster of this place.
+/// Starts a node that joins or bootstraps the cluster of `dir`.
 pub(super) async fn join_or_bootstrap(
     dir: &ClusterDir,
     config: &Config,
@@ -48,7 +46,7 @@ pub(super) async fn join_or_bootstrap(
     join_or_bootstrap_with(dir, config, (locks, &Node::start), keep_state, join_timeout).await
 }
 
-/// The same with nodes that `starter` gives, and which hold their locks in `locks`.
+/// Like [`join_or_bootstrap`], but `starter` creates the nodes, which hold their locks in `locks`.
 pub(super) async fn join_or_bootstrap_with(
     dir: &ClusterDir,
     config: &Config,
@@ -80,11 +78,11 @@ pub(super) async fn join_or_bootstrap_with(
 struct Startup<'a> {
     dir: &'a ClusterDir,
     config: &'a Config,
-    /// How old a saved state may be that this node loads; zero: it loads none, and saves none.
+    /// The maximum age of a saved state. With zero, none is loaded or saved.
     keep_state: Duration,
     locks: Place,
     starter: &'a Starter,
-    /// Whether the secret is the one of the place.
+    /// Whether the secret comes from the folder rather than the configuration.
     needs_secret: bool,
     started: Instant,
     join_timeout: Duration,
@@ -104,8 +102,8 @@ impl Startup<'_> {
         Ok(Error::Late { folder, members, waited: self.started.elapsed() })
     }
 
-    /// Joins if there is a member to join, forms a cluster if there is no member and it is this
-    /// process's turn; none when neither could be done.
+    /// Joins a live member, or bootstraps if there is none. Returns `None` if the caller should
+    /// retry.
     async fn attempt(&self) -> Result<Option<Node>, Error> {
         if let Some(_startup_lock) = self.dir.startup_lock(Share::Together)? {
             let members = self.members()?;
@@ -140,7 +138,7 @@ impl Startup<'_> {
         }
     }
 
-    /// Makes a saved state of the newest journal of killed processes, unless there is one.
+    /// Converts the newest journal of killed processes into a saved state, unless one exists.
     async fn recover_from_journals(&self) -> Result<(), Error> {
         if self.dir.saved_state(self.keep_state)?.is_some() {
             return Ok(());
@@ -159,7 +157,7 @@ impl Startup<'_> {
         Ok(())
     }
 
-    /// Forms a cluster that begins with the state in the file `saved`, or with none.
+    /// Bootstraps a cluster from the file `saved`, or an empty one.
     async fn bootstrap_from(
         &self,
         saved: Option<PathBuf>,
@@ -168,11 +166,12 @@ impl Startup<'_> {
         let node = self.start(Vec::new(), saved, secret.as_ref()).await?;
         let result = tokio::select! {
             () = node.ready() => {
-                // Only now: they stay in place if the saved state cannot be loaded.
+                // Remove the journals only now, so that they survive a failure to load the saved
+                // state.
                 self.dir.remove_journals(|_| true).await;
                 let journal = self.journal(&node);
                 if let Some(journal) = &journal {
-                    // It takes the place of the saved state.
+                    // Write the journal before `register` removes the saved state.
                     journal.update(&node).await;
                 }
                 self.register(&node, secret, journal)
@@ -192,10 +191,10 @@ impl Startup<'_> {
         }
         let secret = if self.needs_secret { self.dir.secret()? } else { None };
         if self.needs_secret && secret.is_none() {
-            // A member will write it again.
+            // The secret file was removed. Retry, since a member will rewrite it.
             return Ok(None);
         }
-        // Leaving members are asked only if there are no others.
+        // Use leaving members as seeds only if there are no others.
         let all_leave = members.values().all(|member| member.is_leaving);
         let usable = members.values().filter(|member| all_leave || !member.is_leaving);
         let seeds = usable.map(|member| member.address.to_string()).collect();
@@ -211,8 +210,8 @@ impl Startup<'_> {
         Ok(joined?.then_some(node))
     }
 
-    /// Becomes a member of the cluster that this node has joined, unless its last process has ended since then: its saved state or
-    /// its journal has all that was acknowledged, this node perhaps not. Tells whether it did.
+    /// Registers a joined node. Returns `false` if the last member has exited meanwhile, since its
+    /// saved state or journal may have acknowledged writes that this node lacks.
     async fn complete_join(&self, node: &Node, secret: Option<Secret>) -> Result<bool, Error> {
         let _entry_lock = self.entry_lock().await?;
         if self.members()?.is_empty()
@@ -251,7 +250,7 @@ impl Startup<'_> {
         Ok((self.starter)(config).await?)
     }
 
-    /// Comes back when there is no hope left to join through `seeds`: they are dead, or take too long.
+    /// Returns once all `seeds` have died, or with an error once the join times out.
     async fn wait_for_seed_loss(&self, node: &Node, seeds: &Members) -> Result<(), Error> {
         let mut ticks = interval(MEMBER_POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -263,8 +262,7 @@ impl Startup<'_> {
             }
             let members = self.members()?;
             let has_state = node.status().node.state != State::Joining;
-            // Others who came while this one joins are in the same cluster, since no process forms
-            // another one meanwhile.
+            // Newer members are in the same cluster, since no process can bootstrap during a join.
             if members.keys().any(|member| has_state || seeds.contains_key(member)) {
                 dead_since = None;
                 continue;
@@ -285,7 +283,7 @@ impl Startup<'_> {
         (!self.keep_state.is_zero()).then(|| Journal::new(self.copies(), node))
     }
 
-    /// Shows a node that is in the cluster to those who come later, and keeps its journal, for as long as it serves.
+    /// Lists the node for later processes, and maintains its journal while it serves.
     fn register(
         &self,
         node: &Node,
@@ -296,7 +294,8 @@ impl Startup<'_> {
         self.dir.remove_saved_state()?;
         let Some(journal) = journal else { return Ok(()) };
         journal.spawn(node.clone());
-        // The marker takes the place of the saved state. Without space for it the node still serves, as it does without a journal.
+        // The marker replaces the saved state. As with the journal, a failed write does not stop
+        // the node.
         if let Err(error) = self.dir.fence(node.consensus().with_state(Keyspace::level)) {
             tracing::warn!(%error, "cannot keep quorate 0.2.0 from starting here without the state");
         }

@@ -1,7 +1,7 @@
 //! The state file that the last process leaves for the next one.
 //!
-//! Writes it in the format of a backup, checks its age, and disposes of it. Invariants: it appears
-//! complete or not at all, also after a power cut; only this user can read it.
+//! The file has the backup format. Invariants: it appears complete or not at all, even after a
+//! power cut, and only this user can read it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -17,14 +17,13 @@ use super::cluster_dir::ClusterDir;
 use crate::command::Level;
 use crate::host;
 
-/// The file.
 pub(super) const STATE_FILE: &str = "state";
 
-/// The largest state that is saved: the folder may lie in memory.
+/// The size limit for a saved state, since the folder may be a tmpfs.
 pub(super) const SIZE_MAX: ByteSize = ByteSize::gib(1);
 
 impl ClusterDir {
-    /// Writes the state that comes in pieces; gives its size. The caller holds the entry lock.
+    /// Writes the state file and returns its size. The caller must hold the entry lock.
     pub(super) async fn save(
         &self,
         level: Level,
@@ -44,7 +43,7 @@ impl ClusterDir {
         tokio::task::spawn_blocking(move || write_atomically(&path, chunks, SIZE_MAX)).await?
     }
 
-    /// Gives the file of a saved state that is younger than `age_max`; clears an older one away.
+    /// Returns the path of the saved state if it is younger than `age_max`. Removes an older one.
     pub(super) fn saved_state(&self, age_max: Duration) -> Result<Option<PathBuf>, Error> {
         let age = match self.age(STATE_FILE) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -61,13 +60,12 @@ impl ClusterDir {
         Ok(None)
     }
 
-    /// How long ago a file was changed.
+    /// Returns the time since a file was modified.
     pub(super) fn age(&self, name: &str) -> io::Result<Duration> {
-        // One from the future was written before the clock was set back.
+        // A time in the future means that the clock was set back, and counts as age zero.
         Ok(fs::metadata(self.path().join(name))?.modified()?.elapsed().unwrap_or_default())
     }
 
-    /// Removes the saved state.
     pub(super) fn remove_saved_state(&self) -> Result<(), Error> {
         if self.has_marker() { Ok(()) } else { self.remove(STATE_FILE) }
     }
@@ -77,7 +75,7 @@ impl ClusterDir {
     }
 }
 
-/// Writes a file that appears whole or not at all; gives its size. Blocks.
+/// Writes a file atomically and returns its size. Blocks the thread.
 pub(super) fn write_atomically(
     path: &Path,
     mut chunks: mpsc::Receiver<Bytes>,
@@ -94,14 +92,15 @@ pub(super) fn write_atomically(
             }
             file.write_all(&chunk)?;
         }
-        // Synced first: a power cut must not leave a torn file, which would keep the next process from starting.
+        // Synced first: a power cut must not leave a torn file, which would keep the next process
+        // from starting.
         file.sync_data()?;
         fs::rename(&temp_path, path)?;
         Ok(ByteSize::b(size))
     };
     let result = write();
     if result.is_err() {
-        // What cannot be removed is replaced by the next one.
+        // Best effort: the next write replaces a leftover.
         let _ignored = fs::remove_file(&temp_path);
     }
     result
@@ -111,7 +110,7 @@ pub(super) fn too_large(size_max: ByteSize) -> io::Error {
     io::Error::other(format!("the state exceeds the limit of {size_max} for saving it"))
 }
 
-/// Makes an empty file that this user alone can read, in place of any other.
+/// Creates an empty owner-only file, replacing any existing one.
 pub(super) fn create_private(path: &Path) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}

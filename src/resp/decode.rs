@@ -5,33 +5,33 @@
 //! copied at most once.
 //!
 //! An argument is copied into its own allocation, so that a stored value does not keep the read
-//! buffer alive. An argument of [`LARGE`] bytes or more that is still arriving gets its own read
-//! buffer instead. The part that has arrived is copied there, the rest is read in place, and the
-//! whole is taken without another copy.
+//! buffer alive. An argument of [`LARGE_BULK`] bytes or more that is still arriving gets its own
+//! read buffer instead. The part that has arrived is copied there, the rest is read in place, and
+//! the whole is taken without another copy.
 
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::inline;
 
-/// From how many bytes on an argument that is still arriving is not copied.
+/// Minimum size at which a partly received argument gets its own buffer, to avoid a copy.
 pub(super) const LARGE_BULK: usize = 32 * 1024;
 
-/// What Redis itself takes at most for one argument by default: 512 MiB.
+/// Redis' default `proto-max-bulk-len`.
 const REDIS_BULK_MAX: i64 = 512 * 1024 * 1024;
 
-/// What an argument costs beside its bytes, as counted against [`Limits::request_max`].
+/// Per-argument overhead counted against [`Limits::request_max`].
 const ARGUMENT_COST: usize = 32;
 
-/// What a client may send at most. Each is checked as soon as it is claimed.
+/// Request size limits. Each is checked as soon as a header declares a size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of one argument.
+    /// The maximum size of one argument, in bytes.
     pub bulk_max: usize,
-    /// Arguments of one request, the command's name included.
+    /// The maximum number of arguments, including the command name.
     pub arguments_max: usize,
-    /// Bytes of an inline request, and of the header line of anything else.
+    /// The maximum size of an inline request or a header line, in bytes.
     pub inline_max: usize,
-    /// Bytes of one request, each argument counted as its length and 32 more.
+    /// The maximum size of a request, in bytes, counting 32 extra bytes per argument.
     pub request_max: usize,
 }
 
@@ -46,16 +46,16 @@ impl Default for Limits {
     }
 }
 
-/// Arguments of a request of someone who has not authenticated. Source: Redis 7.2, `networking.c`.
+/// Maximum number of arguments before authentication. Source: Redis 7.2, `networking.c`.
 const UNAUTHENTICATED_ARGUMENTS_MAX: usize = 10;
-/// Bytes of an argument of someone who has not authenticated.
+/// Maximum argument size before authentication.
 const UNAUTHENTICATED_BULK_MAX: usize = 16 * 1024;
 
-/// Why a client's bytes are no request. Tell it the text (unless [`ProtocolError::is_silent`]) and close: what follows
-/// cannot be understood any more.
+/// A malformed request. Send the text to the client (unless [`ProtocolError::is_silent`]) and close
+/// the connection, since the stream cannot be resynchronized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
-    /// A count of arguments that is no number or out of any range.
+    /// The argument count is not a number, or is out of range.
     #[error("ERR Protocol error: invalid multibulk length")]
     MultibulkLength,
     /// More arguments than allowed.
@@ -63,12 +63,12 @@ pub enum ProtocolError {
         "ERR Protocol error: invalid multibulk length: request of {count} arguments exceeds limit of {limit}; send several requests or raise resp.arguments_max"
     )]
     ArgumentsExceeded {
-        /// How many were announced.
+        /// The declared number of arguments.
         count: i64,
-        /// How many there may be.
+        /// The maximum number of arguments.
         limit: usize,
     },
-    /// A length that is no number or out of any range.
+    /// An argument length is not a number, or is out of range.
     #[error("ERR Protocol error: invalid bulk length")]
     BulkLength,
     /// A longer argument than allowed.
@@ -76,34 +76,34 @@ pub enum ProtocolError {
         "ERR Protocol error: invalid bulk length: argument of {size} bytes exceeds limit of {limit}; raise resp.bulk_max to allow it"
     )]
     BulkExceeded {
-        /// How long it was announced.
+        /// The declared size, in bytes.
         size: i64,
-        /// How long it may be.
+        /// The maximum size, in bytes.
         limit: usize,
     },
-    /// A longer request than allowed, all its arguments together.
+    /// The total size of the arguments exceeds the limit.
     #[error(
         "ERR Protocol error: request of {size} bytes exceeds limit of {limit}; raise resp.request_max to allow it"
     )]
     RequestExceeded {
-        /// How long it would have become by the argument announced last.
+        /// The request size including the last declared argument.
         size: usize,
-        /// How long it may be.
+        /// The maximum size, in bytes.
         limit: usize,
     },
-    /// Something else where an argument should begin.
+    /// An argument starts with this byte instead of `$`.
     #[error("ERR Protocol error: expected '$', got '{}'", char::from(*.0))]
     Expected(u8),
-    /// Quotes that do not close.
+    /// An inline request has unbalanced quotes.
     #[error("ERR Protocol error: unbalanced quotes in request")]
     UnbalancedQuotes,
-    /// An inline request that does not end.
+    /// An inline request exceeds the line limit.
     #[error("ERR Protocol error: too big inline request")]
     InlineExceeded,
-    /// A count of arguments that does not end.
+    /// A multibulk header exceeds the line limit.
     #[error("ERR Protocol error: too big mbulk count string")]
     MultibulkHeaderExceeded,
-    /// The length of an argument that does not end.
+    /// A bulk header exceeds the line limit.
     #[error("ERR Protocol error: too big bulk count string")]
     BulkHeaderExceeded,
     /// More than 10 arguments before authentication.
@@ -112,20 +112,20 @@ pub enum ProtocolError {
     /// An argument of more than 16,384 bytes before authentication.
     #[error("ERR Protocol error: unauthenticated bulk length")]
     UnauthenticatedBulkLength,
-    /// Someone speaks HTTP: a browser was led here. Nothing is answered, whatever came before in the same read.
+    /// The request looks like HTTP from a browser. Earlier requests of the same read get no reply.
     #[error("possible cross-protocol attack: the request begins with POST or Host:")]
     CrossProtocol,
 }
 
 impl ProtocolError {
-    /// Tells whether the connection is closed without a word.
+    /// Returns `true` if the connection must be closed without a reply.
     #[must_use]
     pub const fn is_silent(&self) -> bool {
         matches!(self, Self::CrossProtocol)
     }
 }
 
-/// Takes requests out of a read buffer.
+/// An incremental decoder for requests.
 ///
 /// ```text
 /// request   = multibulk | inline
@@ -133,8 +133,7 @@ impl ProtocolError {
 /// inline    = word *(space word) [CR] LF
 /// ```
 ///
-/// A count of zero or less and an empty line are passed over. The two bytes behind an argument are not looked at, as
-/// in Redis.
+/// As in Redis, skips empty lines and counts below one, and ignores the CRLF after an argument.
 #[derive(Debug)]
 pub struct Decoder {
     limits: Limits,
@@ -144,26 +143,23 @@ pub struct Decoder {
     missing: usize,
     /// The length of the argument whose header was read.
     bulk: Option<usize>,
-    /// Whether that argument has the buffer for itself.
+    /// Whether the current argument was moved to its own buffer.
     has_own_buffer: bool,
-    /// How far into the buffer the end of the current line was looked for.
+    /// Number of buffered bytes already searched for the end of the line.
     scanned: usize,
-    /// What the current request has cost so far.
+    /// Size of the current request so far, as counted against `request_max`.
     size: usize,
 }
 
-/// What a step found.
+/// The outcome of one decoding step.
 enum Step {
-    /// Goes on.
     Continue,
-    /// Needs more bytes.
     NeedInput,
-    /// Has a whole request.
     Request(Vec<Bytes>),
 }
 
 impl Decoder {
-    /// Makes a decoder for a connection that need not authenticate, or has.
+    /// Creates a decoder that treats the client as authenticated.
     #[must_use]
     pub const fn new(limits: Limits) -> Self {
         Self {
@@ -178,23 +174,23 @@ impl Decoder {
         }
     }
 
-    /// Says whether the client has authenticated; until then smaller limits hold.
+    /// Sets whether the client is authenticated. Lower limits apply while it is not.
     pub const fn set_authenticated(&mut self, authenticated: bool) {
         self.authenticated = authenticated;
     }
 
-    /// How many bytes the buffer must hold for the large argument that is arriving, if one is.
+    /// Returns the buffer size needed for the large argument being received, if any.
     pub(crate) fn pending_bulk_len(&self) -> Option<usize> {
         self.bulk.filter(|_| self.has_own_buffer).map(|length| length.saturating_add(2))
     }
 
-    /// Takes the next request off the front of `buffer`: its words, the command's name first; at least one. `None` when
-    /// it is not whole yet: read more behind what `buffer` holds, and call again.
+    /// Removes the next request from `buffer` and returns its words, starting with the command
+    /// name. Returns `None` if the request is incomplete: append more bytes and call again.
     ///
     /// Cost: linear in the bytes that are new since the last call.
     ///
     /// # Errors
-    /// When the bytes are no request. The decoder must not be used any further.
+    /// Fails on a protocol violation. The decoder must not be used afterwards.
     pub fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         loop {
             let step = match (self.missing, buffer.first()) {
@@ -234,7 +230,7 @@ impl Decoder {
         }
         self.missing = missing;
         self.size = 0;
-        // A claim of many is believed as they arrive.
+        // Do not trust the declared count: grow as the arguments arrive.
         self.words = Vec::with_capacity(missing.min(16));
         Ok(Step::Continue)
     }
@@ -257,7 +253,7 @@ impl Decoder {
         Ok(if words.is_empty() { Step::Continue } else { Step::Request(words) })
     }
 
-    /// Takes as many arguments as are here; at least one is missing.
+    /// Consumes the buffered arguments of the current request.
     fn arguments(&mut self, buffer: &mut BytesMut) -> Result<Step, ProtocolError> {
         while self.missing > 0 {
             let length = match self.bulk {
@@ -279,7 +275,7 @@ impl Decoder {
                 self.words.push(buffer.split_to(length).freeze());
                 buffer.advance(2);
                 if buffer.is_empty() {
-                    // It would keep the value's memory after the value has gone.
+                    // The empty buffer shares the value's allocation and would keep it alive.
                     *buffer = BytesMut::new();
                 }
             } else {
@@ -324,14 +320,14 @@ impl Decoder {
         usize::try_from(size).is_ok_and(|size| size <= self.limits.bulk_max)
     }
 
-    /// Finds the CR that ends the header line at the front, once the byte behind it is here too.
+    /// Returns the offset of the CR that ends the header, once the next byte has arrived too.
     fn find_header_end(
         &mut self,
         buffer: &BytesMut,
         too_long: ProtocolError,
     ) -> Result<Option<usize>, ProtocolError> {
         let unscanned = buffer.get(self.scanned..).unwrap_or_default();
-        // Headers are too short for a search by vectors to pay.
+        // Headers are too short to benefit from `memchr`.
         let line_end = unscanned
             .iter()
             .position(|byte| *byte == b'\r')
@@ -382,7 +378,7 @@ pub(super) fn parse_integer(text: &[u8]) -> Option<i64> {
             return None;
         }
         let shifted = number.checked_mul(10)?;
-        // Counted downwards: the negative range is the larger one.
+        // Accumulate as a negative number, so that `i64::MIN` fits.
         number = shifted.checked_sub(i64::from(digit))?;
     }
     if negative { Some(number) } else { number.checked_neg() }

@@ -10,7 +10,7 @@ use crate::codec::double;
 /// A version of the protocol, as `HELLO` chooses it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
-    /// What every client speaks that has not said `HELLO 3`.
+    /// The default, until a client sends `HELLO 3`.
     #[default]
     Resp2,
     /// With maps, sets, pushes, doubles and one null.
@@ -27,18 +27,18 @@ pub struct Encoder<'a> {
 }
 
 impl<'a> Encoder<'a> {
-    /// Makes an encoder that writes behind what `out` holds.
+    /// Creates an encoder that appends to `out`.
     pub const fn new(out: &'a mut BytesMut, version: Version) -> Self {
         Self { out, version }
     }
 
-    /// The version that is written.
+    /// Returns the current protocol version.
     #[must_use]
     pub const fn version(&self) -> Version {
         self.version
     }
 
-    /// Writes from here on in another version.
+    /// Sets the protocol version for subsequent replies.
     pub const fn set_version(&mut self, version: Version) {
         self.version = version;
     }
@@ -53,7 +53,7 @@ impl<'a> Encoder<'a> {
         self.line(b'+', text.as_bytes());
     }
 
-    /// Writes an error; `text` begins with its code word.
+    /// Writes an error; `text` begins with its error code.
     pub fn error(&mut self, text: &str) {
         self.line(b'-', text.as_bytes());
     }
@@ -71,17 +71,17 @@ impl<'a> Encoder<'a> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    /// Writes what stands before a string of `length` bytes, which are written apart; [`Encoder::bulk_end`] follows them.
+    /// Writes a bulk string header. The caller writes `length` bytes, then [`Encoder::bulk_end`].
     pub fn bulk_header(&mut self, length: usize) {
         self.length(b'$', length);
     }
 
-    /// Writes what stands behind a string of bytes.
+    /// Writes the CRLF that ends a bulk string.
     pub fn bulk_end(&mut self) {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    /// Writes that there is no value.
+    /// Writes a null.
     pub fn nil(&mut self) {
         match self.version {
             Version::Resp2 => self.out.extend_from_slice(b"$-1\r\n"),
@@ -89,7 +89,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Writes that there is no value where an array was due.
+    /// Writes a null array.
     pub fn nil_array(&mut self) {
         match self.version {
             Version::Resp2 => self.out.extend_from_slice(b"*-1\r\n"),
@@ -115,7 +115,7 @@ impl<'a> Encoder<'a> {
         self.aggregate(b'~', count);
     }
 
-    /// Begins a push of `count` elements, which no request asked for; an array in RESP2.
+    /// Begins an out-of-band push of `count` elements; an array in RESP2.
     pub fn push(&mut self, count: usize) {
         self.aggregate(b'>', count);
     }
@@ -137,7 +137,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Writes a truth value; 1 or 0 in RESP2.
+    /// Writes a boolean; 1 or 0 in RESP2.
     pub fn boolean(&mut self, value: bool) {
         match (self.version, value) {
             (Version::Resp2, value) => self.integer(i64::from(value)),
@@ -170,7 +170,7 @@ impl<'a> Encoder<'a> {
         self.header(prefix, i64::try_from(length).unwrap_or(i64::MAX));
     }
 
-    /// Most numbers are small, and a line of a fixed length is written without a call.
+    /// Writes a header line. Small numbers take a fast path with fixed-size copies.
     fn header(&mut self, prefix: u8, number: i64) {
         let Ok(small) = u8::try_from(number) else { return self.long_header(prefix, number) };
         let (a, b, c) = (b'0' | (small / 100), b'0' | (small / 10 % 10), b'0' | (small % 10));
@@ -222,5 +222,5 @@ impl<'a> Encoder<'a> {
     }
 }
 
-/// The longest header: a mark, a sign, 19 digits, CR and LF; rounded up.
+/// The longest header: a type byte, a sign, 19 digits, CR and LF; rounded up.
 const HEADER_MAX: usize = 32;

@@ -14,10 +14,11 @@ pub(crate) fn split_words(line: &[u8]) -> Option<Vec<Bytes>> {
     split(line).ok()
 }
 
-/// Splits `line`, without its end, into words. Double quotes know `\xHH`, `\n`, `\r`, `\t`, `\b`, `\a` and take any other
-/// escaped byte as it is; single quotes know `\'` only. Source: Redis 7.2, `sdssplitargs`.
+/// Splits `line`, without its terminator, into words. Double quotes support `\xHH`, `\n`, `\r`,
+/// `\t`, `\b` and `\a`, and any other escaped byte is literal. Single quotes support only `\'`.
+/// Source: Redis 7.2, `sdssplitargs`.
 pub(super) fn split(line: &[u8]) -> Result<Vec<Bytes>, QuoteError> {
-    // Redis works on C strings: what stands behind a zero byte is not seen.
+    // Redis uses C strings, so it ignores everything after a NUL byte.
     let mut rest = line.split(|byte| *byte == 0).next().unwrap_or(line);
     let mut words = Vec::new();
     loop {
@@ -31,7 +32,7 @@ pub(super) fn split(line: &[u8]) -> Result<Vec<Bytes>, QuoteError> {
     }
 }
 
-/// What C's `isspace` skips.
+/// Equivalent to C's `isspace`.
 const fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c)
 }
@@ -56,7 +57,7 @@ fn take_word(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), QuoteError> {
     Ok((word, rest))
 }
 
-/// A closing quote must stand before a space or the end.
+/// Checks that a closing quote is followed by whitespace or the end of the line.
 fn finish_quoted(after: &[u8], word: Vec<u8>) -> Result<(Vec<u8>, &[u8]), QuoteError> {
     match after.first() {
         Some(byte) if !is_space(*byte) => Err(QuoteError),

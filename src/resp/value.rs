@@ -7,13 +7,13 @@ use bytes::{Bytes, BytesMut};
 
 use super::decode::parse_integer;
 
-/// How deep replies may nest.
+/// Maximum nesting depth of a reply.
 pub(super) const DEPTH_MAX: usize = 32;
-/// How many bytes a reply may have: 1 GiB.
+/// Maximum size of a reply: 1 GiB.
 const LENGTH_MAX: usize = 1024 * 1024 * 1024;
-/// How many bytes the header line of a bulk or an aggregate may have.
+/// Maximum length of a bulk or aggregate header line.
 const HEADER_MAX: usize = 32;
-/// How many bytes a status, an error or a number may have.
+/// Maximum length of a status, error, double or big number line.
 const LINE_MAX: usize = 1024 * 1024;
 
 /// One reply, or one push.
@@ -21,7 +21,7 @@ const LINE_MAX: usize = 1024 * 1024;
 pub enum Value {
     /// `+`: a short text.
     Status(Bytes),
-    /// `-` or `!`: an error, its code word first.
+    /// `-` or `!`: an error, its error code first.
     Error(Bytes),
     /// `:`: a number.
     Integer(i64),
@@ -35,11 +35,11 @@ pub enum Value {
     Map(Vec<(Self, Self)>),
     /// `~`: distinct replies.
     Set(Vec<Self>),
-    /// `>`: what arrives unasked.
+    /// `>`: an out-of-band push message.
     Push(Vec<Self>),
     /// `,`: a floating-point number.
     Double(f64),
-    /// `#`: a truth value.
+    /// `#`: a boolean.
     Boolean(bool),
     /// `=`: text with the three letters of its format.
     Verbatim {
@@ -52,35 +52,35 @@ pub enum Value {
     BigNumber(Bytes),
 }
 
-/// Why bytes are no reply. Give the connection up.
+/// An error from decoding a reply. The connection is unusable afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
-    /// No reply begins so, or its number is none.
-    #[error("byte {mark:#04x} at offset {at} begins no well-formed reply")]
+    /// A line has an unknown type byte or invalid contents.
+    #[error("byte {mark:#04x} at offset {at} starts a malformed reply")]
     Malformed {
         /// The byte at the beginning of the line.
         mark: u8,
-        /// Where the line begins.
+        /// The offset of the line.
         at: usize,
     },
-    /// Arrays within arrays.
+    /// The reply exceeds the nesting limit.
     #[error("reply nests deeper than {DEPTH_MAX}")]
     TooDeep,
-    /// A reply longer than any.
+    /// The reply exceeds the size limit.
     #[error("reply of {length} bytes or more exceeds limit of {LENGTH_MAX}")]
     TooLong {
-        /// How long at least.
+        /// A lower bound on the size, in bytes.
         length: usize,
     },
 }
 
-/// Takes the next reply off the front of `buffer`; `None` when it is not whole yet. The strings in it share one
-/// allocation with each other.
+/// Removes the next reply from `buffer`, or returns `None` if it is incomplete. All strings in the
+/// reply share one allocation.
 ///
 /// Cost: linear in the reply's bytes, on each call.
 ///
 /// # Errors
-/// When the bytes are no reply.
+/// Fails if the reply is malformed or exceeds a limit.
 pub fn decode_value(buffer: &mut BytesMut) -> Result<Option<Value>, ValueError> {
     let Some(length) = measure(buffer)? else { return Ok(None) };
     let bytes = buffer.split_to(length).freeze();
@@ -93,15 +93,15 @@ pub(crate) fn split_reply(buffer: &mut BytesMut) -> Result<Option<BytesMut>, Val
     Ok(measure(buffer)?.map(|length| buffer.split_to(length)))
 }
 
-/// What one header line announces.
+/// The meaning of a header line.
 enum Header {
-    /// Is whole in itself.
+    /// A complete value.
     Leaf,
-    /// That many bytes and CRLF follow.
+    /// Followed by this many bytes and a CRLF.
     Bytes(usize),
-    /// That many replies follow.
+    /// Followed by this many values.
     Values(usize),
-    /// That many replies follow, and then the one they describe.
+    /// Followed by this many attribute values, and then the value that they describe.
     Attributes(usize),
 }
 
@@ -129,7 +129,7 @@ fn header(line: &[u8], at: usize) -> Result<Header, ValueError> {
     })
 }
 
-/// Gives the length of the first reply in `bytes`, or nothing when it is not whole.
+/// Returns the length of the first reply in `bytes`, or `None` if it is incomplete.
 fn measure(bytes: &[u8]) -> Result<Option<usize>, ValueError> {
     let mut pending = [0usize; DEPTH_MAX];
     let mut depth = 0usize;
@@ -143,7 +143,7 @@ fn measure(bytes: &[u8]) -> Result<Option<usize>, ValueError> {
                 0
             }
             Header::Values(count) => count,
-            // What they describe follows in their place.
+            // The value that the attributes describe counts as one more child.
             Header::Attributes(count) => count.saturating_add(1),
         };
         let is_attribute = line.first() == Some(&b'|');
@@ -159,7 +159,7 @@ fn measure(bytes: &[u8]) -> Result<Option<usize>, ValueError> {
             depth = depth.saturating_add(1);
             continue;
         }
-        // A reply is whole; so are those that it was the last element of.
+        // A value is complete: close each aggregate whose last element it was.
         loop {
             let Some(top) = depth.checked_sub(1) else { return Ok(Some(at)) };
             let remaining = pending.get_mut(top).ok_or(ValueError::TooDeep)?;
@@ -172,7 +172,7 @@ fn measure(bytes: &[u8]) -> Result<Option<usize>, ValueError> {
     }
 }
 
-/// Gives the line that begins at `at`, and where the next one begins.
+/// Returns the line at offset `at`, and the offset of the next line.
 fn line_at(bytes: &[u8], at: usize) -> Result<Option<(&[u8], usize)>, ValueError> {
     let rest = bytes.get(at..).unwrap_or_default();
     let Some(&mark) = rest.first() else { return Ok(None) };
@@ -193,7 +193,7 @@ fn parse_double(text: &[u8]) -> Option<f64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Builds a reply from bytes that were measured.
+/// Builds a value from a complete reply that `measure` has validated.
 struct Reader {
     bytes: Bytes,
     at: usize,

@@ -17,7 +17,7 @@ use crate::command::users::User;
 pub(super) const MISSING_COMMAND: &str =
     "ERR Please specify at least one argument for this redis lib call";
 
-/// The version of Redis whose commands there are.
+/// The Redis version reported to scripts.
 const VERSION: (&str, u32) = ("7.2.6", 0x0007_0206);
 
 /// The protocol version that the running script has chosen.
@@ -34,7 +34,7 @@ impl Protocol {
     }
 }
 
-/// Makes the library.
+/// Builds the `redis` table.
 pub(super) fn library(lua: &Lua, protocol: &Protocol) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
     redis.raw_set("REDIS_VERSION", VERSION.0)?;
@@ -100,7 +100,7 @@ fn status_reply(lua: &Lua, arguments: MultiValue) -> mlua::Result<Table> {
     }
 }
 
-/// The first word is the code of the error; a single word is none.
+/// Treats the first word as the error code. A single word gets the code `ERR`.
 fn error_reply(lua: &Lua, arguments: MultiValue) -> mlua::Result<Table> {
     let [Value::String(text)] = arguments.as_slices().0 else {
         return reply_table(lua, "err", BAD_ARGUMENTS);
@@ -113,7 +113,7 @@ fn error_reply(lua: &Lua, arguments: MultiValue) -> mlua::Result<Table> {
     reply_table(lua, "err", &[b"ERR ", text].concat())
 }
 
-/// Writes a line to the log of the node that leads.
+/// Implements `redis.log`, which writes to the leader's diagnostic log.
 fn log(lua: &Lua, arguments: MultiValue) -> mlua::Result<()> {
     if arguments.len() < 2 {
         return Err(ScriptError::reply("ERR redis.log() requires two arguments or more."));
@@ -144,10 +144,10 @@ fn set_repl(lua: &Lua, arguments: MultiValue) -> mlua::Result<()> {
     Ok(())
 }
 
-/// The user of the running script, if that lacks any right.
+/// The user of the running script, or `None` if unrestricted.
 pub(super) struct ScriptUser(pub(super) Option<Arc<User>>);
 
-/// Tells whether the script's user may run a command.
+/// Returns `true` if the script's user may run a command.
 fn acl_check(lua: &Lua, arguments: MultiValue) -> mlua::Result<bool> {
     let words = super::value::words(&arguments).unwrap_or_default();
     if words.is_empty() {

@@ -6,7 +6,7 @@ use mlua::{Lua, MultiValue, Table};
 
 use super::value::number;
 
-/// The number by whose addition a double shows its lowest bits: 2^52 + 2^51.
+/// 2^52 + 2^51. Adding it to a double moves the integer part into the low mantissa bits.
 const TOBIT_BIAS: f64 = 6_755_399_441_055_744.0;
 
 fn bits(lua: &Lua, arguments: &MultiValue, at: usize, name: &str) -> mlua::Result<u32> {
@@ -17,7 +17,7 @@ fn bits(lua: &Lua, arguments: &MultiValue, at: usize, name: &str) -> mlua::Resul
 type UnaryOp = fn(u32) -> u32;
 type BinaryOp = fn(u32, u32) -> u32;
 
-/// Makes the library.
+/// Builds the `bit` table.
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let unary: [(&'static str, UnaryOp); 3] =
@@ -58,7 +58,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     Ok(library)
 }
 
-/// The last digits, in capitals if their number is negative.
+/// Implements `bit.tohex(x, n)`: the last `|n|` hex digits, uppercase if `n` is negative.
 fn hexadecimal(lua: &Lua, arguments: MultiValue) -> mlua::Result<String> {
     let number = bits(lua, &arguments, 1, "tohex")?;
     let digits = match arguments.len() {

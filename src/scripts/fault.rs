@@ -1,4 +1,4 @@
-//! Errors of scripts: how Rust raises them in Lua, and which of them stop a script for good.
+//! Script errors: raising them from Rust, and stopping a script so that it cannot recover.
 //!
 //! Invariant: a stopped script stays stopped, whatever it catches.
 
@@ -14,17 +14,17 @@ use crate::keyspace::Stopped;
 #[error("{text}")]
 pub(super) struct ScriptError {
     text: String,
-    /// Whether scripts see a table with the text in `err`, as they do of a refused command.
+    /// Whether scripts see the error as an `{err = text}` table, as for a failed command.
     is_reply: bool,
 }
 
 impl ScriptError {
-    /// An error as Redis' own functions raise it, code word first.
+    /// Creates a Redis-style error. `text` starts with the error code.
     pub(super) fn reply(text: impl Into<String>) -> Error {
         Error::external(Self { text: text.into(), is_reply: true })
     }
 
-    /// An error as functions of Lua raise it: with the place of the call, unless `pcall` has made that call.
+    /// Creates a Lua-style error prefixed with the call's location, unless `pcall` made the call.
     pub(super) fn at_call(lua: &Lua, text: impl std::fmt::Display) -> Error {
         let is_native = lua.inspect_stack(1, |debug| {
             let source = debug.source();
@@ -37,9 +37,9 @@ impl ScriptError {
     }
 }
 
-/// The name of the prelude. Errors name the script's place instead.
+/// Chunk name of the prelude. Errors raised there report the script's location instead.
 pub(super) const PRELUDE: &str = "=[prelude]";
-/// The name of the Lua code that stands for functions of C in Redis. Errors name no place in it.
+/// Chunk name of the Lua code that replaces C functions of Redis. Its errors have no location.
 pub(super) const NO_LOCATION: &str = "=[placeless]";
 
 fn with_location(lua: &Lua, text: &str) -> String {
@@ -47,19 +47,19 @@ fn with_location(lua: &Lua, text: &str) -> String {
         .map_or_else(|| text.to_owned(), |(_, name, line)| format!("{name}:{line}: {text}"))
 }
 
-/// Lua does not know the name of a function that C has called.
+/// Replaces the function name in a "bad argument" error with `?`, as Lua does for calls from C.
 fn hide_name(text: &str) -> String {
     let named = text.split_once(" to '").filter(|(start, _)| start.starts_with("bad argument #"));
     let parts = named.and_then(|(start, rest)| Some((start, rest.split_once('\'')?.1)));
     parts.map_or_else(|| text.to_owned(), |(start, rest)| format!("{start} to '?'{rest}"))
 }
 
-/// The text of an error without its place, if that place is in `chunk`.
+/// Strips the location from an error text, if that location is in `chunk`.
 fn raised_in<'a>(chunk: &str, text: &'a str) -> Option<&'a str> {
     Some(text.strip_prefix(chunk.strip_prefix('=')?)?.split_once(": ")?.1)
 }
 
-/// Where the script is that runs: its source, the short name of that, and the line.
+/// Returns the source, short source name and line of the innermost script frame.
 pub(super) fn location(lua: &Lua) -> Option<(String, String, usize)> {
     for level in 1.. {
         let frame = lua.inspect_stack(level, |debug| {
@@ -75,15 +75,15 @@ pub(super) fn location(lua: &Lua) -> Option<(String, String, usize)> {
     None
 }
 
-/// What Lua says when there is no memory left.
+/// Lua's out-of-memory message.
 pub(super) const NO_MEMORY: &str = "not enough memory";
 
-/// Why the script that runs is to end, if it is.
+/// A shared flag that holds the reason for stopping the running script.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StopFlag(Arc<Mutex<Option<Stopped>>>);
 
 impl StopFlag {
-    /// Stops the script. Gives the error to be raised.
+    /// Marks the script as stopped, and returns the error to raise.
     pub(super) fn stop(&self, stopped: Stopped) -> Error {
         self.0.lock().get_or_insert(stopped);
         Error::RuntimeError("stopped".to_owned())
@@ -98,7 +98,7 @@ impl StopFlag {
     }
 }
 
-/// Makes a value that scripts know of what was raised.
+/// Converts a raised error into the string or table that a script would see in Redis.
 pub(super) fn to_script_value(lua: &Lua, raised: Value) -> mlua::Result<Value> {
     if let Value::String(text) = &raised
         && let Ok(text) = text.to_str()

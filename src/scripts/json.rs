@@ -13,7 +13,7 @@ use super::json_read::Reader;
 use super::json_settings::{NonFinite, Settings, depth_exceeded};
 use super::value::{format_g, integer, string, type_name};
 
-/// The settings of the library. They last as long as the script.
+/// The `cjson` settings, which are reset before each script.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Json(Arc<Mutex<Settings>>);
 
@@ -22,7 +22,7 @@ impl Json {
         *self.0.lock() = Settings::default();
     }
 
-    /// Makes the library.
+    /// Builds the `cjson` table.
     pub(super) fn library(&self, lua: &Lua, memory_max: usize) -> mlua::Result<Table> {
         let library = lua.create_table()?;
         library.raw_set("null", Value::NULL)?;
@@ -49,7 +49,6 @@ impl Json {
         Ok(library)
     }
 
-    /// The functions that set a number.
     fn add_number_setters(&self, lua: &Lua, library: &Table) -> mlua::Result<()> {
         type Field = fn(&mut Settings) -> &mut i64;
         let settings: [(&'static str, i64, Field); 3] = [
@@ -68,7 +67,6 @@ impl Json {
         Ok(())
     }
 
-    /// The functions that choose.
     fn add_flag_setters(&self, lua: &Lua, library: &Table) -> mlua::Result<()> {
         let json = self.clone();
         let sparse = move |lua: &Lua, arguments: MultiValue| {
@@ -129,7 +127,7 @@ fn single_argument<'a>(
     }
 }
 
-/// Sets a number, if one is given; gives it.
+/// Updates `setting` from argument `at`, if present, and returns its value.
 fn number(
     lua: &Lua,
     arguments: &MultiValue,
@@ -151,7 +149,7 @@ fn number(
     Ok(*setting)
 }
 
-/// Sets what is on or off, if the first argument says so; gives it.
+/// Updates `setting` from the first argument, if present, and returns its value.
 fn flag(lua: &Lua, arguments: &MultiValue, name: &str, setting: &mut bool) -> mlua::Result<bool> {
     match arguments.front() {
         None | Some(Value::Nil) => {}
@@ -183,7 +181,7 @@ impl Writer<'_> {
     }
 
     fn value(&mut self, value: &Value, depth: i64) -> mlua::Result<()> {
-        // A table that stands in many places is written as often.
+        // A shared table is encoded once per reference, so the output can outgrow Lua's memory.
         if self.out.len() > self.memory_max {
             return Err(mlua::Error::MemoryError(NO_MEMORY.to_owned()));
         }
@@ -241,7 +239,7 @@ impl Writer<'_> {
         self.out.push(b'"');
     }
 
-    /// The length of an array; none for an object, and for what is empty.
+    /// Returns the array length, or `None` if the table is empty or encodes as an object.
     fn array_len(&self, value: &Value, table: &Table) -> mlua::Result<Option<i64>> {
         let (mut last, mut count, mut is_array) = (0, 0, true);
         table.for_each(|key: Value, _: Value| {
@@ -274,7 +272,7 @@ impl Writer<'_> {
         }
         self.out.push(b'{');
         let mut is_first = true;
-        // Not by `for_each`, which calls a function of C for each level.
+        // Avoid `for_each`, which would nest a C call for each level.
         for pair in table.pairs::<Value, Value>() {
             let (key, value) = pair?;
             if !std::mem::take(&mut is_first) {

@@ -1,13 +1,12 @@
 //! Reads JSON as `cjson.decode` does.
 //!
-//! It accepts a little more than standard JSON. Source: lua-cjson 2.1.0 of Redis 7.2.
+//! Accepts slightly more than standard JSON. Source: lua-cjson 2.1.0 of Redis 7.2.
 
 use mlua::{Lua, Value};
 
 use super::fault::ScriptError;
 use super::json_settings::{Settings, depth_exceeded};
 
-/// What stands next, as errors name it.
 #[derive(Clone, Debug, PartialEq)]
 enum Token {
     /// One of `{}[]:,`.
@@ -39,12 +38,11 @@ impl Token {
     }
 }
 
-/// A text that is read.
+/// A recursive-descent JSON parser.
 pub(super) struct Reader<'a> {
     lua: &'a Lua,
     text: &'a [u8],
     at: usize,
-    /// Where the last token begins.
     token_start: usize,
     settings: Settings,
 }
@@ -54,7 +52,7 @@ impl<'a> Reader<'a> {
         Self { lua, text, at: 0, token_start: 0, settings }
     }
 
-    /// Reads the only value.
+    /// Parses the whole input as one value.
     pub(super) fn read(mut self) -> mlua::Result<Value> {
         if let [first, second, ..] = self.text
             && (*first == 0 || *second == 0)
@@ -115,7 +113,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a number as C's `strtod` does, as far as that is allowed.
+    /// Parses a number like C's `strtod`. Non-JSON forms need `decode_invalid_numbers`.
     fn number(&mut self) -> Token {
         let rest = self.text.get(self.at..).unwrap_or_default();
         let (sign, digits) = match rest {
@@ -206,7 +204,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The letter of `\u…` here, and how long that is; two of them can be one letter.
+    /// Decodes a `\uXXXX` escape or surrogate pair. Returns the character and the bytes consumed.
     fn unicode_escape(&self) -> Option<(char, usize)> {
         let unit = |ahead: usize| {
             let digits = self.text.get(self.at + ahead..self.at + ahead + 4)?;
@@ -288,7 +286,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// How much of a text is a decimal number without a sign.
+/// Returns the length of the unsigned decimal number at the start of `text`.
 fn decimal_len(text: &[u8]) -> usize {
     let digits =
         |from: usize| text.iter().skip(from).take_while(|digit| digit.is_ascii_digit()).count();

@@ -2,7 +2,6 @@
 //!
 //! Source: lua-cjson 2.1.0 of Redis 7.2.
 
-/// What scripts can change.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Settings {
     /// Whether a sparse array becomes an object; else it is an error.
@@ -12,7 +11,7 @@ pub(super) struct Settings {
     pub(super) write_depth_max: i64,
     pub(super) read_depth_max: i64,
     pub(super) digits: i64,
-    /// What becomes of numbers that JSON does not have.
+    /// The encoding of NaN and infinity.
     pub(super) writes_invalid: NonFinite,
     pub(super) reads_invalid: bool,
     pub(super) keeps_buffer: bool,
@@ -41,10 +40,10 @@ impl Default for Settings {
     }
 }
 
-/// How deep values nest at most, whatever a script has set: each level takes stack of the node.
+/// Hard nesting limit, regardless of the script's settings: each level uses native stack.
 const DEPTH_MAX: i64 = 128;
 
-/// If `depth` is too deep, gives what the error says behind Redis' text.
+/// If `depth` exceeds a limit, returns the suffix to append to Redis' error text.
 pub(super) fn depth_exceeded(depth: i64, configured: i64) -> Option<String> {
     if depth > configured {
         return Some(String::new());

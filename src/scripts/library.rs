@@ -1,7 +1,7 @@
 //! Runs the code of libraries, and the functions that they register.
 //!
 //! Libraries have a Lua state of their own, which is only a cache: the keyspace has their code, and
-//! a library is run again when one of its functions is not there. Invariant: the code of a library
+//! a library is run again when one of its functions is not cached. Invariant: the code of a library
 //! sees no data, clock or random source, so it registers the same functions each time.
 
 use std::collections::BTreeMap;
@@ -22,10 +22,10 @@ use crate::command::script::Run;
 use crate::command::{Error, Reply};
 use crate::keyspace::{Calls, Stopped};
 
-/// Why there is no result.
+/// An error from loading a library or calling a function.
 enum Failure {
     Refused(Error),
-    /// The Lua state is of no use any more.
+    /// The script was stopped, and the Lua state must be discarded.
     Stopped(Stopped),
 }
 
@@ -53,11 +53,11 @@ fn failure(error: &mlua::Error, memory_max: usize) -> Failure {
 #[derive(Debug)]
 pub(super) struct LibraryCache {
     sandbox: Sandbox,
-    /// Each function by its name in lower case.
+    /// The callbacks, by lowercase function name.
     callbacks: Table,
-    /// By the same names: the code of its library, and whether it only reads.
+    /// The library code and `no-writes` flag of each function, by lowercase name.
     functions: BTreeMap<String, (Bytes, bool)>,
-    /// The size of all code that was kept, also of what was replaced since.
+    /// Total size of all cached code, including libraries that were since replaced.
     bytes: usize,
 }
 
@@ -76,7 +76,7 @@ impl LibraryCache {
         failure(error, self.sandbox.memory_max)
     }
 
-    /// Runs the code of a library. Gives what it registers, and the callbacks by their names in lower case.
+    /// Runs a library's code. Returns the library, and its callbacks by lowercase name.
     fn run(&self, code: &Bytes) -> Result<(Library, Table), Failure> {
         if code.len() > BYTES_MAX {
             return Err(too_many().into());
@@ -116,9 +116,9 @@ impl LibraryCache {
         }
     }
 
-    /// Runs a library for its later calls.
+    /// Runs a library and caches its functions.
     fn load(&mut self, code: &Bytes) -> Result<(), Failure> {
-        // Libraries that were deleted are not told; they go when the cache exceeds what the keyspace can hold.
+        // Deletions do not reach the cache, so clear it once it exceeds the keyspace's limits.
         if self.bytes.saturating_add(code.len()) > BYTES_MAX || self.functions.len() > FUNCTIONS_MAX
         {
             (self.functions, self.bytes) = (BTreeMap::new(), 0);
@@ -159,7 +159,7 @@ impl Engine {
         code: &Bytes,
     ) -> Result<Result<Library, Error>, Stopped> {
         self.with_libraries(|cache| {
-            // Its local variables start anew, also if its code is the same.
+            // Reloading resets the library's local variables, even if its code is unchanged.
             cache.functions.retain(|_, (cached, _)| cached != code);
             Ok(cache.run(code)?.0)
         })
@@ -195,10 +195,9 @@ impl Engine {
     }
 }
 
-/// The most instructions that a library of a file may run.
+/// Instruction limit for each library loaded from a file.
 const INSTRUCTIONS_MAX: u64 = 100_000_000;
 
-/// Counts the instructions of one library.
 #[derive(Debug, Default)]
 struct InstructionCounter(AtomicU64);
 
@@ -216,7 +215,7 @@ impl Watch for InstructionCounter {
     }
 }
 
-/// Runs the libraries of a file, before there is a leader. Blocks.
+/// Loads the libraries of a file without a leader. Iterating blocks while Lua runs.
 pub(crate) fn read_libraries(codes: Vec<Bytes>) -> impl Iterator<Item = Result<Library, Error>> {
     let mut engine =
         Engine::new(Limits::new(&Config::default(), Arc::new(InstructionCounter::default())));

@@ -12,35 +12,35 @@ use crate::command::Error;
 use crate::keyspace::Stopped;
 use crate::time::duration_text;
 
-/// Watches over the time of scripts.
+/// Enforces the time limit of scripts.
 pub trait Watch: std::fmt::Debug + Send + Sync {
-    /// Told before each script.
+    /// Called before each script runs.
     ///
     /// # Errors
-    /// With the reply of a script that is not to be run.
+    /// Returns the error to reply with if the script must not run.
     fn admit(&self) -> Result<(), Error> {
         Ok(())
     }
 
-    /// Told after so many more instructions; tells why the script must end, if it must.
+    /// Called after `instructions` more instructions. Returns `Some` to stop the script.
     fn look(&self, instructions: u64) -> Option<Stopped>;
 
-    /// Tells whether the scripts that were sent together have had their time.
+    /// Returns `true` if the current batch of scripts has used up its time.
     fn is_late(&self) -> bool {
         false
     }
 }
 
-/// `[scripts]`: what Lua scripts may use on this node while it leads.
+/// `[scripts]`: resource limits for Lua scripts while this node is the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// How much processor time a script may use. Default 5 s. Raised: other writes of the cluster wait longer for a script that does not end. Lowered:
-    /// long scripts end with an error, and have no effect.
+    /// CPU time limit per script. Default 5 s. Raised: a runaway script delays other writes for
+    /// longer. Lowered: long scripts fail and have no effect.
     #[serde(with = "duration_text")]
     pub time_max: Duration,
-    /// How much memory Lua may use. Default 64 MiB. Raised: a script can take more from this process. Lowered: large scripts end with an
-    /// error, and have no effect.
+    /// Memory limit for Lua. Default 64 MiB. Raised: a script can use more of this process's
+    /// memory. Lowered: large scripts fail and have no effect.
     pub memory_max: ByteSize,
 }
 
@@ -50,17 +50,17 @@ impl Default for Config {
     }
 }
 
-/// What scripts may use.
+/// The resource limits of scripts.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The most memory of Lua, in bytes.
+    /// Lua's memory limit, in bytes.
     pub memory_max: usize,
-    /// Ends those that take too long.
+    /// The watchdog that stops long-running scripts.
     pub watch: Arc<dyn Watch>,
 }
 
 impl Limits {
-    /// The limits of a configuration, with the one who watches over its time.
+    /// Creates the limits for `config`, with `watch` enforcing the time limit.
     #[must_use]
     pub fn new(config: &Config, watch: Arc<dyn Watch>) -> Self {
         let memory_max = usize::try_from(config.memory_max.as_u64()).unwrap_or(usize::MAX);
@@ -68,7 +68,6 @@ impl Limits {
     }
 }
 
-/// The end of a script that wants more memory than there is.
 pub(super) fn out_of_memory(limit: usize) -> Stopped {
     let text = format!(
         "ERR the script needs more than the {limit} bytes of memory that scripts may use (scripts.memory_max); it had no effect"

@@ -8,12 +8,12 @@ use mlua::{Lua, MultiValue, Table, Value};
 use super::fault::{NO_MEMORY, ScriptError};
 use super::value::{integer, string};
 
-/// How deep tables nest that are written; what lies deeper is nil.
+/// Maximum table depth when packing. Deeper tables are packed as nil.
 const WRITE_DEPTH_MAX: usize = 16;
-/// How deep those nest that are read.
+/// Maximum nesting depth when unpacking.
 const READ_DEPTH_MAX: usize = 128;
 
-/// Makes the library.
+/// Builds the `cmsgpack` table.
 pub(super) fn library(lua: &Lua, memory_max: usize) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let pack = move |lua: &Lua, arguments: MultiValue| {
@@ -72,7 +72,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes a length: into its mark if it is small, else behind one that says how many bytes it has.
+    /// Writes a length header: a fix-format marker if small, else a marker and 1, 2 or 4 bytes.
     fn len(&mut self, len: usize, fix: (u8, usize), markers: [u8; 3]) {
         let [marker8, marker16, marker32] = markers;
         if len < fix.1 {
@@ -93,7 +93,7 @@ impl Writer {
         self.out.extend_from_slice(text);
     }
 
-    /// Writes a whole number in as few bytes as it takes.
+    /// Writes an integer in its shortest encoding.
     fn integer(&mut self, number: i64) {
         let bytes = number.to_be_bytes();
         let (marker, width) = match number {
@@ -125,7 +125,7 @@ impl Writer {
         }
     }
 
-    /// Writes a table: as an array if its keys are 1 to their number.
+    /// Writes a table as an array if its keys are exactly `1..=n`, and otherwise as a map.
     fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
         let (mut count, mut last, mut is_array) = (0_usize, 0_usize, true);
         table.for_each(|key: Value, _: Value| {
@@ -153,7 +153,7 @@ impl Writer {
     }
 }
 
-/// Reads values. With a limit, the place where the next one begins comes first, or -1.
+/// Unpacks values. With a limit, the first result is the next offset, or -1 at the end.
 fn unpack(
     lua: &Lua,
     arguments: &MultiValue,
@@ -170,7 +170,7 @@ fn unpack(
         let text = format!("Start offset {start} greater than input length {len}.");
         return Err(ScriptError::at_call(lua, text));
     }
-    // Neither a limit nor an offset asks for everything.
+    // A limit of 0 at offset 0 means "unpack everything".
     let limit = limit.filter(|limit| *limit != 0 || start != 0);
     let max_values = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(0));
     let mut reader = Reader { lua, data: &data, at: start };
@@ -189,7 +189,7 @@ fn unpack(
     Ok(values)
 }
 
-/// How many values a function returns at most: what Lua's stack takes.
+/// Maximum number of return values, bounded by Lua's stack size.
 const VALUES_MAX: usize = 7_000;
 
 struct Reader<'a> {

@@ -1,8 +1,7 @@
 //! Runs Lua scripts. The caller executes their commands.
 //!
-//! Owns the `mlua` engine, the scripts' environment, and the limits of a run. Does not know where a
-//! script comes from, or what happens to its writes. Invariant: scripts see nothing of each other,
-//! except the functions of one library, and none outlives its limits.
+//! Wraps `mlua` with a sandboxed environment and resource limits. Invariants: scripts share no
+//! state, except the functions of one library; a script that exceeds its limits is stopped.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -45,14 +44,14 @@ use crate::keyspace::{Calls, Interpreter, Stopped};
 #[derive(Debug)]
 pub struct Engine {
     limits: Limits,
-    /// None before the first script, and after one that was stopped.
+    /// The Lua state for scripts. Created lazily, and discarded after a script is stopped.
     sandbox: Option<Sandbox>,
-    /// The same for functions.
+    /// The Lua state for function libraries, with the same lifecycle.
     libraries: Option<LibraryCache>,
 }
 
 impl Engine {
-    /// Makes an engine that begins with its first script.
+    /// Creates an engine. Lua is initialized on first use.
     #[must_use]
     pub const fn new(limits: Limits) -> Self {
         Self { limits, sandbox: None, libraries: None }
@@ -74,7 +73,7 @@ impl Engine {
 impl Interpreter for Engine {
     fn check(&mut self, name: ScriptName, body: &Bytes) -> Result<(), Error> {
         if name == ScriptName::FUNCTION {
-            // Its library was checked when it was loaded.
+            // The function's library was checked when it was loaded.
             return Ok(());
         }
         let shebang = Shebang::read(body)?;

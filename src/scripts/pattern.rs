@@ -6,28 +6,27 @@
 
 use std::ops::Range;
 
-/// How many captures a pattern may have.
+/// Maximum number of captures in a pattern.
 const CAPTURES_MAX: usize = 32;
-/// How deep a match may nest; Lua 5.4 allows as much.
+/// Maximum recursion depth of a match, as in Lua 5.4.
 const DEPTH_MAX: usize = 200;
-/// How many steps are taken between two looks at the time.
+/// Number of steps between checks of the time limit.
 const CHECK_INTERVAL: u32 = 10_000;
 
-/// Why there is no answer.
 #[derive(Debug)]
 pub(super) enum MatchError<E> {
-    /// The pattern is wrong.
+    /// The pattern is invalid.
     Pattern(&'static str),
     /// The caller stopped the match.
     Stopped(E),
 }
 
-/// What a pattern has captured.
+/// The value of one capture.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Capture {
     /// A part of the text.
     Text(Range<usize>),
-    /// A place, from 1.
+    /// A 1-based position, captured by `()`.
     Position(usize),
 }
 
@@ -38,7 +37,7 @@ enum Len {
     Bytes(usize),
 }
 
-/// A text and a pattern.
+/// The state of matching one pattern against one text.
 pub(super) struct Matcher<'a, E> {
     text: &'a [u8],
     pattern: &'a [u8],
@@ -46,19 +45,19 @@ pub(super) struct Matcher<'a, E> {
     captures: Vec<(usize, Len)>,
     depth: usize,
     steps: u32,
-    /// Told after so many steps; its error ends the match.
+    /// Called periodically with the number of steps taken. An error aborts the match.
     check: &'a mut dyn FnMut(u32) -> Result<(), E>,
 }
 
 impl<'a, E> Matcher<'a, E> {
-    /// `^` at the beginning anchors a pattern only where `may_anchor` says so.
+    /// Creates a matcher. A leading `^` is an anchor only if `may_anchor` is set.
     pub(super) fn new(
         text: &'a [u8],
         pattern: &'a [u8],
         may_anchor: bool,
         check: &'a mut dyn FnMut(u32) -> Result<(), E>,
     ) -> Self {
-        // A pattern ends with its first zero.
+        // As in Lua 5.1, a pattern ends at its first NUL byte.
         let pattern = pattern.split(|byte| *byte == 0).next().unwrap_or_default();
         let anchored = pattern.strip_prefix(b"^").filter(|_| may_anchor);
         let (pattern, is_anchored) = (anchored.unwrap_or(pattern), anchored.is_some());
@@ -69,7 +68,6 @@ impl<'a, E> Matcher<'a, E> {
         self.is_anchored
     }
 
-    /// Tells whether the last match has captured anything.
     pub(super) fn has_captures(&self) -> bool {
         !self.captures.is_empty()
     }
@@ -86,7 +84,7 @@ impl<'a, E> Matcher<'a, E> {
         Ok(None)
     }
 
-    /// The captures of the last match; the match itself where there are none.
+    /// Returns the captures of the last match, or the whole match if there are none.
     pub(super) fn captured(&self, whole: &Range<usize>) -> Result<Vec<Capture>, MatchError<E>> {
         if self.captures.is_empty() {
             return Ok(vec![Capture::Text(whole.clone())]);
@@ -94,7 +92,7 @@ impl<'a, E> Matcher<'a, E> {
         (0..self.captures.len()).map(|number| self.capture(number, whole)).collect()
     }
 
-    /// One of them, from 0.
+    /// Returns the capture with the 0-based index `number`.
     pub(super) fn capture(
         &self,
         number: usize,
@@ -110,7 +108,7 @@ impl<'a, E> Matcher<'a, E> {
     }
 
     fn step(&mut self) -> Result<(), MatchError<E>> {
-        // One step can walk through a long set of the pattern.
+        // One step may scan a long character set, so long patterns cost more per step.
         self.steps += 1 + u32::try_from(self.pattern.len() / 1024).unwrap_or(CHECK_INTERVAL);
         if self.steps >= CHECK_INTERVAL {
             self.steps = 0;
@@ -123,7 +121,7 @@ impl<'a, E> Matcher<'a, E> {
         self.pattern.get(at).copied()
     }
 
-    /// Matches the pattern from `p` on with the text from `s` on; gives the end of the match.
+    /// Matches `pattern[p..]` against `text[s..]`, and returns the end of the match.
     fn run(&mut self, s: usize, p: usize) -> Result<Option<usize>, MatchError<E>> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
@@ -251,7 +249,7 @@ impl<'a, E> Matcher<'a, E> {
         Ok(match_end)
     }
 
-    /// Matches what a capture has matched.
+    /// Matches a back-reference such as `%1`.
     fn backref(&self, s: usize, digit: u8) -> Result<Option<usize>, MatchError<E>> {
         let number = usize::from(digit).checked_sub(usize::from(b'1'));
         let Some((start, len)) = number.and_then(|number| self.captures.get(number)) else {
@@ -259,7 +257,7 @@ impl<'a, E> Matcher<'a, E> {
         };
         let len = match len {
             Len::Unfinished => return Err(MatchError::Pattern("invalid capture index")),
-            // As long as no text is.
+            // A position capture never matches as a back-reference.
             Len::Position => return Ok(None),
             Len::Bytes(len) => *len,
         };
@@ -267,7 +265,7 @@ impl<'a, E> Matcher<'a, E> {
         Ok((captured.is_some() && captured == rest).then_some(s + len))
     }
 
-    /// Matches a text between two bytes that balance.
+    /// Matches `%bxy`: text between balanced delimiters.
     fn balanced(&mut self, s: usize, p: usize) -> Result<Option<usize>, MatchError<E>> {
         let (Some(open), Some(close)) = (self.byte(p), self.byte(p + 1)) else {
             return Err(MatchError::Pattern("unbalanced pattern"));
@@ -291,7 +289,7 @@ impl<'a, E> Matcher<'a, E> {
         Ok(None)
     }
 
-    /// Where the class of bytes ends that begins at `p`.
+    /// Returns the end of the character class that starts at `p`.
     fn class_end(&self, p: usize) -> Result<usize, MatchError<E>> {
         match self.byte(p) {
             Some(b'%') if self.byte(p + 1).is_none() => {
@@ -317,7 +315,7 @@ impl<'a, E> Matcher<'a, E> {
         }
     }
 
-    /// Tells whether the byte at `s` is of the class that stands from `p` to `end`.
+    /// Returns `true` if `text[s]` matches the class `pattern[p..end]`.
     fn single_match(&self, s: usize, p: usize, end: usize) -> bool {
         let Some(byte) = self.text.get(s).copied() else { return false };
         match self.byte(p) {
@@ -328,7 +326,7 @@ impl<'a, E> Matcher<'a, E> {
         }
     }
 
-    /// Tells whether a byte is in the set whose `[` stands at `p` and whose `]` at `end`.
+    /// Returns `true` if `byte` is in the set whose brackets are at `p` and `end`.
     fn is_in_set(&self, byte: u8, p: usize, end: usize) -> bool {
         let is_inverted = self.byte(p + 1) == Some(b'^');
         let mut at = p + 1 + usize::from(is_inverted);
@@ -353,7 +351,7 @@ impl<'a, E> Matcher<'a, E> {
     }
 }
 
-/// Tells whether a byte is of the class that a letter names; a capital names all others.
+/// Returns `true` if `byte` is in a `%` class. An uppercase letter negates the class.
 const fn in_class(byte: u8, class: u8) -> bool {
     let is_member = match class.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),

@@ -1,6 +1,6 @@
 //! `math.random` as Redis has it: the same sequence for a seed on every machine.
 //!
-//! Owns the generator (`lrand48`). Source: Redis 7.2, `rand.c`.
+//! The generator is `lrand48`. Source: Redis 7.2, `rand.c`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -19,7 +19,7 @@ impl Random {
         self.0.store((u64::from(seed) << 16) | 0x330E, Relaxed);
     }
 
-    /// 31 bits.
+    /// Returns 31 random bits.
     fn next(&self) -> u32 {
         let next = self.0.load(Relaxed).wrapping_mul(0x5_DEEC_E66D).wrapping_add(0xB);
         let next = next & 0xFFFF_FFFF_FFFF;
@@ -27,7 +27,7 @@ impl Random {
         u32::try_from(next >> 17).unwrap_or(0)
     }
 
-    /// Puts its functions in the place of those of `math`.
+    /// Replaces `math.random` and `math.randomseed`.
     pub(super) fn install(&self, lua: &Lua, math: &Table) -> mlua::Result<()> {
         let random = self.clone();
         let draw = move |lua: &Lua, arguments: MultiValue| {
@@ -52,7 +52,7 @@ impl Random {
         let random = self.clone();
         let seed = move |lua: &Lua, arguments: MultiValue| {
             let seed = integer(lua, &arguments, 1, "randomseed")?;
-            // As a C integer of 32 bits.
+            // Truncate to 32 bits, like a C `int`.
             random.seed(u32::try_from(seed & 0xFFFF_FFFF).unwrap_or(0));
             Ok(())
         };

@@ -1,8 +1,7 @@
-//! Reads what a library says about itself: its first line, and its calls of
-//! `redis.register_function`.
+//! Parses a library's metadata: its first line, and its calls of `redis.register_function`.
 //!
-//! The error texts are those of Redis 7.2. Invariant: what is registered stays within the limits of
-//! `command/function.rs`.
+//! The error texts are those of Redis 7.2. Invariant: registered functions stay within the limits
+//! of `command/function.rs`.
 
 use std::collections::BTreeSet;
 
@@ -16,14 +15,14 @@ use crate::command::function::{
 };
 use crate::resp::split_words;
 
-/// The longest first line.
+/// Maximum length of the header line.
 const LINE_MAX: usize = 4 * NAME_MAX;
 
 /// The first line of a library, such as `#!lua name=scores`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) name: Bytes,
-    /// How long the line is, without its end.
+    /// Length of the line, excluding the newline.
     pub(super) len: usize,
 }
 
@@ -84,13 +83,13 @@ fn check_name(name: &[u8]) -> Result<(), Error> {
 #[derive(Debug, Default)]
 pub(super) struct Registry {
     pub(super) functions: Vec<Function>,
-    /// Their names in lower case.
+    /// The lowercase function names, for detecting duplicates.
     names: BTreeSet<Vec<u8>>,
     bytes: usize,
 }
 
 impl Registry {
-    /// Takes the arguments of one call. Gives the function's name and its callback.
+    /// Handles one `redis.register_function` call. Returns the function's name and callback.
     pub(super) fn add(&mut self, arguments: &MultiValue) -> Result<(Bytes, mlua::Function), Error> {
         let (function, callback) = match (arguments.len(), arguments.front(), arguments.back()) {
             (1, Some(Value::Table(table)), _) => parse_named_arguments(table)?,
@@ -136,7 +135,6 @@ fn callable(value: &Value, context: &str) -> Result<mlua::Function, Error> {
     value.as_function().cloned().ok_or_else(|| usage_error(context, " must be a function"))
 }
 
-/// Reads the form with named arguments.
 fn parse_named_arguments(table: &Table) -> Result<(Function, mlua::Function), Error> {
     let (mut name, mut callback, mut description, mut flags) = (None, None, None, 0);
     for pair in table.pairs::<Value, Value>() {

@@ -1,7 +1,6 @@
 //! One Lua state, with the scripts' environment and their compiled code.
 //!
-//! Invariant: it keeps nothing of a finished script except the compiled code, and what a library
-//! holds in its local variables.
+//! Invariant: only compiled code and the local variables of libraries outlive a script.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -23,23 +22,23 @@ use crate::command::script::{Run, ScriptName};
 use crate::command::{Error, Reply};
 use crate::keyspace::{Calls, Stopped};
 
-/// How many instructions run between two looks at the limits. One instruction can copy or compare megabytes. Each call of a function is
-/// a look too, because a function of C counts as one instruction however long it takes.
+/// Instructions between limit checks; small, since one instruction can copy megabytes. Every call
+/// is checked too, because a C function counts as one instruction however long it runs.
 const HOOK_INTERVAL: u32 = 100;
-/// The most scripts that stay compiled.
+/// Maximum number of cached compiled scripts.
 const COMPILED_MAX: usize = 1000;
 
-/// One state of Lua.
+/// A sandboxed Lua state.
 #[derive(Debug)]
 pub(super) struct Sandbox {
     pub(super) lua: Lua,
-    /// Runs a script, with its calls, keys and arguments.
+    /// The prelude's entry point, which takes a script, its callbacks, keys and arguments.
     run: Function,
-    /// The compiled scripts by their number.
+    /// The compiled scripts, at the indexes in `slots`.
     functions: Table,
     slots: BTreeMap<ScriptName, i64>,
     pub(super) stop: StopFlag,
-    /// Whether a script runs. The engine calls functions of its own in between, which nothing may stop.
+    /// Whether a script is running. The engine's own calls between scripts must not be stopped.
     is_running: Arc<AtomicBool>,
     protocol: Protocol,
     random: Random,
@@ -64,6 +63,7 @@ impl Sandbox {
             if !is_watched.load(Relaxed) {
                 return Ok(VmState::Continue);
             }
+            // Keep raising, so that the script cannot continue by catching the error.
             if hook_stop.is_stopped() {
                 return Err(mlua::Error::RuntimeError("stopped".to_owned()));
             }
@@ -93,7 +93,7 @@ impl Sandbox {
         })
     }
 
-    /// Compiles a script, unless that was done before.
+    /// Compiles a script, unless it is cached.
     pub(super) fn compile(&mut self, name: ScriptName, body: &[u8]) -> Result<(), Error> {
         if self.slots.contains_key(&name) {
             return Ok(());
@@ -126,8 +126,8 @@ impl Sandbox {
         }
     }
 
-    /// Runs the code of a library with this `redis.register_function`. Gives whether it has succeeded, and its error. From now on this
-    /// state runs only functions.
+    /// Runs a library with `register` as `redis.register_function`, and returns `(is_ok, error)`.
+    /// Afterwards, this state runs only functions.
     pub(super) fn register(
         &self,
         library: Function,
@@ -139,7 +139,7 @@ impl Sandbox {
         outcome
     }
 
-    /// Says which function the next `FCALL` runs.
+    /// Sets the callback for the next `FCALL`.
     pub(super) fn set_callback(&mut self, callback: Function) -> mlua::Result<()> {
         self.slots.insert(ScriptName::FUNCTION, 1);
         self.functions.raw_set(1, callback)
@@ -148,7 +148,7 @@ impl Sandbox {
     /// Runs a compiled script.
     ///
     /// # Errors
-    /// When it was stopped; this state is of no use any more then.
+    /// Fails if the script was stopped. The sandbox must then be discarded.
     pub(super) fn run(&self, run: &Run, calls: &mut dyn Calls) -> Result<Reply, Stopped> {
         self.protocol.reset();
         self.json.reset();
@@ -168,7 +168,7 @@ impl Sandbox {
         })
     }
 
-    /// Frees what earlier scripts have left, if that is much: Lua does not do it when there is no memory left.
+    /// Collects garbage if usage is high: Lua does not collect when an allocation fails.
     pub(super) fn maybe_gc(&self) -> mlua::Result<()> {
         if self.lua.used_memory() > self.memory_max / 8 { self.lua.gc_collect() } else { Ok(()) }
     }
@@ -227,7 +227,7 @@ impl Sandbox {
     }
 }
 
-/// Makes the world of scripts; gives the function that runs one.
+/// Builds the script environment, and returns the function that runs a script in it.
 fn build_env(
     lua: &Lua,
     limits: &Limits,

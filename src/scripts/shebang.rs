@@ -4,15 +4,15 @@
 
 use crate::command::Error;
 
-/// What a script says of itself.
+/// The parsed `#!lua` line of a script.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Shebang {
-    /// How long the line is; 0 where there is none.
+    /// Length of the line, or 0 if there is none.
     len: usize,
     has_no_writes: bool,
 }
 
-/// Those that change nothing here: memory is not bounded by evicting keys, every node has all keys, and none is stale.
+/// Flags that are accepted for compatibility with Redis, but have no effect.
 const IGNORED_FLAGS: [&str; 4] =
     ["allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
@@ -20,7 +20,7 @@ impl Shebang {
     /// Reads the line, if there is one.
     ///
     /// # Errors
-    /// With Redis' text when it cannot be read.
+    /// Returns Redis' error if the line is malformed.
     pub(super) fn read(body: &[u8]) -> Result<Self, Error> {
         if !body.starts_with(b"#!") {
             return Ok(Self::default());
@@ -50,7 +50,7 @@ impl Shebang {
         Ok(shebang)
     }
 
-    /// The script behind the line. The line's end stays, so that lines keep their numbers.
+    /// Returns the code after the shebang. Keeps the newline, to preserve line numbers.
     pub(super) fn code<'a>(&self, body: &'a [u8]) -> &'a [u8] {
         body.get(self.len..).unwrap_or_default()
     }
@@ -59,10 +59,10 @@ impl Shebang {
         self.has_no_writes
     }
 
-    /// Refuses a script that may write where none may.
+    /// Checks that the script's flags permit the call.
     ///
     /// # Errors
-    /// With Redis' text.
+    /// Fails for a read-only call of a script whose shebang lacks `no-writes`.
     pub(super) const fn admit(self, is_read_only: bool) -> Result<(), Error> {
         if is_read_only && self.len > 0 && !self.has_no_writes {
             return Err(Error::text(

@@ -1,7 +1,6 @@
 //! The pattern functions of Lua's `string` library, and `string.rep`.
 //!
-//! They replace C code that cannot be interrupted, and count their steps. Source: Lua 5.1.5,
-//! `lstrlib.c`.
+//! These step-counting versions replace uninterruptible C code. Source: Lua 5.1.5, `lstrlib.c`.
 
 use std::sync::Arc;
 
@@ -12,7 +11,7 @@ use super::limits::{Limits, Watch};
 use super::pattern::{Capture, MatchError, Matcher};
 use super::value::{integer, string, text, type_name};
 
-/// Ends what takes too long.
+/// Stops a string operation that exceeds the script's time limit.
 #[derive(Clone)]
 struct Limiter {
     watch: Arc<dyn Watch>,
@@ -25,7 +24,7 @@ impl Limiter {
     }
 }
 
-/// Puts the functions into `library`, and those for the prelude into `host`.
+/// Installs the functions in `library`, and the prelude's helpers in `host`.
 pub(super) fn install(
     lua: &Lua,
     library: &Table,
@@ -86,7 +85,7 @@ fn position(at: usize) -> Value {
     Value::Integer(i64::try_from(at).unwrap_or(i64::MAX))
 }
 
-/// `find` and `match`.
+/// Implements `string.find` and `string.match`.
 fn search(
     lua: &Lua,
     arguments: &MultiValue,
@@ -99,7 +98,7 @@ fn search(
         None | Some(Value::Nil) => 1,
         Some(_) => integer(lua, arguments, 3, name)?,
     };
-    // A negative one counts from the end.
+    // A negative start counts from the end.
     let len = i64::try_from(text.len()).unwrap_or(i64::MAX);
     let start = if start < 0 { start.saturating_add(len).saturating_add(1) } else { start };
     let start = usize::try_from(start.saturating_sub(1).clamp(0, len)).unwrap_or(0);
@@ -131,7 +130,8 @@ fn search(
     Ok(values)
 }
 
-/// Gives the next match from a place on: where it begins, what stands behind it, and its captures. For `gmatch`, and `gsub` with a function.
+/// Returns the start, exclusive end and captures of the next match. The prelude builds `gmatch`,
+/// and `gsub` with a function, on it.
 fn scan(lua: &Lua, arguments: &MultiValue, limiter: &Limiter) -> mlua::Result<MultiValue> {
     let (text, pattern) = (string(lua, arguments, 1, "scan")?, string(lua, arguments, 2, "scan")?);
     let from = usize::try_from(integer(lua, arguments, 3, "scan")?).unwrap_or(1).max(1) - 1;
@@ -151,7 +151,7 @@ fn scan(lua: &Lua, arguments: &MultiValue, limiter: &Limiter) -> mlua::Result<Mu
     Ok(values)
 }
 
-/// `gsub` with a string or a table.
+/// Implements `string.gsub` with a string or table replacement.
 fn replace(
     lua: &Lua,
     arguments: &MultiValue,
@@ -200,6 +200,7 @@ fn replace(
             (None, _) => {}
         }
         at = span.end;
+        // After an empty match, copy one byte so that the loop advances.
         if span.is_empty() {
             out.extend(subject.get(at));
             at += 1;
@@ -215,7 +216,7 @@ fn replace(
     Ok((Value::String(lua.create_string(out)?), count))
 }
 
-/// Writes a replacement, whose `%1` stands for a capture.
+/// Appends `template` to `out`, expanding `%0` to `%9`.
 fn expand(
     template: &[u8],
     whole: &[u8],

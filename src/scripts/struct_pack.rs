@@ -1,4 +1,4 @@
-//! The library `struct`: values as bytes in the layout of C.
+//! The Lua library `struct`, which packs values in C layout.
 //!
 //! Source: `lua_struct.c` of Redis 7.2.
 
@@ -10,7 +10,7 @@ use super::value::{integer, number, string};
 /// The longest integer, in bytes.
 const INTEGER_MAX: usize = 32;
 
-/// A format on its way from left to right.
+/// A cursor over a format string.
 struct Format<'a> {
     lua: &'a Lua,
     function: &'static str,
@@ -19,11 +19,11 @@ struct Format<'a> {
     align: usize,
 }
 
-/// One of its options that stands for a value.
+/// A format option that occupies bytes in the packed data.
 struct Item {
     option: u8,
     size: usize,
-    /// How many bytes stand before it, so that it begins where it may.
+    /// Alignment padding before the item, in bytes.
     padding: usize,
 }
 
@@ -54,7 +54,7 @@ impl<'a> Format<'a> {
         Ok(count.unwrap_or(default))
     }
 
-    /// The next option that stands for a value at `at`; those that change the format are followed.
+    /// Returns the next item, aligned for offset `at`. Applies any control options before it.
     fn next(&mut self, at: usize) -> mlua::Result<Option<Item>> {
         while let Some(option) = self.rest.next() {
             let size = match option {
@@ -107,7 +107,7 @@ impl<'a> Format<'a> {
         Ok(())
     }
 
-    /// Puts bytes that begin with the lowest into the order that is wanted.
+    /// Converts between little-endian and the format's byte order.
     fn reorder(&self, bytes: &mut [u8]) {
         if self.is_big_endian {
             bytes.reverse();
@@ -115,7 +115,7 @@ impl<'a> Format<'a> {
     }
 }
 
-/// Makes the library.
+/// Builds the `struct` table.
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     library.raw_set("pack", lua.create_function(pack)?)?;
@@ -223,12 +223,12 @@ fn unpack(lua: &Lua, arguments: MultiValue) -> mlua::Result<MultiValue> {
     Ok(values)
 }
 
-/// Reads an integer that begins with its lowest byte.
+/// Decodes a little-endian integer.
 fn read_integer(bytes: &[u8], is_signed: bool) -> f64 {
     let low = bytes.iter().take(8).rev().fold(0_u64, |sum, byte| (sum << 8) | u64::from(*byte));
     let unused = 64_usize.saturating_sub(bytes.len() * 8);
     if is_signed && unused < 64 {
-        // The first bit is the sign.
+        // Sign-extend to 64 bits.
         return ((low << unused).cast_signed() >> unused) as f64;
     }
     low as f64

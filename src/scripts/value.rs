@@ -11,19 +11,19 @@ use crate::codec::double;
 use crate::command::reply::SCRIPT_DEPTH_MAX;
 use crate::command::{Error, Reply};
 
-/// The protocol version in which a script sees replies, and in which its own is meant.
+/// The RESP version used to convert command replies and the script's return value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Version {
     Resp2,
     Resp3,
 }
 
-/// The words of a command that a script calls; none if one of them is no string and no number.
+/// Converts the arguments of `redis.call`. Returns `None` unless all are strings or numbers.
 pub(super) fn words(arguments: &MultiValue) -> Option<Vec<Bytes>> {
     let word = |value: &Value| match value {
         Value::String(text) => Some(Bytes::copy_from_slice(&text.as_bytes())),
         Value::Integer(number) => Some(Bytes::from(number.to_string())),
-        // Commands take -0 as an integer.
+        // Also matches -0, which commands must accept as an integer.
         Value::Number(0.0) => Some(Bytes::from_static(b"0")),
         Value::Number(number) => Some(Bytes::from(double::text(*number))),
         _ => None,
@@ -31,7 +31,7 @@ pub(super) fn words(arguments: &MultiValue) -> Option<Vec<Bytes>> {
     arguments.iter().map(word).collect()
 }
 
-/// The text of a value that is a string or a number.
+/// Converts a string or number to bytes.
 pub(super) fn text(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::String(text) => Some(text.as_bytes().to_vec()),
@@ -70,7 +70,7 @@ pub(super) fn format_g(number: f64, digits: usize) -> String {
     trim_zeros(&format!("{number:.decimals$}"))
 }
 
-/// The name of a value's type, as Lua's errors have it.
+/// Returns the type name that Lua uses in error messages.
 pub(super) fn type_name(value: Option<&Value>) -> &'static str {
     match value {
         None => "no value",
@@ -83,7 +83,7 @@ pub(super) fn type_name(value: Option<&Value>) -> &'static str {
 /// Reads an argument as a number, as Lua's own functions do.
 ///
 /// # Errors
-/// To be raised, when it is none.
+/// Returns a "bad argument" error if the argument is not a number.
 pub(super) fn number(
     lua: &Lua,
     arguments: &MultiValue,
@@ -106,7 +106,7 @@ pub(super) fn number(
     })
 }
 
-/// The same, without what stands behind the point.
+/// Like [`number`], but truncates toward zero.
 ///
 /// # Errors
 /// As [`number`].
@@ -123,7 +123,7 @@ pub(super) fn integer(
 /// Reads an argument as a string.
 ///
 /// # Errors
-/// To be raised, when it is neither a string nor a number.
+/// Returns a "bad argument" error unless the argument is a string or a number.
 pub(super) fn string(
     lua: &Lua,
     arguments: &MultiValue,
@@ -140,7 +140,7 @@ pub(super) fn string(
     })
 }
 
-/// Makes the reply to a command a value of Lua.
+/// Converts a command's reply to a Lua value.
 pub(super) fn to_lua(lua: &Lua, reply: &Reply, version: Version) -> mlua::Result<Value> {
     let is_resp3 = version == Version::Resp3;
     let tagged = |name: &str, value: Value| {
@@ -203,15 +203,14 @@ pub(super) fn to_lua(lua: &Lua, reply: &Reply, version: Version) -> mlua::Result
     }
 }
 
-/// Makes what a script returns a reply.
+/// Converts a script's return value to a reply.
 pub(super) fn to_reply(value: &Value, version: Version, memory_max: usize) -> mlua::Result<Reply> {
     ReplyBuilder { version, budget: memory_max }.value(value, 0)
 }
 
-/// A value on its way to a reply.
 struct ReplyBuilder {
     version: Version,
-    /// How many bytes the reply may still have: a table that stands in many places is written as often.
+    /// Remaining size budget in bytes. A shared table counts once per reference.
     budget: usize,
 }
 
@@ -297,7 +296,7 @@ const fn truncated(number: f64) -> i64 {
     number as i64
 }
 
-/// What may stand in a line of the protocol.
+/// Removes line breaks, so that `text` is valid in a RESP status or error.
 pub(super) fn one_line(text: &str) -> String {
     text.trim_end_matches(['\r', '\n']).replace(['\r', '\n'], " ")
 }

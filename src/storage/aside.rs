@@ -12,7 +12,7 @@ const MARKER: &str = "yielding";
 /// Prefix of the files that were set aside.
 const PREFIX: &str = "yielded-";
 
-/// Sets the files aside, in place of those from an earlier call.
+/// Sets the log and snapshot files aside, replacing those from an earlier call.
 pub(super) fn begin(disk: &dyn Disk) -> Result<(), Error> {
     let create_marker = || {
         let names = disk.list()?;
@@ -35,6 +35,7 @@ pub(crate) fn finish(disk: &dyn Disk) -> Result<(), Error> {
         {
             disk.rename(name, &format!("{PREFIX}{name}"))?;
         }
+        // The renames must be durable before the marker disappears.
         disk.sync_folder()?;
         disk.remove(MARKER)?;
         disk.sync_folder()

@@ -1,7 +1,6 @@
 //! Reads a backup: a snapshot file at any path, outside a data folder.
 //!
-//! Does not interpret its head or chunks. Invariants: no data is returned from a piece with a wrong
-//! checksum; a truncated file gives an error.
+//! Invariants: a piece with a bad checksum is never returned; a truncated file is an error.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -13,17 +12,17 @@ use super::error::Error;
 use super::file::Decoder;
 use super::positioned_io::read_at;
 
-/// How many bytes of a foreign file are read at once.
+/// Read buffer size for [`open_foreign`].
 const FOREIGN_BUFFER_LEN: usize = 256 * 1024;
 
-/// The head of a backup and its chunks, as they are read from its file. An error is the last item.
+/// An iterator over the head and then the chunks of a backup file. Ends after the first error.
 #[derive(Debug)]
 pub struct BackupFile {
     file: File,
     path: String,
-    /// None behind the end, and behind an error.
+    /// `None` after the end or an error.
     decoder: Option<Decoder>,
-    /// Whether the file was only appended to, and has no end.
+    /// Whether the file is append-only and therefore has no end marker.
     is_append_only: bool,
 }
 
@@ -31,7 +30,7 @@ impl BackupFile {
     /// Opens the backup at `path`; reads nothing yet.
     ///
     /// # Errors
-    /// When there is no such file, or it cannot be opened.
+    /// Fails if the file does not exist or cannot be opened.
     pub fn open(path: &Path) -> Result<Self, Error> {
         let display_path = path.display().to_string();
         let file = File::open(path).map_err(Error::io(display_path.clone(), "open it"))?;
@@ -39,7 +38,7 @@ impl BackupFile {
         Ok(Self { file, path: display_path, decoder, is_append_only: false })
     }
 
-    /// Opens a file that has no end, since chunks were appended to it. A torn last chunk ends it; other damage is an error.
+    /// Opens an append-only file. A torn last chunk counts as the end; other damage is an error.
     pub(crate) fn open_appended(path: &Path) -> Result<Self, Error> {
         Ok(Self { is_append_only: true, ..Self::open(path)? })
     }
@@ -65,7 +64,7 @@ impl BackupFile {
 /// Opens a file that another program wrote.
 ///
 /// # Errors
-/// When there is no such file, or it cannot be opened.
+/// Fails if the file does not exist or cannot be opened.
 pub fn open_foreign(path: &Path) -> Result<BufReader<File>, Error> {
     let file = File::open(path).map_err(Error::io(path.display().to_string(), "open it"))?;
     Ok(BufReader::with_capacity(FOREIGN_BUFFER_LEN, file))

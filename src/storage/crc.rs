@@ -1,8 +1,8 @@
 //! CRC32C, the checksum of everything that is written to disk.
 //!
-//! The test has the values of RFC 3720, appendix B.4.
+//! The test vectors come from RFC 3720, appendix B.4.
 
-/// Continues the checksum `before` over `bytes`. The checksum of no bytes is zero.
+/// Extends the checksum `crc` with `bytes`. Pass zero to start a new checksum.
 pub(super) fn crc32c(crc: u32, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc, bytes)
 }

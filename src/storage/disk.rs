@@ -8,87 +8,86 @@ use std::io;
 
 /// A folder of files. Names have no `/`.
 pub trait Disk: fmt::Debug + Send + Sync + 'static {
-    /// Opens a file that is there, for reading and writing.
+    /// Opens an existing file for reading and writing.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Returns any I/O error.
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
 
-    /// Makes an empty file; one of that name is replaced.
+    /// Creates an empty file, replacing any file of that name.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Returns any I/O error.
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
 
-    /// Gives the names of all files, in order.
+    /// Returns the sorted names of all files.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Returns any I/O error.
     fn list(&self) -> io::Result<Vec<String>>;
 
-    /// Gives a file another name; one that has it already is replaced in the same step.
+    /// Renames a file, atomically replacing any file named `to`.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Returns any I/O error.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
-    /// Removes a file. Who has it open can go on reading it.
+    /// Removes a file. Open handles remain readable.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Returns any I/O error.
     fn remove(&self, name: &str) -> io::Result<()>;
 
-    /// Makes all names durable.
+    /// Makes all file creations, renames and removals durable.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Returns any I/O error.
     fn sync_folder(&self) -> io::Result<()>;
 
-    /// Tells where a file is, for people.
+    /// Returns the path of a file for use in messages.
     fn place(&self, name: &str) -> String;
 
-    /// Tells whether calls take so long that they need a thread of their own. A simulated disk's do not: each caller
-    /// writes to it directly, so that a paused clock stands still meanwhile.
+    /// Returns `true` if calls block and so need a dedicated thread. A simulated disk is called
+    /// directly instead, so that a paused clock does not advance during I/O.
     fn is_blocking(&self) -> bool;
 }
 
-/// An open file. What was never written below its length reads as zeros.
+/// An open file. Holes read as zeros.
 pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
     /// Writes all of `bytes` at `offset`; the file grows as needed.
     ///
     /// # Errors
-    /// Those of the system; some of the bytes may have been written then.
+    /// Returns any I/O error. Some of the bytes may have been written.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Reads into `buffer` from `offset` on; gives how many bytes there were, which is less only at the end of the file.
+    /// Fills `buffer` from `offset` and returns the bytes read. Reads are short only at EOF.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Returns any I/O error.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
 
-    /// Makes what was written durable.
+    /// Makes all previous writes durable.
     ///
     /// # Errors
-    /// Those of the system. The file must not be used any more then: the caller cannot know how much of it
-    /// is on the disk.
+    /// Returns any I/O error. The file's contents are then unknown, so it must not be used again.
     fn sync_data(&self) -> io::Result<()>;
 
-    /// Makes the file `len` bytes long if it is shorter, and takes the space for them; they read as zeros.
+    /// Extends the file with zeros to at least `len` bytes and reserves the disk space.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Returns any I/O error.
     fn allocate(&self, len: u64) -> io::Result<()>;
 
-    /// How many bytes the file has.
+    /// Returns the length of the file in bytes.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Returns any I/O error.
     fn len(&self) -> io::Result<u64>;
 
-    /// Tells whether the file has no bytes.
+    /// Returns `true` if the file is empty.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Returns any I/O error.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }

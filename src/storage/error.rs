@@ -1,69 +1,69 @@
-//! Disk errors and damage. Each text is one line that names the file and the offset.
+//! I/O and corruption errors. Each message is one line that names the file and the offset.
 //!
 //! Invariant: after a failed write or sync, nothing more is written to that store.
 
 use std::io;
 use std::sync::Arc;
 
-/// Why storage cannot go on. Cheap to clone: all who wait for a failed write are told the same.
+/// A fatal storage error. Cheap to clone, so every waiter of a failed write gets a copy.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// The system refused. Stop the node; what was being written may or may not be there.
+    /// An I/O operation failed. Stop the node; a write in progress may or may not have persisted.
     #[error("{place}: cannot {what}: {source}")]
     Io {
-        /// The file.
+        /// The path of the file.
         place: String,
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
-        /// What the system said.
+        /// The underlying error.
         source: Arc<io::Error>,
     },
-    /// Bytes that were surely written whole are others now. Stop the node; restore it, or wipe its folder.
+    /// Fully written data is corrupt. Stop the node, then restore it or wipe its folder.
     #[error("{place}: damaged at byte {offset}: {what}")]
     Damaged {
-        /// The file.
+        /// The path of the file.
         place: String,
-        /// Where in it.
+        /// The byte offset of the damage.
         offset: u64,
-        /// What is wrong there.
+        /// A description of the damage.
         what: &'static str,
     },
-    /// A file that must be there is not. Stop the node.
+    /// A required file is missing. Stop the node.
     #[error("{place}: missing, though {what}")]
     Missing {
-        /// The file.
+        /// The path of the file.
         place: String,
-        /// How that is known.
+        /// The evidence that the file should exist.
         what: &'static str,
     },
     /// Written in another format. Stop the node, and use the version that wrote it.
     #[error("{place}: format version {found}, this program reads version {known}")]
     Version {
-        /// The file.
+        /// The path of the file.
         place: String,
-        /// The version that it has.
+        /// The file's format version.
         found: u32,
-        /// The one that is known.
+        /// The supported format version.
         known: u32,
     },
     /// Another process has the folder open. The operator must choose another one.
     #[error("{place}: in use by another process")]
     InUse {
-        /// The folder.
+        /// The path of the folder.
         place: String,
     },
-    /// The one who writes has ended.
+    /// The log writer has stopped.
     #[error("the log's writer has ended")]
     Ended,
 }
 
 impl Error {
-    /// Makes the error of a call to the system that failed on `place`.
+    /// Returns a closure for `map_err` that adds the path and the operation to an I/O error.
     pub(super) fn io(place: String, what: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { place, what, source: Arc::new(source) }
     }
 
-    /// Tells whether the operator must choose another folder before another try can succeed.
+    /// Returns `true` if another process is using the folder.
     #[must_use]
     pub const fn is_in_use(&self) -> bool {
         matches!(self, Self::InUse { .. })

@@ -21,15 +21,13 @@ use super::error::Error;
 
 const MAGIC: [u8; 8] = *b"QUORSNAP";
 const VERSION: u32 = 1;
-/// How long what stands before a piece's bytes is.
 const PIECE_HEADER_LEN: usize = 9;
-/// How long what a file begins with is.
 const FILE_HEADER_LEN: usize = 12;
-/// No piece is longer; a false length cannot make the reader allocate more memory.
+/// Maximum length of a piece. Bounds the allocation that a corrupt length can cause.
 const PIECE_MAX: usize = 256 * 1024 * 1024;
-/// After so many bytes a file that is being written is synced, so that the last sync is short.
+/// Bytes written between syncs, which keep the final sync short.
 const SYNC_INTERVAL_BYTES: u64 = 8 * 1024 * 1024;
-/// How many bytes are read at once to see whether a file ends in zeros.
+/// Read size for checking whether a file ends in zeros.
 const ZERO_SCAN_LEN: usize = 64 * 1024;
 const HEAD: u8 = 1;
 const CHUNK: u8 = 2;
@@ -41,7 +39,7 @@ fn checksum(number: u64, kind: u8, bytes: &[u8]) -> u32 {
     crc32c(sum, bytes)
 }
 
-/// Makes the bytes of a file, piece by piece.
+/// Encodes a snapshot file piece by piece.
 #[derive(Debug, Default)]
 pub struct Encoder {
     pieces: u64,
@@ -58,7 +56,7 @@ impl Encoder {
         self.pieces = self.pieces.saturating_add(1);
     }
 
-    /// How a file with this head begins.
+    /// Returns a new encoder and the first bytes of the file, which include `head`.
     #[must_use]
     pub fn begin(head: &[u8]) -> (Self, Bytes) {
         let (mut encoder, mut out) = (Self::default(), BytesMut::new());
@@ -68,7 +66,7 @@ impl Encoder {
         (encoder, out.freeze())
     }
 
-    /// How it goes on.
+    /// Encodes the next chunk.
     #[must_use]
     pub fn chunk(&mut self, chunk: &[u8]) -> Bytes {
         let mut out = BytesMut::new();
@@ -76,7 +74,7 @@ impl Encoder {
         out.freeze()
     }
 
-    /// How it ends.
+    /// Encodes the end marker.
     #[must_use]
     pub fn end(mut self) -> Bytes {
         let (mut out, pieces) = (BytesMut::new(), self.pieces);
@@ -85,7 +83,7 @@ impl Encoder {
     }
 }
 
-/// Reads a file, wherever its bytes come from.
+/// Decodes a snapshot file from any byte source.
 #[derive(Debug)]
 pub struct Decoder {
     path: String,
@@ -95,7 +93,7 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// Reads a file that is called `place` in errors.
+    /// Creates a decoder. `path` is only used in error messages.
     #[must_use]
     pub const fn new(path: String) -> Self {
         Self { path, offset: 0, pieces: 0, is_ended: false }
@@ -105,11 +103,12 @@ impl Decoder {
         Error::Damaged { place: self.path.clone(), offset: self.offset, what }
     }
 
-    /// Gives the next piece, of which the first is the head, or nothing behind the last. `read` gives so many bytes from there
-    /// on, fewer only at the end.
+    /// Returns the head, then each chunk, then `None`.
+    ///
+    /// `read(offset, length)` may return fewer than `length` bytes only at the end of the file.
     ///
     /// # Errors
-    /// When the bytes are not those that were written, and those of `read`.
+    /// Fails if the file is corrupt or `read` fails.
     pub fn next(
         &mut self,
         mut read: impl FnMut(u64, usize) -> Result<Bytes, Error>,
@@ -158,8 +157,8 @@ impl Decoder {
         Ok(Some(bytes))
     }
 
-    /// Tells, after [`Decoder::next`] has found damage, whether the file merely ends within a chunk or in zeros, as one does whose
-    /// writer was interrupted.
+    /// Returns `true` if the damage that [`Decoder::next`] found is only an interrupted write: the
+    /// file ends in the middle of a chunk, or in zeros.
     pub(super) fn is_torn(
         &self,
         mut read: impl FnMut(u64, usize) -> Result<Bytes, Error>,
@@ -170,7 +169,8 @@ impl Decoder {
             None => Ok(true),
             Some((CHUNK, length, sum)) if length <= PIECE_MAX => {
                 let rest = read(self.offset.saturating_add(PIECE_HEADER_LEN as u64), length)?;
-                // A damaged length also points beyond the end. Then this chunk is whole, or the next one is.
+                // A corrupt length can also point past EOF, but then this chunk or the next is
+                // intact.
                 Ok(rest.len() < length
                     && checksum(self.pieces, CHUNK, &rest) != sum
                     && !has_chunk(&rest, self.pieces.saturating_add(1)))
@@ -189,14 +189,15 @@ impl Decoder {
     }
 }
 
-/// The kind, length and checksum with which `bytes` begin.
+/// Parses the kind, length and checksum at the start of `bytes`.
 fn parse_header(bytes: &[u8]) -> Option<(u8, usize, u32)> {
     let [kind, a, b, c, d, e, f, g, h] = *bytes.first_chunk::<PIECE_HEADER_LEN>()?;
     let length = usize::try_from(u32::from_le_bytes([a, b, c, d])).unwrap_or(usize::MAX);
     Some((kind, length, u32::from_le_bytes([e, f, g, h])))
 }
 
-/// Tells whether a whole chunk of this number lies anywhere in `bytes`. Checks [`PIECE_MAX`] bytes of candidates at most.
+/// Returns `true` if `bytes` contains an intact chunk with this number at any offset. Gives up
+/// after checksumming [`PIECE_MAX`] bytes.
 fn has_chunk(bytes: &[u8], number: u64) -> bool {
     let candidates = (0..bytes.len()).filter_map(|at| {
         let rest = bytes.get(at..)?;
@@ -220,7 +221,7 @@ fn parse_file_name(name: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok()
 }
 
-/// A snapshot in a file. Cheap to clone; stays readable after a newer one has taken its place.
+/// A snapshot file. Cheap to clone, and stays readable after a newer snapshot replaces it.
 #[derive(Clone, Debug)]
 pub struct SnapshotFile {
     file: Arc<dyn DiskFile>,
@@ -230,10 +231,10 @@ pub struct SnapshotFile {
 }
 
 impl SnapshotFile {
-    /// Opens the newest snapshot on a disk, if there is one, and removes what an interrupted run left.
+    /// Opens the newest snapshot, if any, and removes partial files left by an interrupted run.
     ///
     /// # Errors
-    /// When the disk cannot be read, or the snapshot's head is damaged.
+    /// Fails if the disk cannot be read or the snapshot's head is damaged.
     pub fn newest(disk: &dyn Disk) -> Result<Option<Self>, Error> {
         let folder = disk.place("");
         let names = disk.list().map_err(Error::io(folder, "list the folder"))?;
@@ -252,20 +253,20 @@ impl SnapshotFile {
         Ok(Some(snapshot))
     }
 
-    /// What its writer said about it.
+    /// Returns the metadata passed to [`SnapshotWriter::create`].
     #[must_use]
     pub fn head(&self) -> Bytes {
         self.head.clone()
     }
 
-    /// Reads it: the head first, then the chunks.
+    /// Returns an iterator over the head and then the chunks.
     #[must_use]
     pub fn contents(&self) -> Contents {
         Contents { file: Arc::clone(&self.file), decoder: Some(Decoder::new(self.path.clone())) }
     }
 }
 
-/// The head of a snapshot and its chunks, as they are read from its file. An error is the last item.
+/// An iterator over the head and then the chunks of a snapshot. Ends after the first error.
 #[derive(Debug)]
 pub struct Contents {
     file: Arc<dyn DiskFile>,
@@ -292,7 +293,7 @@ impl Iterator for Contents {
     }
 }
 
-/// A snapshot on its way into a file. Dropped before it is finished, it leaves the one before in its place.
+/// Writes a snapshot file. If dropped unfinished, the previous snapshot stays in place.
 #[derive(Debug)]
 pub struct SnapshotWriter {
     disk: Arc<dyn Disk>,
@@ -308,17 +309,17 @@ pub struct SnapshotWriter {
 impl Drop for SnapshotWriter {
     fn drop(&mut self) {
         if !self.is_renamed {
-            // What is left of it is removed at the next start at the latest.
+            // If this fails, the next start removes the file.
             let _ignored = self.disk.remove(&self.temp_name);
         }
     }
 }
 
 impl SnapshotWriter {
-    /// Begins a file. No two that are under way may have the same number.
+    /// Creates a temporary snapshot file. Concurrent writers must use different numbers.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// Returns any I/O error.
     pub fn create(disk: Arc<dyn Disk>, number: u64, head: Bytes) -> Result<Self, Error> {
         let temp_name = format!("{}.part", file_name(number));
         let file =
@@ -348,16 +349,17 @@ impl SnapshotWriter {
     /// Writes the next chunk.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// Returns any I/O error.
     pub fn put(&mut self, chunk: &[u8]) -> Result<(), Error> {
         let bytes = self.encoder.chunk(chunk);
         self.write(&bytes)
     }
 
-    /// Makes the snapshot durable under its final number, which must be the highest, and removes the older ones.
+    /// Makes the snapshot durable under its final number, which must be the highest, and removes
+    /// the older ones.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// Returns any I/O error.
     pub fn finish(mut self, number: u64) -> Result<SnapshotFile, Error> {
         let bytes = std::mem::take(&mut self.encoder).end();
         self.write(&bytes)?;
@@ -365,6 +367,7 @@ impl SnapshotWriter {
         let (name, folder) = (file_name(number), self.disk.place(""));
         self.disk.rename(&self.temp_name, &name).map_err(self.io_error("rename it"))?;
         self.is_renamed = true;
+        // The new name must be durable before the older snapshots are removed.
         self.disk.sync_folder().map_err(Error::io(folder.clone(), "sync the folder"))?;
         let names = self.disk.list().map_err(Error::io(folder, "list the folder"))?;
         let is_older = |name: &String| parse_file_name(name).is_some_and(|other| other < number);
@@ -377,7 +380,7 @@ impl SnapshotWriter {
 }
 
 impl SnapshotFile {
-    /// Its number; that of the next one must be higher.
+    /// Returns the snapshot's number. The next snapshot must have a higher one.
     #[must_use]
     pub const fn number(&self) -> u64 {
         self.number

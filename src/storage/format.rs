@@ -17,40 +17,40 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::crc::crc32c;
 
-/// The size of a sector: what a disk writes whole or not at all.
+/// The size of a sector, the unit that a disk writes atomically.
 pub(super) const SECTOR: usize = 512;
-/// How much of it belongs to a frame.
+/// Bytes of frame data per sector.
 pub(super) const BODY_LEN: usize = 499;
-/// What a sector ends with.
+/// The last byte of every written sector.
 const END_MARK: u8 = 0xa5;
-/// What a segment begins with.
+/// The first bytes of every segment.
 pub(super) const MAGIC: [u8; 8] = *b"QUORLOG\0";
 /// The version of this layout.
 pub(super) const VERSION: u32 = 1;
-/// How long the beginning of a segment is.
+/// Length of the segment header: magic, version and segment number.
 pub(super) const HEADER_LEN: usize = 20;
-/// How long the length of a frame is.
+/// Size of the length field of a frame or record.
 const LENGTH_SIZE: usize = 4;
 
-/// One thing that the log keeps, as it stands in a frame.
+/// One log operation, as stored in a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Record {
-    /// An entry.
+    /// Appends an entry.
     Entry { index: u64, bytes: Bytes },
-    /// All entries from here on are gone.
+    /// Removes all entries from index `from` on.
     Truncate { from: u64 },
-    /// All entries up to here are gone; with what consensus calls that place.
+    /// Removes all entries up to and including `index`. `id` is its encoded Raft log id.
     Purge { index: u64, id: Bytes },
-    /// A value under a number.
+    /// Stores a metadata value in a numbered slot.
     Set { slot: u8, value: Bytes },
-    /// In the first frame of a segment: which entries there are before it.
+    /// The range of entries that precede this segment. Stored in its first frame.
     Span { first: u64, end: u64 },
-    /// The last of a segment: the next one is there.
+    /// The last record of a segment. Proves that segment `next` exists.
     Seal { next: u64 },
 }
 
 impl Record {
-    /// Puts the record behind what `buffer` holds.
+    /// Appends the encoded record to `buffer`.
     pub(super) fn encode(&self, buffer: &mut BytesMut) {
         match self {
             Self::Entry { index, bytes } => {
@@ -73,7 +73,7 @@ impl Record {
         }
     }
 
-    /// Takes the next record off `bytes`; nothing when that is none.
+    /// Consumes the next record from `bytes`. Returns `None` if it is malformed.
     pub(super) fn decode(bytes: &mut Bytes) -> Option<Self> {
         let kind = bytes.try_get_u8().ok()?;
         let length = usize::try_from(bytes.try_get_u32_le().ok()?).ok()?;
@@ -95,7 +95,7 @@ impl Record {
     }
 }
 
-/// Puts an entry whose bytes `write` appends.
+/// Appends an entry record whose payload is produced by `write`.
 pub(super) fn put_entry(index: u64, buffer: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) {
     put_record(1, buffer, |buffer| {
         buffer.put_u64_le(index);
@@ -115,12 +115,12 @@ fn put_record(kind: u8, buffer: &mut BytesMut, write: impl FnOnce(&mut BytesMut)
     }
 }
 
-/// How many sectors a frame of so many bytes of records takes.
+/// Returns the number of sectors needed for a frame with `records_len` bytes of records.
 pub(super) const fn sector_count(prefix: usize, records_len: usize) -> usize {
     (prefix + LENGTH_SIZE + records_len).div_ceil(BODY_LEN)
 }
 
-/// Lays a frame out over sectors, to be written at the sector `place` of segment `segment`.
+/// Encodes a frame as sectors, to be written from sector `index` of `segment` on.
 pub(super) fn encode_frame(
     segment: u64,
     index: u64,
@@ -155,18 +155,18 @@ fn checksum(segment: u64, index: u64, bytes: &[u8]) -> u32 {
     crc32c(salt, bytes)
 }
 
-/// What stands in a sector.
+/// The decoded contents of a sector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sector<'a> {
-    /// It was not written, or not whole.
+    /// Never written, or only partly.
     Unwritten,
-    /// A piece of this frame.
+    /// An intact part of frame number `frame`.
     Written { frame: u64, body: &'a [u8] },
-    /// It was written, and is not what was written.
+    /// Written, but corrupt.
     Damaged,
 }
 
-/// Looks at the sector `place` of a segment whose file holds `file`.
+/// Decodes sector `index` of a segment, given the contents of its file.
 pub(super) fn decode_sector(file: &[u8], segment: u64, index: u64) -> Sector<'_> {
     let begin = usize::try_from(index).unwrap_or(usize::MAX).saturating_mul(SECTOR);
     let Some(bytes) = file.get(begin..begin.saturating_add(SECTOR)) else {
@@ -187,13 +187,13 @@ pub(super) fn decode_sector(file: &[u8], segment: u64, index: u64) -> Sector<'_>
     }
 }
 
-/// How many bytes of records a frame has, by its first sector.
+/// Returns the byte length of a frame's records, given the body of its first sector.
 pub(super) fn records_len(body: &[u8], prefix: usize) -> usize {
     let bytes = body.get(prefix..).and_then(<[u8]>::first_chunk::<LENGTH_SIZE>);
     bytes.map_or(0, |bytes| usize::try_from(u32::from_le_bytes(*bytes)).unwrap_or(usize::MAX))
 }
 
-/// The records of a frame, given the bytes of all its sectors one behind the other.
+/// Returns the records of a frame, given the concatenated bodies of its sectors.
 pub(super) fn records(bodies: &Bytes, prefix: usize, length: usize) -> Bytes {
     let begin = (prefix + LENGTH_SIZE).min(bodies.len());
     bodies.slice(begin..begin.saturating_add(length).min(bodies.len()))

@@ -1,12 +1,11 @@
-//! The log in memory: entries under consecutive indexes.
+//! The in-memory log.
 //!
-//! Supports appending, truncating the end and purging the start. Knows neither terms nor votes.
-//! Invariant: entry `i` of the deque has the index `first + i`.
+//! Invariant: element `i` of the deque has log index `first + i`.
 
 use std::collections::VecDeque;
 use std::ops::{Bound, RangeBounds};
 
-/// Entries under consecutive indexes, each with its size in bytes.
+/// Log entries with consecutive indexes, each stored with its size in bytes.
 #[derive(Debug)]
 pub struct MemoryLog<E> {
     first: u64,
@@ -21,40 +20,40 @@ impl<E> Default for MemoryLog<E> {
 }
 
 impl<E: Clone> MemoryLog<E> {
-    /// The index behind the last entry.
+    /// Returns the index one past the last entry.
     #[must_use]
     pub fn end(&self) -> u64 {
         self.first.saturating_add(self.entries.len() as u64)
     }
 
-    /// How many bytes all entries have.
+    /// Returns the total size of all entries in bytes.
     #[must_use]
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// How many entries there are.
+    /// Returns the number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Tells whether there is no entry.
+    /// Returns `true` if the log has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// The last entry.
+    /// Returns the last entry.
     #[must_use]
     pub fn last(&self) -> Option<&E> {
         self.entries.back().map(|(entry, _)| entry)
     }
 
-    /// Puts an entry of `bytes` bytes at `index`, which must be the end unless the log is empty.
+    /// Appends an entry of size `bytes` at `index`.
     ///
     /// # Errors
-    /// [`Gap`] when it is not; then nothing is changed.
+    /// Returns [`Gap`] and changes nothing if the log is not empty and `index` is not its end.
     pub fn push(&mut self, index: u64, entry: E, bytes: usize) -> Result<(), Gap> {
         if self.entries.is_empty() {
             self.first = index;
@@ -66,7 +65,8 @@ impl<E: Clone> MemoryLog<E> {
         Ok(())
     }
 
-    /// Takes out entries from `index` on, the last ones first and at most `most` of them; to be called until it gives none.
+    /// Removes and returns up to `limit` entries at or after `index`, newest first. Call repeatedly
+    /// until the result is empty.
     #[must_use]
     pub fn truncate_from(&mut self, index: u64, limit: usize) -> Vec<E> {
         let mut removed = Vec::new();
@@ -78,8 +78,8 @@ impl<E: Clone> MemoryLog<E> {
         removed
     }
 
-    /// Takes out entries up to `index`, that one included, at most `most` of them; to be called until it gives none. To
-    /// free many entries takes long: do it where it delays no other task.
+    /// Removes and returns up to `limit` entries at or before `index`. Call repeatedly until the
+    /// result is empty. Dropping many entries is slow, so do it where it delays no other task.
     #[must_use]
     pub fn purge_to(&mut self, index: u64, limit: usize) -> Vec<E> {
         let mut removed = Vec::new();
@@ -92,7 +92,7 @@ impl<E: Clone> MemoryLog<E> {
         removed
     }
 
-    /// The index of the last entry that is followed by at least `bytes` bytes of entries.
+    /// Returns the index of the last entry that is followed by at least `bytes` bytes of entries.
     #[must_use]
     pub fn index_before_last(&self, bytes: usize) -> Option<u64> {
         let mut trailing_bytes = 0usize;
@@ -105,7 +105,7 @@ impl<E: Clone> MemoryLog<E> {
         None
     }
 
-    /// The entries of a range of indexes, up to about `bytes_max` bytes but at least one if there is any.
+    /// Returns the entries in `range`, up to `bytes_max` bytes but always including the first.
     pub fn range(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> Vec<E> {
         let start = match range.start_bound() {
             Bound::Included(start) => *start,
@@ -132,13 +132,13 @@ impl<E: Clone> MemoryLog<E> {
     }
 }
 
-/// An entry that does not follow the last one. The caller broke the log's contract: stop the node.
+/// An appended entry did not follow the last one. This is a bug in the caller: stop the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("log entry {index} does not follow the log, which ends before {end}")]
 pub struct Gap {
-    /// Where the entry was to stand.
+    /// The index of the rejected entry.
     pub index: u64,
-    /// The index behind the last entry.
+    /// The expected index.
     pub end: u64,
 }
 

@@ -1,7 +1,7 @@
 //! Storage: the log in memory and on disk, snapshot files, and a real and a simulated disk.
 //!
-//! Does not know Raft or the content of entries. Invariants: data reported as durable survives a
-//! power cut; damage gives an error that names the file and offset, never wrong data.
+//! Entries are opaque to this module. Invariants: data reported as durable survives a power cut;
+//! corruption causes an error that names the file and offset, never wrong data.
 
 pub(crate) mod aside;
 mod backup;

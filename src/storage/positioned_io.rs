@@ -5,25 +5,22 @@
 use std::fs::File;
 use std::io;
 
-/// Reads some bytes at `position`; 0 at the end of the file.
+/// Returns the number of bytes read, which is 0 at the end of the file.
 #[cfg(unix)]
 pub(super) fn read_at(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
     std::os::unix::fs::FileExt::read_at(file, buffer, position)
 }
 
-/// Reads some bytes at `position`; 0 at the end of the file.
 #[cfg(windows)]
 pub(super) fn read_at(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
     std::os::windows::fs::FileExt::seek_read(file, buffer, position)
 }
 
-/// Writes all bytes at `position`.
 #[cfg(unix)]
 pub(super) fn write_all_at(file: &File, bytes: &[u8], position: u64) -> io::Result<()> {
     std::os::unix::fs::FileExt::write_all_at(file, bytes, position)
 }
 
-/// Writes all bytes at `position`.
 #[cfg(windows)]
 pub(super) fn write_all_at(file: &File, bytes: &[u8], position: u64) -> io::Result<()> {
     let mut written = 0;

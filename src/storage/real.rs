@@ -1,7 +1,6 @@
 //! A folder of the file system as a disk.
 //!
-//! A lock keeps other processes out. Invariant: while this disk exists, no other process can open
-//! the same folder as a disk.
+//! A lock file keeps other processes from opening the same folder.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -11,25 +10,25 @@ use super::disk::{Disk, DiskFile};
 use super::error::Error;
 use super::positioned_io::{read_at, write_all_at};
 
-/// The file that is locked. It stays empty.
+/// Name of the empty file that holds the lock.
 const LOCK_FILE: &str = "lock";
 
-/// Zeros are written in pieces of so many bytes.
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 
-/// A folder of the file system.
+/// A [`Disk`] backed by a folder of the file system.
 #[derive(Debug)]
 pub struct RealDisk {
     folder: PathBuf,
-    /// Locked until it is closed.
+    /// Holds the lock until dropped.
     _lock: File,
 }
 
 impl RealDisk {
-    /// Opens a folder, which is made when it is not there.
+    /// Opens a folder, creating it if necessary.
     ///
     /// # Errors
-    /// [`Error::InUse`] when another process has it open, [`Error::Io`] when it cannot be made or written.
+    /// Returns [`Error::InUse`] if another process has the folder open, or [`Error::Io`] if it
+    /// cannot be created or written.
     pub fn open(folder: &Path) -> Result<Self, Error> {
         let path = || folder.display().to_string();
         create_folder(folder, sync).map_err(Error::io(path(), "make the folder"))?;
@@ -45,7 +44,7 @@ impl RealDisk {
     }
 }
 
-/// Makes a folder with all that is missing above it. A name lasts only once the folder in which it stands is synced.
+/// Creates a folder and its missing ancestors, and syncs their parents to make them durable.
 fn create_folder(folder: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
     let missing = folder.ancestors().take_while(|ancestor| !exists(ancestor)).count();
     fs::create_dir_all(folder)?;
@@ -53,12 +52,13 @@ fn create_folder(folder: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -
     let mut parents =
         parents.map(|parent| if parent == Path::new("") { Path::new(".") } else { parent });
     if missing == 0 {
-        // A process before this one may have ended between the two. Folders that were there must open, whatever stands above.
+        // An earlier process may have died between creating and syncing. Ignore errors: an existing
+        // folder must open even if its parent cannot be synced.
         let _unsynced = parents.next().map(sync);
         return Ok(());
     }
     parents.take(missing).try_for_each(|parent| match sync(parent) {
-        // Who may make a name in a folder may not always read it, and then cannot sync it.
+        // A folder that is writable but not readable cannot be synced.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         synced => synced,
     })
@@ -73,7 +73,7 @@ fn sync(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Windows has no such call: its file system writes names to its own log.
+/// Windows cannot sync a folder, but its file system journals directory changes.
 #[cfg(not(unix))]
 fn sync(folder: &Path) -> io::Result<()> {
     fs::metadata(folder).map(|_there| ())
@@ -127,7 +127,6 @@ impl Disk for RealDisk {
     }
 }
 
-/// A file of the file system.
 #[derive(Debug)]
 struct RealFile(File);
 
@@ -154,7 +153,7 @@ impl DiskFile for RealFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        // Zeros rather than a hole: a sync then writes data alone, and a full disk shows here.
+        // Write zeros instead of a hole: later syncs touch only data, and a full disk fails here.
         let mut offset = self.len()?;
         while offset < len {
             let rest = usize::try_from(len - offset).unwrap_or(usize::MAX);

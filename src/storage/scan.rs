@@ -1,4 +1,4 @@
-//! Reads one segment of the log, and tells a torn tail from damage.
+//! Reads one segment of the log and distinguishes a torn tail from damage.
 //!
 //! Changes nothing. Invariant: a tail judged torn was never acknowledged, provided that the disk
 //! kept what it reported as synced.
@@ -24,24 +24,24 @@ use bytes::{Bytes, BytesMut};
 use super::error::Error;
 use super::format::{self, BODY_LEN, HEADER_LEN, MAGIC, Record, SECTOR, Sector, VERSION};
 
-/// What a segment holds.
+/// The result of scanning a segment.
 #[derive(Debug, Default)]
 pub(super) struct Scan {
-    /// The records of each whole frame.
+    /// The records of each complete frame.
     pub(super) frames: Vec<Vec<Record>>,
-    /// The sector behind the last whole frame.
+    /// The first sector after the last complete frame.
     pub(super) end: u64,
-    /// The number of the next frame; none if not even the first one is whole.
+    /// The number of the next frame, or `None` if the first frame is incomplete.
     pub(super) next_frame: Option<u64>,
-    /// The segment that follows, if this one says that it was sealed.
+    /// The number of the next segment, if this one is sealed.
     pub(super) sealed: Option<u64>,
-    /// Whether something of one more frame is there.
+    /// Whether the segment ends in a partial frame.
     pub(super) is_torn: bool,
 }
 
-/// Where a segment is read from.
+/// The raw contents of a segment file.
 pub(super) struct Segment<'a> {
-    /// For people.
+    /// Used in error messages.
     pub(super) path: &'a str,
     pub(super) number: u64,
     pub(super) bytes: &'a [u8],
@@ -76,10 +76,10 @@ impl Segment<'_> {
         }
     }
 
-    /// Reads all whole frames; `expected` is the number of the first one, if the segment before tells.
+    /// Reads all complete frames. `expected` is the number of the first one, if known.
     ///
     /// # Errors
-    /// [`Error::Damaged`] and [`Error::Version`].
+    /// Returns [`Error::Damaged`] or [`Error::Version`].
     pub(super) fn scan(&self, expected: Option<u64>) -> Result<Scan, Error> {
         self.check_version()?;
         let mut scan = Scan { next_frame: expected, ..Scan::default() };
@@ -97,6 +97,7 @@ impl Segment<'_> {
         if scan.frames.is_empty() {
             scan.next_frame = None;
         }
+        // Any sector written after the last complete frame must belong to the one torn frame.
         for index in scan.end..self.sector_count() {
             let Sector::Written { frame, .. } = self.sector(index)? else { continue };
             let next = scan.next_frame.or(expected);
@@ -108,8 +109,7 @@ impl Segment<'_> {
         Ok(scan)
     }
 
-    /// Reads the frame that begins at the sector `begin`: its records, how many sectors it has, its number. None when it is not
-    /// there as a whole.
+    /// Returns the records, sector count and number of the frame at sector `begin`, if complete.
     fn read_frame(
         &self,
         begin: u64,
@@ -150,21 +150,21 @@ impl Segment<'_> {
     }
 }
 
-/// What the records of all segments amount to.
+/// The log state built by replaying the records of all segments.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
-    /// The entries kept, by consecutive indexes up to `end`.
+    /// The remaining entries, with consecutive indexes up to `span.end`.
     pub(super) entries: std::collections::VecDeque<(u64, Bytes)>,
-    /// The values under their numbers.
+    /// Metadata values by slot number.
     pub(super) slots: std::collections::BTreeMap<u8, Bytes>,
-    /// Up to where entries were dropped from the beginning.
+    /// The index and log id of the last purged entry.
     pub(super) purged: Option<(u64, Bytes)>,
-    /// Which entries there are, those in segments that are gone among them.
+    /// The entries that the log should hold, including any in missing segments.
     pub(super) span: Span,
     has_records: bool,
 }
 
-/// Which entries a log has: from `first` to before `end`.
+/// The index range `first..end` of a log's entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) first: u64,
@@ -176,7 +176,7 @@ impl Span {
         self.first >= self.end
     }
 
-    /// Notes an entry; tells whether it may stand there.
+    /// Extends the span by `index`. Returns `false` if `index` is not consecutive.
     pub(super) const fn push(&mut self, index: u64) -> bool {
         if self.is_empty() {
             self.first = index;
@@ -204,10 +204,10 @@ impl Span {
 }
 
 impl Replay {
-    /// Takes one record in.
+    /// Applies one record.
     ///
     /// # Errors
-    /// What is wrong when it cannot stand where it does.
+    /// Fails if the record is inconsistent with the preceding ones.
     pub(super) fn apply(&mut self, record: Record) -> Result<(), &'static str> {
         match record {
             Record::Entry { index, bytes } => {
@@ -248,7 +248,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Tells whether all entries that there must be are there.
+    /// Returns `true` if no entry of the span is missing.
     pub(super) fn is_complete(&self) -> bool {
         let first = self.entries.front().map_or(self.span.end, |(index, _)| *index);
         self.span.is_empty() || first == self.span.first

@@ -14,29 +14,29 @@ use rand::{Rng, SeedableRng};
 
 use super::disk::{Disk, DiskFile};
 
-/// What a disk writes at once.
+/// The unit of an atomic write, in bytes.
 const SECTOR: usize = 512;
 
-/// What is left of writes that were not synced when the power went.
+/// Selects which unsynced writes survive a power cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Survival {
-    /// Nothing.
+    /// All unsynced writes are lost.
     Nothing,
-    /// Everything.
+    /// All unsynced writes survive.
     Everything,
-    /// Of each file the first so many bytes that were written.
+    /// The first `n` unsynced bytes written to each file survive.
     Prefix(u64),
-    /// Each sector of each write, and each name, or not, as drawn from this seed.
+    /// Each sector survives at random, as do the folder's changes as a whole. Holds the seed.
     Sectors(u64),
 }
 
 #[derive(Clone, Debug, Default)]
 struct Contents {
-    /// What survives a power cut.
+    /// The durable contents.
     synced: Vec<u8>,
-    /// What a reader sees.
+    /// The contents visible to readers.
     current: Vec<u8>,
-    /// What was written since the last sync.
+    /// Offset and data of each write since the last sync.
     pending: Vec<(usize, Vec<u8>)>,
 }
 
@@ -46,21 +46,20 @@ struct State {
     names: BTreeMap<String, u64>,
     names_synced: BTreeMap<String, u64>,
     last_file_id: u64,
-    /// Grows with each power cut; handles of before are dead.
+    /// Incremented by each power cut, which invalidates older handles.
     generation: u64,
     /// How many more writes and syncs succeed.
     calls_left: Option<u64>,
-    /// How many writes and syncs there were.
+    /// Number of writes and syncs so far.
     calls: u64,
     sync_fails: bool,
     capacity: Option<u64>,
 }
 
-/// A disk in memory. All clones are the same disk.
+/// An in-memory [`Disk`]. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct SimDisk(Arc<Mutex<State>>, u64);
 
-/// An open file on it.
 #[derive(Debug)]
 struct SimFile {
     disk: Arc<Mutex<State>>,
@@ -83,7 +82,7 @@ fn overwrite(bytes: &mut Vec<u8>, offset: usize, new: &[u8]) {
 }
 
 impl State {
-    /// Counts a write or a sync; fails when its time has come.
+    /// Counts a write or sync, and fails once `calls_left` is used up.
     fn count_call(&mut self) -> io::Result<()> {
         self.calls = self.calls.saturating_add(1);
         match &mut self.calls_left {
@@ -108,14 +107,13 @@ impl State {
 }
 
 impl SimDisk {
-    /// An empty disk.
+    /// Creates an empty disk.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Cuts the power: all open files are dead, and of what was not synced only `survival` is left. Gives the disk as
-    /// the next start finds it.
+    /// Cuts the power, invalidating all handles. Returns the disk as the next start will find it.
     #[must_use]
     pub fn power_cut(&self, survival: Survival) -> Self {
         let mut guard = self.0.lock();
@@ -160,28 +158,28 @@ impl SimDisk {
         Self(Arc::clone(&self.0), state.generation)
     }
 
-    /// Lets so many more writes and syncs succeed; all later ones fail.
+    /// Lets the next `calls` writes and syncs succeed, and fails all later ones.
     pub fn fail_after(&self, calls: u64) {
         self.0.lock().calls_left = Some(calls);
     }
 
-    /// Lets syncs fail from now on, or work again.
+    /// Sets whether syncs fail.
     pub fn fail_syncs(&self, fails: bool) {
         self.0.lock().sync_fails = fails;
     }
 
-    /// Bounds how many bytes all files may have together.
+    /// Limits the total size of all files.
     pub fn set_capacity(&self, bytes: u64) {
         self.0.lock().capacity = Some(bytes);
     }
 
-    /// How many writes and syncs there were so far.
+    /// Returns the number of writes and syncs so far.
     #[must_use]
     pub fn calls(&self) -> u64 {
         self.0.lock().calls
     }
 
-    /// How many bytes of the file with the most of them were written and not synced.
+    /// Returns the largest number of unsynced bytes in any one file.
     #[must_use]
     pub fn unsynced(&self) -> u64 {
         let state = self.0.lock();
@@ -190,7 +188,7 @@ impl SimDisk {
         state.files.values().map(pending).max().unwrap_or(0)
     }
 
-    /// Flips one bit of a file, synced or not; gives whether there is such a byte.
+    /// Flips one bit of a file, synced or not. Returns `false` if the byte does not exist.
     #[must_use]
     pub fn flip_bit(&self, name: &str, offset: u64, bit: u8) -> bool {
         self.change(name, |bytes| {
@@ -199,7 +197,7 @@ impl SimDisk {
         })
     }
 
-    /// Cuts a file to `len` bytes; gives whether it had more.
+    /// Truncates a file to `len` bytes. Returns `true` if it was longer.
     #[must_use]
     pub fn shorten(&self, name: &str, len: u64) -> bool {
         let len = usize::try_from(len).unwrap_or(usize::MAX);
@@ -210,7 +208,7 @@ impl SimDisk {
         })
     }
 
-    /// What a file holds.
+    /// Returns the current contents of a file.
     #[must_use]
     pub fn contents(&self, name: &str) -> Option<Vec<u8>> {
         let state = self.0.lock();
@@ -218,7 +216,7 @@ impl SimDisk {
         state.files.get(file).map(|file| file.current.clone())
     }
 
-    /// An exact copy, of which nothing is open.
+    /// Returns an independent copy of the files, without open handles or injected faults.
     #[must_use]
     pub fn fork(&self) -> Self {
         let state = self.0.lock();
@@ -242,7 +240,7 @@ impl SimDisk {
         })
     }
 
-    /// Does something with the state, unless the power was cut since.
+    /// Runs `f` on the state. Fails if a power cut has invalidated this handle.
     fn with_state<T>(&self, f: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.0.lock();
         if state.generation != self.1 {
@@ -336,7 +334,7 @@ impl DiskFile for SimFile {
             if space.is_some_and(|space| growth > space) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            // A write that fails may have been done all the same, and does not survive as if it had been synced.
+            // A failed write may still take effect, but remains unsynced.
             overwrite(&mut file.current, offset, bytes);
             file.pending.push((offset, bytes.to_vec()));
             result

@@ -1,8 +1,7 @@
 //! The log on disk: segments of frames, written and synced one frame at a time.
 //!
-//! Opens the segments after a stop or a power cut, starts new ones and drops old ones. `scan.rs`
-//! tells a torn tail from damage. Invariants: a frame is written only after the previous one was
-//! synced; after a failed write or sync, nothing more is written.
+//! Invariants: a frame is written only after the previous one was synced; after a failed write or
+//! sync, nothing more is written. `scan.rs` relies on both.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,15 +13,14 @@ use super::error::Error;
 use super::format::{self, Record, SECTOR};
 use super::scan::{Replay, Scan, Segment, Span};
 
-/// The number of the first segment.
 const FIRST_SEGMENT: u64 = 1;
-/// A segment's space is taken in steps of so many bytes, so that a sync seldom has to note a new length.
+/// Segments are preallocated in steps of this many bytes, so a sync rarely updates the length.
 const ALLOCATION_STEP: u64 = 1024 * 1024;
 
 /// How the log is laid out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// How many bytes a segment has, unless one frame alone is larger.
+    /// Target size of a segment in bytes. A single large frame may exceed it.
     pub segment_bytes: u64,
 }
 
@@ -32,51 +30,51 @@ impl Default for Layout {
     }
 }
 
-/// One thing to be kept.
+/// A change to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write<E> {
-    /// An entry. It must follow the last one, unless there is none.
+    /// Appends an entry, which must follow the last one unless the log is empty.
     Entry {
-        /// Where it stands.
+        /// The log index.
         index: u64,
-        /// What it is.
+        /// The payload.
         entry: E,
     },
-    /// Forget all entries from this index on.
+    /// Removes entries from the end of the log.
     Truncate {
-        /// The first one to forget.
+        /// The first index to remove.
         from: u64,
     },
-    /// Forget all entries up to this index.
+    /// Removes entries from the start of the log.
     Purge {
-        /// The last one to forget.
+        /// The last index to remove.
         index: u64,
-        /// What the caller calls that place.
+        /// The caller's opaque id of that entry, returned on recovery.
         id: Bytes,
     },
-    /// Keep a value under a number, in place of the one before.
+    /// Stores a metadata value, replacing the slot's previous value.
     Set {
-        /// The number.
+        /// The slot number.
         slot: u8,
-        /// The value.
+        /// The new value.
         value: Bytes,
     },
 }
 
-/// What a log held when it was opened.
+/// The contents of a log at the time it was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// The entries, by consecutive indexes.
+    /// The entries with their consecutive indexes.
     pub entries: Vec<(u64, Bytes)>,
-    /// The values under their numbers.
+    /// Metadata values by slot number.
     pub slots: BTreeMap<u8, Bytes>,
-    /// Up to where entries were forgotten, and what the caller called that place.
+    /// The index and id of the last purged entry.
     pub purged: Option<(u64, Bytes)>,
-    /// Where the end of the last run cut off a write that was never acknowledged.
+    /// The path of the segment that ended in a torn, unacknowledged write, if any.
     pub torn: Option<String>,
 }
 
-/// A log that is open.
+/// An open write-ahead log.
 #[derive(Debug)]
 pub(super) struct Wal<E> {
     disk: Arc<dyn Disk>,
@@ -84,13 +82,13 @@ pub(super) struct Wal<E> {
     encode: fn(&E, &mut BytesMut),
     file: Box<dyn DiskFile>,
     number: u64,
-    /// The sector behind the last frame.
+    /// The first sector after the last frame.
     end: u64,
     /// The number of the next frame.
     frame: u64,
-    /// Whether the segment has nothing but its first frame.
+    /// Whether the current segment holds only its first frame.
     is_fresh: bool,
-    /// The segments that are there, this one last, each with the highest index of its entries.
+    /// The number and highest entry index of each segment, oldest first.
     segments: VecDeque<(u64, Option<u64>)>,
     span: Span,
     slots: BTreeMap<u8, Bytes>,
@@ -109,7 +107,7 @@ fn parse_file_name(name: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok()
 }
 
-/// The segments that follow each other up to the last one.
+/// Returns the newest run of consecutive segment numbers, and the last number before that run.
 fn list_segments(disk: &dyn Disk) -> Result<(Vec<u64>, Option<u64>), Error> {
     let names = disk.list().map_err(Error::io(disk.place(""), "list the folder"))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| parse_file_name(name)).collect();
@@ -136,25 +134,25 @@ fn read_segment(disk: &dyn Disk, number: u64) -> Result<Vec<u8>, Error> {
     Ok(bytes)
 }
 
-/// Where to go on.
+/// The position at which appending resumes.
 #[derive(Clone, Copy, Debug)]
 struct Tail {
-    /// The last segment.
+    /// The number of the last segment.
     number: u64,
-    /// Where its next frame goes.
+    /// The first free sector.
     end: u64,
-    /// That frame's number.
+    /// The number of the next frame.
     frame: u64,
-    /// Whether nothing but its first frame is in it.
+    /// Whether the segment holds only its first frame.
     is_fresh: bool,
 }
 
-/// What all segments hold, and where to go on.
+/// The state gathered from all segments while opening the log.
 struct Recovery {
     replay: Replay,
     segments: VecDeque<(u64, Option<u64>)>,
     tail: Option<Tail>,
-    /// The last segment's name, when something of one more frame stands in it.
+    /// The path of the last segment, if it ends in a partial frame.
     torn: Option<String>,
 }
 
@@ -167,7 +165,7 @@ impl Recovery {
         for number in numbers {
             let path = disk.place(&file_name(number));
             let bytes = read_segment(disk, number)?;
-            // An unsealed segment still owes its seal, which has a number too.
+            // If the previous segment is unsealed, skip the frame number reserved for its seal.
             let expected = match &before {
                 Some((_, before)) if before.sealed.is_some() => before.next_frame,
                 Some((_, before)) => before.next_frame.map(|next| next.saturating_add(1)),
@@ -178,7 +176,8 @@ impl Recovery {
                 let has_data = scan.frames.len() > 1 || scan.is_torn && !scan.frames.is_empty();
                 match before.sealed {
                     Some(next) if next == number && !scan.frames.is_empty() => {}
-                    // Made by one who did not come to sealing the segment before: nothing is in it.
+                    // The writer crashed before sealing the previous segment, so this one is
+                    // unused.
                     None if !has_data && !before.is_torn => break,
                     _ => return Err(damaged(path, "it does not follow the segment before it")),
                 }
@@ -233,10 +232,10 @@ fn damaged(path: String, what: &'static str) -> Error {
 }
 
 impl<E> Wal<E> {
-    /// Opens the log that is on the disk, or begins one with the values of `fresh`.
+    /// Opens the log on `disk`, or creates one with `initial_slots`.
     ///
     /// # Errors
-    /// When what is there cannot be read or is not what was written; then nothing is changed.
+    /// Fails without changing anything if the existing log is unreadable or corrupt.
     pub(super) fn open(
         disk: Arc<dyn Disk>,
         layout: Layout,
@@ -285,7 +284,8 @@ impl<E> Wal<E> {
         Ok((wal, recovered))
     }
 
-    /// Sets the log and the snapshots aside, and begins an empty log that has only the slots `kept`.
+    /// Sets the log and the snapshots aside, and begins an empty log that has only the slots
+    /// `kept`.
     pub(super) fn reset(&mut self, kept: &[u8]) {
         let mut slots = self.slots.clone();
         slots.retain(|slot, _| kept.contains(slot));
@@ -301,7 +301,7 @@ impl<E> Wal<E> {
         }
     }
 
-    /// Takes away what stands behind the last frame, and segments that do not belong to the log.
+    /// Zeroes everything after the last frame and removes stray segments.
     fn clean_tail(&mut self) -> Result<(), Error> {
         let io_error = |what| Error::io(self.disk.place(&file_name(self.number)), what);
         let end = self.end.saturating_mul(SECTOR as u64);
@@ -325,7 +325,7 @@ impl<E> Wal<E> {
         self.disk.sync_folder().map_err(Error::io(path, "sync the folder"))
     }
 
-    /// Begins a segment with all that is in force, in a file that is there and empty.
+    /// Writes the current span, purge point and slots as the first frame of the empty `self.file`.
     fn start_segment(&mut self, number: u64) -> Result<(), Error> {
         (self.number, self.end, self.is_fresh) = (number, 0, true);
         self.records.clear();
@@ -342,7 +342,7 @@ impl<E> Wal<E> {
         self.disk.sync_folder().map_err(Error::io(path, "sync the folder"))
     }
 
-    /// Writes what is in `records` as one frame, and syncs it.
+    /// Writes `self.records` as one frame and syncs it.
     fn write_frame(&mut self) -> Result<(), Error> {
         let io_error = |what| Error::io(self.disk.place(&file_name(self.number)), what);
         self.frame_buf.clear();
@@ -361,7 +361,7 @@ impl<E> Wal<E> {
         Ok(())
     }
 
-    /// Goes on in a new segment, unless so many bytes of records and a seal still fit into this one.
+    /// Starts a new segment unless `len` bytes of records and a seal fit in the current one.
     fn rotate_if_full(&mut self, len: usize) -> Result<(), Error> {
         let needed = self.end.saturating_add(format::sector_count(0, len) as u64).saturating_add(1);
         if needed.saturating_mul(SECTOR as u64) <= self.layout.segment_bytes || self.is_fresh {
@@ -372,11 +372,12 @@ impl<E> Wal<E> {
         let file = self.disk.create(&name);
         let file = file.map_err(Error::io(self.disk.place(&name), "create it"))?;
         let before = (std::mem::replace(&mut self.file, file), self.number, self.end);
-        // The seal's number comes first: both frames bear one, and the new segment's must follow it.
+        // Reserve the seal's frame number, which precedes that of the new segment's first frame.
         let seal = self.frame;
         self.frame = self.frame.saturating_add(1);
         self.start_segment(next)?;
         let after = (self.number, self.end, self.frame);
+        // Seal the old segment only now: a seal asserts that the next segment is durable.
         let new = std::mem::replace(&mut self.file, before.0);
         (self.number, self.end, self.frame) = (before.1, before.2, seal);
         self.records.clear();
@@ -387,10 +388,10 @@ impl<E> Wal<E> {
         Ok(())
     }
 
-    /// Writes batches as one frame, and syncs it. All of them are there after a power cut, or none.
+    /// Writes `batches` as one frame and syncs it, so that they persist atomically.
     ///
     /// # Errors
-    /// When that failed, or anything before it.
+    /// Fails if this write or any earlier one failed.
     pub(super) fn write<'a>(
         &mut self,
         batches: impl Iterator<Item = &'a Vec<Write<E>>> + Clone,
@@ -449,7 +450,7 @@ impl<E> Wal<E> {
         }
     }
 
-    /// Takes in what was written, for the first frame of the next segment.
+    /// Updates the in-memory state that goes into the first frame of the next segment.
     fn track_write(&mut self, write: &Write<E>) -> Result<(), Error> {
         match write {
             Write::Entry { index, .. } => {
@@ -473,7 +474,7 @@ impl<E> Wal<E> {
         Ok(())
     }
 
-    /// Removes the segments whose entries were all forgotten.
+    /// Removes the segments whose entries have all been purged.
     fn drop_segments(&mut self) -> Result<(), Error> {
         let Some(purged) = self.purged.as_ref().map(|(index, _)| *index) else {
             return Ok(());

@@ -16,12 +16,12 @@ use super::disk::Disk;
 use super::error::Error;
 use super::wal::{Layout, Recovered, Wal, Write};
 
-/// How many batches may wait; who has one more waits for space.
+/// Maximum number of queued batches. Further submitters wait.
 const QUEUE_MAX: usize = 4096;
-/// So many batches are written at once at most.
+/// Maximum number of batches per write and sync.
 const DRAIN_MAX: usize = 1024;
 
-/// What is called once a batch is durable, or never will be.
+/// Callback invoked once a batch is durable or has failed.
 pub type Done = Box<dyn FnOnce(Result<(), Error>) + Send>;
 
 struct WriteBatch<E> {
@@ -32,13 +32,13 @@ struct WriteBatch<E> {
 }
 
 enum Queue<E> {
-    /// To the thread of a disk that takes its time.
+    /// Batches go to the writer thread of a blocking disk.
     Thread(mpsc::Sender<WriteBatch<E>>),
-    /// A disk that takes none.
+    /// Batches are written directly to a non-blocking disk.
     Inline(Arc<Mutex<Wal<E>>>),
 }
 
-/// The way into a log. Cheap to clone. The thread ends, and the disk is let go, with the last clone.
+/// A cheaply cloneable handle to a log. Dropping the last one ends the thread and frees the disk.
 pub struct LogWriter<E> {
     queue: Queue<E>,
     failure: Arc<OnceLock<Error>>,
@@ -61,11 +61,11 @@ impl<E> fmt::Debug for LogWriter<E> {
 }
 
 impl<E: Send + Sync + 'static> LogWriter<E> {
-    /// Opens the log that is on a disk, or begins one with the values of `fresh`; gives what it holds. `encode` makes the bytes of
-    /// an entry, on the thread that writes.
+    /// Opens the log on `disk`, or creates one with `initial_slots`, and returns its contents.
+    /// `encode` serializes an entry and runs on the writer thread.
     ///
     /// # Errors
-    /// When what is there cannot be read, is damaged or of another version; then nothing is changed.
+    /// Fails without changing anything if the log is unreadable, corrupt or of another version.
     pub fn open(
         disk: Arc<dyn Disk>,
         layout: Layout,
@@ -88,10 +88,10 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
         Ok((Self { queue: Queue::Thread(outbox), failure }, recovered))
     }
 
-    /// Takes writes that are durable together or not at all; calls `done` then. Comes back as soon as they are queued.
+    /// Queues `writes` as one atomic batch. `done` is called once it is durable or has failed.
     ///
     /// # Cancel safety
-    /// What is cancelled before it was queued is never written, and `done` is dropped.
+    /// If cancelled before the batch is queued, nothing is written and `done` is dropped.
     pub async fn submit(&self, writes: Vec<Write<E>>, done: Done) {
         self.submit_with(None, writes, done).await;
     }
@@ -121,10 +121,10 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
         }
     }
 
-    /// Writes, and waits until it is durable. For threads that may wait.
+    /// Writes a batch and blocks the thread until it is durable.
     ///
     /// # Errors
-    /// When that failed, or anything before it.
+    /// Fails if this write or any earlier one failed.
     pub fn write(&self, writes: Vec<Write<E>>) -> Result<(), Error> {
         match &self.queue {
             Queue::Thread(outbox) => {
@@ -142,7 +142,7 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
         }
     }
 
-    /// Why nothing is written any more, if something failed.
+    /// Returns the error that stopped the writer, if any.
     #[must_use]
     pub fn failure(&self) -> Option<Error> {
         self.failure.get().cloned()
@@ -155,7 +155,7 @@ fn record_failure(failure: &OnceLock<Error>, result: &Result<(), Error>) {
     }
 }
 
-/// The thread: takes what waits, writes it, tells.
+/// The writer thread's loop: drains the queue, writes one frame and runs the callbacks.
 fn run<E>(mut wal: Wal<E>, mut inbox: mpsc::Receiver<WriteBatch<E>>, failure: &OnceLock<Error>) {
     let (mut writes, mut callbacks) = (Vec::new(), Vec::new());
     while let Some(first) = inbox.blocking_recv() {

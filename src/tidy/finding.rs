@@ -10,7 +10,7 @@ pub(super) struct Source {
     pub(super) text: String,
 }
 
-/// One broken rule: where, and what to do.
+/// A rule violation, with its location and a suggested fix.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Finding {
     pub(super) path: String,

@@ -198,7 +198,7 @@ pub(super) fn check_map(sources: &[Source]) -> Vec<Finding> {
     missing.chain(gone).map(finding).collect()
 }
 
-/// Gives the module path of a file: `src/a/b.rs` and `src/a/b/mod.rs` are `a::b`, the root is empty.
+/// Returns a file's module path: `a::b` for `src/a/b.rs` and `src/a/b/mod.rs`, empty for the root.
 pub(super) fn module_of(path: &str) -> Vec<&str> {
     let inner = path.trim_start_matches("src/").trim_end_matches(".rs");
     let mut parts: Vec<&str> = inner.split('/').collect();
@@ -214,7 +214,7 @@ fn top_module_of(module: &[&str]) -> Option<&'static str> {
     nested.or_else(|| module.first().and_then(|first| known(first)))
 }
 
-/// Gives the module that a path of this crate names, counted from the root; nothing for a path that begins elsewhere.
+/// Resolves a `crate`, `self` or `super` path from the crate root. Returns `None` for other paths.
 pub(super) fn resolve<'a>(home: &[&'a str], path: &PathUse<'a>) -> Option<Vec<&'a str>> {
     let mut at: Vec<&str> = home.to_vec();
     at.extend(std::iter::repeat_n("inline", path.inline_depth));

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use crate::command::Level;
 
-/// In each, the lines below `# Level N` came with that level, and those above the first such line with level 2.
+/// The golden files. Lines after `# Level N` belong to level N; lines before any marker to level 2.
 const FILES: &[&str] = &[
     "src/command/tests/golden.txt",
     "src/consensus/tests/golden.txt",

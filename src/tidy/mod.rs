@@ -23,14 +23,13 @@ const CATCH_ALL_NAMES: &[&str] = &["types", "util", "utils", "helpers", "common"
 /// Files that all modules would share, which leads to import cycles.
 const SHARED_FILES: &[&str] = &["src/error.rs", "src/config.rs", "src/error", "src/config"];
 
-/// Macros that leave something undone.
 const PLACEHOLDER_MACROS: &[&str] = &["todo", "unimplemented"];
 
-/// Words that users must not meet, and what to write instead.
+/// Words banned from user-facing text, with their replacements.
 const JARGON: &[(&str, &str)] =
     &[("door", "port"), ("floor", "layer"), ("storey", "layer"), ("lane", "peer stream")];
 
-/// What users read beside Markdown files: the settings, the help, the metrics' help and the page.
+/// User-facing files other than Markdown: settings, help texts, metrics and the page.
 const USER_TEXTS: &[&str] =
     &["config/", "deploy/", "src/cli/", "src/adapters/http/metrics.rs", "src/adapters/http/page/"];
 
@@ -49,7 +48,7 @@ const HEADERS: &[(&str, &[&str])] = &[
 const FILE_LINES_MAX: usize = 600;
 const FUNCTION_LINES_MAX: usize = 70;
 
-/// Where files are looked for; the rest of the tree is made by tools.
+/// The folders to scan. The rest of the tree is generated.
 const ROOTS: &[&str] = &[
     "src",
     "cluster-tests",
@@ -117,7 +116,7 @@ fn check_text(source: &Source, report: &mut impl FnMut(usize, String)) {
     }
 }
 
-/// Finds jargon in what users read. Released names are exempt: code in backticks, longer
+/// Finds jargon in user-facing text. Released names are exempt: code in backticks, longer
 /// identifiers such as `quorate_lane_up`, and members such as `status.lanes`.
 fn check_words(source: &Source, report: &mut impl FnMut(usize, String)) {
     let path = source.path.as_str();
@@ -166,7 +165,7 @@ fn check_sizes(source: &Source, tokens: &[Token<'_>], report: &mut impl FnMut(us
     }
 }
 
-/// Gives the line on which the function that begins at `start` ends.
+/// Returns the last line of the function that begins at token `start`.
 fn function_end(tokens: &[Token<'_>], start: usize) -> usize {
     let mut braces = 0_usize;
     let mut brackets = 0_usize;

@@ -2,7 +2,7 @@
 //!
 //! Comments and literals are skipped.
 
-/// A word or a sign of Rust, outside of comments and literals.
+/// An identifier or punctuation mark outside comments and literals.
 #[derive(Clone, Copy)]
 pub(super) struct Token<'a> {
     pub(super) text: &'a str,
@@ -34,7 +34,7 @@ pub(super) fn tokens(text: &str) -> Vec<Token<'_>> {
     tokens
 }
 
-/// Gives the length of the comment, string, character or lifetime mark that `rest` begins with.
+/// Returns the length of the comment, string, character or lifetime mark at the start of `rest`.
 fn literal_length(rest: &str) -> Option<usize> {
     let until = |start: usize, end: &str| {
         rest[start..].find(end).map_or(rest.len(), |at| start + at + end.len())
@@ -78,11 +78,11 @@ fn escaped_length(quoted: &str, end: char) -> usize {
     quoted.len()
 }
 
-/// One path as it is written, with the groups of a `use` taken apart.
+/// A path as written, with `use` groups expanded.
 pub(super) struct PathUse<'a> {
     pub(super) line: usize,
     pub(super) parts: Vec<&'a str>,
-    /// How many `mod name { … }` of this file it stands in.
+    /// The number of enclosing inline modules.
     pub(super) inline_depth: usize,
 }
 
@@ -114,7 +114,7 @@ pub(super) fn paths<'a>(tokens: &[Token<'a>]) -> Vec<PathUse<'a>> {
     uses
 }
 
-/// Reads one path or group from `index` on, reports each whole path, and gives the index behind it.
+/// Parses the path or group at `index`, reports each full path, and returns the next index.
 fn read_path<'a>(
     tokens: &[Token<'a>],
     mut index: usize,

@@ -11,19 +11,19 @@ thread_local! {
     static ORIGIN: Instant = Instant::now();
 }
 
-/// The last beat of `period` up to `now`.
+/// Returns the latest beat of `period` at or before `now`.
 fn last_beat(origin: Instant, now: Instant, period: Duration) -> Instant {
-    // A simulated clock may be behind the first beat. It then has beats of its own.
+    // A simulated clock may be behind `origin`. Its beats are then unaligned.
     let phase = now.saturating_duration_since(origin).as_nanos().checked_rem(period.as_nanos());
     now - Duration::from_nanos_u128(phase.unwrap_or(0))
 }
 
-/// Waits for the next beat of `period`: for that long at most.
+/// Sleeps until the next beat, which is at most `period` away.
 pub(crate) fn next(period: Duration) -> Sleep {
     sleep_until(last_beat(ORIGIN.with(|origin| *origin), Instant::now(), period) + period)
 }
 
-/// Ticks at once, and then at each beat of `period`.
+/// Returns an interval that ticks immediately and then on each beat of `period`.
 pub(crate) fn every(period: Duration) -> Interval {
     let mut ticks =
         interval_at(last_beat(ORIGIN.with(|origin| *origin), Instant::now(), period), period);

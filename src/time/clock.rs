@@ -10,30 +10,29 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::Timestamp;
 
-/// Both clocks are read within this time of each other, unless the process is held up again and again.
+/// Maximum gap between two clock readings that count as simultaneous.
 const READ_GAP_MAX: Duration = Duration::from_millis(1);
-/// How often that is tried.
+/// Attempts to stay within [`READ_GAP_MAX`] before any gap is accepted.
 const READ_ATTEMPTS_MAX: usize = 4;
 
-/// Tells the wall-clock time and the time that goes by. The real ones in production, those that follow the paused timers in a
-/// simulation.
+/// A wall clock and a monotonic clock, either real or simulated.
 #[derive(Clone)]
 pub struct Clock {
     wall: Arc<dyn Fn() -> Timestamp + Send + Sync>,
     steady: Arc<dyn Fn() -> Duration + Send + Sync>,
 }
 
-/// What both clocks of a machine said at one moment.
+/// A simultaneous reading of both clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
-    /// Unix time as the machine has it.
+    /// Unix time according to the wall clock.
     pub unix: Timestamp,
-    /// The steady clock; see [`Clock::elapsed`].
+    /// Monotonic time; see [`Clock::elapsed`].
     pub steady: Duration,
 }
 
 impl Clock {
-    /// The clocks of this machine.
+    /// Returns the system's clocks.
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "the one place where the wall clock is read")]
     pub fn system() -> Self {
@@ -45,34 +44,34 @@ impl Clock {
         Self::new(wall).with_steady(move || origin.elapsed())
     }
 
-    /// A clock that reads `start` now and advances with tokio's timers, paused or not.
+    /// Creates a clock that begins at `start` and advances with tokio's timers, paused or not.
     #[must_use]
     pub fn simulated(start: Timestamp) -> Self {
         let origin = tokio::time::Instant::now();
         Self::new(move || start.saturating_add(origin.elapsed()))
     }
 
-    /// A wall clock that reads whatever `read` gives: one that is off, or that jumps. Its steady clock advances with tokio's
-    /// timers.
+    /// Creates a clock whose wall time comes from `read`, e.g. to simulate skew or jumps. Its
+    /// monotonic time advances with tokio's timers.
     #[must_use]
     pub fn new(read: impl Fn() -> Timestamp + Send + Sync + 'static) -> Self {
         let origin = tokio::time::Instant::now();
         Self { wall: Arc::new(read), steady: Arc::new(move || origin.elapsed()) }
     }
 
-    /// The same with a steady clock that reads whatever `read` gives: that of a machine which sleeps.
+    /// Replaces the monotonic clock with `read`, e.g. to simulate a suspended machine.
     #[must_use]
     pub fn with_steady(self, read: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         Self { steady: Arc::new(read), ..self }
     }
 
-    /// Tells Unix time by the wall clock.
+    /// Returns the current Unix time from the wall clock.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         (self.wall)()
     }
 
-    /// Tells the time since some fixed moment, whatever happens to the wall clock. A suspend of the machine counts.
+    /// Returns the monotonic time since an arbitrary origin, including time spent suspended.
     #[must_use]
     pub fn elapsed(&self) -> Duration {
         (self.steady)()
@@ -82,6 +81,7 @@ impl Clock {
     #[must_use]
     pub fn read(&self) -> Reading {
         let mut steady = self.elapsed();
+        // Retry if the thread was preempted between the two readings.
         for _ in 1..READ_ATTEMPTS_MAX {
             let (unix, after) = (self.now(), self.elapsed());
             if after.saturating_sub(steady) <= READ_GAP_MAX {

@@ -13,16 +13,16 @@ use serde::{Deserialize, Serialize};
 
 pub use self::clock::{Clock, Reading};
 
-/// A moment as a library wants it that knows wall clocks alone; made by [`on_own_clock`].
+/// An instant for libraries that accept only a `SystemTime`. See [`monotonic_moment`].
 pub(crate) type Moment = SystemTime;
 
-/// Gives the moment `since` the beginning of a clock of our own, which cannot be set. It is no time of day.
+/// Converts a monotonic clock reading to a [`Moment`]. The result is not a real time of day.
 #[must_use]
 pub(crate) fn monotonic_moment(elapsed: Duration) -> Moment {
     UNIX_EPOCH + elapsed
 }
 
-/// Waits until a deadline, and for ever without one.
+/// Sleeps until `deadline`, or forever if it is `None`.
 pub(crate) async fn until(deadline: Option<tokio::time::Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
@@ -30,90 +30,91 @@ pub(crate) async fn until(deadline: Option<tokio::time::Instant>) {
     }
 }
 
-/// Milliseconds since the Unix epoch, or on a steady clock that began there.
+/// Milliseconds since the Unix epoch, on either the wall clock or a monotonic clock.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Timestamp(u64);
 
 impl Timestamp {
-    /// The earliest instant there is.
+    /// The earliest timestamp.
     pub const ZERO: Self = Self(0);
 
-    /// Makes a timestamp from milliseconds since the Unix epoch.
+    /// Creates a timestamp from milliseconds since the Unix epoch.
     #[must_use]
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis)
     }
 
-    /// Gives milliseconds since the Unix epoch.
+    /// Returns the milliseconds since the Unix epoch.
     #[must_use]
     pub const fn as_millis(self) -> u64 {
         self.0
     }
 
-    /// Gives the instant `duration` later, at most the last one there is.
+    /// Adds `duration`, saturating at the maximum timestamp.
     #[must_use]
     pub fn saturating_add(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
     }
 
-    /// Gives how long ago `earlier` was, zero if it is yet to come.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later than `self`.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// So far apart a wall clock and the Unix time that a state was told of may be before it is told again: more than two readings
-/// differ by when nothing has happened, less than a client notices.
+/// How far the state's Unix time may drift from the wall clock before it is corrected. Above the
+/// jitter between two readings, and below what a client notices.
 pub(crate) const DRIFT_TOLERANCE: Duration = Duration::from_millis(5);
 
-/// How far Unix time is ahead of a steady clock that counts milliseconds too; negative if it is behind.
+/// Unix time minus monotonic time, in milliseconds. May be negative.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct UnixOffset(i64);
 
 impl UnixOffset {
-    /// Makes it from milliseconds.
+    /// Creates an offset from milliseconds.
     #[must_use]
     pub const fn from_millis(millis: i64) -> Self {
         Self(millis)
     }
 
-    /// Gives it in milliseconds.
+    /// Returns the offset in milliseconds.
     #[must_use]
     pub const fn as_millis(self) -> i64 {
         self.0
     }
 
-    /// The difference between what both clocks say at one moment.
+    /// Returns the offset between simultaneous readings of both clocks.
     #[must_use]
     pub const fn between(unix: Timestamp, steady: Timestamp) -> Self {
         Self(unix.0.wrapping_sub(steady.0).cast_signed())
     }
 
-    /// Gives the Unix time at an instant of the steady clock.
+    /// Converts a monotonic timestamp to Unix time.
     #[must_use]
     pub const fn to_unix(self, steady: Timestamp) -> Timestamp {
         Timestamp(steady.0.saturating_add_signed(self.0))
     }
 
-    /// Gives what the steady clock says at an instant of Unix time, unless one of the clocks is set until then.
+    /// Converts Unix time to a monotonic timestamp, assuming that the offset stays the same.
     #[must_use]
     pub const fn to_steady(self, unix: Timestamp) -> Timestamp {
         Timestamp(unix.0.saturating_sub_signed(self.0))
     }
 
-    /// Gives by how much two of them differ.
+    /// Returns the absolute difference between two offsets.
     #[must_use]
     pub const fn distance(self, other: Self) -> Duration {
         Duration::from_millis(self.0.abs_diff(other.0))
     }
 }
 
-/// Reads and writes a [`Duration`] as text with its unit (`"300ms"`, `"2s"`), for `#[serde(with = "…")]`.
+/// Reads and writes a [`Duration`] as text with its unit (`"300ms"`, `"2s"`), for
+/// `#[serde(with = "…")]`.
 pub mod duration_text {
     use std::time::Duration;
 
@@ -122,7 +123,7 @@ pub mod duration_text {
     /// Writes the duration as text.
     ///
     /// # Errors
-    /// Those of the serializer.
+    /// Returns any error of the serializer.
     pub fn serialize<S: Serializer>(duration: &Duration, out: S) -> Result<S::Ok, S::Error> {
         out.collect_str(&humantime::format_duration(*duration))
     }
@@ -130,12 +131,12 @@ pub mod duration_text {
     /// Reads the duration from text.
     ///
     /// # Errors
-    /// When the text is no duration with a unit.
+    /// Fails if the text is not a duration with a unit.
     pub fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<Duration, D::Error> {
         parse(&String::deserialize(input)?).map_err(de::Error::custom)
     }
 
-    /// Reads a duration; the error says what is wrong with the text.
+    /// Parses a duration with a unit, such as `300ms`.
     pub(crate) fn parse(text: &str) -> Result<Duration, String> {
         humantime::parse_duration(text)
             .map_err(|e| format!("'{text}' is not a duration such as \"300ms\" or \"2s\": {e}"))

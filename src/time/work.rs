@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Measures the work of the thread that started it. Only that thread may read it.
+/// Measures the CPU time of the thread that started it. Must be read on that thread.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WorkTimer {
     started_at: Instant,
@@ -20,14 +20,14 @@ impl WorkTimer {
         Self { started_at: Instant::now(), cpu_at_start: processor_time() }
     }
 
-    /// The work so far. It is never more than the time that went by, so it stands still with a simulated clock.
+    /// Returns the CPU time used, capped at the elapsed time so that it stops with a paused clock.
     pub(crate) fn cpu_time(&self) -> Duration {
         let elapsed = self.started_at.elapsed();
         let used = self.cpu_at_start.zip(processor_time());
         used.map_or(elapsed, |(then, now)| now.saturating_sub(then).min(elapsed))
     }
 
-    /// Tells whether the work exceeds `limit`. It makes no system call before that much time has gone by.
+    /// Returns `true` if the CPU time exceeds `limit`. Makes no system call until `limit` elapses.
     pub(crate) fn exceeds(&self, limit: Duration) -> bool {
         self.started_at.elapsed() > limit && self.cpu_time() > limit
     }

@@ -24,7 +24,7 @@ use super::stream::{self, StreamHeader};
 use super::{Class, Config, Error, Inbound, Remote, Shared, hello};
 use crate::ids::NodeId;
 
-/// Handshakes under way, all together and by IP address.
+/// Number of handshakes in progress, in total and per IP address.
 #[derive(Debug, Default)]
 struct HandshakeCounts {
     total: usize,
@@ -34,7 +34,7 @@ struct HandshakeCounts {
 #[derive(Debug, Default)]
 pub(super) struct HandshakeGate(Mutex<HandshakeCounts>);
 
-/// A counted handshake; gives its place back when dropped.
+/// A permit for one handshake, released on drop.
 struct HandshakeSlot {
     gate: Arc<HandshakeGate>,
     ip: IpAddr,
@@ -67,11 +67,11 @@ impl Drop for HandshakeSlot {
     }
 }
 
-/// The connections that peers hold, oldest first.
+/// The incoming connections of each peer, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct InboundConnections(Mutex<BTreeMap<NodeId, (Remote, Vec<quinn::Connection>)>>);
 
-/// A connection's entry in [`Guests`]; taken out when dropped.
+/// A connection's entry in [`InboundConnections`], removed on drop.
 struct Registration {
     inbound: Arc<InboundConnections>,
     id: NodeId,
@@ -103,7 +103,7 @@ impl InboundConnections {
         Ok(Registration { inbound: Arc::clone(self), id, connection: connection.clone() })
     }
 
-    /// How many connections there are that have not ended.
+    /// Returns the number of open connections.
     pub(super) fn count(&self) -> usize {
         let peers = self.0.lock();
         peers
@@ -113,7 +113,7 @@ impl InboundConnections {
             .count()
     }
 
-    /// Who holds a connection, and from where the latest one comes.
+    /// Returns each connected peer with the source address of its newest connection.
     pub(super) fn callers(&self) -> Vec<(Remote, SocketAddr)> {
         let with_source = |(remote, connections): &(Remote, Vec<quinn::Connection>)| {
             let open = connections.last().filter(|it| it.close_reason().is_none())?;
@@ -122,7 +122,7 @@ impl InboundConnections {
         self.0.lock().values().filter_map(with_source).collect()
     }
 
-    /// Ends the connections of every peer; tells how many there were.
+    /// Closes all connections and returns their number.
     pub(super) fn close_all(&self) -> usize {
         let peers = self.0.lock();
         let connections = peers.values().flat_map(|(_, connections)| connections);
@@ -142,7 +142,7 @@ impl Drop for Registration {
     }
 }
 
-/// Takes in connections until the endpoint is closed.
+/// Accepts connections until the endpoint is closed.
 pub(super) async fn run(
     shared: Arc<Shared>,
     endpoint: quinn::Endpoint,
@@ -150,6 +150,7 @@ pub(super) async fn run(
 ) {
     let gate = Arc::new(HandshakeGate::default());
     while let Some(incoming) = endpoint.accept().await {
+        // A stateless retry proves the source address before a handshake slot is spent on it.
         if !incoming.remote_address_validated() {
             if let Err(error) = incoming.retry() {
                 error.into_incoming().ignore();
@@ -160,7 +161,7 @@ pub(super) async fn run(
         match gate.try_acquire(address.ip(), &shared.config) {
             Some(slot) => {
                 tokio::spawn(handle_connection(Arc::clone(&shared), incoming, slot, inbox.clone()));
-                // One handshake for each turn of the runtime, so that a heartbeat waits for no more.
+                // Start one handshake per scheduler turn, so a burst cannot delay heartbeats.
                 tokio::task::yield_now().await;
             }
             None => incoming.refuse(),
@@ -168,7 +169,7 @@ pub(super) async fn run(
     }
 }
 
-/// One connection from its first packet to its end.
+/// Drives an incoming connection from its handshake until it closes.
 async fn handle_connection(
     shared: Arc<Shared>,
     incoming: quinn::Incoming,
@@ -186,21 +187,21 @@ async fn handle_connection(
     }
     tokio::select! {
         () = serve(&shared, connection, &remote, &inbox) => {}
-        // Later versions judge the terms themselves.
+        // Newer peers check the capabilities themselves.
         Some(reason) = wait_until_outdated(&shared, &remote), if version < hello::CAPABILITIES_SINCE => {
             connection.close(REFUSED, close::truncate(&reason));
         }
     }
 }
 
-/// Waits until the feature level has risen above a node of release 0.2.0; gives what to tell it.
+/// Waits until the feature level is too high for a 0.2.0 peer, and returns the refusal reason.
 async fn wait_until_outdated(shared: &Shared, remote: &Remote) -> Option<String> {
     let mut caps = shared.capabilities.subscribe();
     let caps = caps.wait_for(|caps| hello::outdated(&remote.name, caps).is_some()).await.ok()?;
     hello::outdated(&remote.name, &caps)
 }
 
-/// TLS and the hello. None when the peer does not come in; the reason was told to it and to the log.
+/// Performs the TLS handshake and the hello. On failure, logs the reason and returns `None`.
 async fn admit(
     shared: &Shared,
     incoming: quinn::Incoming,
@@ -256,7 +257,7 @@ async fn receive_hello(
     Ok((registration, remote, version))
 }
 
-/// Hands over the streams and the datagrams of one connection until it ends.
+/// Dispatches a connection's streams and datagrams until it closes.
 async fn serve(
     shared: &Arc<Shared>,
     connection: &quinn::Connection,
@@ -300,7 +301,6 @@ async fn serve(
     }
 }
 
-/// What it takes to hand over one stream.
 struct StreamAcceptor {
     shared: Arc<Shared>,
     connection: quinn::Connection,
@@ -309,7 +309,7 @@ struct StreamAcceptor {
 }
 
 impl StreamAcceptor {
-    /// Reads the purpose of a stream and hands it over. Streams are as many as the connection allows, so are these.
+    /// Reads a stream's header and queues the stream. `streams_max` bounds these tasks.
     async fn run(self, stream: quinn::SendStream, recv: quinn::RecvStream) {
         let limit = self.shared.config.handshake_timeout;
         let address = self.connection.remote_address();
@@ -336,7 +336,7 @@ impl StreamAcceptor {
             sender,
             receiver,
         };
-        // No task takes streams any more: dropping this one tells the peer.
+        // If the receiver is gone, dropping the stream notifies the peer.
         let _stopped = self.inbox.send(inbound).await;
     }
 }

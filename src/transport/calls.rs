@@ -1,11 +1,11 @@
-//! Requests and their answers over one stream per peer and purpose.
+//! Request/reply calls, multiplexed over one stream per peer and purpose.
 //!
 //! ```text
 //! request:  number u64 | bytes                    answer:  number u64 | 0 given, 1 declined: u8 | bytes
 //! ```
 //!
-//! Numbers the requests, and tracks their callers. Invariant: a number is used once per stream, and
-//! the table ends with its stream, so an answer never reaches the wrong caller.
+//! A request number is used once per stream, and the table of pending calls is dropped with its
+//! stream, so a reply never reaches the wrong caller.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -24,28 +24,27 @@ use super::frame::{FrameReceiver, FrameSender};
 use super::stream::StreamHeader;
 use super::{Error, Inbound, Peer, Purpose, Remote, Shared};
 
-/// The most bytes that a call adds to what it carries.
+/// Maximum framing overhead of a call, in bytes.
 pub(super) const HEADER_LEN: usize = 9;
 const STATUS_OK: u8 = 0;
 const STATUS_DECLINED: u8 = 1;
-/// The most requests or answers written at once.
+/// Maximum number of requests or replies per write.
 const BATCH_MAX: usize = 256;
 
 type Key = (Peer, Purpose);
 
-/// The calling ends of this node.
+/// This node's outgoing call streams, by peer and purpose.
 #[derive(Debug, Default)]
 pub(super) struct Callers(Mutex<BTreeMap<Key, Arc<Caller>>>);
 
 #[cfg(test)]
 impl Callers {
-    /// Tells how many calls wait for an answer.
     pub(super) fn pending_count(&self) -> usize {
         self.0.lock().values().map(|caller| caller.state.lock().pending.len()).sum()
     }
 }
 
-/// The calling end of one stream.
+/// The client side of one call stream.
 #[derive(Debug)]
 struct Caller {
     outbox: mpsc::Sender<u64>,
@@ -58,18 +57,18 @@ struct Caller {
 struct State {
     next_number: u64,
     pending: BTreeMap<u64, PendingCall>,
-    /// Why the stream is over, once it is. Invariant: then `waiting` is empty and stays so.
+    /// Set when the stream fails. From then on, `pending` stays empty.
     error: Option<Error>,
 }
 
 #[derive(Debug)]
 struct PendingCall {
-    /// None once it is written.
+    /// `None` once the writer has taken the request.
     request: Option<Bytes>,
     reply_tx: oneshot::Sender<Result<Bytes, Error>>,
 }
 
-/// Calls `peer` and waits for its answer until `deadline` has passed.
+/// Calls `peer` and waits up to `deadline` for the reply.
 pub(super) async fn call(
     shared: &Arc<Shared>,
     peer: &Peer,
@@ -84,6 +83,7 @@ pub(super) async fn call(
     }
     let caller = caller(shared, (*peer, purpose));
     let max_permits = permits(shared.config.outbox_max.as_u64());
+    // Cap the size, or a request larger than the outbox would never get its permits.
     let size = permits(request.len() as u64).min(max_permits);
     let mut is_sent = false;
     let reply = async {
@@ -91,7 +91,7 @@ pub(super) async fn call(
         let _bytes = caller.byte_permits.acquire_many(size).await;
         let (number, reply) = caller.register(request)?;
         let _slot = CallSlot { caller: &caller, number, is_sent: &mut is_sent };
-        // The outbox is over only when `over` is set, which has answered already.
+        // Sending fails only if the stream has ended, and then `fail_all` delivers the error.
         let _queued = caller.outbox.send(number).await;
         reply.await.unwrap_or_else(|_| Err(Error::closed("the caller's stream ended")))
     };
@@ -105,7 +105,7 @@ fn permits(bytes: u64) -> u32 {
     u32::try_from(bytes.min(1 << 30)).unwrap_or(1 << 30)
 }
 
-/// A caller's place in the table; given up when dropped, so that a late answer finds no caller.
+/// A call's entry in the pending table. Removed on drop, so a late reply is discarded.
 struct CallSlot<'a> {
     caller: &'a Caller,
     number: u64,
@@ -119,7 +119,7 @@ impl Drop for CallSlot<'_> {
     }
 }
 
-/// Gives the calling end of a stream, and starts one where there is none that lives.
+/// Returns the caller for `key`, spawning its stream task if there is none.
 fn caller(shared: &Arc<Shared>, key: Key) -> Arc<Caller> {
     let mut callers = shared.callers.0.lock();
     if let Some(caller) = callers.get(&key) {
@@ -140,7 +140,7 @@ fn caller(shared: &Arc<Shared>, key: Key) -> Arc<Caller> {
     caller
 }
 
-/// Keeps one stream until it ends, then tells all who wait.
+/// Drives a call stream until it ends, then fails all pending calls.
 async fn run(shared: Arc<Shared>, key: Key, caller: Arc<Caller>, inbox: mpsc::Receiver<u64>) {
     let header = StreamHeader { purpose: key.1, is_calls: true };
     let error = match shared.open(&key.0, header).await {
@@ -151,7 +151,7 @@ async fn run(shared: Arc<Shared>, key: Key, caller: Arc<Caller>, inbox: mpsc::Re
         },
         Err(error) => error,
     };
-    // First out of the table, so that who comes now starts afresh; then tell who came before.
+    // Unregister first, so that new calls and retries start a fresh stream.
     shared.callers.0.lock().remove(&key);
     caller.fail_all(error);
 }
@@ -172,7 +172,7 @@ impl Caller {
         Ok((number, reply))
     }
 
-    /// Takes the request out for writing; none when its caller has gone.
+    /// Takes a request and frames it. Returns `None` if the call was cancelled.
     fn take_request(&self, number: u64) -> Option<Bytes> {
         let mut state = self.state.lock();
         let request = state.pending.get_mut(&number)?.request.take()?;
@@ -185,7 +185,7 @@ impl Caller {
 
     fn answer(&self, number: u64, reply: Result<Bytes, Error>) {
         if let Some(pending) = self.state.lock().pending.remove(&number) {
-            // The caller may have gone this very moment.
+            // The call may have just been cancelled.
             let _cancelled = pending.reply_tx.send(reply);
         }
     }
@@ -197,13 +197,13 @@ impl Caller {
         drop(state);
         for pending in pending.into_values() {
             let error = if pending.request.is_some() { unsent(&error) } else { error.clone() };
-            // The caller may have gone this very moment.
+            // The call may have just been cancelled.
             let _cancelled = pending.reply_tx.send(Err(error));
         }
     }
 }
 
-/// Says the same of a request that was never written.
+/// Converts a stream error into the error for a request that was never written.
 fn unsent(error: &Error) -> Error {
     match error {
         Error::Closed { .. } | Error::NoAnswer | Error::Malformed { .. } => {
@@ -218,7 +218,7 @@ fn unsent(error: &Error) -> Error {
     }
 }
 
-/// Writes requests, all that are there in one go.
+/// Writes queued requests in batches until the stream fails.
 async fn write(caller: &Caller, mut inbox: mpsc::Receiver<u64>, mut sender: FrameSender) -> Error {
     let mut numbers = Vec::new();
     let mut frames = Vec::new();
@@ -249,14 +249,14 @@ async fn read(caller: &Caller, mut receiver: FrameReceiver) -> Error {
     }
 }
 
-/// Answers the calls that come in on a stream, at most `concurrency_max` at once, until the stream ends.
+/// Serves the calls on a stream, at most `concurrency_max` at a time, until the stream ends.
 ///
-/// A handler that returns nothing, returns more than the frame limit or panics, declines: its caller gets [`Error::NoAnswer`]. When the stream ends, the
-/// handlers that still run are cancelled. Above `concurrency_max` the stream is not read, which in the end holds up the
-/// callers.
+/// If a handler returns `None`, exceeds the frame limit or panics, its caller gets
+/// [`Error::NoAnswer`]. Running handlers are cancelled if the stream fails. At `concurrency_max`
+/// the stream is no longer read, which applies backpressure to the callers.
 ///
 /// # Errors
-/// Why the stream ended, unless the peer ended it cleanly.
+/// Returns the stream's error, unless the peer finished the stream cleanly.
 pub async fn serve_calls<H, F>(
     inbound: Inbound,
     concurrency_max: usize,
@@ -304,13 +304,13 @@ where
     Ok(())
 }
 
-/// Runs one handler and makes its answer's frame.
+/// Runs a handler and builds its reply frame.
 async fn run_handler(
     number: u64,
     limit: usize,
     handler: impl Future<Output = Option<Bytes>>,
 ) -> Bytes {
-    // A panic declines; its message went to the panic hook.
+    // A panic counts as declining. The panic hook has already reported it.
     let reply = AssertUnwindSafe(handler).catch_unwind().await.unwrap_or(None);
     let reply = reply.filter(|bytes| bytes.len() <= limit);
     let status = reply.as_ref().map_or(STATUS_DECLINED, |_| STATUS_OK);

@@ -1,37 +1,35 @@
-//! The terms on which a node accepts links: its feature levels, and the settings that must equal
-//! its peers'.
+//! A node's capabilities: its feature levels, and the settings that must match its peers'.
 //!
-//! Compares two nodes' terms; `consensus` sets them. Invariant: a refusal names the values of both
-//! sides.
+//! `consensus` sets them. A refusal always names the values of both sides.
 
 use serde::{Deserialize, Serialize};
 
-/// The feature level of a node that speaks a protocol without terms, and the release that does so.
+/// Feature level and release assumed for a peer whose protocol predates capabilities.
 const LEGACY_PEER: (u16, &str) = (2, "0.2.0");
 
-/// What a node tells about itself on each link.
+/// The versions and settings that a node announces on each link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Capabilities {
-    /// The version of its program.
+    /// The node's quorate version.
     pub(crate) release: String,
-    /// The highest feature level that it supports.
+    /// The highest feature level that the node supports.
     pub(crate) supported: u16,
-    /// The feature level of its state.
+    /// The feature level of the node's state.
     pub(crate) level: u16,
-    /// The settings that its cluster began with, as release 0.2.0 compares them.
+    /// The cluster's initial settings, in the form that release 0.2.0 compares.
     pub(crate) settings: Vec<(String, String)>,
-    /// False while it is in no cluster, and can still take the settings of one.
+    /// `false` while the node is in no cluster and can still adopt a cluster's settings.
     pub(crate) is_settled: bool,
 }
 
 impl Capabilities {
-    /// The terms of a node that has nothing but fixed settings, as each node of release 0.2.0.
+    /// Returns the capabilities of a node with only fixed settings, as in release 0.2.0.
     pub(crate) fn fixed(settings: Vec<(String, String)>) -> Self {
         let (level, release) = LEGACY_PEER;
         Self { release: release.to_owned(), supported: level, level, settings, is_settled: true }
     }
 
-    /// Says why the node `name` with these terms is too old for a cluster at `level`, if it is.
+    /// Returns a refusal reason if this node, called `name`, does not support `other`'s level.
     pub(super) fn too_old(&self, name: &str, other: &Self) -> Option<String> {
         (self.supported < other.level).then(|| {
             format!(
@@ -41,10 +39,10 @@ impl Capabilities {
         })
     }
 
-    /// Says why a node that dials cannot work with the dialled one. Each comes with its name.
+    /// Returns the reason why two nodes are incompatible, if any. Each is paired with its name.
     pub(super) fn conflict(dialling: (&str, &Self), dialled: (&str, &Self)) -> Option<String> {
         let ((local_name, local), (other_name, other)) = (dialling, dialled);
-        // Above that level the log has the settings.
+        // At higher levels the settings are replicated through the log.
         let must_be_equal =
             local.is_settled && other.is_settled && local.level.min(other.level) <= LEGACY_PEER.0;
         local

@@ -1,5 +1,4 @@
-//! The codes with which connections and streams end, and what they and QUIC's own errors mean to
-//! the caller.
+//! Close codes for connections and streams, and the conversion of QUIC errors to [`Error`].
 //!
 //! Invariant: text from an unauthenticated peer is shortened and escaped before it is logged.
 
@@ -9,35 +8,35 @@ use quinn::{ConnectionError, ReadError, VarInt, WriteError};
 
 use super::Error;
 
-/// A clean goodbye: the node is leaving or stopping.
+/// A clean shutdown: the node is leaving or stopping.
 pub(super) const GOODBYE: VarInt = VarInt::from_u32(0);
-/// The hello was judged and found wanting; the reason says why.
+/// The peer was refused. The close reason explains why.
 pub(super) const REFUSED: VarInt = VarInt::from_u32(1);
-/// The peer sent what no node sends.
+/// The peer violated the protocol.
 pub(super) const MALFORMED: VarInt = VarInt::from_u32(2);
 /// The peer has newer connections than this one.
 pub(super) const SUPERSEDED: VarInt = VarInt::from_u32(3);
 /// A stream was dropped before its end.
 pub(super) const ABANDONED: VarInt = VarInt::from_u32(4);
 
-/// The one that closes it had stood still for so long that the other one has most likely given it up.
+/// The closing node was stalled for so long that its peer has probably timed out.
 pub(super) const STALLED: VarInt = VarInt::from_u32(5);
-/// The one that closes it has had no answer for too long.
+/// The closing node has received no response for too long.
 pub(super) const SILENT: VarInt = VarInt::from_u32(6);
 
-/// Why a node that runs cannot be reached for the moment.
+/// The error reason for a live node that is at its handshake limit.
 pub(crate) const BUSY: &str = "it has too many handshakes under way";
 
-/// The most bytes of a peer's words that are passed on.
+/// Maximum length of a close reason, in bytes.
 const REASON_MAX: usize = 500;
 
-/// Shortens and escapes words that came over the wire.
+/// Truncates and escapes text received from a peer.
 pub(super) fn sanitize(bytes: &[u8]) -> String {
     let truncated = bytes.get(..REASON_MAX).unwrap_or(bytes);
     escape_controls(&String::from_utf8_lossy(truncated))
 }
 
-/// Escapes what could break a log line or steer a terminal.
+/// Escapes control characters, which could break a log line or control a terminal.
 fn escape_controls(raw: &str) -> String {
     let mut text = String::with_capacity(raw.len());
     for c in raw.chars() {
@@ -55,12 +54,12 @@ pub(super) fn truncate(reason: &str) -> &[u8] {
     reason.as_bytes().get(..end).unwrap_or_default()
 }
 
-/// Tells whether a QUIC error code is an alert of the TLS handshake.
+/// Returns `true` if a QUIC error code is an alert of the TLS handshake.
 fn is_alert(code: quinn::TransportErrorCode) -> bool {
     (0x100..0x200).contains(&u64::from(code))
 }
 
-/// Takes our verifier's own words (`verify.rs`, `Verdict`) out of the engine's wrapping.
+/// Extracts the message of a `verify::Verdict` from the `Debug` text that rustls wraps it in.
 fn extract_verdict(reason: &str) -> String {
     let Some((_, message)) = reason.split_once("Verdict(\"") else {
         return reason.to_owned();
@@ -68,7 +67,7 @@ fn extract_verdict(reason: &str) -> String {
     message.strip_suffix("\")))").unwrap_or(message).replace("\\\"", "\"").replace("\\\\", "\\")
 }
 
-/// Reads why the connection to `address` ended.
+/// Converts the error that ended the connection to `address`.
 pub(super) fn connection_error(error: &ConnectionError, address: SocketAddr) -> Error {
     match error {
         ConnectionError::ApplicationClosed(close) if close.error_code == REFUSED => {
@@ -114,7 +113,7 @@ pub(super) fn connection_error(error: &ConnectionError, address: SocketAddr) -> 
     }
 }
 
-/// Reads why a dial failed: as [`of_connection`], but what was never up cannot have closed.
+/// Like [`connection_error`], but reports a connection that never came up as unreachable.
 pub(super) fn dial_error(error: &ConnectionError, address: SocketAddr) -> Error {
     let error = connection_error(error, address);
     if let Error::Closed { reason } = error {
@@ -123,7 +122,6 @@ pub(super) fn dial_error(error: &ConnectionError, address: SocketAddr) -> Error 
     error
 }
 
-/// Reads why no more can be read from a stream.
 pub(super) fn read_error(error: &ReadError, address: SocketAddr) -> Error {
     match error {
         ReadError::ConnectionLost(e) => connection_error(e, address),
@@ -134,7 +132,6 @@ pub(super) fn read_error(error: &ReadError, address: SocketAddr) -> Error {
     }
 }
 
-/// Reads why no more can be written to a stream.
 pub(super) fn write_error(error: &WriteError, address: SocketAddr) -> Error {
     match error {
         WriteError::ConnectionLost(e) => connection_error(e, address),

@@ -1,7 +1,6 @@
 //! The settings and limits of the transport: the `[transport]` table and its defaults.
 //!
 //! Settings that must be equal on all nodes are in [`Identity::settings`](super::Identity).
-//! Invariant: this module enforces every limit here.
 
 use std::time::Duration;
 
@@ -14,59 +13,62 @@ use super::{Class, Error};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// How often a node probes the two peers that it watches; other idle links wait up to 20 times as long. Default 500 ms.
-    /// Raised: less idle traffic, and a death is noticed later. It must stay below `idle_timeout`.
+    /// Interval between probes of the two peers that a node monitors. Other idle links wait up to
+    /// 20 times as long. Default 500 ms; must be below `idle_timeout`. A higher value reduces idle
+    /// traffic but detects failures later.
     #[serde(with = "crate::time::duration_text")]
     pub keep_alive: Duration,
-    /// After how long without an answer a connection counts as dead. Default 1.5 s. Raised: a silently dead peer is
-    /// noticed later. Lowered: a stalled peer (a long pause of its process) is cut off and must be dialled again.
+    /// Time without a response after which a connection is considered dead. Default 1.5 s. A higher
+    /// value detects dead peers later. A lower value disconnects peers that are only paused.
     #[serde(with = "crate::time::duration_text")]
     pub idle_timeout: Duration,
-    /// How long a connection may take until its hello is answered, and a stream until it has named its purpose.
-    /// Default 3 s. Raised: half-open attempts hold memory longer. Lowered: a slow peer cannot join.
+    /// Timeout for a connection's handshake and hello, and for a stream's header. Default 3 s. A
+    /// higher value keeps half-open attempts in memory longer. A lower value locks out slow peers.
     #[serde(with = "crate::time::duration_text")]
     pub handshake_timeout: Duration,
-    /// How many incoming handshakes may be under way at once. Default 256. Raised: a flood costs more memory and
-    /// processor time. Lowered: a large fleet that starts at once needs more attempts. A node that joins dials a sixteenth of
-    /// this many peers at once.
+    /// Maximum number of concurrent incoming handshakes. Default 256. A higher value lets a flood
+    /// use more memory and CPU. With a lower value, a large fleet starting at once needs more
+    /// retries. A joining node dials a sixteenth of this number of peers at a time.
     pub handshakes_max: usize,
-    /// How many of them may come from one IP address. Default 64. Raised: one host can take more of `handshakes_max`.
-    /// Lowered: many processes on one host that start at once need more attempts.
+    /// Maximum number of concurrent handshakes from one IP address. Default 64. A higher value lets
+    /// one host take more of `handshakes_max`. With a lower value, many processes starting at once
+    /// on one host need more retries.
     pub handshakes_per_ip_max: usize,
-    /// How many incoming connections one node may hold. Default 2: the one it uses and the one it has just replaced.
-    /// The oldest is closed when there are more. Raised: only costs memory. Lowered to 1: a peer that dials again
-    /// loses what was still in flight on the connection before.
+    /// Maximum number of incoming connections per node, above which the oldest is closed. Default
+    /// 2: the current connection and the one it replaced. A higher value only costs memory. With 1,
+    /// a peer that redials loses the data in flight on its previous connection.
     pub connections_per_node_max: usize,
-    /// How many different nodes may be connected to this one at once. Default 1024. Raised: more memory. Lowered:
-    /// nodes beyond it are refused with this number.
+    /// Maximum number of connected nodes. Default 1024. Further nodes are refused with an error
+    /// that states the limit. A higher value allows more memory use.
     pub nodes_max: usize,
-    /// How many streams a peer may hold open on one connection. Default 64. Raised: more memory a peer can claim.
-    /// Lowered: below about 16, a peer waits for a stream that never becomes free.
+    /// Maximum number of streams a peer may have open per connection. Default 64. A higher value
+    /// lets a peer use more memory. Below about 16, a peer would wait forever for a free stream.
     pub streams_max: u32,
-    /// How much unread data one stream may hold here. Default 256 KiB. Raised: more throughput over long distances
-    /// and more delay for small messages beside large ones. Lowered: the reverse. Source: measured, a fan-in of
-    /// saturating senders keeps its delay low only while peers × window stays near `socket_buffer`.
+    /// Receive window of one stream. Default 256 KiB. A higher value improves long-distance
+    /// throughput but delays small messages behind large ones. In measurements, a fan-in of
+    /// saturating senders kept a low delay only while peers × window stayed near `socket_buffer`.
     pub stream_window: ByteSize,
-    /// How much unread data all streams of one connection may hold here. Default 16 MiB = `streams_max` × 256 KiB, so that
-    /// an unread stream cannot hold up the others. Raised: a peer can claim more memory. Lowered: it can.
+    /// Receive window shared by a connection's streams. Default 16 MiB = `streams_max` × 256 KiB. A
+    /// higher value lets a peer use more memory. With a lower one, unread streams can block others.
     pub connection_window: ByteSize,
-    /// How much sent and not yet acknowledged data one connection may hold. Default 8 MiB. Raised: more memory per
-    /// peer. Lowered: less throughput over long distances.
+    /// Maximum unacknowledged data per connection. Default 8 MiB. A higher value uses more memory
+    /// per peer. A lower value reduces long-distance throughput.
     pub send_window: ByteSize,
-    /// How many bytes of datagrams one connection may hold that are not sent yet, and that were received and not taken in yet.
-    /// Default 256 KiB, at least 16 KiB. When there are more, the oldest are dropped. Raised: a burst of unreliable messages
-    /// survives, and what is sent over a slow link is older. Lowered: the reverse.
+    /// Size of a connection's send and receive buffers for datagrams, which drop the oldest when
+    /// full. Default 256 KiB, at least 16 KiB. A higher value absorbs larger bursts but delivers
+    /// staler data over a slow link.
     pub datagram_buffer: ByteSize,
-    /// The size asked of the kernel for each of the socket's two buffers. Default 1 MiB. Raised: fewer lost packets in
-    /// a burst, more delay under a standing load. Lowered: the reverse. A clamped size is logged once.
+    /// Requested size of the socket's kernel send and receive buffers. Default 1 MiB. A higher
+    /// value loses fewer packets in a burst but adds delay under sustained load. A warning is
+    /// logged once if the kernel clamps the size.
     pub socket_buffer: ByteSize,
-    /// How many calls to one peer and class may be under way. Default 4096. Raised: more memory. Lowered: calls wait
-    /// for others to return.
+    /// Maximum number of calls in flight per peer and class. Default 4096. Further calls wait. A
+    /// higher value allows more memory use.
     pub calls_max: usize,
-    /// How many bytes the requests of those calls may have. Default 32 MiB. Raised: a slow peer holds more memory
-    /// here. Lowered: calls wait for others to return.
+    /// Maximum total size of the requests in flight per peer and class. Default 32 MiB. Further
+    /// calls wait. A higher value lets a slow peer tie up more memory.
     pub outbox_max: ByteSize,
-    /// The largest frame of each class. A peer that sends a larger one loses the stream, before anything is allocated.
+    /// Frame size limits by class. An oversized frame ends its stream before any allocation.
     pub frame_max: FrameMax,
 }
 
@@ -94,10 +96,10 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Checks the values and their relations.
+    /// Validates the settings, individually and against each other.
     ///
     /// # Errors
-    /// [`Error::Fatal`] names the keys and the numbers.
+    /// Returns [`Error::Fatal`] with the offending keys and values.
     pub fn check(&self) -> Result<(), Error> {
         if self.keep_alive >= self.idle_timeout {
             return Err(Error::fatal(format!(
@@ -134,24 +136,25 @@ impl Config {
     }
 }
 
-/// The largest frame of each class, not counting its length prefix. Raised: a peer can claim more memory per stream.
-/// Lowered: what does not fit is refused with both numbers.
+/// Maximum frame size of each class, excluding the length prefix. A higher limit lets a peer use
+/// more memory per stream. An oversized frame is rejected with its size and the limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct FrameMax {
-    /// Gossip messages. Default 128 KiB; the gossip itself never makes one above 64 KiB.
+    /// Gossip messages. Default 128 KiB; gossip never produces a message above 64 KiB.
     pub gossip: ByteSize,
     /// Votes, read indices, bootstrap and other small calls. Default 1 MiB.
     pub control: ByteSize,
-    /// Log entries for voters. Default 32 MiB; must hold the largest value and some more.
+    /// Log entries for voters. Default 32 MiB; must fit the largest value plus overhead.
     pub append: ByteSize,
-    /// Pieces of a snapshot. Default 32 MiB. A piece is about 1 MiB unless one element alone is larger.
+    /// Snapshot chunks. Default 32 MiB. A chunk is about 1 MiB unless a single element is larger.
     pub snapshot: ByteSize,
-    /// Commands handed to the leader, and their replies. Default 32 MiB; must hold the largest value and some more.
+    /// Forwarded commands and replies. Default 32 MiB; must fit the largest value plus overhead.
     pub forward: ByteSize,
-    /// Published messages. Default 32 MiB; must hold the largest message and some more.
+    /// Published messages. Default 32 MiB; must fit the largest message plus overhead.
     pub publish: ByteSize,
-    /// Entries and pieces of a snapshot for observers. Default 32 MiB; must hold the largest value and some more.
+    /// Entries and snapshot chunks for observers. Default 32 MiB; must fit the largest value plus
+    /// overhead.
     pub follow: ByteSize,
 }
 
@@ -170,7 +173,7 @@ impl Default for FrameMax {
 }
 
 impl FrameMax {
-    /// Gives the limit of `class` in bytes; never above 1 GiB, so that it fits the length prefix.
+    /// Returns the limit for `class` in bytes, capped at 1 GiB to fit the length prefix.
     #[must_use]
     pub fn of(&self, class: Class) -> usize {
         let limit = self.configured(class).as_u64().min(ByteSize::gib(1).as_u64());
@@ -186,7 +189,7 @@ impl FrameMax {
             Class::Forward => self.forward,
             Class::Publish => self.publish,
             Class::Follow => self.follow,
-            // Its frames have a fixed size, well below this.
+            // Tunnel frames have a fixed size well below this limit.
             Class::Tunnel => ByteSize::kib(32),
         }
     }

@@ -1,7 +1,6 @@
-//! What proves that a node belongs to the cluster: a shared secret, or certificate files.
+//! Credentials that prove cluster membership: a shared secret or certificate files.
 //!
-//! Defines a secret's text form and minimum length. `tls` makes the certificates. Invariant: a
-//! secret never appears in `Debug`, an error or a log line.
+//! A secret never appears in `Debug` output, an error or a log line.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -9,30 +8,30 @@ use std::path::{Path, PathBuf};
 use super::Error;
 use crate::codec;
 
-/// What this node shows to others and demands of them.
+/// The credentials with which nodes authenticate each other.
 #[derive(Clone, Debug)]
 pub enum Credentials {
     /// Certificates are derived from a secret that all nodes share.
     Secret {
-        /// Signs what this node shows, and is accepted.
+        /// The secret that signs this node's certificate. Peers that use it are accepted.
         current: Secret,
-        /// Is accepted too. To change the secret of a running cluster: give every node the new one here, then swap
-        /// the two on every node, then take the old one away.
+        /// A second accepted secret. To rotate the secret of a running cluster, set the new secret
+        /// here on every node, then swap the two on every node, then remove the old one.
         previous: Option<Secret>,
     },
-    /// Certificates come from files. The certificate must be valid for `<cluster>.quorate.internal`, for clients
-    /// and for servers.
+    /// Certificates come from files. The certificate must be valid for
+    /// `<cluster>.quorate.internal`, for clients and for servers.
     Pem {
         /// The certificate chain of this node, leaf first.
         certificate: PathBuf,
-        /// Its private key.
+        /// The certificate's private key.
         key: PathBuf,
         /// The authorities whose certificates are accepted.
         authorities: PathBuf,
     },
 }
 
-/// At least 32 bytes that all nodes of a cluster share and no outsider knows.
+/// A secret of at least 32 bytes, shared by all nodes of a cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret {
     bytes: Vec<u8>,
@@ -41,22 +40,22 @@ pub struct Secret {
 }
 
 impl Secret {
-    /// The fewest bytes a secret may have. A node shows a certificate signed with it to anyone who asks, so that a
-    /// weak one could be guessed without talking to the cluster again.
+    /// Minimum length in bytes. Anyone can obtain a certificate signed with the secret, so a weak
+    /// secret could be guessed offline.
     pub const LENGTH_MIN: usize = 32;
-    /// The most bytes a secret may have.
+    /// Maximum length in bytes.
     pub const LENGTH_MAX: usize = 1_024;
 
-    /// Makes a secret from 32 random bytes.
+    /// Creates a secret from 32 random bytes.
     #[must_use]
     pub fn generate(random: [u8; 32]) -> Self {
         Self { bytes: random.to_vec(), second: None }
     }
 
-    /// Makes a secret from bytes.
+    /// Creates a secret from bytes.
     ///
     /// # Errors
-    /// When there are too few or too many.
+    /// Fails if `bytes` is too short or too long.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         if bytes.len() < Self::LENGTH_MIN {
             return Err(Error::fatal(format!(
@@ -75,10 +74,10 @@ impl Secret {
         Ok(Self { bytes: bytes.to_vec(), second: None })
     }
 
-    /// Reads the text form: hexadecimal digits, two for each byte. Blanks and a pair of quotes around them are ignored.
+    /// Parses a secret from hexadecimal text, ignoring surrounding whitespace and quotes.
     ///
     /// # Errors
-    /// When the text is not hexadecimal, or the secret is too short or too long.
+    /// Fails if the text is not hexadecimal, or the secret is too short or too long.
     pub fn from_text(text: &str) -> Result<Self, Error> {
         let text = text.trim();
         let quoted = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
@@ -100,7 +99,7 @@ impl Secret {
         Self::from_bytes(&bytes.ok_or_else(not_hex)?)
     }
 
-    /// Returns this secret with another one that is accepted too.
+    /// Adds a second accepted secret.
     pub(crate) fn with_second(self, second: Self) -> Self {
         Self { second: Some(Box::new(second)), ..self }
     }
@@ -114,21 +113,21 @@ impl Secret {
         std::iter::once(self).chain(self.second()).map(Self::tag).collect()
     }
 
-    /// Gives eight hexadecimal digits that tell secrets apart and reveal nothing of them.
+    /// Returns eight hexadecimal digits that identify the secret without revealing it.
     pub(crate) fn tag(&self) -> String {
         let [a, b, c, d, ..] = super::tls::derive(&self.bytes, "quorate tag v1", b"");
         format!("{:08x}", u32::from_be_bytes([a, b, c, d]))
     }
 
-    /// Reads the text form from a file.
+    /// Reads a hexadecimal secret from a file.
     ///
     /// # Errors
-    /// When the file cannot be read or holds no secret; the text names the file.
+    /// Fails if the file cannot be read or holds no valid secret. The error names the file.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let in_file =
             |reason: String| Error::fatal(format!("secret file {}: {reason}", path.display()));
         let size = std::fs::metadata(path).map_err(|e| in_file(e.to_string()))?.len();
-        // Two digits for each byte, of two bytes each in UTF-16, and space for blanks.
+        // Allows two digits per byte, two bytes per digit in UTF-16, and whitespace.
         if size > 8 * Self::LENGTH_MAX as u64 {
             return Err(in_file(format!("{size} bytes are too many for a secret")));
         }
@@ -137,7 +136,7 @@ impl Secret {
         Self::from_text(&text).map_err(|e| in_file(e.to_string()))
     }
 
-    /// Gives the text form that [`Secret::from_text`] reads, to be written to a file that only its owner can read.
+    /// Returns the hexadecimal text for [`Secret::from_text`]. Store it only in a private file.
     #[must_use]
     pub fn to_text(&self) -> String {
         use fmt::Write as _;
@@ -208,7 +207,7 @@ mod tests {
         ] {
             std::fs::write(&path, &text).unwrap();
             assert_eq!(Secret::read(&path).unwrap(), secret, "{text}");
-            // As `quorate keygen > file` leaves it in PowerShell.
+            // PowerShell writes `quorate keygen > file` as UTF-16.
             let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
             std::fs::write(&path, wide).unwrap();
             assert_eq!(Secret::read(&path).unwrap(), secret, "{text} in UTF-16");

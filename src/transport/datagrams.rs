@@ -1,11 +1,11 @@
-//! Single messages that may be lost: QUIC datagrams, sent only on links that are up.
+//! Unreliable messages as QUIC datagrams, sent only on established links.
 //!
 //! ```text
 //! body | class u8          at most DATAGRAM_MAX + 1 bytes, which fit one packet of 1,200 bytes, the least that QUIC demands of a path
 //! ```
 //!
-//! Has a bounded inbox, and counts every drop. Does not dial, resend or reorder. Invariant: neither
-//! sending nor receiving waits for the other end.
+//! The inbox is bounded and drops are counted. Nothing is dialled, resent or reordered, and neither
+//! side ever waits for the other.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,55 +17,55 @@ use tokio::time::Instant;
 
 use super::{Class, Error, Peer, Remote, Shared};
 
-/// The most bytes of one datagram's body. A packet of 1,200 bytes has 1,162 for it and the class.
+/// Maximum size of a datagram's body. A 1,200-byte packet leaves 1,162 bytes for body and class.
 pub const DATAGRAM_MAX: usize = 1_150;
-/// How many datagrams may wait for the node; more are dropped.
+/// Maximum number of queued incoming datagrams. Further datagrams are dropped.
 const INBOX_MAX: usize = 4_096;
 
 /// A datagram from a peer.
 #[derive(Clone, Debug)]
 pub struct Datagram {
-    /// Who sent it.
+    /// The sender.
     pub remote: Arc<Remote>,
-    /// What it is for.
+    /// The traffic class.
     pub class: Class,
-    /// What it says; has its memory for itself.
+    /// The payload, in an allocation of its own.
     pub body: Bytes,
 }
 
-/// The datagrams that peers send to this node, in the order in which they came.
+/// The datagrams that peers send to this node, in order of arrival.
 #[derive(Debug)]
 pub struct Datagrams(mpsc::Receiver<Datagram>);
 
 impl Datagrams {
-    /// Waits for datagrams and appends no more than `most` of them to `datagrams`; gives how many. None come any more when it
-    /// is 0.
+    /// Waits for datagrams and appends up to `limit` of them to `datagrams`. Returns the number
+    /// appended, or 0 once the receiver is closed.
     ///
     /// # Cancel safety
-    /// Safe: datagrams are taken only when they are given.
+    /// This method is cancel safe: cancelling it loses no datagrams.
     pub async fn receive(&mut self, datagrams: &mut Vec<Datagram>, limit: usize) -> usize {
         self.0.recv_many(datagrams, limit).await
     }
 }
 
-/// How datagrams have fared at this node since it started.
+/// Datagram counters of this node since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DatagramReport {
-    /// How many were given to links.
+    /// Datagrams queued on a link for sending.
     pub sent: u64,
-    /// How many times an older one that was not sent yet had to make space for a new one.
+    /// Sends that evicted older unsent datagrams from a full buffer.
     pub displaced: u64,
-    /// How many were not sent because datagrams had taken a link for themselves for too long.
+    /// Datagrams refused to keep them from starving a link's streams.
     pub held_back: u64,
-    /// How many came.
+    /// Datagrams received.
     pub received: u64,
-    /// How many of those were dropped because too many waited for this node.
+    /// Received datagrams dropped because the inbox was full.
     pub overflowed: u64,
-    /// How many of those no node of this version sends.
+    /// Received datagrams that could not be decoded.
     pub malformed: u64,
 }
 
-/// The counts, and the inbox.
+/// The datagram counters and the queue of incoming datagrams.
 #[derive(Debug)]
 pub(super) struct DatagramState {
     sent: AtomicU64,
@@ -95,7 +95,7 @@ impl Default for DatagramState {
 }
 
 impl DatagramState {
-    /// Gives the inbox; taken a second time, nothing comes out of it.
+    /// Returns the inbox. Later calls return a closed receiver.
     pub(super) fn take_inbox(&self) -> Datagrams {
         self.inbox.lock().take().unwrap_or_else(|| Datagrams(mpsc::channel(1).1))
     }
@@ -112,19 +112,18 @@ impl DatagramState {
         }
     }
 
-    /// Takes in what a peer has sent.
+    /// Decodes a peer's datagram and queues it.
     pub(super) fn receive(&self, remote: &Arc<Remote>, datagram: &[u8]) {
         count(&self.received);
         let decoded = datagram.split_last().and_then(|(class, body)| Some((decode(*class)?, body)));
         let Some((class, body)) = decoded else {
             return count(&self.malformed);
         };
-        // The packet that it came in may share its memory with many others.
+        // Copy, so that the body does not pin a receive buffer shared by many packets.
         let body = Bytes::copy_from_slice(body);
         let datagram = Datagram { remote: Arc::clone(remote), class, body };
         match self.inbox_tx.try_send(datagram) {
             Ok(()) => {}
-            // When the inbox is gone, no task wants them.
             Err(TrySendError::Full(_) | TrySendError::Closed(_)) => count(&self.overflowed),
         }
     }

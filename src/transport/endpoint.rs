@@ -1,7 +1,7 @@
 //! Builds one QUIC endpoint, for both directions, from the socket, the keys and the configuration.
 //!
-//! Sets all options of `quinn` and of the socket. Invariant: no 0-RTT, no migration, no one-way
-//! streams, and every table that an unauthenticated peer can fill is bounded.
+//! Disables 0-RTT, migration and unidirectional streams, and bounds every table that an
+//! unauthenticated peer can fill.
 
 use std::fmt;
 use std::net::{SocketAddr, UdpSocket};
@@ -22,18 +22,18 @@ use super::tls::{Tls, derive};
 use super::{Config, Error, Parts, liveness};
 use crate::time::{Moment, monotonic_moment};
 
-/// The largest packet between processes of one machine. quinn sends ten in one system call, which takes less than 64 KiB.
+/// Maximum loopback packet size. quinn sends ten packets per system call, limited to 64 KiB.
 const LOOPBACK_PACKET_MAX: u16 = 6_400;
 
-/// The round trip that a dial assumes. It repeats its first packet after 0.3, 0.9 and 2.1 s, so that a node which has just started hears
-/// of those who call on it before it founds a cluster.
+/// Makes a dial resend its first packet after 0.3, 0.9 and 2.1 s, so that a newly started node
+/// notices the peers dialling it before it bootstraps a cluster.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 
-/// Where datagrams come from and go to.
+/// The UDP socket of a transport, real or simulated.
 pub enum Socket {
     /// A bound socket of this machine.
     Real(UdpSocket),
-    /// A simulated one, such as [`MemoryNetwork::socket`](super::MemoryNetwork::socket) gives.
+    /// A simulated socket, e.g. from [`MemoryNetwork::socket`](super::MemoryNetwork::socket).
     Simulated(Arc<dyn AsyncUdpSocket>),
 }
 
@@ -41,7 +41,7 @@ impl Socket {
     /// Binds a real socket.
     ///
     /// # Errors
-    /// [`Error::Fatal`] when the address is taken or not one of this machine.
+    /// [`Error::Fatal`] if the address is in use or not local.
     pub fn bind(address: SocketAddr) -> Result<Self, Error> {
         UdpSocket::bind(address)
             .map(Self::Real)
@@ -58,7 +58,7 @@ impl fmt::Debug for Socket {
     }
 }
 
-/// What new connections begin with, dialled or not.
+/// QUIC configurations for new incoming and outgoing connections.
 #[derive(Clone, Debug)]
 pub(super) struct QuicConfigs {
     pub(super) server: ServerConfig,
@@ -66,7 +66,7 @@ pub(super) struct QuicConfigs {
 }
 
 impl QuicConfigs {
-    /// The same with other certificates.
+    /// Returns a copy that uses the given TLS configurations.
     pub(super) fn with_tls(
         &self,
         server: rustls::ServerConfig,
@@ -79,7 +79,7 @@ impl QuicConfigs {
     }
 }
 
-/// Builds the endpoint. `advertised` is computed from the socket's address.
+/// Builds the endpoint. The advertised address defaults to the socket's address.
 pub(super) fn build(
     config: &Config,
     tls: Tls,
@@ -108,7 +108,7 @@ pub(super) fn build(
         result.map_err(|e| Error::fatal(format!("unusable size of packets: {e}")))?;
         let mut discovery = quinn::MtuDiscoveryConfig::default();
         discovery.upper_bound(LOOPBACK_PACKET_MAX);
-        // The search for that size would be a large part of what a connection costs.
+        // Start at the maximum: MTU discovery would be a large part of a connection's cost.
         transport.initial_mtu(LOOPBACK_PACKET_MAX).mtu_discovery_config(Some(discovery));
     }
     let transport = Arc::new(transport);
@@ -131,7 +131,7 @@ pub(super) fn build(
     Ok((endpoint, advertised, configs))
 }
 
-/// Has the runtime watch a real socket.
+/// Registers a real socket with the Tokio runtime.
 fn register_socket(socket: UdpSocket) -> std::io::Result<Arc<dyn AsyncUdpSocket>> {
     #[cfg(target_os = "linux")]
     return Ok(Arc::new(super::socket::ReadPolledSocket::new(socket)?));
@@ -139,10 +139,10 @@ fn register_socket(socket: UdpSocket) -> std::io::Result<Arc<dyn AsyncUdpSocket>
     quinn::Runtime::wrap_udp_socket(&TokioRuntime, socket)
 }
 
-/// The keys that are not TLS's.
+/// The endpoint's keys outside of TLS.
 struct Keys {
-    /// Signs stateless resets. Depends on the address and not on the start, so that the peers of the process which was
-    /// at this address before are told at once that it is gone.
+    /// Signs stateless resets. Stable across restarts at one address, so that the peers of the
+    /// previous process learn immediately that it is gone.
     reset: hmac::Key,
     /// Marks connection ids as ours, so that junk is dropped unanswered.
     connection_ids: u64,
@@ -192,8 +192,8 @@ fn transport_config(config: &Config) -> Result<TransportConfig, Error> {
     Ok(transport)
 }
 
-/// The time of tokens for address validation (RFC 9000, section 8.1). None outlives the process that gave it, so the time
-/// since its start will do. That clock cannot be set.
+/// Clock for address validation tokens (RFC 9000, section 8.1). Tokens do not outlive the process,
+/// so monotonic time since startup suffices and is immune to clock changes.
 struct UptimeClock(Instant);
 
 impl TimeSource for UptimeClock {
@@ -239,7 +239,7 @@ fn client_config(
     Ok(client)
 }
 
-/// Asks for larger socket buffers, and says so when the kernel gives less.
+/// Sets the socket's buffer sizes and warns if the kernel grants less.
 fn size_buffers(socket: &UdpSocket, wanted: ByteSize) {
     let size = usize::try_from(wanted.as_u64()).unwrap_or(usize::MAX);
     let reference = socket2::SockRef::from(socket);
@@ -255,7 +255,7 @@ fn size_buffers(socket: &UdpSocket, wanted: ByteSize) {
     }
 }
 
-/// Gives the smaller of a socket's two buffers. Linux gives itself as much again for its bookkeeping, and tells the sum (socket(7)).
+/// Returns the smaller of a socket's buffer sizes. Linux reports them doubled (socket(7)).
 fn buffer_size(socket: &socket2::SockRef<'_>) -> usize {
     let reported =
         socket.recv_buffer_size().unwrap_or(0).min(socket.send_buffer_size().unwrap_or(0));
@@ -269,7 +269,7 @@ mod tests {
     #[test]
     fn a_buffer_has_the_size_that_was_asked_for() {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-        // Below what any system allows.
+        // Small enough for any system to grant.
         size_buffers(&socket, ByteSize::kib(64));
         assert_eq!(buffer_size(&socket2::SockRef::from(&socket)), 64 * 1024);
     }

@@ -1,4 +1,4 @@
-//! The errors between nodes, by what the caller can do about them.
+//! Transport errors, classified by how the caller can react.
 //!
 //! Invariant: [`Error::effect_is_none`] is true only if the peer has certainly not seen the data,
 //! and never will.
@@ -10,78 +10,78 @@ use std::time::Duration;
 
 use super::Class;
 
-/// Why bytes did not reach a peer, or did not come from one.
+/// An error in communicating with a peer.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// The peer did not answer the dial. Retry later.
     #[error("{address} cannot be reached: {reason}")]
     Unreachable {
-        /// Where it was sought.
+        /// The dialled address.
         address: SocketAddr,
-        /// What the network said.
+        /// The underlying network error.
         reason: String,
     },
-    /// One of the two sides does not want the other: another secret, cluster, setting, version or node. An operator
-    /// must act, or the caller's idea of who lives at that address is out of date.
+    /// One side rejected the other because the secret, cluster, settings, version or node id
+    /// differ. Either an operator must act, or the expected node is no longer at that address.
     #[error("refused between this node and {address}: {reason}")]
     Refused {
-        /// The other side.
+        /// The peer's address.
         address: SocketAddr,
-        /// Why, in words for an operator.
+        /// An explanation for the operator.
         reason: String,
     },
-    /// The stream or its connection ended. Open another; what was sent last may or may not have arrived.
+    /// The stream or its connection ended. Open a new one; recent data may or may not have arrived.
     #[error("link closed: {reason}")]
     Closed {
-        /// Why.
+        /// The reason the stream ended.
         reason: String,
     },
     /// The stream or its connection ended before anything was sent. Retry.
     #[error("not sent: {reason}")]
     NotSent {
-        /// Why.
+        /// The reason nothing was sent.
         reason: String,
     },
-    /// A frame is larger than its class allows. Give up on that frame; when the peer sent it, the stream is over.
+    /// A frame exceeds the limit of its class. Do not retry. An incoming one also ends the stream.
     #[error("{class} frame of {size} bytes exceeds the limit of {limit} bytes")]
     TooLarge {
         /// The class of the stream.
         class: Class,
-        /// How large the frame is, or claims to be.
+        /// The frame's actual or declared size in bytes.
         size: u64,
-        /// The limit of its class.
+        /// The limit of the class in bytes.
         limit: u64,
     },
-    /// The peer sent what no node of this version sends. Give up on the stream.
+    /// The peer violated the protocol. Abandon the stream.
     #[error("malformed {what} from the peer")]
     Malformed {
-        /// What it should have been.
+        /// The kind of message that was expected.
         what: &'static str,
     },
-    /// The call's deadline has passed. Retry if the request may be done twice or `is_sent` is false.
+    /// The call timed out. Retry only if the request is idempotent or `is_sent` is `false`.
     #[error("no answer within {} ms{}", waited.as_millis(), if *is_sent { "" } else { ", and the request was not sent" })]
     Deadline {
-        /// The deadline that was given.
+        /// The timeout that elapsed.
         waited: Duration,
         /// Whether the request may have reached the peer.
         is_sent: bool,
     },
-    /// The peer took the request and chose to give no answer to it.
+    /// The peer received the request but declined to reply.
     #[error("the peer declined to answer")]
     NoAnswer,
-    /// This node cannot run like this: a taken port, a wrong secret file, a socket that broke. Stop the node.
+    /// An unrecoverable error, such as a port in use or a bad secret file. Stop the node.
     #[error("{what}")]
     Fatal {
-        /// What is wrong, with names and numbers.
+        /// A description of the problem.
         what: String,
-        /// What the system said, if it was the system.
+        /// The underlying I/O error, if any.
         #[source]
         source: Option<Arc<io::Error>>,
     },
 }
 
 impl Error {
-    /// Tells whether the peer surely has not seen what was to be sent.
+    /// Returns `true` if the peer has certainly not received the data.
     #[must_use]
     pub fn effect_is_none(&self) -> bool {
         match self {

@@ -1,4 +1,4 @@
-//! Frames on a stream: a length and that many bytes.
+//! Length-prefixed frames on a QUIC stream.
 //!
 //! ```text
 //! +----------------------+-----------------+
@@ -19,19 +19,19 @@ use super::close::{self, ABANDONED, MALFORMED};
 use super::{Class, Error};
 
 const PREFIX_LEN: usize = 4;
-/// Frames below this are copied together; larger ones are handed over as they are.
+/// Frames up to this size are copied into a shared chunk. Larger frames are not copied.
 const COPY_MAX: usize = 2 * 1024;
-/// Pieces taken from the connection in one go.
+/// Maximum number of chunks per read.
 const READ_CHUNKS_MAX: usize = 32;
 
-/// The sending end of a stream. Dropped without [`FrameSender::finish`], it tells the peer that the stream broke.
+/// The sending half of a stream. Dropping it without [`FrameSender::finish`] resets the stream.
 #[derive(Debug)]
 pub struct FrameSender {
     stream: quinn::SendStream,
     address: SocketAddr,
     class: Class,
     limit: usize,
-    /// True while a write is under way, and for ever when one was cancelled or failed midway.
+    /// Set during a write. Stays set if the write is cancelled or fails, leaving a partial frame.
     is_poisoned: bool,
     is_finished: bool,
 }
@@ -46,36 +46,36 @@ impl FrameSender {
         Self { stream, address, class, limit, is_poisoned: false, is_finished: false }
     }
 
-    /// Sends one frame. Returns when it is in this node's send buffer, which says nothing about the peer.
+    /// Sends one frame. Returns once it is buffered locally, which does not imply delivery.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] leaves the stream as it was; after any other the stream is over.
+    /// After [`Error::TooLarge`] the stream remains usable. Any other error ends it.
     ///
     /// # Cancel safety
-    /// None: a cancelled send ends the stream.
+    /// Not cancel safe: cancelling a send ends the stream.
     pub async fn send(&mut self, frame: Bytes) -> Result<(), Error> {
         self.send_all(&mut vec![frame]).await
     }
 
-    /// Sends many frames in one write and leaves `frames` empty. Nothing is sent when one of them is too large.
+    /// Sends and drains `frames` in one write. Sends nothing if any frame is too large.
     ///
     /// # Errors
-    /// As [`FrameSender::send`].
+    /// See [`FrameSender::send`].
     ///
     /// # Cancel safety
-    /// None: a cancelled send ends the stream.
+    /// Not cancel safe: cancelling a send ends the stream.
     pub async fn send_all(&mut self, frames: &mut Vec<Bytes>) -> Result<(), Error> {
         self.write(frames, None).await
     }
 
-    /// Sends many frames like [`FrameSender::send_all`], and gives up when none of their bytes could go on for as long as `still_max`:
-    /// over a slow link a large frame may take many times that.
+    /// Like [`FrameSender::send_all`], but fails if the write makes no progress for
+    /// `stall_timeout`. On a slow link, the whole write may take much longer than that.
     ///
     /// # Errors
-    /// As [`FrameSender::send`], and [`Error::Closed`] when they stand still.
+    /// See [`FrameSender::send`]. Also returns [`Error::Closed`] if the write stalls.
     ///
     /// # Cancel safety
-    /// None: a cancelled send ends the stream.
+    /// Not cancel safe: cancelling a send ends the stream.
     pub async fn send_moving(
         &mut self,
         frames: &mut Vec<Bytes>,
@@ -119,12 +119,12 @@ impl FrameSender {
     pub fn finish(&mut self) {
         if !self.is_poisoned && !self.is_finished {
             self.is_finished = true;
-            // A stream that is closed already has nothing left to end.
+            // Fails only if the stream is already closed.
             let _closed = self.stream.finish();
         }
     }
 
-    /// Gives the most bytes that one frame may have.
+    /// Returns the maximum frame size in bytes.
     #[must_use]
     pub const fn limit(&self) -> usize {
         self.limit
@@ -132,7 +132,7 @@ impl FrameSender {
 
     /// Waits until the peer no longer reads this stream, or its connection has ended.
     pub async fn stopped(&self) {
-        // Either outcome means the same here.
+        // A stopped stream and a lost connection are equivalent here.
         let _outcome = self.stream.stopped().await;
     }
 }
@@ -140,13 +140,14 @@ impl FrameSender {
 impl Drop for FrameSender {
     fn drop(&mut self) {
         if !self.is_finished {
-            // A stream that is closed already needs no reset.
+            // Reset, because quinn would finish a dropped stream and the peer would see a clean
+            // end.
             let _closed = self.stream.reset(ABANDONED);
         }
     }
 }
 
-/// Drains `frames` into chunks with their lengths in front; small ones share a chunk.
+/// Drains `frames` into length-prefixed chunks. Small frames share a chunk.
 fn encode_frames(frames: &mut Vec<Bytes>) -> Vec<Bytes> {
     let capacity: usize = frames.iter().map(|f| f.len().min(COPY_MAX) + PREFIX_LEN).sum();
     let mut chunks = Vec::with_capacity(1);
@@ -167,7 +168,7 @@ fn encode_frames(frames: &mut Vec<Bytes>) -> Vec<Bytes> {
     chunks
 }
 
-/// The receiving end of a stream. Dropped, it tells the peer to stop sending.
+/// The receiving half of a stream. Dropping it tells the peer to stop sending.
 #[derive(Debug)]
 pub struct FrameReceiver {
     stream: quinn::RecvStream,
@@ -188,20 +189,20 @@ impl FrameReceiver {
         Self { stream, address, class, limit, buffer: BytesMut::new(), is_ended: false }
     }
 
-    /// Sets the class, once the first frame has told it.
+    /// Sets the class and frame limit once the stream header has been read.
     pub(super) const fn set_class(&mut self, class: Class, limit: usize) {
         self.class = class;
         self.limit = limit;
     }
 
-    /// Receives the next frame; none when the peer has ended the stream cleanly.
+    /// Receives the next frame, or `None` if the peer has finished the stream cleanly.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] when the peer announces a frame above the limit, [`Error::Closed`] when the stream broke.
-    /// The stream is over in either case.
+    /// [`Error::TooLarge`] if the peer announces an oversized frame, or [`Error::Closed`] if the
+    /// stream broke. Both end the stream.
     ///
     /// # Cancel safety
-    /// Safe: what has arrived stays for the next call.
+    /// This method is cancel safe: received bytes stay buffered for the next call.
     pub async fn receive(&mut self) -> Result<Option<Bytes>, Error> {
         loop {
             if let Some(frame) = self.pop_frame()? {
@@ -222,10 +223,10 @@ impl FrameReceiver {
         }
     }
 
-    /// Receives every frame that has arrived already behind one, at most `max`, without waiting.
+    /// Returns up to `max` frames that are already buffered, without waiting.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] as [`FrameReceiver::receive`].
+    /// [`Error::TooLarge`] if the peer announces an oversized frame.
     pub fn receive_ready(&mut self, max: usize) -> Result<Vec<Bytes>, Error> {
         let mut frames = Vec::new();
         while frames.len() < max {
@@ -237,13 +238,13 @@ impl FrameReceiver {
         Ok(frames)
     }
 
-    /// How many bytes have arrived of the frame that is not there whole yet.
+    /// Returns the number of bytes buffered so far for an incomplete frame.
     #[must_use]
     pub fn arrived(&self) -> usize {
         self.buffer.len()
     }
 
-    /// How many bytes the frame that is not there whole yet will have; 0 while that is not known.
+    /// Returns the declared length of the incomplete frame, or 0 if it is not yet known.
     #[must_use]
     pub fn awaited(&self) -> usize {
         let length =
@@ -258,13 +259,13 @@ impl FrameReceiver {
         Err(Error::closed(format!("{} ended the stream inside a frame", self.address)))
     }
 
-    /// Takes the frame that the buffer begins with, if it is there whole.
+    /// Removes the first frame from the buffer if it is complete.
     fn pop_frame(&mut self) -> Result<Option<Bytes>, Error> {
         let Some(prefix) = self.buffer.first_chunk::<PREFIX_LEN>() else { return Ok(None) };
         let length = u32::from_be_bytes(*prefix);
         let size = usize::try_from(length).unwrap_or(usize::MAX);
         if size > self.limit {
-            // A stream that is closed already needs no stop.
+            // Fails only if the stream is already closed.
             let _closed = self.stream.stop(MALFORMED);
             self.is_ended = true;
             let (size, limit) = (u64::from(length), self.limit as u64);

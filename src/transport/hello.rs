@@ -1,13 +1,12 @@
-//! The hello, a connection's first message, and its answer. It names the node, its cluster and its
-//! settings.
+//! The hello exchange that opens a connection and identifies the node, cluster and settings.
 //!
 //! ```text
 //! hello:   oldest version u16 | newest version u16 | Hello, encoded          answer: Welcome, encoded; from version 4 on Terms
 //! ```
 //!
-//! Encodes and checks them. A refused hello has no answer: the connection is closed with the
-//! reason. The dialling node checks the terms, because the hello must stay readable for release
-//! 0.2.0. Invariant: both sides agree on the verdict, because only one side gives it.
+//! A refused hello gets no reply: the connection is closed with the reason. The dialling node
+//! checks the capabilities, because the hello must stay readable for release 0.2.0. Only one side
+//! makes each decision, so the two cannot disagree.
 
 use std::net::SocketAddr;
 
@@ -19,13 +18,13 @@ use super::{Identity, Remote};
 use crate::codec;
 use crate::ids::NodeId;
 
-/// The oldest and the newest version of the node-to-node protocol that this node speaks. What the log may hold is up to the feature level.
+/// Oldest and newest supported protocol version. The feature level governs log contents.
 const VERSIONS: (u16, u16) = (2, 4);
-/// The first version that has [`Terms`].
+/// The first protocol version that exchanges [`Capabilities`].
 pub(crate) const CAPABILITIES_SINCE: u16 = 4;
-/// Why a node refuses itself, which is not a mistake: its own name may be among its seeds.
+/// Refusal reason for a node that dialled itself. This is normal if it is one of its own seeds.
 pub(super) const SELF_DIAL: &str = "both ends are the same node";
-/// The most bytes a hello or its answer may have.
+/// Maximum size of a hello or its reply, in bytes.
 pub(super) const SIZE_MAX: usize = 64 * 1024;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -35,7 +34,7 @@ struct Hello {
     name: String,
     advertise: SocketAddr,
     settings: Vec<(String, String)>,
-    /// Whom the dialler expects to meet.
+    /// The node that the dialler expects at this address.
     expected: Option<NodeId>,
 }
 
@@ -47,7 +46,7 @@ struct Welcome {
     advertise: SocketAddr,
 }
 
-/// Makes the hello of this node.
+/// Encodes this node's hello.
 pub(super) fn hello(
     local: &Identity,
     caps: &Capabilities,
@@ -69,13 +68,14 @@ pub(super) fn hello(
     bytes.freeze()
 }
 
-/// Gives the version that both sides speak, the newest if there are several.
+/// Returns the newest version that both sides support.
 fn common_version(theirs: (u16, u16), ours: (u16, u16)) -> Option<u16> {
     let newest = theirs.1.min(ours.1);
     (newest >= theirs.0.max(ours.0)).then_some(newest)
 }
 
-/// Judges the hello of a peer; gives it, and the version to speak. The error is the reason, in words that hold on both sides.
+/// Validates a peer's hello and returns the peer and the negotiated version. The error is a refusal
+/// reason worded to make sense on both sides.
 pub(super) fn validate(
     local: &Identity,
     caps: &Capabilities,
@@ -114,12 +114,12 @@ pub(super) fn validate(
     Ok((Remote { id: hello.node, name: hello.name, address: hello.advertise }, version))
 }
 
-/// Says why a node that speaks a version without terms is too old, if it is.
+/// Returns a refusal reason if a peer that predates capabilities is too old for this cluster.
 pub(super) fn outdated(name: &str, local: &Capabilities) -> Option<String> {
     Capabilities::fixed(Vec::new()).too_old(name, local)
 }
 
-/// Makes the answer to a hello that was not refused.
+/// Encodes the reply to an accepted hello.
 pub(super) fn welcome(
     local: &Identity,
     caps: &Capabilities,
@@ -134,8 +134,8 @@ pub(super) fn welcome(
     }
 }
 
-/// Reads the answer to a hello with the terms `told`; gives the peer, the version to speak, and the peer's terms. The error is the
-/// reason to refuse the peer in turn.
+/// Parses the reply to a hello that carried the settings of `sent`. Returns the peer, the
+/// negotiated version and the peer's capabilities, or a reason to refuse the peer.
 pub(super) fn parse_welcome(
     reply: &[u8],
     sent: &Capabilities,
@@ -150,7 +150,7 @@ pub(super) fn parse_welcome(
         return Err(format!("node {expected} was expected, node {} is here", welcome.node));
     }
     let caps = if welcome.version < CAPABILITIES_SINCE {
-        // It has found its settings equal to those of the hello.
+        // An old peer accepts a hello only if the settings equal its own.
         Capabilities::fixed(sent.settings.clone())
     } else {
         codec::decode::<(Welcome, Capabilities)>(reply).map_err(malformed)?.1
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(common_version((1, 3), (4, 5)), None);
         // A nonsensical range overlaps no other range.
         assert_eq!(common_version((3, 1), (1, 3)), None);
-        // A newer node that still speaks the version of this one is let in with it.
+        // A newer node is accepted if it still supports this node's version.
         let local = identity("game", 1, &[]);
         let mut theirs = hello(&identity("game", 2, &[]), address(), None).to_vec();
         theirs[2..4].copy_from_slice(&(VERSIONS.1 + 4).to_be_bytes());

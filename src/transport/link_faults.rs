@@ -1,7 +1,7 @@
-//! Decides what happens to one datagram in a simulated network.
+//! Faults of a simulated link: delay, loss, duplication and corruption.
 //!
-//! Defines a link's faults and the random draws for them. Invariant: every datagram uses the same
-//! number of draws, so one fault does not change what happens to another datagram.
+//! Every datagram uses the same number of random draws, so one fault never affects another
+//! datagram.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -10,29 +10,29 @@ use bytes::{Bytes, BytesMut};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
-/// The most bytes that one corruption touches, next to each other.
+/// Maximum number of adjacent bytes that one corruption changes.
 const CORRUPTED_MAX: usize = 4;
 
-/// How long a datagram may wait for those before it on a link with a rate.
+/// Maximum queueing delay on a rate-limited link.
 const QUEUE_DELAY_MAX: Duration = Duration::from_millis(500);
 
-/// How datagrams fare on the way from one address to another.
+/// The delay and faults of a simulated one-way link.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Link {
-    /// How long each takes at least.
+    /// Minimum delay of a datagram.
     pub delay: Duration,
-    /// How much longer one may take, evenly spread; above zero, datagrams overtake each other.
+    /// Maximum extra delay, uniformly distributed. A nonzero value reorders datagrams.
     pub jitter: Duration,
-    /// The share that is lost, from 0 to 1.
+    /// Probability that a datagram is lost, from 0 to 1.
     pub loss: f64,
-    /// The share that arrives twice, from 0 to 1.
+    /// Probability that a datagram arrives twice, from 0 to 1.
     pub duplication: f64,
-    /// The share of arriving copies in which one to four bytes differ from what was sent, from 0 to 1. The length stays; a
-    /// checksum below, as UDP's, is taken not to have noticed.
+    /// Probability, from 0 to 1, that one to four bytes of a delivered copy are changed. The length
+    /// is preserved, and the UDP checksum is assumed to miss the change.
     pub corruption: f64,
-    /// The longest datagram that arrives, in bytes; longer ones vanish without a word to their sender.
+    /// Maximum datagram size in bytes. Larger datagrams are silently dropped.
     pub size_max: usize,
-    /// How many bytes a second go over it, one datagram after the other; what would wait longer than half a second is lost.
+    /// Bandwidth in bytes per second. A datagram that would queue for over 500 ms is dropped.
     pub rate: Option<NonZeroU32>,
 }
 
@@ -53,18 +53,17 @@ impl Default for Link {
 /// One copy of a datagram that arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Arrival {
-    /// How long it takes.
     pub(super) delay: Duration,
-    /// Where and how it is changed, if it is: a random number.
+    /// Random bits that determine the corruption, or `None` if the copy is intact.
     pub(super) corruption: Option<u64>,
 }
 
-/// All that chance says about one datagram.
+/// The random numbers drawn for one datagram.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RandomDraws {
     loss: f64,
     duplication: f64,
-    /// Of either copy.
+    /// The arrays hold one draw for each of the two possible copies.
     jitter: [f64; 2],
     corruption: [f64; 2],
     corruption_bits: [u64; 2],
@@ -83,7 +82,7 @@ impl RandomDraws {
 }
 
 impl Link {
-    /// When a datagram of `length` bytes that is sent at `now` has left, if the one before it leaves at `busy`. None if it is lost.
+    /// Returns when a datagram queued at `now` has been transmitted, or `None` if it is dropped.
     pub(super) fn departure(
         &self,
         now: Duration,
@@ -112,7 +111,7 @@ impl Link {
 }
 
 impl Arrival {
-    /// What arrives of `bytes`.
+    /// Returns `bytes` as delivered, with any corruption applied.
     pub(super) fn contents(&self, bytes: &Bytes) -> Bytes {
         let Some(bits) = self.corruption else { return bytes.clone() };
         let mut changed = BytesMut::from(&bytes[..]);
@@ -120,7 +119,7 @@ impl Arrival {
         let start = u32::from_le_bytes([a, b, c, 0]) as usize % changed.len().max(1);
         let count = usize::from(count) % CORRUPTED_MAX + 1;
         for (byte, mask) in changed.iter_mut().skip(start).zip(mask).take(count) {
-            // At least one bit of each.
+            // Flip at least one bit of each byte.
             *byte ^= mask | 1;
         }
         changed.freeze()

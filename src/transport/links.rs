@@ -6,9 +6,8 @@
 //!                        └──failed──► (nothing)
 //! ```
 //!
-//! Dials and sends the hello. Invariants: there is at most one dial at a time for each node and
-//! address; all waiting callers get its outcome, and none can cancel it; a dial to a node that is
-//! gone never blocks another node at the same address.
+//! At most one dial runs per node and address. All waiting callers get its outcome, and none can
+//! cancel it. A dial to a dead node never blocks a dial to another node at the same address.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -27,39 +26,38 @@ use super::pace::Pacer;
 use super::{Capabilities, Class, Config, Error, Peer, Remote, Shared, hello};
 use crate::ids::NodeId;
 
-/// Above this many addresses, entries of ended connections are swept out before another is added.
+/// Table size from which closed connections are pruned before an address is added.
 const SWEEP_THRESHOLD: usize = 64;
-/// For how long a dial keeps others waiting. Its peer may be dead.
+/// How long a throttled dial may hold its permits, since its peer may be dead.
 const DIAL_PERMIT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How many dials to new peers may be under way for streams of messages. A large fleet that starts at once has this many handshakes
-/// for each node, and must finish them within `handshake_timeout`.
+/// Returns the limit on concurrent dials for publish streams. When a large fleet starts at once,
+/// each node must finish this many handshakes within `handshake_timeout`.
 pub(super) fn dials_max(config: &Config) -> usize {
     (config.handshakes_max / 16).clamp(1, 1_024)
 }
 
-/// A connection whose hello was answered.
+/// An outgoing connection that has completed the hello exchange.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) connection: quinn::Connection,
     pub(super) remote: Remote,
-    /// The version of the protocol that both sides speak.
+    /// The negotiated protocol version.
     pub(super) version: u16,
-    /// What the peer told when it answered the hello.
+    /// The peer's capabilities at the time of the hello.
     capabilities: Capabilities,
-    /// Whether datagrams may be sent now.
     pub(super) pacer: Mutex<Pacer>,
-    /// How many bytes of datagrams may wait when none does.
+    /// Free space of the datagram send buffer when it is empty.
     pub(super) datagram_capacity: usize,
 }
 
-/// What a dial has found at an address.
+/// The peer and path properties of an established link.
 #[derive(Clone, Debug)]
 pub(crate) struct LinkInfo {
     pub(crate) remote: Remote,
     pub(crate) capabilities: Capabilities,
     pub(crate) round_trip: Duration,
-    /// The largest packet that is known to arrive, in bytes.
+    /// The current path MTU in bytes.
     pub(crate) packet_max: u16,
 }
 
@@ -86,11 +84,10 @@ impl Link {
 
 type DialOutcome = Option<Result<Arc<Link>, Error>>;
 
-/// What there is at one address.
 #[derive(Debug, Default)]
 struct AddressState {
     link: Option<Arc<Link>>,
-    /// The dials under way, by the node that was asked for; none means any node at the address.
+    /// Dials in progress, by expected node. `None` accepts any node at the address.
     dials: BTreeMap<Option<NodeId>, watch::Receiver<DialOutcome>>,
 }
 
@@ -105,19 +102,18 @@ impl AddressState {
 pub(super) struct Links(Mutex<BTreeMap<SocketAddr, AddressState>>);
 
 impl Links {
-    /// Gives the links that are up.
     pub(super) fn open_links(&self) -> Vec<Arc<Link>> {
         self.0.lock().values().filter_map(AddressState::open_link).cloned().collect()
     }
 
-    /// Ends every link, so that the next one asked for is dialled; tells how many were up.
+    /// Closes all links, so that their next use redials. Returns the number closed.
     pub(super) fn close_all(&self) -> usize {
         let links = self.open_links();
         links.iter().for_each(|link| link.connection.close(STALLED, b""));
         links.len()
     }
 
-    /// Ends the links whose peers do not fit the new terms of this node.
+    /// Closes the links whose peers conflict with this node's new capabilities.
     pub(super) fn close_conflicting(&self, name: &str, caps: &Capabilities) {
         for link in self.open_links() {
             if let Some(reason) =
@@ -128,7 +124,7 @@ impl Links {
         }
     }
 
-    /// Stores the outcome of a dial. Gives the link to use.
+    /// Stores the outcome of a dial. Returns the link to use.
     fn finish_dial(
         &self,
         peer: &Peer,
@@ -138,7 +134,7 @@ impl Links {
         let entry = table.entry(peer.address).or_default();
         entry.dials.remove(&peer.id);
         result.map(|link| match entry.open_link() {
-            // Two dials have met the same node: one connection is enough.
+            // Two dials reached the same node. Keep the first connection.
             Some(existing) if existing.remote.id == link.remote.id => {
                 link.connection.close(SUPERSEDED, b"another dial was quicker");
                 Arc::clone(existing)
@@ -147,19 +143,19 @@ impl Links {
         })
     }
 
-    /// Tells whether an address was not dialled lately.
+    /// Returns `true` if `address` has not been dialled recently.
     fn is_new(&self, address: SocketAddr) -> bool {
         !self.0.lock().contains_key(&address)
     }
 
-    /// Gives the link to a peer, if it is up.
+    /// Returns the link to a peer, if it is up.
     pub(super) fn get(&self, peer: &Peer) -> Option<Arc<Link>> {
         let table = self.0.lock();
         table.get(&peer.address)?.open_link().filter(|link| link.matches(peer)).cloned()
     }
 }
 
-/// Gives the link to `peer`, dialling it if there is none.
+/// Returns the link to `peer`, dialling it if there is none.
 pub(super) async fn link(shared: &Arc<Shared>, peer: &Peer) -> Result<Arc<Link>, Error> {
     let mut outcome = match shared.links_entry(peer) {
         Entry::Ready(link) => return Ok(link),
@@ -173,16 +169,16 @@ pub(super) async fn link(shared: &Arc<Shared>, peer: &Peer) -> Result<Arc<Link>,
     if link.matches(peer) {
         return Ok(link);
     }
-    // Another caller asked for any node at the address, while this one asks for a certain node.
+    // This caller shared a dial that accepted any node, and it reached a different one.
     let reason = format!("another node was expected, node {} is here", link.remote.id);
     Err(Error::Refused { address: peer.address, reason })
 }
 
-/// The same, but only a few new addresses are dialled at once: two, while this process is short of processor time.
+/// Like [`link`], but limits concurrent dials to new addresses, to two while starved of CPU.
 pub(super) async fn link_throttled(shared: &Arc<Shared>, peer: &Peer) -> Result<Arc<Link>, Error> {
     if shared.links.is_new(peer.address) {
         let guard = shared.next_dial.lock().await;
-        // More handshakes at once would end no sooner, and would delay heartbeats.
+        // When starved, more concurrent handshakes would finish no sooner and delay heartbeats.
         let permits = if shared.is_starved.load(Ordering::Relaxed) {
             dials_max(&shared.config) / 2
         } else {
@@ -194,6 +190,7 @@ pub(super) async fn link_throttled(shared: &Arc<Shared>, peer: &Peer) -> Result<
             return outcome;
         }
     }
+    // After a timeout above, this rejoins the same dial without holding permits.
     link(shared, peer).await
 }
 
@@ -223,7 +220,7 @@ impl Shared {
     }
 }
 
-/// Dials, stores the outcome in the table and tells all who wait. Runs until the connection ends.
+/// Dials, records the outcome and wakes all waiters, then reads probes until the link closes.
 async fn dial(shared: Arc<Shared>, peer: Peer, outcome_tx: watch::Sender<DialOutcome>) {
     let limit = shared.config.handshake_timeout;
     let result = match tokio::time::timeout(limit, connect(&shared, &peer)).await {
@@ -244,13 +241,13 @@ async fn dial(shared: Arc<Shared>, peer: Peer, outcome_tx: watch::Sender<DialOut
         return;
     };
     shared.liveness.add(link.remote.id, &link.connection, Dialler::Local);
-    // A peer without a connection of its own probes on this one.
+    // A peer that has not dialled back sends its probes on this connection.
     while let Ok(datagram) = link.connection.read_datagram().await {
         shared.liveness.receive(&datagram);
     }
 }
 
-/// Makes one connection and says hello on it.
+/// Establishes a connection and performs the hello exchange.
 async fn connect(shared: &Shared, peer: &Peer) -> Result<Link, Error> {
     let address = peer.address;
     if address == shared.advertised {
@@ -261,10 +258,11 @@ async fn connect(shared: &Shared, peer: &Peer) -> Result<Link, Error> {
     let connecting =
         shared.endpoint.connect_with(shared.certificates.client(), address, &shared.name);
     let mut connecting = connecting.map_err(|e| unreachable(e.to_string()))?;
-    // The idle timeout of QUIC is longer. An error is the same in the next step.
+    // QUIC's own idle timeout is too long. A handshake error is reported again below.
     let limit = shared.config.idle_timeout;
     if tokio::time::timeout(limit, connecting.handshake_data()).await.is_err() {
-        // It ends by that timeout. Closed now, it would answer each retry of a late peer with a close, and get another retry.
+        // Let the attempt time out. If closed now, it would answer each retry from a late peer with
+        // a close, which triggers another retry.
         tokio::spawn(tokio::time::timeout(quic_timeouts(&shared.config).1, connecting));
         return Err(unreachable(format!("no answer within {} ms", limit.as_millis())));
     }
@@ -301,6 +299,7 @@ async fn exchange_hello(
     let reply = receiver.receive().await?.ok_or(Error::Malformed { what: "hello answer" })?;
     let refused = |reason| Error::Refused { address, reason };
     let (remote, version, caps) = hello::parse_welcome(&reply, &sent, expected).map_err(refused)?;
+    // Read the capabilities again: they may have changed during the exchange.
     let current = shared.capabilities.borrow().clone();
     match Capabilities::conflict((&shared.identity.name, &current), (&remote.name, &caps)) {
         Some(reason) => Err(refused(reason)),

@@ -1,4 +1,4 @@
-//! Ends the connections of silent peers, without a probe on every idle link.
+//! Detects silent peers and closes their connections, without probing every idle link.
 //!
 //! ```text
 //! each node probes the next two nodes by id ──no answer──► probes all its peers once
@@ -6,9 +6,9 @@
 //! probe, alarm:   node ids, 8 bytes each | 0x80          a datagram; a probe names no node
 //! ```
 //!
-//! Whatever a node sends counts as a probe. The remaining links are probed the less often,
-//! the more there are. Release 0.2.0 is left to QUIC, because it asks for the short timeout.
-//! Invariant: an alarm ends no connection; only the peer's silence on it does (`silence.rs`).
+//! Any outgoing traffic counts as a probe. The more other links there are, the less often each is
+//! probed. 0.2.0 peers negotiate a short idle timeout and are left to QUIC. An alarm never closes a
+//! connection; only the peer's silence on it does (`silence.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,23 +26,23 @@ use crate::ids::NodeId;
 
 /// The last byte of a probe or an alarm. Other datagrams end with their class.
 const PROBE_TAG: u8 = 0x80;
-/// How many nodes each node probes.
+/// Number of successors by id that each node probes frequently.
 const MONITORED_PEERS: usize = 2;
-/// How many times `keep_alive` any other link may be idle until QUIC probes it.
+/// QUIC's own keep-alive interval, as a multiple of `keep_alive`.
 const KEEP_ALIVE_FACTOR: u32 = 20;
 
-/// How often QUIC probes an idle connection, and when it gives up one that this module does not watch.
+/// Returns QUIC's keep-alive interval and idle timeout, the fallback for unmonitored connections.
 pub(super) fn quic_timeouts(config: &Config) -> (Duration, Duration) {
     let keep_alive = config.keep_alive.saturating_mul(KEEP_ALIVE_FACTOR);
     (keep_alive, keep_alive.saturating_add(config.idle_timeout.saturating_mul(2)))
 }
 
-/// How often [`Liveness::look`] is to be called.
+/// Returns the interval between calls of [`Liveness::check`].
 pub(super) fn check_interval(config: &Config) -> Duration {
     (config.idle_timeout / 15).min(config.keep_alive).max(Duration::from_millis(1))
 }
 
-/// Who has dialled a connection.
+/// The side that dialled a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dialler {
     Local,
@@ -58,7 +58,7 @@ struct ConnectionMonitor {
 
 impl ConnectionMonitor {
     fn send(&self, datagram: Bytes) {
-        // A connection that has ended is removed at the next look.
+        // A closed connection is removed by the next check.
         let _ended = self.connection.send_datagram(datagram);
     }
 
@@ -72,7 +72,7 @@ fn sample(connection: &Connection) -> Sample {
     let ack_eliciting = |frames: &FrameStats| {
         let credit = frames.max_data + frames.max_stream_data + frames.max_streams_bidi;
         let ends = frames.reset_stream + frames.stop_sending;
-        // When QUIC misses an acknowledgement, its own probe may have no other frame.
+        // QUIC's own loss probes may contain only these frames.
         let probes = frames.ping + frames.immediate_ack;
         frames.stream + frames.datagram + probes + credit + ends
     };
@@ -83,23 +83,22 @@ fn sample(connection: &Connection) -> Sample {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The connections of each peer. The one that this node has dialled comes first.
+    /// The connections of each peer, outgoing ones first.
     peers: BTreeMap<NodeId, Vec<ConnectionMonitor>>,
-    /// When all peers were probed last.
+    /// The last time that all peers were probed.
     last_sweep: Option<Instant>,
 }
 
-/// What one look has found.
 #[derive(Default)]
 struct CheckOutcome {
     /// The peers to raise an alarm about.
     suspects: BTreeSet<NodeId>,
-    /// Whether one of them is silent, so that others may be too.
+    /// Whether a peer has gone silent, which suggests that others may have too.
     any_silent: bool,
     any_closed: bool,
 }
 
-/// The connections of one transport.
+/// Monitors all connections of a transport.
 #[derive(Debug)]
 pub(super) struct Liveness {
     local_id: NodeId,
@@ -113,16 +112,16 @@ impl Liveness {
         Self { local_id, config, state: Mutex::default(), linked: watch::Sender::default() }
     }
 
-    /// The watched peers with a connection in each direction.
+    /// Watches the set of monitored peers that are connected in both directions.
     pub(super) fn linked(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.linked.subscribe()
     }
 
-    /// Watches a connection whose hello was answered.
+    /// Starts monitoring an established connection.
     pub(super) fn add(&self, peer: NodeId, connection: &Connection, dialler: Dialler) {
         let (now, mut state) = (Instant::now(), self.state.lock());
         let monitors = state.peers.entry(peer).or_default();
-        // A peer that dials again may have given up the other connections too.
+        // A peer that reconnects may have abandoned its other connections.
         monitors.iter_mut().for_each(|other| other.probe(now));
         let silence = SilenceDetector::new(self.config.idle_timeout, sample(connection), now);
         let index = if dialler == Dialler::Local { 0 } else { monitors.len() };
@@ -133,7 +132,7 @@ impl Liveness {
         }
     }
 
-    /// Takes in a datagram if it is a probe or an alarm, and tells whether it was.
+    /// Handles a probe or an alarm. Returns `false` for any other datagram.
     pub(super) fn receive(&self, datagram: &[u8]) -> bool {
         let Some((&PROBE_TAG, ids)) = datagram.split_last() else { return false };
         let (ids, _) = ids.as_chunks::<8>();
@@ -142,17 +141,17 @@ impl Liveness {
         true
     }
 
-    /// Looks at all connections. The look before was at `before`.
+    /// Checks all connections. `before` is the time of the previous check.
     pub(super) fn check(&self, before: Instant, now: Instant) {
         let interval = check_interval(&self.config);
         let stall = now.saturating_duration_since(before).saturating_sub(interval * 2);
-        // Looks are never exactly one interval apart.
+        // Allow for timer jitter, which would otherwise postpone a probe by a whole check.
         let fast_period = self.config.keep_alive.saturating_sub(interval / 2);
         let (mut state, mut outcome) = (self.state.lock(), CheckOutcome::default());
         let successors =
             state.peers.range(self.local_id..).chain(state.peers.range(..self.local_id));
         let probed: Vec<NodeId> = successors.map(|(peer, _)| *peer).take(MONITORED_PEERS).collect();
-        // All other links together get as many probes as those.
+        // All other links together get about as many probes as the successors.
         let slow_period = fast_period.saturating_mul(
             u32::try_from(state.peers.len() / MONITORED_PEERS).unwrap_or(KEEP_ALIVE_FACTOR),
         );
@@ -162,7 +161,7 @@ impl Liveness {
             monitors.retain_mut(|monitor| {
                 monitor.silence.discount_stall(stall);
                 if let Some(reason) = monitor.connection.close_reason() {
-                    // Others may have missed the goodbye, or not yet met the new process at its address.
+                    // Other nodes may have missed the close, or the restart at the peer's address.
                     if is_probed && reason != ConnectionError::LocallyClosed {
                         outcome.suspects.insert(*peer);
                     }
@@ -179,7 +178,7 @@ impl Liveness {
         }
         let is_due = |at: Instant| now.saturating_duration_since(at) >= self.config.idle_timeout;
         if outcome.any_silent && state.last_sweep.is_none_or(is_due) {
-            // Those who probe other silent peers may be silent themselves.
+            // Probe all peers: the nodes that monitor other failed peers may have failed too.
             state.last_sweep = Some(now);
             state
                 .peers
@@ -199,7 +198,7 @@ fn is_linked(monitors: &[ConnectionMonitor]) -> bool {
 }
 
 impl CheckOutcome {
-    /// Looks at one connection, which is probed `every` so often. Tells whether it is still up.
+    /// Checks one connection and probes it once per `period`. Returns `false` if it is dead.
     fn check(
         &mut self,
         peer: NodeId,
@@ -237,7 +236,7 @@ impl State {
         }
     }
 
-    /// Names peers to all others.
+    /// Sends the ids of `suspects` to all other peers.
     fn alarm(&self, suspects: &BTreeSet<NodeId>) {
         let ids: Vec<NodeId> = suspects.iter().copied().collect();
         for chunk in ids.chunks(DATAGRAM_MAX / 8) {

@@ -1,10 +1,8 @@
-//! A simulated network below the real QUIC: datagrams between sockets in memory, with the faults of
-//! a real network.
+//! An in-memory datagram network with fault injection, on which real QUIC runs.
 //!
-//! Has the sockets and the partitions; `fate` has the faults of a link. Time comes from tokio,
-//! paused or not, or from a caller that steps the network, which can then join nodes of several
-//! runtimes. Invariant: what happens to a datagram depends only on the seed, the configured faults
-//! and the earlier sends.
+//! Per-link faults are in `link_faults`. Time comes from tokio or is stepped by the caller, which
+//! lets the network span several runtimes. Delivery depends only on the seed, the configured faults
+//! and earlier sends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -25,30 +23,29 @@ use tokio::time::{Instant, Sleep};
 
 use super::link_faults::{Arrival, Link, RandomDraws};
 
-/// The most datagrams that wait for one socket; more are lost, as in a kernel.
+/// Maximum number of datagrams queued per socket. Further ones are dropped, as in a kernel.
 const QUEUED_MAX: usize = 4_096;
 
-/// What went over a [`MemoryNetwork`]: equal for equal runs.
+/// A summary of the traffic on a [`MemoryNetwork`]. Identical runs have equal traces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Trace {
     /// Datagrams sent.
     pub sent: u64,
-    /// Datagrams lost, by whatever fault.
+    /// Datagrams lost to any fault.
     pub lost: u64,
-    /// Copies that arrived changed.
+    /// Copies that were delivered corrupted.
     pub corrupted: u64,
-    /// A hash over time, both addresses, length and fate of each.
+    /// A hash of each datagram's time, ports, length and outcome.
     pub digest: u64,
-    /// A hash over the bytes of each: equal where the randomness of `ring` is repeated, too.
+    /// A hash of all payloads. Reproducible only if the randomness of `ring` is too.
     pub contents: u64,
 }
 
-/// Where the network's time comes from.
 #[derive(Clone, Copy, Debug)]
 enum TimeSource {
-    /// From tokio's timers, since the first datagram.
+    /// Tokio's clock, measured from its first use.
     Tokio(Option<Instant>),
-    /// From [`MemoryNetwork::advance_to`].
+    /// Time set by [`MemoryNetwork::advance_to`].
     Stepped(Duration),
 }
 
@@ -62,7 +59,7 @@ struct NetworkState {
     sockets: BTreeMap<SocketAddr, Weak<MemorySocket>>,
     default: Link,
     links: BTreeMap<(SocketAddr, SocketAddr), Link>,
-    /// When what was sent over a link with a rate has left.
+    /// The time at which each rate-limited link finishes sending its queue.
     busy_until: BTreeMap<(SocketAddr, SocketAddr), Duration>,
     cuts: BTreeSet<(SocketAddr, SocketAddr)>,
     isolated: BTreeSet<SocketAddr>,
@@ -71,14 +68,14 @@ struct NetworkState {
 }
 
 impl MemoryNetwork {
-    /// Makes a network without faults and with the default [`Link`] between all addresses.
+    /// Creates a fault-free network with the default [`Link`] between all addresses.
     #[must_use]
     pub fn new(rng_seed: u64) -> Self {
         Self::with_time(rng_seed, TimeSource::Tokio(None))
     }
 
-    /// Makes a network like [`MemoryNetwork::new`] whose time stands still between calls of
-    /// [`MemoryNetwork::advance_to`]. Its sockets may belong to different runtimes, each with a clock of its own.
+    /// Like [`MemoryNetwork::new`], but time advances only through [`MemoryNetwork::advance_to`].
+    /// The sockets may belong to different runtimes with separate clocks.
     #[must_use]
     pub fn stepped(rng_seed: u64) -> Self {
         Self::with_time(rng_seed, TimeSource::Stepped(Duration::ZERO))
@@ -99,7 +96,7 @@ impl MemoryNetwork {
         })))
     }
 
-    /// Makes the socket at `address`. One that was there before is cut off for good, as by the death of its process.
+    /// Creates a socket at `address`, disconnecting any previous one as if its process had died.
     #[must_use]
     pub fn socket(&self, address: SocketAddr) -> Arc<dyn AsyncUdpSocket> {
         let socket = Arc::new(MemorySocket {
@@ -111,45 +108,45 @@ impl MemoryNetwork {
         socket
     }
 
-    /// Takes the socket at `address` away: nothing it sends arrives any more, nothing reaches it.
+    /// Disconnects the socket at `address` in both directions.
     pub fn remove(&self, address: SocketAddr) {
         self.0.lock().sockets.remove(&address);
     }
 
-    /// Loses everything on the way from `from` to `to`, one way only.
+    /// Drops all datagrams from `from` to `to`, in that direction only.
     pub fn cut(&self, from: SocketAddr, to: SocketAddr) {
         self.0.lock().cuts.insert((from, to));
     }
 
-    /// Loses everything from and to `address`.
+    /// Drops all datagrams from and to `address`.
     pub fn isolate(&self, address: SocketAddr) {
         self.0.lock().isolated.insert(address);
     }
 
-    /// Ends all cuts and isolations. What [`MemoryNetwork::set_link`] set stays.
+    /// Removes all cuts and isolations. Settings of [`MemoryNetwork::set_link`] are kept.
     pub fn heal(&self) {
         let mut state = self.0.lock();
         state.cuts.clear();
         state.isolated.clear();
     }
 
-    /// Sets how datagrams fare between addresses that have no [`MemoryNetwork::set_link`] of their own.
+    /// Sets the behaviour of all links not configured with [`MemoryNetwork::set_link`].
     pub fn set_default(&self, link: Link) {
         self.0.lock().default = link;
     }
 
-    /// Sets how datagrams fare from `from` to `to`, one way only.
+    /// Sets the behaviour of the link from `from` to `to`, in that direction only.
     pub fn set_link(&self, from: SocketAddr, to: SocketAddr, link: Link) {
         self.0.lock().links.insert((from, to), link);
     }
 
-    /// Makes all links the default ones again.
+    /// Resets all links to the default.
     pub fn reset_links(&self) {
         self.0.lock().links.clear();
     }
 
-    /// Brings a stepped network to `now`, counted from its beginning, and wakes the sockets at which something has arrived
-    /// by then. Time does not go back. On a network that follows tokio's timers it does nothing.
+    /// Advances a stepped network to `now`, measured from its start, and wakes the sockets with due
+    /// datagrams. Time never moves backwards. Does nothing on a network that uses tokio's clock.
     pub fn advance_to(&self, now: Duration) {
         let mut state = self.0.lock();
         let TimeSource::Stepped(at) = &mut state.time else { return };
@@ -161,18 +158,18 @@ impl MemoryNetwork {
         }
     }
 
-    /// Tells what went over the network so far.
+    /// Returns a summary of the traffic so far.
     #[must_use]
     pub fn trace(&self) -> Trace {
         self.0.lock().trace
     }
 
-    /// Sends one datagram on its way. For tests that speak to a node without QUIC, too.
+    /// Sends a raw datagram, which lets tests reach a node without QUIC.
     pub fn send(&self, from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
         self.deliver(from, to, bytes, None);
     }
 
-    /// The time since the network's beginning, and the instant of that, if it is one of tokio's.
+    /// Returns the elapsed network time and, with tokio's clock, the instant it started.
     fn now(&self) -> (Duration, Option<Instant>) {
         let mut state = self.0.lock();
         let now = state.now();
@@ -197,7 +194,7 @@ impl MemoryNetwork {
         inbox.add(numbered.map(|(copy, sequence)| {
             ((now + copy.delay, sequence), Datagram { from, bytes: copy.contents(&bytes), ecn })
         }));
-        // On tokio's time the socket itself sets its timer anew.
+        // With tokio's clock, always wake the socket so that it resets its timer.
         inbox.wake_if_due(if is_stepped { now } else { Duration::MAX });
     }
 }
@@ -209,7 +206,7 @@ impl fmt::Debug for MemoryNetwork {
 }
 
 impl NetworkState {
-    /// The time since the network's beginning.
+    /// Returns the elapsed network time.
     fn now(&mut self) -> Duration {
         match &mut self.time {
             TimeSource::Tokio(origin) => origin.get_or_insert_with(Instant::now).elapsed(),
@@ -217,7 +214,7 @@ impl NetworkState {
         }
     }
 
-    /// Decides which copies arrive and how, and writes it into the trace.
+    /// Applies the faults to a datagram, records it in the trace and returns the surviving copies.
     fn apply_faults(
         &mut self,
         now: Duration,
@@ -227,7 +224,7 @@ impl NetworkState {
     ) -> Vec<Arrival> {
         let length = bytes.len();
         let link = self.links.get(&(from, to)).copied().unwrap_or(self.default);
-        // Drawn for each datagram, lost or not, so that a cut does not shift the fates of the others.
+        // Draw even on a cut link, so that a cut does not change the draws of later datagrams.
         let draws = RandomDraws::new(&mut self.rng);
         let is_cut = self.cuts.contains(&(from, to))
             || self.isolated.contains(&from)
@@ -264,7 +261,7 @@ fn hash(seed: u64, words: impl Iterator<Item = u64>) -> u64 {
     words.fold(seed, |hash, word| (hash ^ word).wrapping_mul(0x0100_0000_01b3))
 }
 
-/// Up to eight bytes as one word.
+/// Reads up to eight bytes as a little-endian integer.
 fn word(bytes: &[u8]) -> u64 {
     let mut word = [0; 8];
     word[..bytes.len()].copy_from_slice(bytes);
@@ -278,7 +275,7 @@ struct Datagram {
 }
 
 struct Inbox {
-    /// By time of arrival, then by order of sending.
+    /// Datagrams ordered by arrival time, then by send order.
     queue: BTreeMap<(Duration, u64), Datagram>,
     timer: Option<Pin<Box<Sleep>>>,
     waker: Option<Waker>,
@@ -308,7 +305,7 @@ struct MemorySocket {
 }
 
 impl MemorySocket {
-    /// Tells whether the network still knows this very socket.
+    /// Returns `true` unless this socket has been removed or replaced.
     fn is_attached(&self) -> bool {
         let state = self.network.0.lock();
         state.sockets.get(&self.address).is_some_and(|s| std::ptr::eq(s.as_ptr(), self))
@@ -389,7 +386,7 @@ impl AsyncUdpSocket for MemorySocket {
     }
 }
 
-/// A memory socket takes every datagram at once.
+/// The write poller of a memory socket, which never blocks.
 #[derive(Debug)]
 struct AlwaysWritable;
 

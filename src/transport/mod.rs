@@ -1,10 +1,9 @@
 //! Encrypted, mutually authenticated links between nodes on one UDP socket: framed streams, calls
 //! and datagrams.
 //!
-//! Owns `quinn`, `rustls`, `rcgen` and `ring`, the hello, the frames, and the limits on what a peer
-//! may cost. Does not know what the bytes mean, and retries nothing. Invariants: a node sends only
-//! on connections that it has dialled, and reads from all; a link is up only after its hello was
-//! answered.
+//! Wraps `quinn`, `rustls`, `rcgen` and `ring`, and bounds the resources a peer can use. Payloads
+//! are opaque, and nothing is retried. A node opens streams only on connections it has dialled, but
+//! reads from all. A link is up only once its hello has been answered.
 //!
 //! ```text
 //!            Transport::open / call                              Incoming::accept
@@ -73,77 +72,76 @@ pub use self::memory::{MemoryNetwork, Trace};
 pub use self::peer::{Class, Identity, Peer, Purpose, Remote};
 pub use self::port_tls::Tls;
 pub use self::send_queues::SendQueues;
-/// The earlier name of [`SendQueues`].
+/// The former name of [`SendQueues`].
 pub use self::send_queues::SendQueues as Lanes;
 use self::stream::StreamHeader;
 use crate::ids::NodeId;
 use crate::time::{Clock, Timestamp};
 
-/// How many incoming streams may wait for [`Incoming::accept`]; beyond it, their peers wait.
+/// Maximum number of streams queued for [`Incoming::accept`] before backpressure applies.
 const INCOMING_MAX: usize = 256;
-/// How long [`Transport::close`] waits for the goodbyes to leave.
+/// How long [`Transport::close`] waits for connections to finish closing.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often it looks whether they have.
 const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The impure parts that production and simulation fill differently.
+/// The I/O and randomness of a transport, which a simulation replaces.
 #[derive(Debug)]
 pub struct Parts {
-    /// Where datagrams come from and go to.
+    /// The socket used for all traffic.
     pub socket: Socket,
-    /// Fresh random bytes; from the operating system in production, from the run's seed in a simulation.
+    /// Random bytes, from the operating system in production or from a simulation's seed.
     pub rng_seed: [u8; 32],
 }
 
 /// A stream that a peer has opened to this node.
 #[derive(Debug)]
 pub struct Inbound {
-    /// Who opened it.
+    /// The peer that opened the stream.
     pub remote: Remote,
-    /// What it is for.
+    /// The purpose declared in the stream's first frame.
     pub purpose: Purpose,
-    /// Whether it carries calls, to be given to [`serve_calls`], and not frames.
+    /// Whether the stream carries calls, for [`serve_calls`], rather than plain frames.
     pub is_calls: bool,
-    /// The way back.
+    /// The sending half of the stream.
     pub sender: FrameSender,
-    /// What comes in.
+    /// The receiving half of the stream.
     pub receiver: FrameReceiver,
 }
 
-/// The streams that peers open to this node, in the order in which they came.
+/// The streams that peers open to this node, in order of arrival.
 #[derive(Debug)]
 pub struct Incoming(mpsc::Receiver<Inbound>);
 
 impl Incoming {
-    /// Waits for the next stream; none when the transport is closed.
+    /// Waits for the next stream. Returns `None` once the transport is closed.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub async fn accept(&mut self) -> Option<Inbound> {
         self.0.recv().await
     }
 }
 
-/// What is known about one link that this node has dialled and that is up.
+/// Statistics of an established outgoing link.
 #[derive(Clone, Debug)]
 pub struct LinkReport {
-    /// The node at its other end.
+    /// The node at the other end of the link.
     pub remote: Remote,
     /// The smoothed round-trip time.
     pub round_trip: Duration,
-    /// Bytes of datagrams sent since it is up.
+    /// Total UDP bytes sent on the link.
     pub sent_bytes: u64,
-    /// Bytes of datagrams received since it is up.
+    /// Total UDP bytes received on the link.
     pub received_bytes: u64,
-    /// Packets found lost since it is up.
+    /// Total packets lost on the link.
     pub lost_packets: u64,
 }
 
-/// One node's end of the network. Cheap to clone; when the last clone is dropped, all links end.
+/// A node's network endpoint. Cheap to clone; dropping the last clone closes all links.
 #[derive(Clone, Debug)]
 pub struct Transport(Arc<Handle>);
 
-/// Ends the endpoint with the last [`Transport`]; the tasks hold only what is inside.
+/// Closes the endpoint when the last [`Transport`] is dropped. Tasks hold only [`Shared`].
 #[derive(Debug)]
 struct Handle(Arc<Shared>);
 
@@ -154,7 +152,7 @@ impl Drop for Handle {
     }
 }
 
-/// What the tasks of one transport share.
+/// State shared by the tasks of a transport.
 #[derive(Debug)]
 struct Shared {
     config: Config,
@@ -168,9 +166,9 @@ struct Shared {
     links: links::Links,
     inbound: Arc<accept::InboundConnections>,
     liveness: liveness::Liveness,
-    /// Limits the dials to new peers that are under way.
+    /// Limits concurrent dials to new peers.
     dials: Semaphore,
-    /// Held by the dial that is next to take its share of them.
+    /// Held by the dial that is next in line for permits from `dials`.
     next_dial: tokio::sync::Mutex<()>,
     /// Whether a timer has been late within the last second or so.
     is_starved: AtomicBool,
@@ -182,7 +180,7 @@ struct Shared {
 }
 
 impl Transport {
-    /// Starts to serve on the socket in `parts`.
+    /// Starts accepting connections on the socket in `parts`.
     ///
     /// # Errors
     /// [`Error::Fatal`] when the credentials, the configuration or the socket cannot be used.
@@ -232,25 +230,25 @@ impl Transport {
         Ok((Self(Arc::new(Handle(shared))), Incoming(inbox)))
     }
 
-    /// Gives the address of the socket.
+    /// Returns the address of the socket.
     #[must_use]
     pub fn local_address(&self) -> SocketAddr {
         self.0.0.local
     }
 
-    /// Gives the address at which others reach this node.
+    /// Returns the address at which other nodes reach this node.
     #[must_use]
     pub fn advertised(&self) -> SocketAddr {
         self.0.0.advertised
     }
 
-    /// Gives who this node is.
+    /// Returns this node's identity.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.0.0.identity
     }
 
-    /// Changes the terms on which this node takes links, and ends the links that break them.
+    /// Updates this node's capabilities and closes the links that conflict with them.
     pub(crate) fn set_capabilities(&self, caps: Capabilities) {
         let shared = &self.0.0;
         if shared.capabilities.send_replace(caps.clone()) != caps {
@@ -258,34 +256,35 @@ impl Transport {
         }
     }
 
-    /// Tells why a node that this one has dialled lately does not work with it.
+    /// Returns the reason why a recent dial was refused, if any.
     pub(crate) fn refusal(&self) -> Option<String> {
         self.0.0.warnings.refusal()
     }
 
-    /// Reads the certificate files again, if the credentials are such, for every link that is made from now on. Links that are up
-    /// stay. Changed files are read without being asked, too, within some 10 s.
+    /// Reloads the certificate files, if the credentials use any. Only new links are affected.
+    /// Changed files are also reloaded automatically within about 10 s.
     ///
     /// # Errors
-    /// [`Error::Fatal`] when the files cannot be used: the certificate before them stays.
+    /// [`Error::Fatal`] if the files are unusable. The previous certificate stays in use.
     pub fn reload_certificates(&self) -> Result<(), Error> {
         self.0.0.renew(Clock::system().now())
     }
 
-    /// Gives when the certificate of this node expires; none when it is derived from a secret.
+    /// Returns when this node's certificate expires, or `None` if it is derived from a secret.
     #[must_use]
     pub fn certificate_expires(&self) -> Option<Timestamp> {
         self.0.0.certificates.expiry()
     }
 
-    /// Opens a stream of frames to `peer`, dialling it if there is no link. The peer sees the stream with the first
-    /// bytes, which this sends.
+    /// Opens a framed stream to `peer`, dialling if there is no link. The stream header is sent
+    /// immediately, so the peer can accept the stream before the first frame.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] or [`Error::Refused`] when there is no link to be had; [`Error::Closed`] when it went away.
+    /// [`Error::Unreachable`] or [`Error::Refused`] if no link can be established, and
+    /// [`Error::Closed`] if the link was lost.
     ///
     /// # Cancel safety
-    /// Safe: a dial goes on for those who come next.
+    /// This method is cancel safe. A dial in progress continues for later callers.
     pub async fn open(
         &self,
         peer: &Peer,
@@ -294,7 +293,7 @@ impl Transport {
         self.0.0.open(peer, StreamHeader { purpose, is_calls: false }).await
     }
 
-    /// Dials whichever node is at `address`, unless there is a link. Gives none if that is this node itself.
+    /// Connects to any node at `address`, reusing a link. Returns `None` for this node itself.
     pub(crate) async fn reach(&self, address: SocketAddr) -> Result<Option<LinkInfo>, Error> {
         if address == self.advertised() || self.0.0.second_port.address() == Some(address) {
             return Ok(None);
@@ -306,12 +305,12 @@ impl Transport {
         }
     }
 
-    /// The nodes that have a connection to this one, each with the address that its packets come from.
+    /// Returns the nodes that have dialled this node, each with its observed source address.
     pub(crate) fn callers(&self) -> Vec<(Remote, SocketAddr)> {
         self.0.0.inbound.callers()
     }
 
-    /// The nodes to which a link is up, each with its shortest round trip ever and its smoothed one.
+    /// Returns the minimum and the smoothed round-trip time to each linked node.
     pub(crate) fn round_trips(&self) -> Vec<(NodeId, Duration, Duration)> {
         let rtts = |link: &Arc<links::Link>| {
             (link.remote.id, link.connection.min_rtt(), link.connection.rtt())
@@ -319,30 +318,30 @@ impl Transport {
         self.0.0.links.open_links().iter().map(rtts).collect()
     }
 
-    /// The shortest round trip of the link to `peer`, if one is up.
+    /// Returns the minimum round-trip time to `peer`, if a link is up.
     pub(crate) fn min_rtt(&self, peer: &Peer) -> Option<Duration> {
         self.0.0.links.get(peer).map(|link| link.connection.min_rtt())
     }
 
-    /// The nodes with a connection in each direction, and each change of them. Nodes of release 0.2.0 are never among them.
+    /// Watches the set of nodes connected in both directions. Never includes 0.2.0 nodes.
     pub(crate) fn linked(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.0.0.liveness.linked()
     }
 
-    /// Gives the version of the node-to-node protocol that is spoken with `peer`, if there is a link to it.
+    /// Returns the protocol version negotiated with `peer`, if a link is up.
     pub(crate) fn version(&self, peer: &Peer) -> Option<u16> {
         self.0.0.links.get(peer).map(|link| link.version)
     }
 
-    /// Sends `request` to `peer` and waits for its answer. All calls to one peer for one purpose share a stream; their
-    /// answers may come in any order.
+    /// Sends `request` to `peer` and waits for the reply. Calls with the same peer and purpose
+    /// share a stream, and their replies may arrive in any order.
     ///
     /// # Errors
-    /// [`Error::effect_is_none`] tells whether the peer surely has not seen the request. [`Error::Deadline`] comes
-    /// after `deadline`, dialling included; [`Error::NoAnswer`] when the peer declined.
+    /// [`Error::Deadline`] after `deadline`, which includes dialling, or [`Error::NoAnswer`] if the
+    /// peer declined. [`Error::effect_is_none`] reports whether the request was certainly not seen.
     ///
     /// # Cancel safety
-    /// Safe: a cancelled call gives its place up, and its answer reaches no caller. The peer may have seen the request.
+    /// Cancelling frees the call's slot and discards its reply. The peer may have seen the request.
     pub async fn call(
         &self,
         peer: &Peer,
@@ -353,41 +352,43 @@ impl Transport {
         calls::call(&self.0.0, peer, purpose, request, deadline).await
     }
 
-    /// Sends a datagram to `peer`, if there is a link to it: it dials none. It may be lost, come late or not be sent at all, and
-    /// the caller is not told; it never waits. What is to be sent faster than the network takes it makes older ones give way,
-    /// and is refused by turns, so that streams go on.
+    /// Sends an unreliable datagram to `peer` over an existing link. Never dials or waits.
+    ///
+    /// The datagram may be silently lost or delayed. On a saturated link, new datagrams displace
+    /// older ones and are periodically refused so that streams make progress.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] above [`DATAGRAM_MAX`]; [`Error::NotSent`] when no link is up, or it is the turn of streams.
+    /// [`Error::TooLarge`] above [`DATAGRAM_MAX`]. [`Error::NotSent`] if no link is up or datagrams
+    /// are paused in favour of streams.
     pub fn datagram(&self, peer: &Peer, class: Class, body: BytesMut) -> Result<(), Error> {
         datagrams::send(&self.0.0, peer, class, body)
     }
 
-    /// Where the datagrams of peers come out; taken a second time, none do.
+    /// Returns the receiver of incoming datagrams. Later calls return a closed receiver.
     #[must_use]
     pub fn datagrams(&self) -> Datagrams {
         self.0.0.datagrams.take_inbox()
     }
 
-    /// Tells how datagrams have fared.
+    /// Returns the datagram counters.
     #[must_use]
     pub fn datagram_report(&self) -> DatagramReport {
         self.0.0.datagrams.report()
     }
 
-    /// Gives send queues for messages that may be lost: pushed without waiting, dropped when a peer is slow or not there.
+    /// Creates non-blocking send queues that drop messages when a peer is slow or unreachable.
     #[must_use]
     pub fn send_queues(&self, purpose: Purpose) -> SendQueues {
         SendQueues::new(Arc::clone(&self.0.0), purpose)
     }
 
-    /// The earlier name of [`Transport::send_queues`].
+    /// The former name of [`Transport::send_queues`].
     #[must_use]
     pub fn lanes(&self, purpose: Purpose) -> SendQueues {
         self.send_queues(purpose)
     }
 
-    /// Tells about the links that this node has dialled and that are up, by address.
+    /// Returns statistics of the established outgoing links, ordered by address.
     #[must_use]
     pub fn links(&self) -> Vec<LinkReport> {
         let report = |link: &Arc<links::Link>| {
@@ -403,12 +404,12 @@ impl Transport {
         self.0.0.links.open_links().iter().map(report).collect()
     }
 
-    /// Says goodbye to all peers, so that they see it at once and not by a timeout, and ends all links.
+    /// Closes all links and notifies the peers, so that they need not wait for a timeout.
     pub async fn close(&self, reason: &str) {
         let Shared { endpoint, links, inbound, second_port, .. } = &*self.0.0;
         second_port.close(reason);
-        // Unanswered dials and the remains of earlier links would be waited for, too: for three
-        // probe timeouts of a second.
+        // Do not wait for unanswered dials or for old connections that are still draining: they
+        // take three probe timeouts of a second each.
         let lingering =
             endpoint.open_connections().saturating_sub(links.open_links().len() + inbound.count());
         endpoint.close(close::GOODBYE, close::truncate(reason));
@@ -417,26 +418,27 @@ impl Transport {
                 tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
             }
         };
-        // Peers that do not answer are not waited for.
+        // Give up on peers that do not respond.
         let _timed_out = tokio::time::timeout(CLOSE_TIMEOUT, closed).await;
     }
 }
 
 impl Shared {
-    /// Opens one stream and says on it what it is for.
+    /// Opens a stream and sends its header.
     async fn open(
         self: &Arc<Self>,
         peer: &Peer,
         header: StreamHeader,
     ) -> Result<(FrameSender, FrameReceiver, Remote), Error> {
         let address = peer.address;
-        // A node that joins opens a stream of messages to every other. Votes and the log do not wait.
+        // A joining node opens a publish stream to every peer, so those dials are throttled. Votes
+        // and log traffic must not wait behind them.
         let link = if header.purpose.class == Class::Publish {
             links::link_throttled(self, peer).await?
         } else {
             links::link(self, peer).await?
         };
-        // Such a node would take the stream for malformed, and close the whole link.
+        // A 0.2.0 node would treat the stream as malformed and close the whole link.
         if header.purpose.class == Class::Tunnel && link.version < CAPABILITIES_SINCE {
             let name = &link.remote.name;
             let reason = format!("{name} runs release 0.2.0, and byte streams need 0.3.0");

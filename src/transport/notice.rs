@@ -1,7 +1,6 @@
 //! Rate-limited warnings about peers that do not belong to the cluster.
 //!
-//! Invariant: however many peers connect, this holds at most [`REMEMBERED_MAX`] entries and logs at
-//! most that many lines in [`PAUSE`].
+//! Stores at most [`ENTRIES_MAX`] entries and logs at most that many lines per [`WARN_INTERVAL`].
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,21 +11,21 @@ use tokio::time::Instant;
 
 use super::hello;
 
-/// How long the same kind of warning about the same address is held back.
+/// Minimum interval between warnings of one kind about one address.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
-/// The most addresses and kinds remembered.
+/// Maximum number of tracked pairs of address and kind.
 const ENTRIES_MAX: usize = 1_024;
 
-/// Which kind of event a warning tells of; each has its own pause.
+/// The kind of a warning. Each kind is rate-limited separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
-    /// This node dialled and the two do not belong together.
+    /// An outgoing dial was refused by either side.
     Dial,
     /// A peer dialled and failed the TLS handshake.
     Handshake,
     /// A peer dialled and its hello was refused.
     Hello,
-    /// A member sent what no node sends.
+    /// An authenticated peer violated the protocol.
     Malformed,
 }
 
@@ -37,7 +36,7 @@ pub(super) struct WarningLimiter {
     refusal: Mutex<Option<(Instant, String)>>,
 }
 
-/// Gives whom a warning is about. The ports of those who dial are theirs to choose, and do not count.
+/// Returns the rate-limit key. Source ports are ignored, because a dialler can vary them freely.
 fn limit_key(address: SocketAddr, kind: Kind) -> SocketAddr {
     match kind {
         Kind::Dial => address,
@@ -46,7 +45,7 @@ fn limit_key(address: SocketAddr, kind: Kind) -> SocketAddr {
 }
 
 impl WarningLimiter {
-    /// Warns, unless the same was said a moment ago.
+    /// Logs a warning unless a similar one was logged recently.
     pub(super) fn warn(&self, address: SocketAddr, kind: Kind, reason: &str) {
         if reason == hello::SELF_DIAL {
             tracing::debug!(%address, "this address is this node's own");
@@ -66,7 +65,7 @@ impl WarningLimiter {
         }
     }
 
-    /// The last refusal of a dial, if it is recent.
+    /// Returns the reason for the last refused dial, if it is recent.
     pub(super) fn refusal(&self) -> Option<String> {
         self.refusal
             .lock()
@@ -75,7 +74,6 @@ impl WarningLimiter {
             .map(|(_, text)| text)
     }
 
-    /// Tells whether such a warning was given.
     #[cfg(test)]
     pub(super) fn has_warned(&self, address: SocketAddr, kind: Kind) -> bool {
         self.last_logged.lock().contains_key(&(limit_key(address, kind), kind))

@@ -1,39 +1,38 @@
-//! Keeps datagrams from starving the streams of a link. Pure.
+//! Keeps datagrams from starving the streams of a link.
 //!
 //! ```text
 //! free ──buffer never empty for BUSY_MAX──► draining ──buffer empty──► resting for REST ──► free
 //! ```
 //!
-//! Decides whether one more datagram may be sent. The QUIC engine fills each packet with queued
-//! datagrams before stream data, so datagrams sent faster than a link carries them would block
-//! votes and the log. Invariant: streams get the link whenever the datagram buffer is empty, and
-//! after BUSY_MAX no datagram is accepted until it is.
+//! quinn fills each packet with queued datagrams before stream data, so datagrams that saturate a
+//! link would block votes and the log. Streams get the link whenever the datagram buffer is empty,
+//! and after `BUSY_MAX` no datagram is accepted until the buffer has drained.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// For how long datagrams may keep their buffer from being empty.
+/// How long the datagram buffer may stay non-empty.
 const BUSY_MAX: Duration = Duration::from_millis(50);
-/// For how long none is taken after that, once the buffer is empty.
+/// How long datagrams are still refused after the buffer has drained.
 const REST: Duration = Duration::from_millis(50);
 
-/// The state of one link.
+/// The datagram pacing state of one link.
 #[derive(Debug, Default)]
 pub(super) enum Pacer {
-    /// Nothing waited when last looked.
+    /// No datagram has been sent yet.
     #[default]
     Free,
-    /// Something has waited at every look since then.
+    /// The buffer has been non-empty at every check after this instant.
     Busy(Instant),
-    /// None is taken until nothing waits.
+    /// Datagrams are refused until the buffer is empty.
     Draining,
-    /// None is taken until then.
+    /// Datagrams are refused until this instant.
     Resting(Instant),
 }
 
 impl Pacer {
-    /// Tells whether a datagram may be sent now; `is_empty` is whether none waits.
+    /// Returns `true` if a datagram may be sent now. `is_empty` describes the send buffer.
     pub(super) fn admits(&mut self, now: Instant, is_empty: bool) -> bool {
         let (next, is_admitted) = match *self {
             Self::Draining if is_empty => (Self::Resting(now + REST), false),
@@ -67,7 +66,7 @@ mod tests {
         let mut pacer = Pacer::default();
         let mut admitted = Vec::new();
         for millis in 0..400 {
-            // It takes 20 ms to send what waits when no more is taken.
+            // The buffer drains 20 ms after the last accepted datagram.
             let is_empty = millis % 120 >= 70;
             admitted.push(pacer.admits(Instant::now(), is_empty));
             tokio::time::advance(Duration::from_millis(1)).await;

@@ -9,60 +9,60 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{FormationId, GroupId, Label, NodeId};
 
-/// Who this node is, as it says in its hello.
+/// This node's identity, as sent in its hello.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// The cluster's name. Nodes of another name are refused.
+    /// The cluster's name. Nodes with a different cluster name are refused.
     pub cluster: Label,
-    /// This process start.
+    /// The id of this node.
     pub node: NodeId,
-    /// The node's name for people.
+    /// The node's human-readable name.
     pub name: String,
-    /// Where others reach this node, if that is not the address of its socket.
+    /// The address that peers should dial, if it differs from the socket's address.
     pub advertise: Option<SocketAddr>,
-    /// The settings that must be equal on all nodes, as key and value. A peer with another value is refused, and both
-    /// sides say which key and which values.
+    /// Key-value settings that must be equal on all nodes. A peer with a different value is
+    /// refused, and both sides report the key and the two values.
     pub settings: Vec<(String, String)>,
 }
 
-/// A node to be reached.
+/// A node to connect to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Peer {
-    /// Its id; none for a seed whose id is not known yet. A node of another id is refused.
+    /// The expected node id, or `None` to accept any node, such as a seed whose id is unknown.
     pub id: Option<NodeId>,
-    /// The address that it advertises.
+    /// The node's advertised address.
     pub address: SocketAddr,
 }
 
-/// The node at the other end of a link, as its hello told.
+/// The node at the other end of a link, as identified in the hello exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remote {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its name for people.
+    /// The node's human-readable name.
     pub name: String,
-    /// The address that it advertises.
+    /// The node's advertised address.
     pub address: SocketAddr,
 }
 
 impl Remote {
-    /// Gives what it takes to open a stream back to it.
+    /// Returns the [`Peer`] for opening a stream to this node.
     #[must_use]
     pub const fn peer(&self) -> Peer {
         Peer { id: Some(self.id), address: self.address }
     }
 }
 
-/// What kind of frames a stream carries; decides their size limit and which go first when a link is busy.
+/// The traffic class of a stream, which determines its frame size limit and priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Class {
-    /// Membership.
+    /// Membership gossip.
     Gossip,
     /// Votes, read indices, bootstrap, renewals: small and urgent.
     Control,
     /// Log entries.
     Append,
-    /// Snapshots: large and patient.
+    /// Snapshots: large and of low priority.
     Snapshot,
     /// Commands for the leader.
     Forward,
@@ -70,12 +70,12 @@ pub enum Class {
     Publish,
     /// Committed entries and snapshots for nodes outside the Raft group.
     Follow,
-    /// Byte streams of programs. Release 0.2.0 does not know them.
+    /// Application byte streams. Not supported by release 0.2.0.
     Tunnel,
 }
 
 impl Class {
-    /// Every class, in the order of their numbers.
+    /// All classes, ordered by their number on the wire.
     pub const ALL: [Self; 8] = [
         Self::Gossip,
         Self::Control,
@@ -87,7 +87,7 @@ impl Class {
         Self::Tunnel,
     ];
 
-    /// Gives the QUIC stream priority: of the data that waits here, the higher goes first.
+    /// Returns the QUIC stream priority. Higher priorities are sent first.
     pub(super) const fn priority(self) -> i32 {
         match self {
             Self::Control | Self::Append => 10,
@@ -115,13 +115,13 @@ impl fmt::Display for Class {
     }
 }
 
-/// What a stream is for; its first frame says so.
+/// The purpose of a stream, declared in its first frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Purpose {
-    /// The kind of its frames.
+    /// The stream's traffic class.
     pub class: Class,
-    /// The Raft group it belongs to.
+    /// The Raft group that the stream belongs to.
     pub group: GroupId,
-    /// The incarnation of the cluster it belongs to; zero where that does not matter.
+    /// The cluster formation that the stream belongs to, or zero if irrelevant.
     pub formation: FormationId,
 }

@@ -1,7 +1,6 @@
 //! TLS over TCP for the clients of a node's ports.
 //!
-//! Owns the certificate files and the records of a connection. The ports own sockets and limits. Invariants: files that cannot be
-//! used change nothing; a handshake ends within its timeout.
+//! Unusable certificate files never replace working ones, and every handshake has a timeout.
 
 use std::fs::File;
 use std::io::{self, BufRead, ErrorKind, Read, Write};
@@ -24,30 +23,31 @@ use tokio_rustls::server::TlsStream;
 
 use super::tls_client::parse_pem;
 
-/// How often the files are read. They are used once two readings agree, because they are replaced one after the other.
+/// Interval between reads of the certificate files.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// The first byte of a handshake (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 22;
-/// How often one read goes to the socket. rustls takes 4 KiB each time.
+/// Maximum number of socket reads per call. rustls reads 4 KiB at a time.
 const SOCKET_READS_MAX: usize = 32;
 
-/// `[resp.tls]` or `[http.tls]`: the PEM files of a port. They are read again when they change.
+/// The PEM files of a port, from `[resp.tls]` or `[http.tls]`. Reloaded when they change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Tls {
     /// The certificate chain of the port, its own certificate first.
     pub certificate_file: PathBuf,
-    /// The private key of that certificate, without a passphrase.
+    /// The certificate's private key, without a passphrase.
     pub key_file: PathBuf,
     /// The authorities that sign client certificates. Default none: clients are not asked for one.
     #[serde(default)]
     pub authorities_file: Option<PathBuf>,
-    /// Whether a client may come without a certificate, although there are authorities. Default false.
+    /// Whether to accept clients without a certificate despite `authorities_file`. Default false.
     #[serde(default)]
     pub client_certificate_optional: bool,
-    /// How long a handshake may take. Default 10 s. Raised: a silent client holds its place longer. Lowered: slow clients fail.
+    /// Timeout for the TLS handshake. Default 10 s. A higher value lets a silent client hold a
+    /// connection slot longer. A lower value fails slow clients.
     #[serde(default = "handshake_timeout", with = "crate::time::duration_text")]
     pub handshake_timeout: Duration,
 }
@@ -57,7 +57,7 @@ const fn handshake_timeout() -> Duration {
 }
 
 impl Tls {
-    /// Serves this certificate, and asks clients for none.
+    /// Creates settings that serve this certificate and request no client certificates.
     pub fn new(certificate_file: impl Into<PathBuf>, key_file: impl Into<PathBuf>) -> Self {
         Self {
             certificate_file: certificate_file.into(),
@@ -68,13 +68,13 @@ impl Tls {
         }
     }
 
-    /// Tells whether every client must show a certificate.
+    /// Returns `true` if every client must present a certificate.
     pub(crate) const fn requires_certificate(&self) -> bool {
         self.authorities_file.is_some() && !self.client_certificate_optional
     }
 }
 
-/// What the files held at one time.
+/// The contents of a port's PEM files.
 struct PemFiles {
     certificate: Vec<u8>,
     key: Vec<u8>,
@@ -145,7 +145,7 @@ impl PemFiles {
             )
         })?;
         if tls.authorities_file.is_some() {
-            // A resumed session shows no certificate, so it would outlive one that has expired.
+            // Resumption skips the certificate check, so a session could outlive its certificate.
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;
         }
@@ -166,19 +166,18 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The TLS side of one port.
+/// The TLS acceptor of one port.
 #[derive(Debug)]
 pub(crate) struct TlsServer {
     tls: Tls,
-    /// The digest of the files at the start.
     initial_digest: Vec<u8>,
     current: Mutex<Arc<ServerConfig>>,
 }
 
-/// How a client has begun its connection.
+/// An accepted client connection, with or without TLS.
 pub(crate) enum MaybeTlsStream {
     Secure(TlsConnection),
-    /// With something other than a handshake. Nothing of it was read.
+    /// The client did not start a TLS handshake. No bytes have been consumed.
     Plain(TcpStream),
 }
 
@@ -194,17 +193,18 @@ impl TlsServer {
         &self.tls
     }
 
-    /// Uses changed files for the connections from then on. Runs until it is dropped.
+    /// Reloads changed files for new connections. Runs until dropped.
     pub(crate) async fn watch(self: Arc<Self>, port: &'static str) {
         let mut last_tried: Fingerprint = Ok(self.initial_digest.clone());
         let mut last_seen = last_tried.clone();
         loop {
             sleep(POLL_INTERVAL).await;
             let server = Arc::clone(&self);
-            // Files may be on a disk that is slow.
+            // The disk may be slow, so keep the read off the runtime.
             let read = tokio::task::spawn_blocking(move || PemFiles::read(&server.tls));
             let Ok(read) = read.await else { return };
             let latest = read.as_ref().map(PemFiles::digest).map_err(ToString::to_string);
+            // Certificate and key are replaced separately, so wait until two reads agree.
             if std::mem::replace(&mut last_seen, latest.clone()) != latest || latest == last_tried {
                 continue;
             }
@@ -221,7 +221,8 @@ impl TlsServer {
         }
     }
 
-    /// Shakes hands with a client. A client that leaves without a word gives [`ErrorKind::UnexpectedEof`].
+    /// Performs the handshake. Fails with [`ErrorKind::UnexpectedEof`] if the client closes without
+    /// sending anything.
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<MaybeTlsStream> {
         let handshake = async {
             let mut first = [0];
@@ -248,7 +249,7 @@ impl TlsServer {
     }
 }
 
-/// Sends a client its last words, and reads for a moment what it has sent: unread bytes would reset the connection.
+/// Sends a final message, then briefly drains the input: unread bytes would cause a TCP reset.
 pub(crate) async fn send_and_close(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     message: &[u8],
@@ -261,34 +262,34 @@ pub(crate) async fn send_and_close(
     let _ignored = timeout(Duration::from_secs(1), close).await;
 }
 
-/// A connection behind its handshake.
+/// A connection that has completed its TLS handshake.
 pub(crate) struct TlsConnection(Box<TlsStream<TcpStream>>);
 
 impl TlsConnection {
-    /// Gives it with Tokio's read and write traits.
+    /// Converts the connection into an async stream.
     pub(crate) fn into_stream(self) -> impl AsyncRead + AsyncWrite + Send + Unpin + use<> {
         self.0
     }
 
-    /// Gives it for a caller that waits for the socket's readiness itself.
+    /// Splits into socket and TLS state, for a caller that polls the socket's readiness itself.
     pub(crate) fn into_parts(self) -> (TcpStream, Box<RecordLayer>) {
         let (stream, session) = self.0.into_inner();
         (stream, Box::new(RecordLayer { session, unsent: 0, should_yield: false, failure: None }))
     }
 }
 
-/// Encrypts and decrypts on a socket that never blocks.
+/// Encrypts and decrypts TLS records on a non-blocking socket.
 pub(crate) struct RecordLayer {
     session: ServerConnection,
-    /// How many of the caller's bytes are encrypted, and not yet wholly in the socket.
+    /// Plaintext bytes that are encrypted but not yet fully written to the socket.
     unsent: usize,
-    /// Whether the last read took all that one read may take from the socket.
+    /// Whether the last read hit `SOCKET_READS_MAX`.
     should_yield: bool,
-    /// An error of the socket, which the caller gets after the bytes that came before it.
+    /// A socket error, deferred until the bytes received before it have been returned.
     failure: Option<io::Error>,
 }
 
-/// A socket with the blocking traits, which gives [`ErrorKind::WouldBlock`] in place of waiting.
+/// Adapts a socket to `Read` and `Write`, returning [`ErrorKind::WouldBlock`] instead of waiting.
 struct NonBlocking<'a>(&'a TcpStream);
 
 impl Read for NonBlocking<'_> {
@@ -312,17 +313,18 @@ impl Write for NonBlocking<'_> {
 }
 
 impl RecordLayer {
-    /// Tells whether a read has something to give, whatever the socket says.
+    /// Returns `true` if a read has a result even if the socket is not readable.
     pub(crate) fn has_input(&self) -> bool {
         !self.session.wants_read() || self.failure.is_some()
     }
 
-    /// Tells whether the caller should yield before it reads again. Records that are empty or padded cost time and give no bytes.
+    /// Returns `true` if the caller should yield before reading again. Empty or padded records cost
+    /// CPU time without producing any bytes.
     pub(crate) const fn should_yield(&self) -> bool {
         self.should_yield
     }
 
-    /// Appends up to `most` bytes, as a read of a socket does: 0 is the end.
+    /// Appends up to `limit` bytes to `buffer` and returns their number, or 0 at end of stream.
     pub(crate) fn read(
         &mut self,
         stream: &TcpStream,
@@ -367,8 +369,8 @@ impl RecordLayer {
         if count > 0 { Ok(count) } else { result }
     }
 
-    /// Writes the first bytes, and counts them once all their records are in the socket. After [`ErrorKind::WouldBlock`], the next
-    /// call must begin with the same bytes.
+    /// Writes a prefix of `bytes` and returns its length once all its records are flushed. After
+    /// [`ErrorKind::WouldBlock`], the next call must begin with the same bytes.
     pub(crate) fn write(&mut self, stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
         if self.unsent == 0 {
             self.unsent = self.session.writer().write(bytes)?;
@@ -388,14 +390,14 @@ impl RecordLayer {
         Ok(())
     }
 
-    /// Tells the client that the end is meant, if the socket takes that now.
+    /// Sends `close_notify` if that is possible without blocking.
     pub(crate) fn close(&mut self, stream: &TcpStream) {
         self.session.send_close_notify();
         let _ignored = self.flush(stream);
     }
 }
 
-/// Writes the files of a port for `localhost`, which fit a client too. Each call makes a new authority, in `authorities.pem`.
+/// Writes a server and client certificate for `localhost`, and a new CA in `authorities.pem`.
 #[cfg(test)]
 pub(crate) fn issue(folder: &Path) -> Tls {
     super::tests::certificates::write(folder, &["localhost"], super::tests::certificates::EXPIRY);

@@ -1,17 +1,15 @@
 //! Installs the process-wide `rustls` crypto provider, for libraries that need one.
 //!
-//! The links between nodes name their provider themselves. Invariant: a provider that the program
-//! has installed is kept.
+//! Links between nodes do not use it. A provider installed by the application is kept.
 
-/// Sees to it that the process has a default provider. Without one, `rustls` panics in a program that has two compiled in.
+/// Installs a default provider if there is none. Otherwise `rustls` panics if two are compiled in.
 pub(crate) fn install() {
     if rustls::crypto::CryptoProvider::get_default().is_none() {
-        // Another thread may have installed one meanwhile; that one does as well.
+        // Losing a race with another thread is fine: any provider will do.
         let _already_installed = rustls::crypto::ring::default_provider().install_default();
     }
 }
 
-/// Tells whether the process has a default provider.
 #[cfg(test)]
 pub(crate) fn is_installed() -> bool {
     rustls::crypto::CryptoProvider::get_default().is_some()

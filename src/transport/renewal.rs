@@ -15,15 +15,15 @@ use super::tls::{self, Tls};
 use super::{Credentials, Error, Shared};
 use crate::time::{Clock, Timestamp};
 
-/// How often the files are looked at.
+/// Interval between checks for changed files.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// How long they must stay as they are before they are used: certificate and key are replaced one after the other.
+/// How long files must be stable before use, since certificate and key are replaced separately.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
-/// What this node shows and demands on new connections.
+/// The certificates used for new connections.
 #[derive(Debug)]
 pub(super) struct Certificates {
-    /// Where it comes from, if it can change.
+    /// The files to reload from, or `None` if the certificates are derived from a secret.
     files: Option<Credentials>,
     current: Mutex<CertificateState>,
 }
@@ -31,13 +31,12 @@ pub(super) struct Certificates {
 #[derive(Debug)]
 struct CertificateState {
     configs: QuicConfigs,
-    /// When the certificate ends, if it does.
     expiry: Option<Timestamp>,
-    /// What the files held when they were read last, whether or not they could be used.
+    /// Hash of the files at the last load attempt, successful or not.
     fingerprint: Fingerprint,
 }
 
-/// What the certificate files hold, as a hash.
+/// A hash of the certificate files, or `None` if they cannot be read.
 pub(super) type Fingerprint = Option<[u8; digest::SHA256_OUTPUT_LEN]>;
 
 impl Certificates {
@@ -51,12 +50,12 @@ impl Certificates {
         Self { files, current: Mutex::new(CertificateState { configs, expiry, fingerprint }) }
     }
 
-    /// What dials begin with.
+    /// Returns the configuration for outgoing connections.
     pub(super) fn client(&self) -> ClientConfig {
         self.current.lock().configs.client.clone()
     }
 
-    /// When the certificate ends, if it does.
+    /// Returns when the certificate expires, if it does.
     pub(super) fn expiry(&self) -> Option<Timestamp> {
         self.current.lock().expiry
     }
@@ -67,12 +66,14 @@ impl Certificates {
 }
 
 impl Shared {
-    /// Reads the certificate files, if there are any, and uses them for every connection from now on.
+    /// Reads the certificate files, if there are any, and uses them for every connection from now
+    /// on.
     pub(super) fn renew(&self, now: Timestamp) -> Result<(), Error> {
         let Some(files) = &self.certificates.files else { return Ok(()) };
         let fingerprint = hash_files(files);
         let renewed = tls::renew(files, &self.identity, now);
         let mut current = self.certificates.current.lock();
+        // Record the hash even on failure, so that bad files are not retried until they change.
         current.fingerprint = fingerprint;
         let Tls { server, client, expiry, .. } = renewed?;
         current.configs = current.configs.with_tls(server, client)?;
@@ -84,7 +85,7 @@ impl Shared {
     }
 }
 
-/// Hashes the files; none when one of them cannot be read.
+/// Hashes the certificate files. Returns `None` if any cannot be read.
 pub(super) fn hash_files(credentials: &Credentials) -> Fingerprint {
     let Credentials::Pem { certificate, key, authorities } = credentials else { return None };
     let mut hash = digest::Context::new(&digest::SHA256);
@@ -96,7 +97,7 @@ pub(super) fn hash_files(credentials: &Credentials) -> Fingerprint {
     hash.finish().as_ref().try_into().ok()
 }
 
-/// How near the end of a certificate is.
+/// How close a certificate is to expiring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ExpiryStage {
     Distant,
@@ -117,7 +118,6 @@ impl ExpiryStage {
         }
     }
 
-    /// Says so once.
     fn log(self, expiry: Option<Timestamp>, now: Timestamp) {
         let hours = expiry.map_or(0, |expiry| expiry.since(now).as_secs() / 3_600);
         match self {
@@ -133,13 +133,13 @@ impl ExpiryStage {
     }
 }
 
-/// Looks after the files until the transport is dropped.
+/// Reloads changed files and warns about expiry until the transport is dropped.
 pub(super) async fn watch(shared: Weak<Shared>, clock: Clock) {
     let (mut logged_stage, mut changed) = (ExpiryStage::Distant, None);
     loop {
         let Some(shared) = shared.upgrade() else { return };
         let state = Arc::clone(&shared);
-        // Files may be on a disk that is slow.
+        // The disk may be slow, so keep the read off the runtime.
         let latest = tokio::task::spawn_blocking(move || {
             state.certificates.files.as_ref().and_then(hash_files)
         });

@@ -1,7 +1,7 @@
-//! A second listening port: that of a seed whose process has ended.
+//! A second listening port, taken over from a seed whose process has exited.
 //!
-//! Nothing is dialled from it, and the hello names the node's own address. Invariant: it closes
-//! with the transport.
+//! The port only accepts connections, advertises the node's main address, and closes with the
+//! transport.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,7 +11,6 @@ use tokio::sync::mpsc;
 
 use super::{Credentials, Error, Inbound, Parts, Transport, accept, close, endpoint, tls};
 
-/// The second port, if there is one.
 #[derive(Debug)]
 pub(super) struct SecondPort {
     inbox: mpsc::WeakSender<Inbound>,
@@ -35,7 +34,7 @@ impl SecondPort {
 }
 
 impl Transport {
-    /// Takes connections on the socket in `parts` too, which others reach at `address`.
+    /// Also accepts connections on the socket in `parts`, which peers reach at `address`.
     pub(crate) fn listen_also(
         &self,
         credentials: &Credentials,

@@ -1,11 +1,11 @@
-//! One send queue per peer, for messages that may be lost. They are written when there is a link.
+//! Per-peer send queues for messages that may be lost.
 //!
 //! ```text
 //! push ──► queue of the peer (bounded, drops when full) ──task: dial, write──► stream of frames
 //!                └── the peer cannot be reached: drops for a while, then ends and may begin anew
 //! ```
 //!
-//! Nothing is sent again. Invariant: a push neither waits nor fails, whatever the peer does.
+//! Nothing is resent, and a push never waits, whatever the peer does.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,16 +21,16 @@ use super::frame::FrameSender;
 use super::stream::StreamHeader;
 use super::{Error, Peer, Purpose, Shared};
 
-/// How many messages wait for one peer.
+/// Maximum number of queued messages per peer.
 const QUEUE_MAX: usize = 64;
-/// How many peers have a queue at once.
+/// Maximum number of peers with a queue.
 const QUEUES_MAX: usize = 4_096;
-/// For how long messages to a peer that could not be reached are dropped.
+/// How long messages to an unreachable peer are dropped before redialling.
 const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(500);
-/// For how long messages to a peer that refused are dropped; only an operator can change its mind.
+/// Backoff after a refusal. Longer, because only an operator can fix the cause.
 const REFUSED_BACKOFF: Duration = Duration::from_secs(5);
 
-/// Send queues for one purpose, one to each peer that something was pushed to. They end with the transport.
+/// Lossy per-peer send queues for one purpose, created on demand and closed with the transport.
 pub struct SendQueues {
     shared: Arc<Shared>,
     purpose: Purpose,
@@ -48,8 +48,7 @@ impl SendQueues {
         Self { shared, purpose, queues: Mutex::default() }
     }
 
-    /// Sends a message to whichever node is at `to`, if that can be done; tells whether it was
-    /// taken or dropped at once.
+    /// Queues a message for the node at `to`. Returns `false` if it was dropped immediately.
     pub fn push(&self, to: SocketAddr, message: Bytes) -> bool {
         let mut queues = self.queues.lock();
         if let Some(queue) = queues.get(&to)
@@ -71,7 +70,7 @@ impl SendQueues {
     }
 }
 
-/// Keeps one queue until its peer is gone; if it never was there, leaves it alone for a while.
+/// Drains a queue until its peer disconnects, or backs off if the peer cannot be reached.
 async fn run(
     shared: Arc<Shared>,
     purpose: Purpose,
@@ -82,7 +81,7 @@ async fn run(
     let opened = shared.open(&peer, StreamHeader { purpose, is_calls: false }).await;
     drop(shared);
     let backoff = match opened {
-        // The way back stays open: it tells when the peer is gone.
+        // Keep the receiving half open for as long as the stream is in use.
         Ok((sender, _receiver, _)) => return write(sender, &mut queue_rx).await,
         Err(Error::Refused { .. }) => REFUSED_BACKOFF,
         Err(error) => {
@@ -90,6 +89,7 @@ async fn run(
             UNREACHABLE_BACKOFF
         }
     };
+    // Keeping the queue open during the backoff prevents `push` from redialling.
     tokio::time::sleep(backoff).await;
 }
 

@@ -1,4 +1,4 @@
-//! Judges the silence of one connection. Pure.
+//! Failure detector for one connection, without I/O.
 //!
 //! ```text
 //! quiet ──something is sent──► unanswered ──a third of idle_timeout──► in doubt ──idle_timeout──► dead
@@ -6,17 +6,17 @@
 //!   └───────────────────────────────┴──────── anything arrives ───────────┘
 //! ```
 //!
-//! `liveness.rs` samples the connections and acts. Invariant: a connection is never dead before it
-//! was silent for `idle_timeout`, and never while nothing was sent on it.
+//! `liveness.rs` samples the connections and acts on the verdicts. A connection is declared dead
+//! only after `idle_timeout` of silence, and only if something was sent on it.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How many round trips an answer may always take. QUIC waits three probe timeouts (RFC 9000, section 10.1).
+/// Minimum timeout in round trips. QUIC waits three probe timeouts (RFC 9000, section 10.1).
 const TIMEOUT_ROUND_TRIPS: u32 = 5;
 
-/// The counters of a connection at one look.
+/// A snapshot of a connection's counters.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sample {
     /// Frames received.
@@ -26,26 +26,24 @@ pub(super) struct Sample {
     pub(super) round_trip: Duration,
 }
 
-/// What a look has found.
+/// The result of checking a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Nothing new.
+    /// No action is needed.
     Wait,
-    /// An answer is late. This is said once for each silence.
+    /// A response is overdue. Reported once per period of silence.
     Suspect,
     Dead,
 }
 
-/// The state of one connection.
 #[derive(Debug)]
 pub(super) struct SilenceDetector {
     idle_timeout: Duration,
     last_sample: Sample,
-    /// The last look that found something received.
+    /// Time of the last check that found newly received frames.
     last_received: Instant,
-    /// When something was sent last.
     last_sent: Instant,
-    /// Since when an answer is missing.
+    /// Start of the current wait for a response, if any.
     waiting_since: Option<Instant>,
     is_suspect: bool,
 }
@@ -66,13 +64,14 @@ impl SilenceDetector {
         self.idle_timeout / 3
     }
 
-    /// Takes in the counters at `now`. The look before was at `before`.
+    /// Evaluates the counters sampled at `now`. `before` is the time of the previous check.
     pub(super) fn check(&mut self, sample: Sample, before: Instant, now: Instant) -> Verdict {
         let last = std::mem::replace(&mut self.last_sample, sample);
         if sample.sent != last.sent {
             self.last_sent = self.last_sent.max(before);
-            // A look does not tell whether the sending or the hearing came first. If an answer was missing then, QUIC asks again
-            // within two looks. A quiet connection may have sent only just now.
+            // A sample does not show whether sending or receiving came first. On a busy connection
+            // this send may retransmit data unanswered since the last receive, as QUIC retries
+            // within two checks. On a quiet connection it may have happened only just now.
             let interval = now.saturating_duration_since(before);
             let was_busy = before.saturating_duration_since(self.last_received) <= interval;
             self.waiting_since.get_or_insert(if was_busy { self.last_received } else { now });
@@ -92,27 +91,26 @@ impl SilenceDetector {
         Verdict::Wait
     }
 
-    /// Tells whether a probe is due: `every` so often, and again and again while there is no answer.
+    /// Returns `true` if a probe is due: once per `period`, and repeatedly while unanswered.
     pub(super) fn needs_probe(&self, period: Option<Duration>, now: Instant) -> bool {
         let retry = self.waiting_since.map(|_| self.suspect_after() / 2);
         let interval = period.into_iter().chain(retry).min();
         interval.is_some_and(|interval| now.saturating_duration_since(self.last_sent) >= interval)
     }
 
-    /// Notes that a probe was sent.
     pub(super) fn on_probe_sent(&mut self, now: Instant) {
         self.last_sent = now;
         self.waiting_since.get_or_insert(now);
     }
 
-    /// Notes that another connection has waited in vain for this peer. That time counts here too.
+    /// Marks the peer as suspect, counting the time that another connection has already waited.
     pub(super) fn suspect(&mut self, now: Instant) {
         let since = now.checked_sub(self.suspect_after()).unwrap_or(now).max(self.last_received);
         self.waiting_since = Some(self.waiting_since.map_or(since, |start| start.min(since)));
         self.is_suspect = true;
     }
 
-    /// Notes that this process did not run for a while, which is not the peer's silence.
+    /// Discounts a stall of this process, which must not count as the peer's silence.
     pub(super) fn discount_stall(&mut self, stall: Duration) {
         self.waiting_since = self.waiting_since.map(|since| since + stall);
     }
@@ -124,7 +122,7 @@ mod tests {
 
     const TICK: Duration = Duration::from_millis(100);
 
-    /// A connection that is looked at every 100 ms.
+    /// A simulated connection that is checked every 100 ms.
     struct Fixture {
         silence: SilenceDetector,
         sample: Sample,
@@ -140,7 +138,7 @@ mod tests {
             fixture
         }
 
-        /// Gives what was found, with the number of its look. Ends with the connection.
+        /// Runs up to `count` checks. Returns each verdict except `Wait` with its check's number.
         fn run_checks(&mut self, count: u32) -> Vec<(u32, Verdict)> {
             let mut verdicts = Vec::new();
             for number in 1..=count {

@@ -19,15 +19,15 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// How long a sender pauses that cannot listen for space, because the process has no file descriptor left.
+/// Retry delay for a sender that has no spare file descriptor to wait for writability.
 const SEND_RETRY_DELAY: Duration = Duration::from_millis(1);
 
-/// A socket that is watched for arrivals alone.
+/// A socket that is registered only for readability.
 #[derive(Debug)]
 pub(super) struct ReadPolledSocket {
     socket: AsyncFd<UdpSocket>,
     state: UdpSocketState,
-    /// Whether a packet has found no space, and no sender has seen space since.
+    /// Set when a send would block, and cleared after waiting for writability.
     is_full: AtomicBool,
 }
 
@@ -46,7 +46,7 @@ impl ReadPolledSocket {
         Ok(Self { socket, state, is_full: AtomicBool::new(false) })
     }
 
-    /// Waits for space to send, through a second descriptor that lives only as long.
+    /// Waits for writability on a temporary duplicate of the descriptor.
     async fn writable(self: Arc<Self>) {
         let duplicate = self.socket.get_ref().try_clone();
         let has_space = match duplicate.and_then(|it| register(it, Interest::WRITABLE)) {
@@ -84,8 +84,9 @@ impl AsyncUdpSocket for ReadPolledSocket {
             let receive = |socket: &AsyncFd<UdpSocket>| {
                 self.state.recv(socket.get_ref().into(), buffers, meta)
             };
-            // An error of a UDP socket tells of one packet, and does not end the endpoint.
+            // A UDP error concerns a single packet and must not stop the endpoint.
             if let Ok(Ok(count)) = event.try_io(receive) {
+                // A partial batch means the socket is drained, which saves a `WouldBlock` read.
                 if count < buffers.len().min(BATCH_SIZE) {
                     event.clear_ready();
                 }
@@ -111,7 +112,7 @@ impl AsyncUdpSocket for ReadPolledSocket {
     }
 }
 
-/// One connection's wait for space to send.
+/// Polls the socket for writability on behalf of one connection.
 struct WritePoller {
     socket: Arc<ReadPolledSocket>,
     writable: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
@@ -119,7 +120,7 @@ struct WritePoller {
 
 impl fmt::Debug for WritePoller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sender").finish_non_exhaustive()
+        f.debug_struct("WritePoller").finish_non_exhaustive()
     }
 }
 

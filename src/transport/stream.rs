@@ -1,6 +1,6 @@
-//! The first frame of a stream, which gives its purpose and thus its limits.
+//! The stream header: a first frame that declares a stream's purpose, and thus its limits.
 //!
-//! Invariant: every stream except the hello's begins with one.
+//! Every stream except the hello stream begins with a header.
 
 use std::net::SocketAddr;
 
@@ -12,10 +12,8 @@ use super::frame::{FrameReceiver, FrameSender};
 use super::{Config, Error, Purpose};
 use crate::codec;
 
-/// The most bytes of a first frame.
 pub(super) const HEADER_BYTES_MAX: usize = 64;
 
-/// What a stream's first frame says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StreamHeader {
     pub(super) purpose: Purpose,
@@ -31,13 +29,13 @@ impl StreamHeader {
         codec::decode(frame).map_err(|_| Error::Malformed { what: "purpose of a stream" })
     }
 
-    /// Gives the largest frame of the stream.
+    /// Returns the stream's maximum frame size.
     pub(super) fn limit(self, config: &Config) -> usize {
         let limit = config.frame_max.of(self.purpose.class);
         if self.is_calls { limit.saturating_add(HEADER_LEN) } else { limit }
     }
 
-    /// Makes the accepting side's ends of the stream.
+    /// Configures the two halves of an accepted stream.
     pub(super) fn into_halves(
         self,
         config: &Config,
@@ -53,8 +51,8 @@ impl StreamHeader {
     }
 }
 
-/// Gives the stream its class's place among those that wait.
+/// Sets the stream's send priority from its class.
 pub(super) fn prioritize(stream: &quinn::SendStream, header: StreamHeader) {
-    // A stream that is closed already needs no place.
+    // Fails only if the stream is already closed.
     let _closed = stream.set_priority(header.purpose.class.priority());
 }

@@ -1,4 +1,4 @@
-//! Certificates from a secret, and the two TLS configurations made of them.
+//! Derives certificates from a secret and builds the client and server TLS configurations.
 //!
 //! ```text
 //! secret ──HKDF-SHA256──► Ed25519 seed ──► authority certificate (equal on all nodes, never sent)
@@ -6,8 +6,7 @@
 //! random seed of this start ──HKDF──► Ed25519 seed ──► certificate of this start
 //! ```
 //!
-//! Uses `rustls`, `rcgen` and `ring`'s key derivation. Invariant: TLS 1.3 only, with mutual
-//! authentication, no tickets and no early data.
+//! TLS 1.3 only, with mutual authentication, no session tickets and no early data.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,10 +28,10 @@ use super::{Credentials, Error, Identity, Secret};
 use crate::ids::{Label, NodeId};
 use crate::time::Timestamp;
 
-/// What both sides must name in the handshake; versions are agreed on in the hello.
+/// The ALPN protocol name. Protocol versions are negotiated in the hello.
 const ALPN: &[u8] = b"quorate";
 
-/// Everything the endpoint needs to prove itself and to judge others.
+/// The endpoint's TLS configurations and key material.
 pub(super) struct Tls {
     pub(super) server: rustls::ServerConfig,
     pub(super) client: rustls::ClientConfig,
@@ -40,11 +39,11 @@ pub(super) struct Tls {
     pub(super) name: String,
     /// Key material that only members know and that outlives a restart.
     pub(super) material: Vec<u8>,
-    /// When the first certificate of the chain ends, if one comes from a file.
+    /// The earliest expiry in the certificate chain, if it was loaded from a file.
     pub(super) expiry: Option<Timestamp>,
 }
 
-/// Derives 32 bytes for one use from key material.
+/// Derives a 32-byte key for `purpose` with HKDF-SHA256.
 pub(super) fn derive(material: &[u8], purpose: &str, context: &[u8]) -> [u8; 32] {
     let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, purpose.as_bytes()).extract(material);
     let mut bytes = [0; 32];
@@ -55,7 +54,7 @@ pub(super) fn derive(material: &[u8], purpose: &str, context: &[u8]) -> [u8; 32]
     bytes
 }
 
-/// Gives the name that every certificate of the cluster is valid for.
+/// Returns the name that every certificate of the cluster is valid for.
 pub(super) fn cluster_name(cluster: &Label) -> String {
     format!("{cluster}.quorate.internal")
 }
@@ -64,8 +63,7 @@ fn node_name(cluster: &Label, node: NodeId) -> String {
     format!("{node}.node.{cluster}.quorate.internal")
 }
 
-/// Makes both configurations of certificate files that have changed. Beyond what [`configure`] checks, no peer may be sure to
-/// refuse the certificate.
+/// Like [`configure`], but also rejects a certificate that is expired or names another cluster.
 pub(super) fn renew(
     files: &Credentials,
     identity: &Identity,
@@ -89,7 +87,8 @@ pub(super) fn renew(
     Ok(renewed)
 }
 
-/// When a certificate ends. The engine is asked that will refuse it then: judged at the end of all time, it names the day.
+/// Returns a certificate's expiry. Verifying it at the latest possible time makes rustls report the
+/// date in its error.
 fn not_after(certificate: &CertificateDer<'_>) -> Result<Timestamp, rustls::Error> {
     let parsed = ParsedCertificate::try_from(certificate)?;
     let (no_roots, max_time) = (RootCertStore::empty(), Duration::from_secs(u64::MAX));
@@ -105,7 +104,7 @@ fn not_after(certificate: &CertificateDer<'_>) -> Result<Timestamp, rustls::Erro
     }
 }
 
-/// Makes both configurations.
+/// Builds the client and server configurations.
 pub(super) fn configure(
     credentials: &Credentials,
     identity: &Identity,
@@ -184,7 +183,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     Ok(chain)
 }
 
-/// The authority that a secret stands for.
+/// The certificate authority derived from a secret.
 struct Authority {
     certificate: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
@@ -233,7 +232,7 @@ fn distinguished_name(common_name: &str) -> DistinguishedName {
     name
 }
 
-/// Makes the Ed25519 key of a seed, by way of its PKCS#8 form (RFC 8410, section 7).
+/// Builds an Ed25519 key from a seed via its PKCS#8 encoding (RFC 8410, section 7).
 fn key_pair(seed: &[u8; 32]) -> Result<KeyPair, Error> {
     const PREFIX: [u8; 16] = [
         0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04,

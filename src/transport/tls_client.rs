@@ -1,6 +1,6 @@
 //! TLS over TCP to a server outside the cluster.
 //!
-//! Chooses the trusted roots. Invariant: the server's certificate is always checked.
+//! The server's certificate is always verified.
 
 use std::io;
 use std::path::Path;
@@ -20,7 +20,8 @@ use crate::codec;
 pub(crate) struct TlsClient(Arc<ClientConfig>);
 
 impl TlsClient {
-    /// Trusts the authorities in a PEM file, or else those of the system. `identity` is a certificate and its key.
+    /// Trusts the authorities in a PEM file, or else those of the system. `identity` is a
+    /// certificate and its key.
     pub(crate) fn new(
         authorities: Option<&Path>,
         identity: Option<(&Path, &Path)>,
@@ -44,7 +45,7 @@ impl TlsClient {
         })))
     }
 
-    /// Shakes hands with the server called `host`.
+    /// Performs the TLS handshake with `host`.
     pub(crate) async fn connect(
         &self,
         host: &str,
@@ -55,13 +56,13 @@ impl TlsClient {
     }
 }
 
-/// Reads the sections of a PEM file that are of one kind: at least one.
+/// Reads all sections of type `T` from a PEM file. Fails if there are none.
 fn read<T: PemObject>(path: &Path) -> io::Result<Vec<T>> {
     let file_error = |error| io::Error::other(format!("{}: {error}", path.display()));
     parse_pem(path, &std::fs::read(path).map_err(file_error)?)
 }
 
-/// The same for the bytes of that file.
+/// Like [`read`], but parses the already loaded contents of the file.
 pub(super) fn parse_pem<T: PemObject>(path: &Path, bytes: &[u8]) -> io::Result<Vec<T>> {
     let file_error =
         |reason: &dyn std::fmt::Display| io::Error::other(format!("{}: {reason}", path.display()));
@@ -86,7 +87,7 @@ pub(super) fn parse_pem<T: PemObject>(path: &Path, bytes: &[u8]) -> io::Result<V
             Err(file_error(&"it has no PEM section of the expected kind"))
         }
         Err(pem::Error::MissingSectionEnd { .. }) => Err(truncated()),
-        // The parser's own text holds the line, which may be a whole private key.
+        // Hide the parser's message: it quotes the line, which may be a whole private key.
         Err(pem::Error::IllegalSectionStart { .. }) => {
             Err(file_error(&"a BEGIN line does not end in five dashes; PEM needs real line breaks"))
         }

@@ -19,7 +19,7 @@ use rustls::{
 
 use super::Error;
 
-/// Judges peers of one cluster.
+/// Verifies that a peer's certificate belongs to this cluster.
 #[derive(Debug)]
 pub(super) struct PeerVerifier {
     server: Arc<WebPkiServerVerifier>,
@@ -27,7 +27,7 @@ pub(super) struct PeerVerifier {
     name: ServerName<'static>,
 }
 
-/// What is wrong with a certificate, for an operator.
+/// A readable certificate error. `close.rs` parses its `Debug` output, so keep the type's name.
 #[derive(Debug)]
 struct Verdict(String);
 
@@ -56,7 +56,7 @@ impl PeerVerifier {
         })
     }
 
-    /// Says why a certificate was refused: another cluster, another secret, or what rustls said.
+    /// Replaces `error` with a clearer one if the peer has a different cluster name or secret.
     fn explain(&self, certificate: &CertificateDer<'_>, error: rustls::Error) -> rustls::Error {
         let verdict = match (&error, self.check_name(certificate)) {
             (_, Err(presented)) => format!(
@@ -77,7 +77,7 @@ impl PeerVerifier {
         CertificateError::Other(OtherError(Arc::new(Verdict(verdict)))).into()
     }
 
-    /// Checks that the certificate is for this cluster; the error is the names that it is for.
+    /// Checks that the certificate is for this cluster. The error is the first name it presents.
     fn check_name(&self, certificate: &CertificateDer<'_>) -> Result<(), String> {
         let unreadable = || "no readable name".to_owned();
         let parsed = ParsedCertificate::try_from(certificate).map_err(|_| unreadable())?;
@@ -95,7 +95,7 @@ impl PeerVerifier {
     }
 }
 
-/// Leaves the signatures to the verifier in that field; both traits ask for the same three methods.
+/// Delegates the three signature methods that both verifier traits share to the given field.
 macro_rules! signatures_by {
     ($inner:ident) => {
         fn verify_tls12_signature(
@@ -141,7 +141,7 @@ impl ServerCertVerifier for PeerVerifier {
 
 impl ClientCertVerifier for PeerVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // Hints would tell a stranger the cluster's name; members need none.
+        // Hints would reveal the cluster's name to unauthenticated peers, and members need none.
         &[]
     }
 

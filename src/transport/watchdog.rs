@@ -1,11 +1,10 @@
-//! The task that has the connections looked at. It closes them all after this process was stopped or
-//! starved for longer than its peers' idle timeout.
+//! Runs the periodic liveness check, and closes all connections after this process has stalled for
+//! longer than `idle_timeout`.
 //!
-//! The peers have dropped these connections, but here each would look alive for as long as the
-//! standstill lasted. QUIC takes the delay of the first late acknowledgement as the round trip (RFC
-//! 9002, section 5), and sends and resends at that pace. No connection counts as idle before three
-//! probe timeouts (RFC 9000, section 10.1). Invariant: no connection survives a standstill longer
-//! than `idle_timeout`.
+//! The peers have dropped these connections, but locally each would look alive for as long again as
+//! the stall. QUIC takes the delay of the first late acknowledgement as the round-trip time (RFC
+//! 9002, section 5) and paces its sends by it, and no connection counts as idle before three probe
+//! timeouts (RFC 9000, section 10.1).
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -16,9 +15,9 @@ use tokio::time::Instant;
 use super::Shared;
 use crate::time::beat;
 
-/// A process whose timer is this late is short of processor time.
+/// Timer delay above which the process counts as starved of CPU.
 const STARVATION_DELAY: Duration = Duration::from_millis(10);
-/// For how many looks that holds.
+/// Number of ticks for which the process counts as starved after a late timer.
 const STARVED_TICKS: u32 = 10;
 
 /// Runs until the transport is dropped.
@@ -44,7 +43,7 @@ pub(super) async fn watch(shared: Weak<Shared>, interval: Duration) {
         let is_late = stood > interval.saturating_add(STARVATION_DELAY);
         starved_ticks = if is_late { STARVED_TICKS } else { starved_ticks.saturating_sub(1) };
         shared.is_starved.store(starved_ticks > 0, Ordering::Relaxed);
-        // By the times at which looks were due, so that a timeout is a whole number of them.
+        // Prefer the scheduled time, so that a timeout spans a whole number of ticks.
         let now = if woke_at.saturating_duration_since(due) < interval { due } else { woke_at };
         shared.liveness.check(std::mem::replace(&mut checked_at, now).min(now), now);
     }

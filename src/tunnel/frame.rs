@@ -5,30 +5,29 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// How many bytes of one stream may be on their way or unread.
+/// Maximum bytes per stream that are in flight or unread.
 pub(super) const WINDOW: usize = 64 * 1024;
-/// The most bytes that one stream sends in its turn.
+/// Maximum bytes that a stream sends per round-robin turn.
 pub(super) const DATA_MAX: usize = 16 * 1024;
 
-/// The number of a stream, which the dialling end chooses, and what is told of it.
+/// A stream ID, chosen by the dialling end, and a message about that stream.
 pub(super) type Frame = (u64, Message);
 
-/// What is told of a stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Message {
-    /// The dialling end asks for a service.
+    /// Opens a stream to the named service. Sent by the dialling end.
     Open(Bytes),
-    /// The service has the stream.
+    /// The service accepted the stream.
     Accept,
-    /// It has not, for this reason.
+    /// The stream was refused for the given reason.
     Refuse(String),
-    /// Bytes, within the window.
+    /// Payload, which must fit the receiver's window.
     Data(Bytes),
-    /// So many bytes were read, and may be sent anew.
+    /// The receiver consumed this many bytes, so the sender may send as many more.
     Credit(u32),
-    /// No more bytes follow.
+    /// The sender has finished writing.
     End,
-    /// No more bytes follow, and none are read.
+    /// The sender has finished both writing and reading.
     Close,
 }
 

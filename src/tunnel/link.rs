@@ -1,8 +1,7 @@
 //! The byte streams that one node has opened to another, multiplexed on one transport stream.
 //!
-//! Has their buffers, their credit, and the order of sending. Invariants: receiving a frame never
-//! waits; a stream buffers at most one window in each direction; a peer that breaks these rules
-//! loses the link.
+//! Invariants: receiving a frame never waits; a stream buffers at most one window in each
+//! direction; a peer that violates the protocol loses the link.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -23,32 +22,32 @@ use crate::transport::{FrameReceiver, FrameSender};
 
 /// How many streams one node may have open to another.
 const STREAMS_MAX: usize = 16_384;
-/// About how many bytes go to the transport in one write.
+/// Approximate maximum size of one transport write, in bytes.
 const BATCH_MAX: usize = 64 * 1024;
 
-/// How far one direction of a stream has come.
+/// The state of one end of a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum EndState {
     #[default]
     Open,
-    /// No more bytes follow.
+    /// Finished writing.
     Ended,
-    /// Nor does that end read any.
+    /// Finished both writing and reading.
     Closed,
 }
 
 #[derive(Debug, Default)]
 struct StreamState {
-    /// The other end's answer to the opening.
+    /// The peer's reply to [`Message::Open`].
     open_result: Option<Result<(), String>>,
     inbox: BytesMut,
-    /// Bytes that were read, for which the other end has no credit yet.
+    /// Bytes read but not yet credited to the peer.
     credit_owed: usize,
     outbox: BytesMut,
-    /// Bytes that were written, and whose credit has not come back.
+    /// Bytes written but not yet credited by the peer.
     window_used: usize,
     local: EndState,
-    /// What the other end was told of `own`.
+    /// The value of `local` last sent to the peer.
     local_sent: EndState,
     remote: EndState,
     is_queued: bool,
@@ -61,8 +60,9 @@ impl StreamState {
         self.reader.take().into_iter().chain(self.writer.take()).for_each(Waker::wake);
     }
 
-    /// What it has to send next.
+    /// Returns the next message to send, if any.
     fn next_message(&mut self) -> Option<Message> {
+        // Credit is returned in batches of at least half a window, to save frames.
         if self.credit_owed >= WINDOW / 2 {
             return u32::try_from(std::mem::take(&mut self.credit_owed)).ok().map(Message::Credit);
         }
@@ -106,9 +106,9 @@ impl StreamState {
 struct StreamTable {
     streams: BTreeMap<u64, StreamState>,
     last_id: u64,
-    /// Openings and their answers, which go first.
+    /// `Open`, `Accept` and `Refuse` frames, sent ahead of all others.
     handshakes: Vec<Frame>,
-    /// The streams that may have something to send.
+    /// Round-robin queue of the streams that may have something to send.
     send_queue: VecDeque<u64>,
 }
 
@@ -132,7 +132,7 @@ impl Link {
         self.failure.borrow().is_none()
     }
 
-    /// Breaks all its streams. What has arrived can still be read.
+    /// Fails all streams of this link. Data already received can still be read.
     pub(super) fn fail(&self, reason: &str) {
         if self.is_up() {
             let text = format!("the stream to node {} broke: {reason}", self.node);
@@ -147,7 +147,7 @@ impl Link {
         self.failure.borrow().as_ref().map_or(Ok(()), broken)
     }
 
-    /// Works on a stream, and gives it a turn if it has something to send afterwards.
+    /// Runs `f` on a stream, then queues the stream if it has something to send.
     fn with_stream<R>(&self, id: u64, f: impl FnOnce(&mut StreamState) -> R) -> R {
         let table = &mut *self.table.lock();
         let state = table.streams.get_mut(&id).expect("a channel outlives its stream");
@@ -176,6 +176,7 @@ impl Link {
             id
         };
         self.send_ready.notify_one();
+        // Created before the wait, so that a refusal or cancellation closes the stream on drop.
         let stream = ByteStream::new(Arc::clone(&self), id);
         let refused =
             |reason| Error::Refused(format!("node {} refuses the stream: {reason}", self.node));
@@ -239,14 +240,14 @@ impl Link {
         })
     }
 
-    /// Sends the end of a stream behind its bytes. A stream that is closed is forgotten then.
+    /// Ends a stream after its buffered data. A closed stream is removed once `Close` is sent.
     pub(super) fn end(&self, id: u64, is_closed: bool) {
         self.with_stream(id, |state| {
             state.local = if is_closed { EndState::Closed } else { EndState::Ended }
         });
     }
 
-    /// Waits for frames to send. The streams take turns.
+    /// Waits for the next batch of frames to send, serving the streams round-robin.
     async fn outgoing(&self) -> Vec<Frame> {
         loop {
             let frames = self.next_batch();
@@ -279,7 +280,7 @@ impl Link {
         frames
     }
 
-    /// Takes in a frame. Only the end that was dialled has `services`.
+    /// Handles a received frame. Only the accepting end has `services`.
     fn handle_frame(
         self: &Arc<Self>,
         (id, message): Frame,
@@ -289,7 +290,7 @@ impl Link {
         if let Some(state) = table.streams.get_mut(&id) {
             return state.handle(message);
         }
-        // Other frames were on their way when the stream was closed here.
+        // Ignore frames that were in flight when the stream was closed locally.
         let Message::Open(service) = message else { return Ok(()) };
         let is_valid = service.len() <= SERVICE_LEN_MAX && table.handshakes.len() < 2 * STREAMS_MAX;
         let services = services.filter(|_| is_valid).ok_or("opened a stream against the rules")?;
@@ -302,6 +303,7 @@ impl Link {
             Ok(permit) => {
                 table.streams.insert(id, StreamState::default());
                 table.handshakes.push((id, Message::Accept));
+                // Unlock first: if the listener is gone, dropping the stream locks the table.
                 drop(table);
                 permit.send(ByteStream::new(Arc::clone(self), id));
             }
@@ -311,11 +313,11 @@ impl Link {
     }
 
     async fn failed(&self) {
-        // The sender is part of this link.
+        // Cannot fail, because `self` owns the sender.
         let _failed = self.failure.subscribe().wait_for(Option::is_some).await.map(drop);
     }
 
-    /// Carries frames both ways until the link fails.
+    /// Sends and receives frames until the link fails.
     pub(super) async fn run(
         self: Arc<Self>,
         mut sender: FrameSender,
@@ -353,7 +355,7 @@ impl Link {
     }
 }
 
-/// Carries frames between two ends in this process, until one of them fails.
+/// Forwards frames between two ends in this process until the link fails.
 pub(super) async fn run_loopback(near: Arc<Link>, far: Arc<Link>, services: Arc<Services>) {
     let reason = loop {
         let (frames, to) = tokio::select! {

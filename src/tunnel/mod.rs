@@ -1,9 +1,8 @@
-//! Ordered, reliable byte streams between nodes, with back pressure. There can be one for each
+//! Ordered, reliable byte streams between nodes, with back pressure. Cheap enough for one per
 //! player.
 //!
-//! Owns this node's listening services and its links to other nodes. Invariants: all streams from
-//! one node to another share one transport stream, with a lower priority than votes and the log; a
-//! stalled reader blocks only its own stream.
+//! All streams from one node to another share one transport stream, the *link*, which has a lower
+//! priority than votes and the log. A stalled reader blocks only its own stream.
 //!
 //! ```text
 //! ByteStream ─► link (buffers, credit, turns) ─► frame ─► transport ─► link ─► ByteStream ◄─ Listener::accept
@@ -27,26 +26,28 @@ pub use self::stream::ByteStream;
 use crate::ids::{FormationId, GroupId, NodeId};
 use crate::transport::{self, Class, Inbound, Peer, Purpose, Transport};
 
-/// The longest name of a service, in bytes.
+/// Maximum length of a service name, in bytes.
 const SERVICE_LEN_MAX: usize = 255;
 /// How many streams may wait for [`Listener::accept`].
 const BACKLOG_MAX: usize = 4096;
 /// How long another node may take to accept or refuse a stream.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why there is no stream, or no listener.
+/// An error from opening a stream or listening on a service.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Trying again will not help before the operator changes something.
+    /// The request was refused. Retrying will not help until the operator changes something.
     #[error("{0}")]
     Refused(String),
-    /// The other node is gone, or does not answer. Ask again where to go.
+    /// The other node is gone or does not answer. Look up the destination again before retrying.
     #[error("{0}")]
     Unreachable(String),
 }
 
-/// Takes the streams that nodes open to one service. Dropping it ends the service, but not the streams that it gave.
+/// Accepts the streams opened to one service.
+///
+/// Dropping the listener ends the service, but not the streams already accepted.
 #[derive(Debug)]
 pub struct Listener {
     service: Bytes,
@@ -55,10 +56,10 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Waits for the next stream; gives none when the node leaves.
+    /// Waits for the next stream. Returns `None` once the node leaves.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub async fn accept(&mut self) -> Option<ByteStream> {
         self.inbox.recv().await
     }
@@ -74,7 +75,7 @@ impl Drop for Listener {
 struct Services(Mutex<BTreeMap<Bytes, mpsc::Sender<ByteStream>>>);
 
 impl Services {
-    /// Takes a place in the backlog of a service, or tells why there is none.
+    /// Reserves a slot in the backlog of `service`, or returns the reason for refusing.
     fn reserve(&self, service: &[u8]) -> Result<mpsc::OwnedPermit<ByteStream>, String> {
         let name = || String::from_utf8_lossy(service);
         let listener = self.0.lock().get(service).cloned();
@@ -84,7 +85,7 @@ impl Services {
     }
 }
 
-/// The link that this node has dialled to another one. Locked while it is dialled.
+/// The outbound link to one node. Locked while dialling, so concurrent connects share a link.
 type OutboundLink = Arc<tokio::sync::Mutex<Weak<Link>>>;
 
 /// The byte streams of one node.
@@ -93,7 +94,7 @@ pub(crate) struct Tunnels {
     transport: Transport,
     services: Arc<Services>,
     outbound: Mutex<BTreeMap<NodeId, OutboundLink>>,
-    /// The links in both directions. Each lives as long as its task or one of its streams.
+    /// Inbound and outbound links. Each lives as long as its task or one of its streams.
     links: Mutex<Vec<Weak<Link>>>,
 }
 
@@ -182,7 +183,7 @@ impl Tunnels {
         self.new_link(remote.id).run(sender, receiver, Some(Arc::clone(&self.services))).await;
     }
 
-    /// Breaks the streams to and from some nodes.
+    /// Fails all streams to and from the nodes for which `is_gone` returns `true`.
     pub(crate) fn disconnect(&self, is_gone: impl Fn(NodeId) -> bool, reason: &str) {
         self.outbound.lock().retain(|node, _| !is_gone(*node));
         let links: Vec<_> = self.links.lock().iter().filter_map(Weak::upgrade).collect();
@@ -191,7 +192,7 @@ impl Tunnels {
         }
     }
 
-    /// Breaks all streams and ends all listeners.
+    /// Fails all streams and ends all listeners.
     pub(crate) fn stop(&self) {
         self.services.0.lock().clear();
         self.disconnect(|_| true, "this node has stopped");

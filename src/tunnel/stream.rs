@@ -1,6 +1,6 @@
 //! One byte stream, with Tokio's read and write traits.
 //!
-//! `link.rs` has its buffers. Invariant: a broken stream gives an error, never a clean end.
+//! Invariant: a broken stream returns an error, never a clean EOF.
 
 use std::io;
 use std::pin::Pin;
@@ -12,8 +12,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::link::Link;
 use crate::ids::NodeId;
 
-/// Bytes to and from another node, as over a TCP connection. A writer waits while 64 KiB are unread. Dropping the stream closes it
-/// behind what was written. It breaks when the session of either node ends, or the link between them does.
+/// A byte stream to another node, similar to a TCP connection.
+///
+/// Writes wait while 64 KiB are unread. Dropping the stream closes it after the buffered data is
+/// sent. The stream fails when the session of either node or the link between them ends.
 #[derive(Debug)]
 pub struct ByteStream {
     link: Arc<Link>,
@@ -25,7 +27,7 @@ impl ByteStream {
         Self { link, id }
     }
 
-    /// The node at the other end.
+    /// Returns the node at the other end.
     #[must_use]
     pub fn peer(&self) -> NodeId {
         self.link.node
@@ -51,7 +53,7 @@ impl AsyncWrite for ByteStream {
         self.link.write(self.id, context, bytes)
     }
 
-    /// What was written is sent without being asked.
+    /// Does nothing, because written data is sent without a flush.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }

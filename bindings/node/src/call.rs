@@ -18,76 +18,101 @@ use tokio::time::Instant;
 use crate::driver_call::DriverCall;
 use crate::value::{Failure, Value};
 
-/// How a command is to be done; the bits are those of `lib/handle.cjs`.
+/// Per-call options. The bits must match `lib/handle.cjs`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CallFlags(pub(crate) u32);
 
 impl CallFlags {
-    /// Replies are buffers in place of strings.
+    /// Whether replies are buffers instead of strings.
     pub(crate) const fn as_buffers(self) -> bool {
         self.0 & 1 != 0
     }
 
-    /// What is written goes with this process.
+    /// Whether writes are bound to this process.
     pub(crate) const fn is_bound(self) -> bool {
         self.0 & 2 != 0
     }
 
-    /// It is a call of a presence, which retries a call that no node accepted or that is safe to
-    /// repeat.
+    /// Whether the call goes through the presence, which retries rejected and idempotent commands.
     pub(crate) const fn is_presence(self) -> bool {
         self.0 & 4 != 0
     }
 }
 
-/// A command, or why it is none.
 pub(crate) type ParseResult = Result<Command, command::Error>;
 
-/// What is asked.
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
-    /// One command of Redis.
-    Command { command: ParseResult, flags: CallFlags, size: usize },
-    /// Several in one indivisible step.
-    Transaction { commands: Vec<ParseResult>, flags: CallFlags },
-    /// One command or several, of a presence.
-    Presence { request: Asked, class: Class, size: usize },
-    /// A command of a presence that waits.
-    Wait { words: Vec<Bytes> },
-    /// Something of the driver.
+    /// A Redis command.
+    Command {
+        command: ParseResult,
+        flags: CallFlags,
+        size: usize,
+    },
+    /// Several commands that run atomically.
+    Transaction {
+        commands: Vec<ParseResult>,
+        flags: CallFlags,
+    },
+    /// A presence command or transaction.
+    Presence {
+        request: Asked,
+        class: Class,
+        size: usize,
+    },
+    /// A blocking presence command.
+    Wait {
+        words: Vec<Bytes>,
+    },
+    /// A matchmaking driver call.
     Driver(DriverCall),
-    /// A message; the value is how many received it, if it is to be counted.
-    Publish { channel: Bytes, payload: Bytes, is_counted: bool },
-    /// Messages to a channel or pattern from now on.
-    Subscribe { kind: Kind, name: Bytes },
-    /// No more of them.
-    Unsubscribe { kind: Kind, name: Bytes },
+    /// Publishes a message. Resolves to the receiver count if `is_counted`.
+    Publish {
+        channel: Bytes,
+        payload: Bytes,
+        is_counted: bool,
+    },
+    Subscribe {
+        kind: Kind,
+        name: Bytes,
+    },
+    Unsubscribe {
+        kind: Kind,
+        name: Bytes,
+    },
     /// The channels with a subscriber anywhere.
-    Channels { pattern: Bytes },
+    Channels {
+        pattern: Bytes,
+    },
     /// A request to a responder.
-    Request { channel: Bytes, payload: Bytes, timeout: Duration, as_buffers: bool },
-    /// The end of all calls before it.
+    Request {
+        channel: Bytes,
+        payload: Bytes,
+        timeout: Duration,
+        as_buffers: bool,
+    },
+    /// Resolves when earlier calls have finished.
     Flush,
 }
 
-/// With what a call may be under way at the same time.
+/// Determines which calls may be in flight together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
-    /// With other reads.
+    /// Runs concurrently with other reads.
     Read,
-    /// With nothing, but for messages.
+    /// Excludes reads and other writes.
     Write,
-    /// With everything: the driver keeps the order of what is begun in it.
+    /// Starts at once; the driver orders its own calls.
     Driver,
-    /// Behind every write before it; nothing waits for it.
+    /// Starts after earlier writes. Once started, it delays only a flush.
     Message,
-    /// With everything.
+    /// Starts at once and delays no other call.
     Unordered,
-    /// With nothing but what is free.
+    /// Waits for all earlier calls except unordered ones.
     Flush,
 }
 
-/// How long the words of a command may be.
+/// Maximum key and value sizes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) key: usize,
@@ -99,7 +124,7 @@ impl Limits {
         Self { key: settings.count(Setting::KeyMax), value: settings.count(Setting::ValueMax) }
     }
 
-    /// Makes a command of words, its name first, as the Redis port does.
+    /// Validates and parses a command, as the Redis port does.
     pub(crate) fn parse(self, words: &[Bytes]) -> ParseResult {
         self.check(words)?;
         Command::parse(words)
@@ -119,10 +144,10 @@ impl Limits {
 }
 
 impl Call {
-    /// Makes a call of the words of a command, its name first.
+    /// Creates a call from a command's name and arguments.
     pub(crate) fn command(words: Vec<Bytes>, limits: Limits, flags: CallFlags) -> Self {
         let size = words.iter().map(Bytes::len).sum();
-        // A presence parses the words itself, off the thread of JavaScript.
+        // The presence parses the words itself, off the JavaScript thread.
         if flags.is_presence()
             && limits.check(&words).is_ok()
             && let Some(class) = Class::by_name(&words)
@@ -139,7 +164,6 @@ impl Call {
         }
     }
 
-    /// Makes a call of several commands, each its name first.
     pub(crate) fn transaction(commands: Vec<Vec<Bytes>>, limits: Limits, flags: CallFlags) -> Self {
         if flags.is_presence() {
             let size = commands.iter().flatten().map(Bytes::len).sum();
@@ -150,7 +174,6 @@ impl Call {
         Self::Transaction { commands, flags }
     }
 
-    /// Tells with what it may be under way.
     pub(crate) fn class(&self) -> Class {
         match self {
             Self::Command { command, .. } => command.as_ref().map_or(Class::Read, Class::of),
@@ -166,7 +189,7 @@ impl Call {
         }
     }
 
-    /// Gives about how many bytes it has, if it can be done together with what waits behind it.
+    /// Returns the approximate size in bytes, or `None` if the call cannot be batched.
     pub(crate) fn batch_size(&self) -> Option<usize> {
         if let Self::Presence { size, .. } = self {
             return Some(*size);
@@ -179,7 +202,7 @@ impl Call {
 }
 
 impl Class {
-    /// None where the arguments decide, as with commands that may wait and with scripts.
+    /// Returns `None` if the class depends on the arguments, as for blocking commands and scripts.
     fn by_name(words: &[Bytes]) -> Option<Self> {
         let spec = table::resolve(words).ok().filter(|spec| !spec.has("blocking"))?;
         if spec.has("write") {
@@ -198,8 +221,8 @@ impl Class {
     }
 }
 
-/// Asks a node what has waited for its turn; without a majority it is answered within the node's `consensus.request_timeout`,
-/// the time that it has waited included.
+/// Executes `requests` within `consensus.request_timeout`, less the time already `waited` in the
+/// queue.
 async fn execute(
     node: &Node,
     requests: Vec<Request>,
@@ -209,7 +232,6 @@ async fn execute(
     node.execute_by(requests, Instant::now() + presence::left(limit, waited)).await
 }
 
-/// Does one command.
 pub(crate) async fn command(
     node: Node,
     command: ParseResult,
@@ -231,7 +253,7 @@ pub(crate) async fn command(
     node_value(result, flags)
 }
 
-/// Does several commands in one step. One that is wrong by itself has its error in its place, as with Redis.
+/// Executes commands atomically. An unparsable command gets an error at its position in the reply.
 pub(crate) async fn transaction(
     node: Node,
     commands: Vec<ParseResult>,
@@ -260,7 +282,7 @@ pub(crate) async fn transaction(
     Value::Array(each.map(|reply| Value::from_reply(reply, flags.as_buffers())).collect())
 }
 
-/// Does calls that go together, in their order: all of them are of a presence, or none is.
+/// Executes a batch in order. Either all calls are presence calls, or none is.
 pub(crate) async fn batch(
     node: Node,
     presence: ClusterPresence,
@@ -296,7 +318,6 @@ fn node_value(reply: Result<Reply, node::Error>, flags: CallFlags) -> Value {
     }
 }
 
-/// Does a command of a presence that waits.
 pub(crate) async fn wait(presence: ClusterPresence, words: Vec<Bytes>) -> Value {
     presence_value(presence.wait(words).await)
 }
@@ -308,14 +329,13 @@ fn presence_value(result: Result<Reply, presence::Error>) -> Value {
     }
 }
 
-/// Why a presence did not do what it was asked, as JavaScript is told.
 pub(crate) fn presence_error(error: &presence::Error) -> Value {
     let text = error.to_string();
     let is_stopped = matches!(error, presence::Error::ShutDown);
     Value::Error(if is_stopped { Failure::new("STOPPED", text) } else { Failure::from_text(text) })
 }
 
-/// Asks a responder.
+/// Sends a request to a responder.
 pub(crate) async fn request(
     node: Node,
     channel: Bytes,
@@ -329,13 +349,11 @@ pub(crate) async fn request(
     }
 }
 
-/// Gives the names of channels.
 pub(crate) async fn channels(node: Node, pattern: Bytes) -> Value {
     let channels = node.channels(Kind::Channel, Some(pattern)).await;
     Value::Array(channels.into_iter().map(Value::Text).collect())
 }
 
-/// Why the node did not answer, as JavaScript is told.
 pub(crate) fn node_error(error: &node::Error) -> Value {
     let code = match error {
         node::Error::Stopped => "STOPPED",

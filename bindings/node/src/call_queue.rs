@@ -24,47 +24,47 @@ use crate::listen::{self, MessageSink};
 use crate::port::{Item, Port};
 use crate::value::{Failure, Value};
 
-/// The most calls of a call queue that wait to be begun.
+/// Maximum number of calls waiting to start.
 pub(crate) const QUEUE_LEN_MAX: usize = 65_536;
-/// The most bytes that they have together, unless one alone is larger.
+/// Maximum total size of waiting calls. A larger call is accepted only into an empty queue.
 pub(crate) const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The most that are under way, or are taken from those that wait.
+/// Limit on the batches in flight, and on the calls prefetched from the inbox.
 const IN_FLIGHT_MAX: usize = 1024;
-/// The most that go together, and the most bytes of them unless one alone is larger.
+/// Limits per batch. A larger call is sent alone.
 const BATCH_LEN_MAX: usize = 1024;
 const BATCH_BYTES_MAX: usize = 512 * 1024;
-/// Calls that were made further apart do not go together: each of them has its own time in which it is to be answered.
+/// Calls made further apart are not batched, because a batch shares one deadline.
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
-/// How long a message waits for the writes before it: longer than a change of leader, shorter than any caller waits for a
-/// reply. Without a majority messages go on all the same.
+/// How long a message waits for earlier writes, so that messages still flow without a majority.
+/// Longer than a leader change, but shorter than callers' reply timeouts.
 const MESSAGE_WAIT: Duration = Duration::from_secs(1);
-/// How long a write waits for the other calls of its turn of JavaScript, which may not end soon.
+/// How long a write waits for more calls from the same event-loop turn, which may run long.
 const TURN_WAIT: Duration = Duration::from_millis(1);
 /// How long a call waits for its node to be ready.
 const READY_WAIT: Duration = Duration::from_secs(30);
 
-/// Where a node is in its life, as its call queues see it.
+/// A node's startup progress.
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {
-    /// It is not there yet.
+    /// The node has not been created yet.
     Starting,
-    /// It is there, and not yet in sync.
+    /// The node is running but not yet in sync.
     Joining(Node),
     Ready(Node),
     Failed(Failure),
 }
 
-/// A call of JavaScript, with the number of its promise.
+/// A call from JavaScript, with the id of its promise.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) number: u32,
     pub(crate) call: Call,
     pub(crate) since: Instant,
-    /// Its share of [`WAITING_BYTES_MAX`], until it is begun.
+    /// The call's share of [`QUEUE_BYTES_MAX`], held until it starts.
     pub(crate) _bytes: OwnedSemaphorePermit,
 }
 
-/// What was done together, with what each came to.
+/// The results of a finished call or batch.
 struct Completion {
     class: Class,
     numbers: Vec<u32>,
@@ -79,15 +79,15 @@ struct CallQueue {
     subscriber: Arc<Subscriber>,
     pending: VecDeque<Job>,
     in_flight: FuturesUnordered<BoxFuture<'static, Completion>>,
-    /// How many of them are of these kinds; the rest may take as long as it likes.
+    /// In-flight counts by class. Unordered calls are not counted.
     reads: usize,
     writes: usize,
     messages: usize,
     running: Running,
 }
 
-/// Runs a call queue until it has no caller left and every call has ended. `writing` is true from a write to the end of
-/// its turn of JavaScript.
+/// Runs a call queue until its senders are gone and all calls have finished. `writing` is true from
+/// a write until the end of that event-loop turn.
 pub(crate) async fn run(
     sink: MessageSink,
     mut stage: watch::Receiver<Stage>,
@@ -97,7 +97,7 @@ pub(crate) async fn run(
     let mut pending = VecDeque::new();
     let port = Arc::clone(&sink.port);
     let Some(node) = ready(&mut stage, &mut inbox, &mut pending, &port).await else { return };
-    // What the processes of Colyseus write of themselves is of use only as long as they live.
+    // Colyseus' per-process entries are valid only while the process is alive.
     let config = presence::Config { bind: presence::colyseus::bind(), ..Default::default() };
     let presence = match ClusterPresence::with(node.clone(), &config) {
         Ok(presence) => presence,
@@ -140,7 +140,7 @@ pub(crate) async fn run(
                     queue.pending.push_back(job);
                     queue.port.liveness.admit().await;
                     end_of_turn(&mut writing).await;
-                    // All that has come meanwhile, so that it can go together.
+                    // Drain the inbox, so that the calls can be batched.
                     while queue.pending.len() < IN_FLIGHT_MAX && let Ok(job) = inbox.try_recv() {
                         queue.pending.push_back(job);
                     }
@@ -154,7 +154,8 @@ pub(crate) async fn run(
     listening.abort();
 }
 
-/// Waits for the rest of a turn that writes. Only once for each turn, so that a long one does not fill the queue.
+/// Waits briefly for a writing turn to end. Only once per turn, so that a long turn does not fill
+/// the queue.
 async fn end_of_turn(writing: &mut watch::Receiver<bool>) {
     if writing.has_changed().unwrap_or(false) {
         let _late = timeout(TURN_WAIT, writing.wait_for(|is_writing| !is_writing)).await.is_err();
@@ -168,8 +169,8 @@ async fn until(deadline: Option<Instant>) {
     }
 }
 
-/// Waits until the node is ready, no longer for each call than [`READY_WAIT`]. Gives none when it never will be, or when
-/// no call waits any more.
+/// Waits until the node is ready, failing each call after [`READY_WAIT`]. Returns `None` if startup
+/// fails or no caller is left.
 async fn ready(
     stage: &mut watch::Receiver<Stage>,
     inbox: &mut mpsc::Receiver<Job>,
@@ -195,7 +196,7 @@ async fn ready(
                 Some(job) => pending.push_back(job),
                 None if pending.is_empty() => return None,
                 None => {
-                    // Only what waits is left.
+                    // The inbox is closed, but calls are still pending.
                     stage.changed().await.ok()?;
                 }
             },
@@ -224,7 +225,7 @@ async fn refuse(
 }
 
 impl CallQueue {
-    /// Begins what may be begun. Gives when a message waits no longer for the writes before it.
+    /// Starts all calls that may start. If a message is waiting for writes, returns its deadline.
     fn start_ready(&mut self) -> Option<Instant> {
         while let Some(next) = self.pending.front() {
             let class = next.call.class();
@@ -253,7 +254,7 @@ impl CallQueue {
     }
 
     fn start(&mut self, class: Class, first: Job) {
-        // What it has waited here it will not wait again.
+        // Time spent in the queue counts against the call's timeout.
         let waited = self.running.waited(first.since);
         let (class, numbers, future) = match self.dispatch(&first.call, waited) {
             Dispatch::Ready(value) => return self.port.answer(first.number, value),
@@ -282,7 +283,8 @@ impl CallQueue {
         self.in_flight.push(completion.boxed());
     }
 
-    /// Takes what waits behind a call and can go with it, and tells whether any of it writes.
+    /// Collects the calls that can be batched with `first`. The class is `Write` if any of them
+    /// writes.
     fn take_batch(&mut self, class: Class, first: Job) -> (Class, Vec<Job>) {
         let may_write = self.reads + self.writes == 0;
         let mut is_write = class == Class::Write;
@@ -306,7 +308,7 @@ impl CallQueue {
         (if is_write { Class::Write } else { Class::Read }, all)
     }
 
-    /// Does what is done at once, or tells how the rest is done.
+    /// Completes a call synchronously if possible; otherwise returns how to run it.
     fn dispatch(&self, call: &Call, waited: Duration) -> Dispatch {
         if call.batch_size().is_some() {
             return Dispatch::Batch;
@@ -355,13 +357,10 @@ impl CallQueue {
     }
 }
 
-/// What becomes of a call whose turn it is.
 enum Dispatch {
-    /// It has ended.
     Ready(Value),
-    /// It is under way.
     Pending(BoxFuture<'static, Value>),
-    /// It goes together with what waits behind it.
+    /// The call should be batched with those behind it.
     Batch,
 }
 

@@ -26,7 +26,8 @@ fn error_value(error: &impl ToString) -> Value {
 #[napi]
 #[expect(clippy::missing_errors_doc, reason = "all fail when there are no threads for them")]
 impl NativeNode {
-    /// Claims a name. Gives null, or the epoch, the saved state and whether one was given up. Its end is told under `number`.
+    /// Claims a name. Resolves to null or `[epoch, saved state, is_given_up]`. The end of the claim
+    /// is reported under `number`.
     #[napi]
     pub fn claim(&self, call: u32, name: Word, keep_ms: Option<i64>, number: u32) -> Result<()> {
         let keep = keep_ms.map_or(Claim::KEEP, |ms| Duration::from_millis(ms.unsigned_abs()));
@@ -56,7 +57,7 @@ impl NativeNode {
         })
     }
 
-    /// Saves a state, releases the claim, or finishes it. Gives false if the claim has ended.
+    /// Saves state, or releases or finishes the claim. Resolves to false if the claim has ended.
     #[napi]
     pub fn use_claim(
         &self,
@@ -82,7 +83,7 @@ impl NativeNode {
         })
     }
 
-    /// Gives null, or the node that owns a name, that node's name, and the epoch.
+    /// Resolves to the owner as `[node id, node name, epoch]`, or null.
     #[napi]
     pub fn owner(&self, call: u32, name: Word) -> Result<()> {
         let name = bytes(name);
@@ -100,7 +101,7 @@ impl NativeNode {
         })
     }
 
-    /// Gives what was saved last for a name, or null.
+    /// Resolves to the last state saved for `name`, or null.
     #[napi]
     pub fn saved(&self, call: u32, name: Word) -> Result<()> {
         let name = bytes(name);
@@ -112,7 +113,7 @@ impl NativeNode {
         })
     }
 
-    /// Tells of vacant names under `number`, until `end_respond`.
+    /// Reports vacant names under `number` until `end_respond`.
     #[napi]
     pub fn vacant(&self, call: u32, prefix: Word, number: u32) -> Result<()> {
         let (prefix, port) = (bytes(prefix), Arc::clone(&self.port));

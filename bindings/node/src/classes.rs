@@ -76,10 +76,11 @@ impl std::fmt::Debug for NativeNode {
 
 #[napi]
 impl NativeNode {
-    /// Begins to start a node with options and context as JSON. Calls `wake` whenever there is something to take.
+    /// Starts a node in the background from JSON options and context. Calls `wake` whenever `take`
+    /// has items.
     ///
     /// # Errors
-    /// When an option is unknown or wrong.
+    /// Fails if an option is unknown or invalid.
     #[napi(constructor)]
     pub fn new(
         env: &Env,
@@ -124,31 +125,31 @@ impl NativeNode {
         })
     }
 
-    /// Tells whether it meets whichever processes of this machine have named no cluster either.
+    /// Returns `true` if the node joins this machine's default, unnamed cluster.
     #[napi(getter)]
     pub fn has_default_name(&self) -> bool {
         self.has_default_name
     }
 
-    /// Gives the folder of the cluster, if only this run of tests uses it.
+    /// Returns the cluster's folder if it is private to this test run.
     #[napi(getter)]
     pub fn test_folder(&self) -> Option<String> {
         self.test_folder.clone()
     }
 
-    /// Takes all that waits: kind, number and value in turn.
+    /// Takes all pending items as a flat array of kind, number and value.
     ///
     /// # Errors
-    /// When JavaScript cannot make the values.
+    /// Fails if the JavaScript values cannot be created.
     #[napi]
     pub fn take<'env>(&self, env: &'env Env) -> Result<Array<'env>> {
         value::array(env, self.port.take())
     }
 
-    /// Opens a call queue, which is told of messages under `number`, as buffers or as strings.
+    /// Opens a call queue whose messages are delivered under `number`, as buffers or strings.
     ///
     /// # Errors
-    /// When there are no threads for it.
+    /// Fails if the runtime cannot be started.
     #[napi(js_name = "lane")]
     pub fn call_queue(&self, number: u32, as_buffers: bool) -> Result<NativeCallQueue> {
         let (outbox, inbox) = mpsc::channel(call_queue::QUEUE_LEN_MAX);
@@ -170,7 +171,7 @@ impl NativeNode {
     /// Waits until the node is ready.
     ///
     /// # Errors
-    /// When there are no threads for it.
+    /// Fails if the runtime cannot be started.
     #[napi]
     pub fn ready(&self, call: u32) -> Result<()> {
         self.with_node(call, async |node| {
@@ -179,10 +180,11 @@ impl NativeNode {
         })
     }
 
-    /// Hands over, ends the session and leaves the cluster. Answers `true` if the state is not saved.
+    /// Hands over, ends the session and leaves the cluster. Resolves to `true` if the state is
+    /// unsaved.
     ///
     /// # Errors
-    /// When there are no threads for it.
+    /// Fails if the runtime cannot be started.
     #[napi]
     pub fn leave(&self, call: u32, has_crashed: Option<bool>) -> Result<()> {
         self.with_node(call, async move |node| {
@@ -194,10 +196,10 @@ impl NativeNode {
         })
     }
 
-    /// Gives the lead and the vote away, and keeps serving.
+    /// Gives up leadership and the vote, but keeps serving.
     ///
     /// # Errors
-    /// When there are no threads for it.
+    /// Fails if the runtime cannot be started.
     #[napi]
     pub fn drain(&self, call: u32) -> Result<()> {
         self.with_node(call, async |node| {
@@ -206,22 +208,22 @@ impl NativeNode {
         })
     }
 
-    /// Gives the status as JSON.
+    /// Resolves to the status as JSON.
     ///
     /// # Errors
-    /// When there are no threads for it.
+    /// Fails if the runtime cannot be started.
     #[napi]
     pub fn status(&self, call: u32) -> Result<()> {
         self.with_node(call, async |node| {
-            // A status is a tree of plain values, which JSON takes all.
+            // Serializing a status cannot fail.
             Value::text(serde_json::to_string(&node.status()).unwrap_or_default())
         })
     }
 
-    /// Responds to requests to a channel; they are told under `number`.
+    /// Delivers the requests sent to `channel` under `number`.
     ///
     /// # Errors
-    /// When there are no threads for it.
+    /// Fails if the runtime cannot be started.
     #[napi]
     pub fn respond(&self, call: u32, channel: Word, number: u32) -> Result<()> {
         let channel = bytes(channel);
@@ -233,7 +235,7 @@ impl NativeNode {
         })
     }
 
-    /// Starts a task that `end_respond` ends. It runs once it is given what it listens to.
+    /// Spawns a task that `end_respond` aborts. Returns a closure that starts it with its source.
     pub(crate) fn spawn_listener<T, Run, Runs>(
         &self,
         number: u32,
@@ -252,13 +254,13 @@ impl NativeNode {
         });
         self.responders.lock().insert(number, listening.abort_handle());
         Ok(move |source| {
-            // It was ended before it began.
+            // Fails only if the task was already aborted.
             let _ended = opened.send(source);
             Value::Null
         })
     }
 
-    /// Responds no more.
+    /// Stops the responder or listener registered under `number`.
     #[napi]
     pub fn end_respond(&self, number: u32) {
         if let Some(listening) = self.responders.lock().remove(&number) {
@@ -266,18 +268,19 @@ impl NativeNode {
         }
     }
 
-    /// Replies to a request, or declines to. Gives whether it waited for a reply.
+    /// Replies to a request, or declines it without a payload. Returns `false` if the request is
+    /// unknown or the reply fails.
     #[napi]
     pub fn reply(&self, request: u32, payload: Option<Word>) -> bool {
         match (self.requests.take(request), payload) {
-            // Who asked is told of a reply that is too large.
+            // If the reply is too large, the requester gets an error.
             (Some(request), Some(payload)) => request.reply(bytes(payload)).is_ok(),
             (Some(_declined), None) => true,
             (None, _) => false,
         }
     }
 
-    /// Does something with the node once it is there, and tells what it comes to.
+    /// Runs `action` once the node exists, and resolves `call` with the result.
     pub(crate) fn with_node<Fut: Future<Output = Value> + Send + 'static>(
         &self,
         call: u32,
@@ -300,7 +303,8 @@ impl NativeNode {
     }
 }
 
-/// Has the node leave when the thread of JavaScript ends, however it ends. The node runs on another thread, and would live on.
+/// Makes the node leave when the JavaScript thread exits for any reason. The node runs on another
+/// thread and would otherwise outlive it.
 fn leave_with_thread(env: &Env, mut stage: watch::Receiver<Stage>) -> Result<()> {
     let (thread, ended) = tokio::sync::oneshot::channel::<()>();
     env.add_env_cleanup_hook(thread, drop)?;
@@ -322,7 +326,7 @@ fn leave_with_thread(env: &Env, mut stage: watch::Receiver<Stage>) -> Result<()>
     Ok(())
 }
 
-/// Starts a node and tells when it is ready, or why it never will be.
+/// Starts a node and publishes its progress to `stage`.
 async fn start(
     config: quorate::Config,
     discovery: Discovery,
@@ -370,7 +374,7 @@ async fn start(
         }
     }
     stage.send_replace(reached);
-    // Who asks later is told, too.
+    // Keep the channel open for later readers.
     stage.closed().await;
 }
 
@@ -383,11 +387,11 @@ impl NativeCallQueue {
     }
 }
 
-/// The calls of one object of JavaScript, in order.
+/// The ordered calls of one JavaScript object.
 #[napi]
 pub struct NativeCallQueue {
     outbox: mpsc::Sender<Job>,
-    /// How many more bytes may wait.
+    /// Remaining queue capacity in bytes.
     free_bytes: Arc<Semaphore>,
     writing: watch::Sender<bool>,
     port: Arc<Port>,
@@ -402,11 +406,12 @@ impl std::fmt::Debug for NativeCallQueue {
     }
 }
 
-/// Each method that takes a call throws `TRYAGAIN` when too much waits already.
+/// Each method that enqueues a call throws `TRYAGAIN` if the queue is full.
 #[napi]
 #[expect(clippy::missing_errors_doc, reason = "all have the one error that is named above")]
 impl NativeCallQueue {
-    /// Does a command, its name first. Gives true for the first write of a turn of JavaScript, which waits for `end_turn`.
+    /// Enqueues a command. Returns `true` for the first write of an event-loop turn, which waits
+    /// for `end_turn`.
     #[napi]
     pub fn command(&self, call: u32, words: Vec<Word>, manner: u32) -> Result<bool> {
         let words: Vec<Bytes> = words.into_iter().map(bytes).collect();
@@ -418,13 +423,13 @@ impl NativeCallQueue {
         Ok(is_first)
     }
 
-    /// Lets the calls of this turn go, as one entry of the log.
+    /// Releases this turn's calls, so that they share one log entry.
     #[napi]
     pub fn end_turn(&self) {
         self.writing.send_replace(false);
     }
 
-    /// Does several commands in one step.
+    /// Enqueues commands that run atomically.
     #[napi]
     pub fn transaction(&self, call: u32, commands: Vec<Vec<Word>>, manner: u32) -> Result<()> {
         let words = |words: Vec<Word>| words.into_iter().map(bytes).collect();
@@ -433,7 +438,7 @@ impl NativeCallQueue {
         self.enqueue(call, size, Call::transaction(commands, self.limits(), CallFlags(manner)))
     }
 
-    /// Asks something of the driver.
+    /// Enqueues a matchmaking driver call.
     #[napi]
     pub fn driver(&self, call: u32, name: String, words: Vec<String>) -> Result<()> {
         let size = words.iter().map(String::len).sum();
@@ -460,21 +465,21 @@ impl NativeCallQueue {
         self.enqueue(call, name.len(), Call::Subscribe { kind: kind(is_pattern), name })
     }
 
-    /// Unsubscribes from it.
+    /// Unsubscribes from a channel or pattern.
     #[napi]
     pub fn unsubscribe(&self, call: u32, name: Word, is_pattern: bool) -> Result<()> {
         let name = bytes(name);
         self.enqueue(call, name.len(), Call::Unsubscribe { kind: kind(is_pattern), name })
     }
 
-    /// Gives the channels with a subscriber anywhere that match a pattern.
+    /// Resolves to the matching channels that have a subscriber on any node.
     #[napi]
     pub fn channels(&self, call: u32, pattern: Word) -> Result<()> {
         let pattern = bytes(pattern);
         self.enqueue(call, pattern.len(), Call::Channels { pattern })
     }
 
-    /// Asks a responder of a channel.
+    /// Sends a request to a responder of `channel`.
     #[napi]
     pub fn request(
         &self,
@@ -490,7 +495,7 @@ impl NativeCallQueue {
         self.enqueue(call, size, Call::Request { channel, payload, timeout, as_buffers })
     }
 
-    /// Waits until all calls before it have ended.
+    /// Resolves when earlier calls have finished.
     #[napi]
     pub fn flush(&self, call: u32) -> Result<()> {
         self.enqueue(call, 0, Call::Flush)
@@ -500,7 +505,7 @@ impl NativeCallQueue {
         self.reserve(number, size).map(|send| send(call))
     }
 
-    /// Takes a place in the queue for a call of `size` bytes, and gives what puts the call there.
+    /// Reserves space for a call of `size` bytes. Returns a closure that enqueues the call.
     fn reserve(&self, number: u32, size: usize) -> Result<impl FnOnce(Call)> {
         let size = u32::try_from(size.min(call_queue::QUEUE_BYTES_MAX)).unwrap_or(u32::MAX);
         let share = Arc::clone(&self.free_bytes).try_acquire_many_owned(size);

@@ -1,11 +1,10 @@
-//! `npx quorate`.
+//! The entry point of `npx quorate`, with the commands of the `quorate` binary.
 //!
-//! Owns nothing but the call: the commands are those of the `quorate` program. Invariant: it blocks its thread until the command ends, so
-//! only `bin/quorate.cjs` calls it.
+//! Blocks the calling thread until the command ends, so only `bin/quorate.cjs` calls it.
 
 use napi_derive::napi;
 
-/// Runs a command line without its program name, and gives the exit code.
+/// Runs a command line, given without the program name, and returns the exit code.
 #[napi]
 #[must_use]
 pub fn run_command_line(words: Vec<String>) -> u32 {

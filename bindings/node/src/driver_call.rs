@@ -9,7 +9,6 @@ use quorate::presence::driver::{ClusterDriver, Conditions, Driver as _, Error, O
 use crate::call;
 use crate::value::{Failure, Value};
 
-/// What is asked of a driver.
 #[derive(Clone, Debug)]
 pub(crate) enum DriverCall {
     Has(String),
@@ -25,7 +24,7 @@ pub(crate) enum DriverCall {
 }
 
 impl DriverCall {
-    /// Reads the name of a call and its words, as `lib/handle.cjs` gives them.
+    /// Parses a method name and its arguments, as sent by `lib/handle.cjs`.
     pub(crate) fn parse(name: &str, words: Vec<String>) -> Option<Self> {
         if name == "findByIds" {
             return Some(Self::FindByIds(words));
@@ -46,7 +45,6 @@ impl DriverCall {
         })
     }
 
-    /// Does it.
     pub(crate) async fn run(self, driver: ClusterDriver) -> Value {
         self.try_run(&driver).await.unwrap_or_else(|error| error_value(&error))
     }
@@ -83,7 +81,7 @@ impl DriverCall {
     }
 }
 
-/// Makes rows one JSON array, which JavaScript reads in one step; what is not there is `null`.
+/// Joins rows into one JSON array, so that JavaScript parses once. Missing rows become `null`.
 fn json_array<'a>(rows: impl Iterator<Item = Option<&'a Row>>) -> Bytes {
     let mut text = BytesMut::from(&b"["[..]);
     for (at, row) in rows.enumerate() {
@@ -96,7 +94,7 @@ fn json_array<'a>(rows: impl Iterator<Item = Option<&'a Row>>) -> Bytes {
     text.freeze()
 }
 
-/// Reads an order as an array of `[field, 1 | -1]`.
+/// Parses a sort order from an array of `[field, 1 | -1]`.
 fn parse_sort(sort: &str) -> Result<Sort, Error> {
     let fields: Vec<(String, i8)> = serde_json::from_str(sort).map_err(Error::NoObject)?;
     let direction = |sign: i8| if sign > 0 { Order::Ascending } else { Order::Descending };

@@ -22,13 +22,16 @@ use crate::call;
 use crate::port::{Item, Kind as ItemKind, Port};
 use crate::value::{Failure, Value};
 
-/// How many bytes of messages are taken from a queue at once.
+/// Maximum bytes of messages per delivery to JavaScript.
 const BATCH_BYTES_MAX: u64 = 1024 * 1024;
 
 type PendingValue = BoxFuture<'static, Value>;
 
-/// Publishes. The message is on its way when this returns: the node of a call queue that does anything is ready. What is not counted
-/// goes the way of a presence, which answers a remote call of Colyseus at once when no subscriber can.
+/// Publishes a message. `Err` holds a future for a result that is not ready yet.
+///
+/// The message is in flight on return, because call queues run only on a ready node. Uncounted
+/// messages go through the presence, which fails a Colyseus remote call at once if it has no
+/// subscriber.
 pub(crate) fn publish(
     node: &Node,
     presence: &ClusterPresence,
@@ -38,7 +41,7 @@ pub(crate) fn publish(
 ) -> Result<Value, PendingValue> {
     if let (Ok(topic), false) = (str::from_utf8(channel), is_counted) {
         let (presence, topic) = (presence.clone(), topic.to_owned());
-        // Without the budget of a task, which would put off some messages behind those that follow.
+        // Opt out of Tokio's cooperative budget: a forced yield would reorder messages.
         let mut future = unconstrained(async move {
             match presence.publish(&topic, payload).await {
                 Ok(()) => Value::Null,
@@ -58,7 +61,7 @@ pub(crate) fn publish(
     }
 }
 
-/// Subscribes. In effect on this node when this returns, and on all nodes when what it gives is awaited.
+/// Subscribes. Takes effect locally on return, and on all nodes when the future in `Err` resolves.
 pub(crate) fn subscribe(
     subscriber: &Subscriber,
     kind: Kind,
@@ -70,7 +73,6 @@ pub(crate) fn subscribe(
     }
 }
 
-/// Why something was not published or subscribed to, as JavaScript is told.
 pub(crate) fn error_value(error: &Error) -> Value {
     let code = match error {
         Error::Closed => "STOPPED",
@@ -83,20 +85,20 @@ pub(crate) fn error_value(error: &Error) -> Value {
     Value::Error(Failure::new(code, error.to_string()))
 }
 
-/// Where the messages to a call queue go, and whether as buffers or as strings.
+/// The destination and format of a call queue's messages.
 pub(crate) struct MessageSink {
     pub(crate) call_queue: u32,
     pub(crate) as_buffers: bool,
     pub(crate) port: Arc<Port>,
 }
 
-/// Gives JavaScript what comes to the subscriber of a call queue, until the node has stopped.
+/// Forwards a subscriber's messages to JavaScript until the node stops.
 pub(crate) async fn deliver(sink: MessageSink, subscriber: Arc<Subscriber>) {
     let MessageSink { call_queue, as_buffers, port } = sink;
     let mut batch = Vec::new();
     while let Ok(first) = subscriber.receive().await {
         batch.push(first);
-        // An end comes out of the next receive.
+        // Any error resurfaces in the next `receive`.
         let _more = subscriber.try_receive_many(&mut batch, BATCH_BYTES_MAX);
         port.put(batch.drain(..).map(|delivery| item(call_queue, as_buffers, delivery)));
         port.wait_for_space().await;
@@ -128,7 +130,7 @@ fn count(count: u64) -> Value {
     Value::Number(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
-/// Tells JavaScript what happens to its node.
+/// Forwards the node's events to JavaScript.
 pub(crate) async fn forward_events(node: Node, port: Arc<Port>) {
     let mut events = node.events();
     let mut failed = pin!(node.stopped());
@@ -148,7 +150,7 @@ pub(crate) async fn forward_events(node: Node, port: Arc<Port>) {
     }
 }
 
-/// The event that a node cannot go on, or could not start.
+/// Builds the event for a node that has failed or could not start.
 pub(crate) fn stopped_event(reason: String, was_started: bool) -> Value {
     Value::Array(vec![Value::text("stopped"), Value::text(reason), Value::Boolean(was_started)])
 }
@@ -180,10 +182,10 @@ fn event_value(event: &Event) -> Value {
     Value::Array(all)
 }
 
-/// The requests that JavaScript has been given and has not answered.
+/// Requests delivered to JavaScript that await a reply.
 #[derive(Default)]
 pub(crate) struct PendingRequests {
-    /// The next number, and those that wait.
+    /// The next id, and the requests by id.
     state: Mutex<(u32, BTreeMap<u32, Request>)>,
 }
 
@@ -196,13 +198,13 @@ impl PendingRequests {
         number
     }
 
-    /// Takes one out to be replied to; dropped, it is declined.
+    /// Removes a request. Dropping it without a reply declines it.
     pub(crate) fn take(&self, number: u32) -> Option<Request> {
         self.state.lock().1.remove(&number)
     }
 }
 
-/// Gives JavaScript the requests to a channel, until the node has stopped.
+/// Forwards a responder's requests to JavaScript until the node stops.
 pub(crate) async fn respond(
     number: u32,
     responder: Responder,

@@ -10,10 +10,10 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 const DEFAULT_FILTER: &str = "warn,openraft=error,openraft::raft=off";
-/// What `info` means: the others tell much at that level that only their developers need.
+/// The filter for `QUORATE_LOG=info`, which quiets dependencies that are noisy at that level.
 const INFO_FILTER: &str = "info,openraft=error,openraft::raft=off,chitchat=warn";
 
-/// Begins to write logs to standard error. A level that cannot be read is told there, and the default holds.
+/// Starts logging to stderr. An invalid filter is reported and replaced by the default.
 pub(crate) fn init() {
     let level = std::env::var("QUORATE_LOG").unwrap_or_else(|_| DEFAULT_FILTER.to_owned());
     let level = if level == "info" { INFO_FILTER.to_owned() } else { level };
@@ -22,7 +22,7 @@ pub(crate) fn init() {
         Err(error) => (DEFAULT_FILTER.parse().unwrap_or_default(), Some(error)),
     };
     let lines = tracing_subscriber::fmt::layer().with_writer(io::stderr).with_ansi(false);
-    // Another one in this process may have been first.
+    // Another subscriber may already be installed.
     let _first = tracing_subscriber::registry().with(lines).with(filter).try_init();
     if let Some(error) = parse_error {
         tracing::warn!(%error, level, "QUORATE_LOG is no level, such as `info` or `warn,quorate::consensus=debug`");

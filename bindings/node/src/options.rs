@@ -14,14 +14,14 @@ use serde::Deserialize;
 
 use crate::value::Failure;
 
-/// The most characters in the name of a cluster.
+/// Maximum length of a cluster name.
 const NAME_MAX: usize = 63;
 
-/// What a program may say of its node.
+/// The node options that JavaScript passes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(crate) struct Options {
-    /// The text of a configuration file, which the other options go before.
+    /// The contents of a configuration file. The other options override it.
     config: Option<String>,
     http: Option<serde_json::Value>,
     redis: Option<serde_json::Value>,
@@ -44,27 +44,26 @@ pub(crate) struct Options {
     isolate_tests: Option<bool>,
 }
 
-/// What `lib/context.cjs` has found out about the process.
+/// Process information collected by `lib/context.cjs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Context {
-    /// The id of the run of tests that it is part of.
+    /// The id of the current test run, if any.
     test_run: Option<String>,
-    /// The folder of its project; none once it is known that the cluster is not met by its default name.
+    /// The project folder. Cleared unless the node joins the local default cluster.
     pub(crate) project: Option<String>,
     pub(crate) is_worker: bool,
-    /// The folder of the cluster that only this run of tests uses.
+    /// The cluster folder that is private to this test run.
     #[serde(skip)]
     pub(crate) test_folder: Option<PathBuf>,
 }
 
 impl Context {
-    /// Reads it as JSON.
     pub(crate) fn from_json(json: Option<&str>) -> Result<Self, Failure> {
         serde_json::from_str(json.unwrap_or("{}")).map_err(|error| config_error(&error))
     }
 
-    /// Gives a run of tests its own cluster.
+    /// Isolates a test run in its own cluster.
     fn isolate(&mut self, config: &mut Config) -> Result<(), Failure> {
         let Some(run) = &self.test_run else { return Ok(()) };
         let name = format!("test-{run}-{}", config.cluster.id);
@@ -86,13 +85,13 @@ enum Seeds {
 /// How a node finds its cluster.
 #[derive(Debug)]
 pub(crate) enum Discovery {
-    /// By what the configuration says: seeds, or none for a cluster of one.
+    /// Through the configured seeds. Without seeds, the node forms a cluster of one.
     Configured,
-    /// Together with the other processes of this user on this machine, and with a URL those of other machines.
+    /// By rendezvous with this user's local processes and, given a URL, those on other machines.
     Rendezvous(Box<rendezvous::Options>),
 }
 
-/// Reads options as JSON.
+/// Parses and validates the JSON options.
 pub(crate) fn read(
     json: &str,
     context: &mut Context,

@@ -15,12 +15,12 @@ use tokio::sync::Notify;
 use crate::value::Value;
 use crate::watchdog::Liveness;
 
-/// How many items may wait before sources that can wait do.
+/// Number of pending items at which back pressure starts.
 const PENDING_MAX: usize = 4096;
 
 type Wake = ThreadsafeFunction<(), (), (), Status, false, true>;
 
-/// What an item is; the numbers are those of `lib/handle.cjs`.
+/// The type of an item. The values must match `lib/handle.cjs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// The answer to a call.
@@ -31,15 +31,15 @@ pub(crate) enum Kind {
     Message = 2,
     /// A call queue has lost messages.
     Lost = 3,
-    /// Something that an application must know.
+    /// A node event.
     Event = 4,
-    /// A request for a responder. Also a claim that has ended, and a vacant name.
+    /// A request for a responder, the end of a claim, or a vacant name.
     Request = 5,
-    /// A byte stream has come for a listener.
+    /// An incoming byte stream for a listener.
     Stream = 6,
 }
 
-/// One item: what it is, the call, call queue or listener it is for, and its content.
+/// A value addressed to the call, call queue or listener with the id `to`.
 #[derive(Debug)]
 pub(crate) struct Item {
     pub(crate) kind: Kind,
@@ -48,7 +48,7 @@ pub(crate) struct Item {
 }
 
 impl Item {
-    /// The end of a call.
+    /// Creates the item that resolves or rejects `call`.
     pub(crate) const fn answer(call: u32, value: Value) -> Self {
         let kind = if matches!(value, Value::Error(_)) { Kind::Failure } else { Kind::Answer };
         Self { kind, to: call, value }
@@ -61,7 +61,7 @@ struct PendingItems {
     is_woken: bool,
 }
 
-/// The way to the event loop of one JavaScript thread.
+/// A channel to the event loop of one JavaScript thread.
 pub(crate) struct Port {
     pending: Mutex<PendingItems>,
     wake: Wake,
@@ -70,7 +70,7 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    /// Makes a port that calls `wake` on the thread of JavaScript when there is something to take.
+    /// Creates a port that calls `wake` on the JavaScript thread when items are pending.
     pub(crate) fn new(wake: &Function<'_, (), ()>) -> napi::Result<Self> {
         let wake = wake
             .build_threadsafe_function::<()>()
@@ -81,7 +81,7 @@ impl Port {
         Ok(Self { pending, wake, drained: Notify::new(), liveness })
     }
 
-    /// Puts items behind those that wait.
+    /// Appends items and wakes the event loop.
     pub(crate) fn put(&self, items: impl IntoIterator<Item = Item>) {
         let mut pending = self.pending.lock();
         pending.items.extend(items);
@@ -90,7 +90,7 @@ impl Port {
         }
     }
 
-    /// Has the event loop take what waits, even if that is nothing.
+    /// Wakes the event loop even if nothing is pending.
     pub(crate) fn ping(&self) {
         self.wake(self.pending.lock());
     }
@@ -100,18 +100,19 @@ impl Port {
             return;
         }
         drop(pending);
-        // When the thread of JavaScript ends, no receiver is left to wake.
+        // Fails only when the JavaScript thread is exiting.
         let _closing = self.wake.call((), ThreadsafeFunctionCallMode::NonBlocking);
     }
 
-    /// Puts the end of a call.
+    /// Resolves or rejects `call`.
     pub(crate) fn answer(&self, call: u32, value: Value) {
         self.put([Item::answer(call, value)]);
     }
 
-    /// Waits until there is space for what can wait.
+    /// Waits until fewer than `PENDING_MAX` items are pending.
     pub(crate) async fn wait_for_space(&self) {
         loop {
+            // Created before the check, so that a `take` in between is not missed.
             let drained = self.drained.notified();
             if self.pending.lock().items.len() < PENDING_MAX {
                 return;
@@ -120,7 +121,7 @@ impl Port {
         }
     }
 
-    /// Takes all that waits, as `kind, to, value` in turn.
+    /// Takes all pending items, flattened as `kind, to, value`.
     pub(crate) fn take(&self) -> Vec<Value> {
         let mut pending = self.pending.lock();
         pending.is_woken = false;

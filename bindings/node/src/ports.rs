@@ -1,7 +1,6 @@
-//! The HTTP port and the Redis ports of a node, as JavaScript asks for them.
+//! The `http` and `redis` options, and the calls behind `node.ports`.
 //!
-//! Owns the options `http` and `redis`, and the calls behind `node.ports`. The crate opens and shares the ports. Invariant: a node whose
-//! ports cannot be opened leaves, and its start fails.
+//! Invariant: if a port cannot be opened, the node leaves and its start fails.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, OnceLock};
@@ -15,7 +14,7 @@ use serde_json::{Value as Json, json};
 use crate::classes::{NativeNode, or_throw};
 use crate::value::Value;
 
-/// Lays the options `http` and `redis` over the tables of the configuration, and checks the result.
+/// Applies the `http` and `redis` options over the configuration, and validates the result.
 pub(crate) fn configure(
     mut ports: Ports,
     http: Option<&Json>,
@@ -33,7 +32,7 @@ pub(crate) fn configure(
     Ok(ports)
 }
 
-/// Gives whether a port opens, and where.
+/// Returns whether the port is enabled, and its address.
 fn parse_port_option(
     name: &str,
     option: &Json,
@@ -52,7 +51,7 @@ fn parse_port_option(
     Ok((true, address.ok_or_else(wrong)?))
 }
 
-/// Opens the ports of a node that has just started. The error is that of a start: whether the configuration is wrong, and a text.
+/// Opens a new node's ports. The error is `(is_configuration, message)`, as for a failed start.
 pub(crate) async fn open(ports: &Ports, node: Node) -> std::result::Result<Node, (bool, String)> {
     if let Err(error) = ports.open(&node).await {
         node.leave().await;
@@ -61,7 +60,7 @@ pub(crate) async fn open(ports: &Ports, node: Node) -> std::result::Result<Node,
     Ok(node)
 }
 
-/// What `node.ports` keeps between calls.
+/// The state behind `node.ports`.
 pub(crate) struct State {
     /// The limits of the private Redis port.
     limits: resp::Config,
@@ -76,10 +75,10 @@ impl State {
 
 #[napi]
 impl NativeNode {
-    /// Gives the addresses of the HTTP port and the Redis port as JSON.
+    /// Resolves to the HTTP and Redis addresses as JSON.
     ///
     /// # Errors
-    /// When there are no threads for it.
+    /// Fails if the runtime cannot be started.
     #[napi]
     pub fn addresses(&self, call: u32) -> Result<()> {
         self.with_node(call, async |node| {
@@ -88,10 +87,11 @@ impl NativeNode {
         })
     }
 
-    /// Answers a `GET` request to the page. Gives the status and the headers as JSON, and the body.
+    /// Handles a `GET` request for the page. Resolves to the status and headers as JSON, and the
+    /// body.
     ///
     /// # Errors
-    /// When there are no threads for it.
+    /// Fails if the runtime cannot be started.
     #[napi]
     pub fn http_get(&self, call: u32, path: String) -> Result<()> {
         let handler = Arc::clone(&self.ports.handler);
@@ -102,11 +102,11 @@ impl NativeNode {
         })
     }
 
-    /// Opens a Redis port for the clients of this process, and gives its host, port and password as JSON at once. `call` ends when the
-    /// port closes.
+    /// Opens a Redis port for in-process clients, and returns its host, port and password as JSON.
+    /// `call` resolves when the port closes.
     ///
     /// # Errors
-    /// When the system gives no port.
+    /// Fails if no port can be bound.
     #[napi]
     pub fn open_private_redis(&self, call: u32) -> Result<String> {
         let (private, limits) = (or_throw(PrivateRedis::bind())?, self.ports.limits.clone());

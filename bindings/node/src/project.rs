@@ -1,7 +1,7 @@
-//! Notices that different projects meet under the default name of a cluster.
+//! Detects different projects that share the default cluster name.
 //!
-//! Owns the question that a new process asks the others. It is a request, so it leaves nothing in the state, and older releases
-//! ignore it. Invariant: both sides of such a meeting are told, each once.
+//! A new process sends its project to each member in a request, which leaves no state behind and
+//! which older releases ignore. Invariant: both sides of a mismatch are notified, once each.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,6 @@ use quorate::ids::NodeId;
 use crate::port::{Item, Kind, Port};
 use crate::value::Value;
 
-/// How long another process may take to answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn channel(node: NodeId) -> String {
@@ -25,7 +24,7 @@ fn channel(node: NodeId) -> String {
 /// Compares this project with those of the others, until the node stops.
 pub(crate) async fn compare(node: Node, project: String, port: Arc<Port>) {
     let local = Bytes::from(project);
-    // It fails only when the node has stopped.
+    // Fails only if the node has stopped.
     let Ok(responder) = node.respond(channel(node.id()).as_bytes()) else { return };
     let query = |id| {
         let (node, local) = (node.clone(), local.clone());

@@ -9,10 +9,10 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::log;
 
-/// Enough for a game server's share of a cluster. Each message between two threads would wake one of them up.
+/// One thread is enough for a game server's node, and avoids cross-thread wakeups.
 const THREADS: usize = 1;
 
-/// Gives the runtime, and starts it when it is asked for first.
+/// Returns the runtime, starting it on first use.
 pub(crate) fn runtime() -> io::Result<&'static Runtime> {
     static RUNTIME: OnceLock<Runtime> = OnceLock::new();
     if let Some(runtime) = RUNTIME.get() {

@@ -25,18 +25,18 @@ use crate::port::{Item, Kind};
 use crate::runtime::runtime;
 use crate::value::{Failure, Value};
 
-/// The most bytes of one read.
+/// Maximum bytes per read.
 const READ_MAX: usize = 16 * 1024;
 
 type SharedStream = Arc<Mutex<ByteStream>>;
 type OpenStreams = BTreeMap<i64, (SharedStream, watch::Sender<()>)>;
 
-/// The last number that was given, and each stream with what ends its calls by being dropped.
+/// The last assigned id and the open streams. Dropping a stream's sender cancels its pending calls.
 #[derive(Default)]
 pub(crate) struct Streams(Mutex<(i64, OpenStreams)>);
 
 impl Streams {
-    /// Keeps a stream. Gives its number and the node at its other end.
+    /// Registers a stream and returns `[id, peer node]`.
     fn add(&self, stream: ByteStream) -> Value {
         let (peer, (last, open)) = (stream.peer().to_string(), &mut *self.0.lock());
         *last += 1;
@@ -67,7 +67,7 @@ fn read(stream: Pin<&mut ByteStream>, context: &mut Context<'_>) -> Poll<io::Res
 #[napi]
 #[expect(clippy::missing_errors_doc, reason = "all fail when there are no threads for them")]
 impl NativeNode {
-    /// Tells under `number` of the streams that come for a service, until `end_respond`.
+    /// Reports incoming streams for `service` under `number`, until `end_respond`.
     #[napi]
     pub fn listen(&self, call: u32, service: Word, number: u32) -> Result<()> {
         let (service, port) = (bytes(service), Arc::clone(&self.port));
@@ -95,13 +95,14 @@ impl NativeNode {
         })
     }
 
-    /// Gives the next bytes, or null at the end.
+    /// Resolves to the next bytes, or null at the end of the stream.
     #[napi]
     pub fn read_stream(&self, call: u32, number: i64) -> Result<()> {
         self.with_stream(call, number, read)
     }
 
-    /// Writes what the stream takes at once, and gives how many bytes that is. An error shows in `write_stream`.
+    /// Writes without waiting and returns the number of bytes written. Errors surface in
+    /// `write_stream`.
     #[napi]
     pub fn try_write_stream(&self, number: i64, bytes: Buffer) -> u32 {
         let Some((stream, _)) = self.streams.get(number) else { return 0 };
@@ -122,7 +123,7 @@ impl NativeNode {
         })
     }
 
-    /// Sends the end behind what was written.
+    /// Shuts down the write side after the pending data.
     #[napi]
     pub fn end_stream(&self, call: u32, number: i64) -> Result<()> {
         self.with_stream(call, number, |stream, context| {
@@ -130,7 +131,7 @@ impl NativeNode {
         })
     }
 
-    /// Closes a stream. Its calls give null.
+    /// Closes a stream. Its pending calls resolve to null.
     #[napi]
     pub fn close_stream(&self, number: i64) {
         self.streams.0.lock().1.remove(&number);

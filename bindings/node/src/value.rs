@@ -8,7 +8,7 @@ use napi::bindgen_prelude::{Array, BufferSlice, Null, ToNapiValue, Unknown};
 use napi::{Env, Result};
 use quorate::command::Reply;
 
-/// A value on its way to JavaScript.
+/// A value to be passed to JavaScript.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
     Null,
@@ -24,7 +24,7 @@ pub(crate) enum Value {
     Error(Failure),
 }
 
-/// Why a call failed, as JavaScript is told.
+/// An error code and message for JavaScript.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     pub(crate) code: String,
@@ -36,7 +36,7 @@ impl Failure {
         Self { code: code.to_owned(), text: text.into() }
     }
 
-    /// Takes the text of an error that begins with its code, as Redis' do.
+    /// Takes the code from the first word of a Redis-style error, defaulting to `ERR`.
     pub(crate) fn from_text(text: impl Into<String>) -> Self {
         let text = text.into();
         let first = text.split(' ').next().unwrap_or_default();
@@ -50,7 +50,7 @@ impl Value {
         Self::Text(Bytes::from(text.into()))
     }
 
-    /// Makes bytes a string or a buffer.
+    /// Wraps bytes as a buffer or a string.
     pub(crate) fn bulk(bytes: Bytes, as_buffers: bool) -> Self {
         if as_buffers { Self::Bytes(bytes) } else { Self::Text(bytes) }
     }
@@ -59,7 +59,7 @@ impl Value {
         Self::Number(i64::try_from(number).unwrap_or(i64::MAX))
     }
 
-    /// Makes a reply a value. An error inside an array stays there; one that is the whole reply fails the call.
+    /// Converts a reply. A top-level error fails the call; errors inside arrays stay in place.
     pub(crate) fn from_reply(reply: Reply, as_buffers: bool) -> Self {
         let items = |items: Vec<Reply>| {
             Self::Array(items.into_iter().map(|item| Self::from_reply(item, as_buffers)).collect())
@@ -80,7 +80,6 @@ impl Value {
         }
     }
 
-    /// Makes it a value of JavaScript.
     pub(crate) fn into_js(self, env: &Env) -> Result<Unknown<'_>> {
         match self {
             Self::Null => Null.into_unknown(env),
@@ -90,7 +89,7 @@ impl Value {
             Self::Text(bytes) => String::from_utf8_lossy(&bytes).as_ref().into_unknown(env),
             Self::Bytes(bytes) => BufferSlice::copy_from(env, &bytes)?.into_unknown(env),
             Self::Array(items) => array(env, items)?.into_unknown(env),
-            // The JavaScript side makes it an error; what is not one has no such shape.
+            // JavaScript turns this into an `Error`. No other value has this shape.
             Self::Error(Failure { code, text }) => {
                 let mut error = napi::bindgen_prelude::Object::new(env)?;
                 error.set("code", code)?;
@@ -101,7 +100,6 @@ impl Value {
     }
 }
 
-/// Makes values an array of JavaScript.
 pub(crate) fn array(env: &Env, items: Vec<Value>) -> Result<Array<'_>> {
     let mut array = env.create_array(u32::try_from(items.len()).unwrap_or(u32::MAX))?;
     for (index, item) in (0u32..).zip(items) {

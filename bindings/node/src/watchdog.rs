@@ -1,7 +1,9 @@
-//! Notices that JavaScript hangs. The node has its own thread, and would otherwise keep the rooms of a hung process listed.
+//! Detects a hung JavaScript thread. The node has its own thread, and would otherwise keep a hung
+//! process's rooms listed.
 //!
-//! Owns the signs of life: a turn of the event loop, and a call. Does not own what a stall does (`Node::stall_program`).
-//! Invariants: no call is under way when a stall begins, and the first call after it waits until the bound state is restored.
+//! An event-loop turn or a call counts as activity; `Node::stall_program` handles a stall.
+//! Invariants: no ordered call is in flight when a stall begins, and the first call after it waits
+//! until bound state is restored.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,21 +15,21 @@ use tokio::time::{Instant, sleep};
 
 use crate::port::Port;
 
-/// How many checks fit into `cluster.session_timeout`. Checks are counted, not time, so a pause of the whole process is no stall.
+/// Checks per `cluster.session_timeout`. Counting checks instead of time means that a pause of the
+/// whole process is not a stall.
 const CHECKS_PER_TIMEOUT: u32 = 4;
 
-/// What JavaScript and the watchdog of one node tell each other.
+/// State shared between JavaScript and a node's watchdog.
 #[derive(Default)]
 pub(crate) struct Liveness {
     has_run: AtomicBool,
     woke: Notify,
     is_stalled: watch::Sender<bool>,
-    /// Each call under way holds a clone.
+    /// Each call in flight holds a clone.
     calls: Arc<()>,
 }
 
 impl Liveness {
-    /// Notes that JavaScript runs.
     pub(crate) fn record_activity(&self) {
         self.has_run.store(true, Ordering::Relaxed);
         if *self.is_stalled.borrow() {
@@ -35,17 +37,17 @@ impl Liveness {
         }
     }
 
-    /// Notes that a call has come, and waits until it may begin.
+    /// Records a new call, and waits until any stall has ended.
     pub(crate) async fn admit(&self) {
         self.record_activity();
         if *self.is_stalled.borrow() {
-            // The sender is a field of this.
+            // Cannot fail, because `self` owns the sender.
             let _resumed =
                 self.is_stalled.subscribe().wait_for(|is_stalled| !is_stalled).await.is_ok();
         }
     }
 
-    /// Keeps a stall from beginning until the result is dropped.
+    /// Prevents a stall until the returned guard is dropped.
     pub(crate) fn hold(&self) -> Arc<()> {
         Arc::clone(&self.calls)
     }

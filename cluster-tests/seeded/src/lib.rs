@@ -1,12 +1,12 @@
-//! The randomness and the time that libraries ask the system for, given by a simulation instead.
+//! Replaces the system's randomness and clocks, so that a seed replays a simulation exactly.
 //!
-//! Owns the symbols `getrandom`, `syscall` and `clock_gettime` of every program that links this crate. By the first one ask hash
-//! maps for their order, tokio and `rand`; by the second one asks `ring`, for keys and all that TLS draws: what a corrupted or
-//! late packet is taken for depends on its very bytes. By the third one the standard library asks for every `Instant` and
-//! `SystemTime`. So a seed repeats a run to the byte, on a busy machine as on an idle one. Invariants: before [`seed`] and
-//! [`set_clocks`] all are the system's own; after them, what a thread draws and reads depends on the seed and on its own draws
-//! and settings before, never on what other threads or programs do at the same time; what one symbol gives does not depend on how
-//! often another is asked.
+//! Linking this crate overrides three C symbols. `getrandom` serves hash maps, tokio and `rand`.
+//! `syscall` serves `ring` and thus TLS, which matters because the handling of a corrupted or late
+//! packet depends on its exact bytes. `clock_gettime` serves `Instant` and `SystemTime`.
+//!
+//! Until [`seed`] and [`set_clocks`] are called, all three forward to the system. Afterwards, a
+//! thread's values depend only on the seed and on its own earlier calls, never on other threads or
+//! programs. Calls to one symbol do not affect the results of another.
 #![cfg(target_os = "linux")]
 
 use std::cell::Cell;
@@ -15,31 +15,31 @@ use std::ptr::null_mut;
 use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Where the threads begin that did not call [`seed`]. Zero: no seed was given.
+/// Initial generator state of threads that did not call [`seed`]. Zero until seeded.
 static DEFAULT_STATE: AtomicU64 = AtomicU64::new(0);
 
-/// Sets the second symbol's draws apart from the first one's.
+/// Separates the random stream of `syscall` from that of `getrandom`.
 const SYSCALL_SALT: u64 = 0x6a09_e667_f3bc_c908;
 
 thread_local! {
-    /// How far this thread has come by the first symbol. Zero: it has not drawn yet.
+    /// Generator state for `getrandom`. Zero until first used.
     static STATE: Cell<u64> = const { Cell::new(0) };
-    /// How far it has come by the second.
+    /// Generator state for `syscall`.
     static KEYS: Cell<u64> = const { Cell::new(0) };
-    /// What its wall clock and its other clocks read; none while they are the system's.
+    /// Simulated wall and monotonic time, or `None` to use the system's clocks.
     static CLOCKS: Cell<Option<(Duration, Duration)>> = const { Cell::new(None) };
 }
 
-/// Draws everything from `seed` from now on. Threads that have drawn before keep what they have: call it first, and
-/// once in a process, on the thread that is to be repeated.
+/// Derives all further randomness from `seed`. Call it once, at the start, on the thread to be
+/// replayed: other threads that have already drawn keep their state.
 pub fn seed(seed: u64) {
     DEFAULT_STATE.store(mix(!seed) | 1, Ordering::SeqCst);
     STATE.set(mix(seed) | 1);
     KEYS.set(mix(seed ^ SYSCALL_SALT) | 1);
 }
 
-/// Has this thread's clocks stand at these times from now on: its wall clock so long after 1970, all others so long after the
-/// start of a machine. They move when they are set again, and not otherwise.
+/// Freezes this thread's clocks until the next call. `wall` counts from the Unix epoch, and
+/// `monotonic` from boot.
 pub fn set_clocks(wall: Duration, monotonic: Duration) {
     CLOCKS.set(Some((wall, monotonic)));
 }
@@ -51,7 +51,6 @@ const fn mix(state: u64) -> u64 {
     state ^ (state >> 31)
 }
 
-/// Whether a seed has been given.
 fn is_seeded() -> bool {
     DEFAULT_STATE.load(Ordering::SeqCst) != 0
 }
@@ -76,7 +75,7 @@ fn fill(buffer: &mut [u8], mut draw: impl FnMut() -> u64) {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: u32) -> isize {
     if !is_seeded() {
-        // SAFETY: the caller's promise is the kernel's condition.
+        // SAFETY: the caller guarantees a valid buffer, which is all the kernel requires.
         let written = unsafe { real_syscall()(libc::SYS_getrandom, buffer, length, flags) };
         return isize::try_from(written).unwrap_or(-1);
     }
@@ -90,12 +89,13 @@ pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: u32) -
 type Syscall = unsafe extern "C" fn(c_long, ...) -> c_long;
 type ClockGettime = unsafe extern "C" fn(libc::clockid_t, *mut libc::timespec) -> c_int;
 
-/// The C library's own function, behind the one defined here. No lock guards it, for a lock's own wait is a system call.
+/// Looks up the libc function that this crate overrides. Takes no lock, because waiting for a lock
+/// is itself a system call.
 #[expect(unsafe_code, reason = "a C symbol is looked up")]
 fn libc_symbol(name: &CStr, cache: &AtomicPtr<c_void>) -> *mut c_void {
     let mut function = cache.load(Ordering::Acquire);
     if function.is_null() {
-        // SAFETY: the name ends with a zero.
+        // SAFETY: `name` is NUL-terminated.
         function = unsafe { libc::dlsym(libc::RTLD_NEXT, name.as_ptr()) };
         assert!(!function.is_null(), "this C library has no {name:?}");
         cache.store(function, Ordering::Release);
@@ -119,7 +119,7 @@ fn real_clock_gettime() -> ClockGettime {
     }
 }
 
-/// What a clock of this thread reads, if it is not the system's.
+/// Returns this thread's simulated time for `clock`, if there is one.
 fn simulated_time(clock: libc::clockid_t) -> Option<Duration> {
     let (wall, monotonic) = CLOCKS.get()?;
     match clock {
@@ -141,21 +141,21 @@ fn simulated_time(clock: libc::clockid_t) -> Option<Duration> {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
     let Some(now) = simulated_time(clock) else {
-        // SAFETY: the caller's promise is handed on.
+        // SAFETY: the caller upholds the contract of the real function.
         return unsafe { real_clock_gettime()(clock, time) };
     };
-    // SAFETY: the caller promises that it can be written.
+    // SAFETY: the caller guarantees that `time` is valid for writes.
     let time = unsafe { &mut *time };
     time.tv_sec = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     time.tv_nsec = now.subsec_nanos().into();
     0
 }
 
-/// Makes a system call as syscall(2) does, but for getrandom(2) once there is a seed. C declares it with any number of arguments;
-/// on Linux, those of x86-64 and AArch64 are passed as seven of a fixed number are.
+/// Forwards to syscall(2), except for getrandom(2) once seeded. The C function is variadic, but
+/// Linux on x86-64 and AArch64 passes its arguments like seven fixed ones.
 ///
 /// # Safety
-/// As that of the system call.
+/// The arguments must be valid for the system call `number`.
 #[expect(unsafe_code, reason = "a C symbol is defined, and C's buffer filled")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn syscall(
@@ -168,7 +168,7 @@ pub unsafe extern "C" fn syscall(
     f: usize,
 ) -> c_long {
     if number != libc::SYS_getrandom || !is_seeded() {
-        // SAFETY: the caller's promise is handed on.
+        // SAFETY: the caller upholds the contract of the real function.
         return unsafe { real_syscall()(number, a, b, c, d, e, f) };
     }
     // SAFETY: the caller promises that the buffer, the first argument, can be written.
@@ -184,7 +184,7 @@ mod tests {
     use std::sync::{Mutex, PoisonError};
     use std::time::{Duration, Instant, SystemTime};
 
-    /// There is one seed in a process: one test at a time gives it.
+    /// Serializes the tests, because the seed is global to the process.
     static SEED_LOCK: Mutex<()> = Mutex::new(());
 
     fn hash_order() -> Vec<u32> {
@@ -204,7 +204,7 @@ mod tests {
         assert_ne!(first, run_seeded(8));
     }
 
-    /// Asks the kernel as `ring` does.
+    /// Requests random bytes as `ring` does.
     #[expect(unsafe_code, reason = "the symbol is called as a library would")]
     fn key() -> [u8; 20] {
         let mut key = [0; 20];
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(run_seeded(7, 2), (keys.clone(), first.clone()));
         assert_ne!(run_seeded(8, 2).0, keys);
         assert_eq!(run_seeded(7, 0).1, first);
-        // Other calls reach the kernel, and its errors the caller.
+        // Other system calls still reach the kernel, and their errors reach the caller.
         #[expect(unsafe_code, reason = "the symbol is called as a library would")]
         // SAFETY: neither call reads or writes memory.
         let (pid, invalid) = unsafe { (libc::syscall(libc::SYS_getpid), libc::syscall(-1)) };

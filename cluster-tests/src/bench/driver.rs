@@ -1,8 +1,6 @@
-//! How long a matchmaker waits for its driver, with many rooms listed.
+//! Matchmaking query latency with many rooms: local driver, three nodes and redis-server.
 //!
-//! Owns: the same questions to a driver of one process, of three nodes and of a redis-server, in turn, in one run. Does not own:
-//! what the answers are. Invariant: before each question some rows are written anew, so that nothing can be answered from memory
-//! that a game would not leave standing.
+//! Some rows are rewritten before each query, so caches help no more than they would in a game.
 
 use std::process::ExitCode;
 
@@ -23,15 +21,14 @@ pub struct Line {
     /// How many rooms are listed
     #[arg(long, default_value_t = 5_000)]
     rooms: usize,
-    /// How often each question is asked of each driver
+    /// How many times each query runs on each driver
     #[arg(long, default_value_t = 60)]
     rounds: usize,
-    /// How many rooms change before each question
+    /// How many rooms change before each query
     #[arg(long, default_value_t = 20)]
     changes: usize,
 }
 
-/// A question, and how many rows are its answer.
 struct QueryCase {
     name: &'static str,
     conditions: Conditions,
@@ -113,7 +110,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
                 .collect();
             next += line.changes;
             let clients = u32::try_from(round % 15).unwrap_or_default();
-            // In turn, and each of them first as often as the others.
+            // Rotate the order, so that each backend goes first equally often.
             for index in (0..backends.len()).map(|index| (index + round) % backends.len()) {
                 let (backend, times) = (&backends[index], &mut times[index]);
                 for number in &changed {
@@ -141,7 +138,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Asks one driver; gives how many rows it gave.
+/// Runs one query and returns the number of rows.
 async fn run_query(backend: &Backend, round: usize, case: &QueryCase) -> Outcome<usize> {
     let QueryCase { name, conditions, sort, is_find_one } = case;
     let driver = backend.at(round);

@@ -1,7 +1,6 @@
-//! Many keys: their memory, their snapshot, what it does to writes, and the start from disk.
+//! Benchmarks a large keyspace: memory, snapshots, write latency and restart from disk.
 //!
-//! Owns: the load and the measures. Does not own: when a node takes a snapshot; it is made to by the size of its log.
-//! Invariant: a restart from disk gives the keys back, and keys that expire together cause no election.
+//! The run fails if a restart loses keys, or if a mass expiry causes an election.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,19 +17,17 @@ use crate::harness::process::{Cluster, Node, Signal, wait_for};
 use crate::harness::reply::Reply;
 use crate::harness::table::Table;
 
-/// How many keys one request sets.
 const KEYS_PER_REQUEST: usize = 500;
-/// How many requests are under way at once.
 const MAX_IN_FLIGHT: usize = 16;
 
-/// How many keys expire at one moment, and how many seconds after the first of them is written.
+/// Number of keys that expire at the same instant.
 const EXPIRING_KEYS: usize = 100_000;
 const TTL_SECS: u64 = 15;
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How many keys the measured writes go to.
+/// Number of distinct keys that the timed writes use.
 const TIMED_KEYS: usize = 1000;
 
-/// The one column of the table.
+/// The only column of the result table.
 const COLUMN: &str = "quorate";
 /// A snapshot each 8 MiB of the log, so that some are taken while writes are measured.
 const CONFIG: &str = "[consensus]\nsnapshot_log_bytes = \"8 MiB\"\n";
@@ -47,15 +44,15 @@ pub struct Line {
     /// How many nodes
     #[arg(long, default_value_t = 3)]
     nodes: usize,
-    /// For how long writes are measured, with snapshots and without
+    /// Duration of each write measurement, with and without snapshots
     #[arg(long, default_value_t = 20.0, value_name = "SECONDS")]
     time: f64,
 }
 
-/// Runs everything and prints what it has shown.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
-/// When the harness itself fails, or something that was promised is not kept.
+/// When the harness fails or a guarantee is violated.
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let mut cluster = Cluster::start_with(line.nodes, |index, options, folder| {
         options.set_data_dir(&data_dir(folder, index));
@@ -74,7 +71,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
         COLUMN,
         start.elapsed().as_secs_f64() * 1e3,
     );
-    // Until logs are cut and buffers are given back.
+    // Wait for log compaction and for buffers to be freed.
     sleep(Duration::from_secs(5)).await;
     let after = resident(&cluster)?;
     for (before, after) in before.iter().zip(&after) {
@@ -102,7 +99,7 @@ fn resident(cluster: &Cluster) -> Outcome<Vec<u64>> {
     cluster.nodes.iter().map(|node| node.process.resident()).collect()
 }
 
-/// Writes all keys, each with a value of its own.
+/// Writes all keys, each with a distinct value.
 async fn fill(address: SocketAddr, line: &Line) -> Outcome {
     let mut client = Client::connect(address).await?;
     let numbers: Vec<usize> = (0..line.keys).collect();
@@ -140,7 +137,7 @@ fn key_value(number: usize, length: usize) -> (String, String) {
     (format!("key:{number:09}"), format!("{number:0length$}"))
 }
 
-/// Writes one key after the other, and returns the delays.
+/// Writes sequentially for `time` and returns the latencies.
 async fn write_for(address: SocketAddr, time: Duration) -> Outcome<Vec<Duration>> {
     let mut client = Client::connect(address).await?;
     let end = Instant::now() + time;
@@ -158,7 +155,7 @@ async fn write_for(address: SocketAddr, time: Duration) -> Outcome<Vec<Duration>
     Ok(latencies)
 }
 
-/// Writes slowly, which moves no log to its limit, and then so much that snapshots are taken.
+/// Measures write latency, first alone and then under a load that triggers snapshots.
 async fn measure_latency(cluster: &Cluster, line: &Line, table: &mut Table) -> Outcome {
     let time = Duration::from_secs_f64(line.time);
     let leader = cluster.leader().await?;
@@ -181,7 +178,7 @@ async fn measure_latency(cluster: &Cluster, line: &Line, table: &mut Table) -> O
     Ok(())
 }
 
-/// Lets as many keys as [`DUE`] expire at one moment while writes go on: this must not change the leader.
+/// Expires [`EXPIRING_KEYS`] keys at once during writes, and fails if the term changes.
 async fn measure_expiry(cluster: &Cluster, table: &mut Table) -> Outcome {
     let Some(node) = cluster.nodes.first() else { return Err(Failure::new("no node")) };
     let mut client = node.client().await?;
@@ -193,7 +190,7 @@ async fn measure_expiry(cluster: &Cluster, table: &mut Table) -> Outcome {
         .ok_or_else(|| Failure::new(format!("TIME gave {now}")))?;
     let (due, before) = ((seconds + TTL_SECS).to_string(), term(cluster).await?);
     let key_count = |reply: Reply| reply.integer().and_then(|keys| usize::try_from(keys).ok());
-    // Some of those that are measured may be written for the first time from now on.
+    // The timed writes may still create new keys.
     let others = key_count(client.ask("DBSIZE").await?).unwrap_or_default() + TIMED_KEYS;
     let keys: Vec<String> = (0..EXPIRING_KEYS).map(|number| format!("due:{number}")).collect();
     for batch in keys.chunks(KEYS_PER_REQUEST) {
@@ -236,7 +233,7 @@ async fn term(cluster: &Cluster) -> Outcome<u64> {
     term.ok_or_else(|| Failure::new("no term in the status"))
 }
 
-/// Looks each millisecond whether a snapshot is being written, and returns how long each took.
+/// Polls for partial snapshot files, and returns how long each snapshot took to write.
 async fn time_snapshots(folder: &Path, time: Duration) -> Outcome<Vec<Duration>> {
     let end = Instant::now() + time;
     let (mut snapshot_times, mut started) = (Vec::new(), None);
@@ -258,7 +255,7 @@ async fn time_snapshots(folder: &Path, time: Duration) -> Outcome<Vec<Duration>>
     Ok(snapshot_times)
 }
 
-/// Fills the log again and again.
+/// Writes large values for `time`, to trigger snapshots.
 async fn fill_log(node: &Node, time: Duration) -> Outcome {
     let end = Instant::now() + time;
     let mut client = node.client().await?;

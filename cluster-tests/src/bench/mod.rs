@@ -1,7 +1,7 @@
-//! `bench NAME`: what things cost, beside other servers where there are any. Each benchmark prints a [`crate::harness::table`].
+//! `bench NAME`: benchmarks, some against other servers. Each prints a [`crate::harness::table`].
 //!
-//! Owns the benchmarks that need a node inside a Rust program, or clients faster than Python's. The others are in the folder
-//! `bench/` beside `src/`. Invariant: a wrong result fails a run, and a slow one does not.
+//! These benchmarks need an embedded node or clients faster than Python's. The others are in
+//! `cluster-tests/bench/`. A wrong result fails a run, and a slow one does not.
 
 pub mod driver;
 pub mod fanout;
@@ -30,19 +30,19 @@ pub enum Bench {
     Requests(requests::Line),
     /// Matchmaking queries on one process, three nodes and a redis-server
     Driver(driver::Line),
-    /// How long other clients wait while one has very much to do, beside redis-server
+    /// Latency of other clients while one client runs a heavy load, compared with redis-server
     Loads(loads::Line),
     /// Memory, snapshots and the start from disk with many keys
     Million(million::Line),
-    /// What observers cost the leader, and how far behind they are
+    /// Cost of observers to the leader, and their replication lag
     Observers(observers::Line),
-    /// One in Python
+    /// A benchmark written in Python
     #[command(external_subcommand)]
     Other(Vec<OsString>),
 }
 
 impl Bench {
-    /// Runs it.
+    /// Runs the benchmark.
     ///
     /// # Errors
     /// When a result is wrong, or the servers do not start.

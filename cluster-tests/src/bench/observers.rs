@@ -1,10 +1,9 @@
-//! What observers cost the leader, and how far behind they are.
+//! Measures the leader's CPU cost per write and the replication lag, by number of observers.
 //!
-//! Owns: a load at a fixed rate, the processor time of the leader, the lag of observers inside this process. Does not own: how
-//! observers follow. Invariant: every side gets the same load on a cluster of its own, and the sides take turns.
+//! Each observer count gets the same fixed-rate load on a fresh cluster.
 //!
-//! The lag is the time from a write's acknowledgement, given by the leader's Redis port, until a local read of a node inside
-//! this program sees it; it looks once a millisecond.
+//! Lag is the time from the leader's acknowledgement until a local read on an embedded observer
+//! sees the write.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -24,9 +23,8 @@ use crate::harness::figures;
 use crate::harness::process::{Cluster, FORM_DEADLINE, wait_for};
 use crate::harness::table::Table;
 
-/// Observers inside this process, which measure the lag.
+/// Maximum number of embedded observers that measure the lag.
 const PROBES_MAX: usize = 2;
-/// Between two looks at the state of a probe.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Clients that share the load.
 const CLIENTS: usize = 8;
@@ -40,20 +38,20 @@ pub struct Line {
     /// The numbers of observers
     #[arg(long, value_delimiter = ',', default_values_t = [0, 8, 32])]
     counts: Vec<usize>,
-    /// Writes in a second
+    /// Writes per second
     #[arg(long, default_value_t = 1000)]
     rate: u32,
-    /// For how long they are measured
+    /// Duration of each measurement
     #[arg(long, default_value_t = 10.0, value_name = "SECONDS")]
     time: f64,
 }
 
-/// What one cluster has shown.
+/// The results from one cluster.
 #[derive(Debug, Clone)]
 struct Round {
     observers: usize,
     writes: usize,
-    /// The leader's processor time for each write, and without what it takes when idle.
+    /// The leader's CPU time per write. `net_cpu` excludes its idle usage.
     gross_cpu: Duration,
     net_cpu: Duration,
     lags: Vec<Duration>,
@@ -65,14 +63,14 @@ impl fmt::Display for Round {
     }
 }
 
-/// Runs all rounds and prints what they have shown.
+/// Runs all rounds and prints the results.
 ///
 /// # Errors
 /// When the harness itself fails.
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let sides = line.counts.len();
     let rounds = figures::rounds("observers", line.rounds * sides, async |number| {
-        // Every second turn goes the other way, so that no side is always the first.
+        // Reverse the order on every second pass, so that no count always goes first.
         let (pass, index) = ((number - 1) / sides, (number - 1) % sides);
         let index = if pass.is_multiple_of(2) { index } else { sides - 1 - index };
         measure(line, line.counts.get(index).copied().unwrap_or_default()).await
@@ -133,7 +131,7 @@ async fn measure_settled(
     Ok(Round { observers, writes, gross_cpu, net_cpu, lags })
 }
 
-/// Waits until every node knows of all `count` and three vote.
+/// Waits until every node reports `count` members and three voters.
 async fn wait_until_settled(cluster: &Cluster, count: usize) -> Outcome {
     wait_for("everybody to know everybody", FORM_DEADLINE, || async {
         for node in &cluster.nodes {
@@ -154,7 +152,7 @@ async fn wait_until_settled(cluster: &Cluster, count: usize) -> Outcome {
     Ok(())
 }
 
-/// Writes at `address` at a fixed rate, and returns how many writes were acknowledged: all, or it fails.
+/// Writes at a fixed rate and returns the number of writes. Fails if any write fails.
 async fn write_steadily(address: SocketAddr, rate: u32, time: Duration) -> Outcome<usize> {
     let mut clients = JoinSet::new();
     let end = Instant::now() + time;
@@ -163,7 +161,7 @@ async fn write_steadily(address: SocketAddr, rate: u32, time: Duration) -> Outco
         let pause = Duration::from_secs(1) * u32::try_from(CLIENTS).unwrap_or(1) / rate;
         clients.spawn(async move {
             let mut ticks = interval(pause);
-            // What a slow reply has held up is made good: the number of writes is the same on each side.
+            // Catch up after a slow reply, so that every cluster gets the same number of writes.
             ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
             let mut count = 0_usize;
             while ticks.tick().await < end {
@@ -212,7 +210,7 @@ async fn measure_lags(
     Ok(lags)
 }
 
-/// Waits until `probe` sees `number` in its own state, and returns how long after `since` that was.
+/// Polls until a local read on `probe` returns `number`, and returns the time from `since`.
 async fn wait_until_visible(probe: &Node, number: u64, since: Instant) -> Outcome<Duration> {
     let get = Command::parse(&["GET".into(), "probe".into()]);
     let get = get.map_err(|error| Failure::new(format!("{error:?}")))?;

@@ -1,15 +1,15 @@
-//! Is what a process has bound there while its session lives, gone with it in one step, and never back by itself?
+//! Checks that bound fields last as long as their session, vanish atomically, and stay gone.
 //!
-//! Owns: keys with bound fields: whole or gone, there while the process lives, gone in time, not back. Does not own: sessions; the
-//! history tells when a process ended or heard that its session had. Source: our own rules for sessions and bound state, checklist
-//! items D1 to D7. Invariant: a field counts as bound only from its acknowledgement on, and only until another writer may have
-//! replaced or removed it.
+//! See checklist items D1 to D7. A field counts as bound from its acknowledgement until another
+//! writer may have replaced or removed it.
 //!
-//! A *life* is one process of a node, from its start to its end. What is bound through a node belongs to the life in which it
-//! was asked for; when that ends its session does, so that nothing of it can come back. While a process lives, its session
-//! may end and be renewed: from when it was told until it was told again, its fields may be there one by one. What it puts back is
-//! what it had bound, wherever there is nothing: also where others had put something after its session had ended, which went
-//! before it was renewed. A process that ends meanwhile may have put back, as with any request under way; then that session ends, too.
+//! A field's *owner* is the process through which it was bound. When the owner exits, its session
+//! ends and its fields must not return.
+//!
+//! A running owner may lose its session and renew it. In between, its fields may reappear one by
+//! one. It restores each field that is absent, even if another writer set and removed the field
+//! meanwhile. If the owner exits while restoring, those writes may still apply, and then that
+//! session ends too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,13 +20,13 @@ use crate::check::history::{Answer, Call, Line, Nanos, Operation, ProcessEvent};
 
 const NAME: &str = "bound";
 
-/// One process of a node.
+/// One process of a node, from its start to its exit.
 #[derive(Debug)]
 struct Owner {
     node: u8,
     start: Nanos,
     end: Nanos,
-    /// When it was told that its session had ended, and when that it has one again.
+    /// The times at which each session loss and its renewal were reported.
     losses: Vec<(Nanos, Nanos)>,
 }
 
@@ -90,7 +90,7 @@ fn find_owners(run: &Run<'_>) -> Vec<Owner> {
     owners
 }
 
-/// No session ends while its process lives and nothing is wrong.
+/// Checks that no running process loses its session during a fault-free period.
 fn check_sessions(run: &Run<'_>, owners: &[Owner], verdict: &mut Verdict) {
     for owner in owners.iter().filter(|_| run.rules.sessions_survive_calm) {
         for (lost_at, _) in &owner.losses {
@@ -109,19 +109,19 @@ fn check_sessions(run: &Run<'_>, owners: &[Owner], verdict: &mut Verdict) {
 }
 
 impl Owner {
-    /// Tells whether its session may have been lost, and not be back with all that was bound, at a read.
+    /// Returns `true` if the session may have been lost, and not fully restored, at `read`.
     fn may_be_lost(&self, run: &Run<'_>, bound: &Operation, read: &Operation) -> bool {
         let is_reported = self
             .losses
             .iter()
             .any(|(lost_at, renewed)| *lost_at >= bound.invoked && *renewed >= read.invoked);
-        // A process that is killed, or a run that ends, takes the news with it if nothing has been right since.
+        // A loss goes unreported if the fault lasts until the process or the run ends.
         let end = self.end.min(run.end);
         let is_silent = !run.rules.sessions_are_told && !run.is_calm(bound.invoked, read.returned);
         is_reported || is_silent || run.fault_end(read.returned).is_some_and(|until| until >= end)
     }
 
-    /// Tells whether what it put back may come, or have come, behind a read, though it has ended.
+    /// Returns `true` if this exited owner's restoring writes may still apply after `read`.
     fn may_still_restore(&self, run: &Run<'_>, read: &Operation) -> bool {
         let within = nanos(run.rules.bound_gone_within_ms);
         let is_over = read.invoked > self.end.saturating_add(within)
@@ -130,7 +130,7 @@ impl Owner {
         was_lost && !is_over
     }
 
-    /// Tells whether its fields may be there one by one at a read.
+    /// Returns `true` if `read` may see this owner's fields partly restored.
     fn is_being_restored(&self, run: &Run<'_>, read: &Operation) -> bool {
         let slack = nanos(run.rules.expiry_epsilon_ms);
         self.losses.iter().any(|(lost_at, renewed)| {
@@ -139,19 +139,18 @@ impl Owner {
     }
 }
 
-/// One key.
 struct KeyHistory<'r, 'a> {
     run: &'r Run<'a>,
     key: &'r str,
     owners: &'r [Owner],
-    /// The binds of each value, with their life.
+    /// The bind that wrote each value, and the index of its owner.
     binds: BTreeMap<u64, (&'a Operation, usize)>,
-    /// All that changes a field, by field.
+    /// The writes and deletes of each field.
     changes: BTreeMap<u32, Vec<&'a Operation>>,
     reads: Vec<(&'a Operation, BTreeMap<u32, u64>)>,
 }
 
-/// What a read shows of one life.
+/// The binds of one owner that a read contains or lacks.
 #[derive(Default)]
 struct Observation<'a> {
     seen: Vec<&'a Operation>,
@@ -175,7 +174,7 @@ impl<'r, 'a> KeyHistory<'r, 'a> {
                         owner.node == operation.node
                             && (owner.start..=owner.end).contains(&operation.invoked)
                     });
-                    // Asked of a node that was not there: it belongs to the process that came next.
+                    // A bind sent while the node was down belongs to its next process.
                     let next = || {
                         owners.iter().position(|owner| {
                             owner.node == operation.node && owner.start >= operation.invoked
@@ -197,7 +196,7 @@ impl<'r, 'a> KeyHistory<'r, 'a> {
     }
 
     fn check(&self, verdict: &mut Verdict) {
-        // For each life the earliest read that shows that its session has ended for good.
+        // For each owner, the earliest read that shows its session has ended for good.
         let mut gone: BTreeMap<usize, &Operation> = BTreeMap::new();
         let mut by_end: Vec<usize> = (0..self.reads.len()).collect();
         by_end.sort_by_key(|index| self.reads[*index].0.returned);
@@ -222,7 +221,8 @@ impl<'r, 'a> KeyHistory<'r, 'a> {
         }
     }
 
-    /// Sorts what a read shows, and what it should show, by lives.
+    /// Groups the fields that `read` contains or wrongly lacks by owner, and reports invalid
+    /// values.
     fn observe(
         &self,
         read: &'a Operation,
@@ -296,26 +296,27 @@ impl<'r, 'a> KeyHistory<'r, 'a> {
         }
         let within = nanos(self.run.rules.bound_gone_within_ms);
         let due = owner.end.saturating_add(within);
-        // The end of the process is itself a disturbance, which must have settled for as long.
+        // The exit itself counts as a fault, so require a fault-free period of the same length.
         if read.invoked > due && self.run.is_calm(read.invoked - within, read.returned) {
             self.report("still there too long after its process ended", &[seen, read], verdict);
         }
     }
 
-    /// Gives a later acknowledged change of the field that had surely replaced `bind` before the read.
+    /// Returns an acknowledged change that certainly replaced `bind` before `read`.
     fn replacement(&self, field: u32, bind: &Operation, read: &Operation) -> Option<&'a Operation> {
         let changes = self.changes.get(&field)?;
         changes.iter().copied().find(|other| {
             other.is_ok()
                 && bind.effective_by() < other.invoked
                 && other.returned < read.invoked
-                // What another life had bound may have gone; but so has what it replaced.
+                // Another owner's bind counts even if it is gone by now: it still erased this
+                // value.
                 && !is_same(other, bind)
         })
     }
 
-    /// Tells whether `bind`, which others have replaced, may be there again at a read: they did so when its session may have
-    /// been lost, and nothing of theirs was left when it was renewed.
+    /// Returns `true` if the overwritten `bind` may have been restored before `read`. That requires
+    /// that it was overwritten during a possible session loss, and the newer value may be gone.
     fn may_be_restored(
         &self,
         field: u32,
@@ -354,7 +355,7 @@ impl<'r, 'a> KeyHistory<'r, 'a> {
         })
     }
 
-    /// Tells whether only the same life may have changed the field since.
+    /// Returns `true` if only `owner` can have changed the field between `bind` and `read`.
     fn is_sole_writer(&self, field: u32, bind: &Operation, owner: usize, read: &Operation) -> bool {
         let others = self.changes.get(&field).map_or(&[][..], Vec::as_slice);
         !others.iter().any(|other| {

@@ -1,41 +1,40 @@
-//! What a place may hold at a time, by the times of its writes alone.
+//! Computes which values a cell (a key, field or element) may hold, from write intervals alone.
 //!
-//! Owns: which writes may be the last one before a read, and the reason when none may. Does not own: orders of reads among one
-//! another, which `linearizable` checks. Source: the interval reasoning of Jepsen's `set-full` checker, for places that are
-//! written more than once. Invariant: a value is refused only if no order of the writes could have left it there.
+//! This extends Jepsen's `set-full` checker to repeated writes. A value is rejected only if no
+//! order of the writes explains it. `linearizable` checks the order among reads.
 
 use crate::check::history::{Nanos, Operation};
 
-/// One change of a place: to a value, or to nothing.
+/// A write to a cell, or a delete if `value` is `None`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Change<'a> {
     pub(super) operation: &'a Operation,
     pub(super) value: Option<u64>,
 }
 
-/// All changes of a place.
+/// The write history of one cell.
 #[derive(Debug, Default)]
 pub(super) struct Cell<'a> {
     changes: Vec<Change<'a>>,
-    /// The sure changes by their return, each with the latest invocation among those up to it and whose that is.
+    /// Acknowledged changes, sorted: (return time, latest invocation so far, index of that change).
     acked: Vec<(Nanos, Nanos, usize)>,
 }
 
-/// Why a place cannot hold what was read.
+/// The reason why a read's result is impossible.
 #[derive(Debug, Clone)]
 pub(super) enum Anomaly<'a> {
-    /// No operation has ever written it.
+    /// No operation ever wrote the value.
     NeverWritten,
-    /// It was written later, or surely not at all.
+    /// The write began after the read, or failed.
     TooSoon(&'a Operation),
-    /// The first was surely replaced by the second before the read began.
+    /// The second write certainly replaced the first before the read began.
     Stale(&'a Operation, &'a Operation),
-    /// This was surely there before the read began, and no operation has removed it.
+    /// This write completed before the read began, and no operation removed its value.
     Missing(&'a Operation),
 }
 
 impl<'a> Cell<'a> {
-    /// Takes changes in the order of their invocation.
+    /// Creates a cell from changes sorted by invocation time.
     pub(super) fn new(changes: Vec<Change<'a>>) -> Self {
         let mut acked: Vec<(Nanos, Nanos, usize)> = (0..)
             .zip(&changes)
@@ -54,14 +53,15 @@ impl<'a> Cell<'a> {
         Self { changes, acked }
     }
 
-    /// Gives the newest change that had surely happened before `time`, by its invocation.
+    /// Returns the last-invoked change among those acknowledged before `time`.
     pub(super) fn newest_before(&self, time: Nanos) -> Option<Change<'a>> {
         let end = self.acked.partition_point(|(returned, ..)| *returned < time);
         let (.., position) = self.acked.get(end.checked_sub(1)?)?;
         Some(self.changes[*position])
     }
 
-    /// Gives the changes that may be the last one at a read; with none of them sure before it, there may be nothing as well.
+    /// Returns the newest change acknowledged before `read`, and all changes that `read` may see.
+    /// Without an acknowledged change, the cell may also be empty.
     pub(super) fn candidates(
         &self,
         read: (Nanos, Nanos),
@@ -77,7 +77,7 @@ impl<'a> Cell<'a> {
         (newest, candidates)
     }
 
-    /// Checks what was read between two times.
+    /// Checks that the cell may have held `value` during the interval `read`.
     pub(super) fn check(
         &self,
         read: (Nanos, Nanos),
@@ -119,7 +119,7 @@ impl<'a> Cell<'a> {
 }
 
 impl<'a> Anomaly<'a> {
-    /// Says it in words, with the operations that show it.
+    /// Returns a description and the operations that prove the anomaly.
     pub(super) fn describe(&self) -> (&'static str, Vec<&'a Operation>) {
         match self {
             Self::NeverWritten => ("read what nobody has written", vec![]),

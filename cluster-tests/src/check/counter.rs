@@ -1,8 +1,8 @@
-//! Do counters count every acknowledged increment once?
+//! Checks that counters apply every acknowledged increment exactly once.
 //!
-//! Owns: bounds of each read and reply, and their growth. Does not own: the search for an order. Source: the counter checker of
-//! Jepsen (each read lies between what was acknowledged before it and what was attempted by its end), with replies in addition.
-//! Invariant: without unknown increments the bounds of a read that nothing overlaps are one number.
+//! As in Jepsen's counter checker, a read must lie between the sum acknowledged before it and the
+//! sum attempted by its end. Increment replies are checked too. Without concurrent or unknown
+//! increments, the two bounds are equal.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub(super) fn check(run: &Run<'_>, verdict: &mut Verdict) {
     }
 }
 
-/// Sums of what was added up to a time.
+/// Running totals of increments, sorted by time.
 struct PrefixSums(Vec<(Nanos, i128)>);
 
 impl PrefixSums {
@@ -71,7 +71,7 @@ fn check_bounds(key: &str, operations: &[&Operation], verdict: &mut Verdict) {
     for operation in operations {
         let Some(number) = returned_value(operation) else { continue };
         let (from, to) = (operation.invoked, operation.returned.saturating_add(1));
-        // What an increment adds itself is in its reply for sure.
+        // An increment's reply always includes its own delta.
         let own_delta = delta(operation).unwrap_or(0);
         let min = ended_up.before(from) + begun_down.before(to) - own_delta.min(0) + own_delta;
         let max = begun_up.before(to) - own_delta.max(0) + ended_down.before(from) + own_delta;
@@ -83,7 +83,7 @@ fn check_bounds(key: &str, operations: &[&Operation], verdict: &mut Verdict) {
     }
 }
 
-/// Where every increment adds, each reply is new and greater than all that was told before it began.
+/// If all increments are positive, checks that their replies are unique and values never decrease.
 fn check_monotonic(key: &str, operations: &[&Operation], verdict: &mut Verdict) {
     if operations.iter().any(|operation| matches!(operation.call, Call::Increment(..=0))) {
         return;

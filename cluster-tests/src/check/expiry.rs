@@ -1,9 +1,8 @@
-//! Do keys live as long as they were told to, and no longer?
+//! Checks that keys never expire early, expire on time without faults, and never reappear.
 //!
-//! Owns: keys with an end: never gone early, gone in time while nothing is wrong, never back. Does not own: the search for an order
-//! over all operations of the key, which knows the same rules (`models`). Source: `DESIGN`'s rule that only the replicated
-//! clock decides, so that a key is seen at most a tick too long and never too short; our own checklist, items C1 to C5.
-//! Invariant: a time to live is counted from the invocation for *early*, and from the return for *late*.
+//! Only the replicated clock expires keys, so a key may outlive its TTL by a tick but never falls
+//! short of it (checklist items C1 to C5). The TTL counts from the invocation for *early*, and from
+//! the return for *late*. `models` applies the same rules to the linearizability search.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,7 @@ use crate::check::history::{Answer, Call, Line, Nanos, Operation};
 
 const NAME: &str = "expiry";
 
-/// Checks all keys with an end.
+/// Checks all keys of the expiry workload.
 pub(super) fn check(run: &Run<'_>, verdict: &mut Verdict) {
     for (key, (workload, operations)) in &run.keys {
         if *workload == Workload::Expiry {
@@ -25,7 +24,7 @@ pub(super) fn check(run: &Run<'_>, verdict: &mut Verdict) {
     }
 }
 
-/// Tells of each read of a value whether the value should have been gone, unless it was told to stay.
+/// Returns a predicate for reads whose value should have expired, ignoring PERSIST.
 pub(super) fn late_reads<'a>(
     run: &'a Run<'_>,
     operations: &'a [&Operation],
@@ -122,7 +121,7 @@ fn may_persist(persist: &Operation, write: &Operation, read: &Operation) -> bool
         && persist.invoked <= read.returned
 }
 
-/// Gives a write that should be seen by a read of nothing, if all that may be there would still be.
+/// For a read that found no value, returns the newest write if no candidate can have expired.
 fn missing_write<'a>(
     run: &Run<'_>,
     cell: &Cell<'a>,
@@ -147,8 +146,7 @@ fn missing_write<'a>(
         }
         _ => false,
     };
-    // A persist speaks of the value of its time only: with other writes around it, the checker
-    // cannot tell which value that is.
+    // With several candidate writes, it is unknown which one a PERSIST affected.
     let all: Vec<Change<'_>> = possible.collect();
     let is_unambiguous = all.len() == 1;
     let all_live = all.iter().all(|change| {
@@ -163,12 +161,12 @@ fn earliest_expiry(write: &Operation, epsilon: Nanos) -> Nanos {
     ttl(write).map_or(Nanos::MAX, |ttl| write.invoked.saturating_add(ttl).saturating_sub(epsilon))
 }
 
-/// Gives pairs of reads: the first does not have a value that was in effect before it, the second, later one has.
+/// Returns pairs of reads where a value was gone in the first and back in the second.
 fn resurrections<'a>(
     writes: &BTreeMap<u64, &'a Operation>,
     reads: &[(&'a Operation, Option<u64>)],
 ) -> Vec<(&'a Operation, &'a Operation)> {
-    // From when on each value was surely in effect.
+    // The time by which each value had certainly been written.
     let mut written_by: BTreeMap<u64, Nanos> =
         writes.iter().map(|(value, write)| (*value, write.effective_by())).collect();
     for (read, value) in reads {

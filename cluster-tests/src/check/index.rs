@@ -1,8 +1,7 @@
-//! Does the log order explain every answer that named its place in the log?
+//! Checks that the log indexes in replies agree with real time and with the values read.
 //!
-//! Owns: operations with a log index: times against indexes, values against indexes. Does not own: operations without one, and the
-//! black-box checks, which ignore indexes so that wrong ones are found, too. Source: openraft's oracle by log id, etcd's by
-//! revision; our own rules (i) to (iii). Invariant: a value is refused only if a write that surely came between replaced it.
+//! Based on openraft's oracle by log id and etcd's by revision. A value is rejected only if another
+//! write certainly replaced it. The other checkers ignore indexes, so a wrong index hides nothing.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +36,7 @@ fn to_lines(operations: &[&Operation]) -> Vec<Line> {
     operations.iter().map(|op| Line::Operation((*op).clone())).collect()
 }
 
-/// What begins after something was answered at an index has that index behind it.
+/// Checks that no operation is ordered in the log before one that returned before it began.
 fn check_times(by_begin: &[(&Operation, u64)], verdict: &mut Verdict) {
     let mut by_end = by_begin.to_vec();
     by_end.sort_by_key(|(operation, _)| operation.returned);
@@ -57,7 +56,7 @@ fn check_times(by_begin: &[(&Operation, u64)], verdict: &mut Verdict) {
     }
 }
 
-/// Where an entry holds one write, no two writes have the same index.
+/// Checks that no two writes share an index. Valid only if each entry holds one write.
 fn check_unique(indexed: &[(&Operation, u64)], verdict: &mut Verdict) {
     let mut by_index: BTreeMap<u64, &Operation> = BTreeMap::new();
     for (operation, index) in indexed.iter().filter(|(op, _)| !op.call.is_read()) {
@@ -68,15 +67,15 @@ fn check_unique(indexed: &[(&Operation, u64)], verdict: &mut Verdict) {
     }
 }
 
-/// One place of a key: its writes with their indexes, and those whose index is unknown.
+/// The writes to one register, field or element, with known and unknown log indexes.
 #[derive(Default)]
 struct CellWrites<'a> {
-    /// By index: what it may be after that entry; several if the entry holds several.
+    /// The writes of each log entry, and their values.
     known: BTreeMap<u64, Vec<(&'a Operation, Option<u64>)>>,
     unknown: Vec<(&'a Operation, Option<u64>)>,
 }
 
-/// Gives the place that a write changes, and to what; nothing for one that surely changed nothing.
+/// Returns the cell that a write changes and its new value, or `None` if it changed nothing.
 fn change(operation: &Operation) -> Option<(Option<u64>, Option<u64>)> {
     if operation.answer() == Some(&Answer::Yes(false)) && matches!(operation.call, Call::Cas { .. })
     {
@@ -93,7 +92,7 @@ fn change(operation: &Operation) -> Option<(Option<u64>, Option<u64>)> {
     }
 }
 
-/// Gives what a read has shown of single places.
+/// Returns the cell and the value that a single-cell read saw.
 fn observed(operation: &Operation) -> Option<(Option<u64>, Option<u64>)> {
     match (&operation.call, operation.answer()?) {
         (Call::Read, Answer::Value(value)) => Some((None, *value)),

@@ -1,41 +1,39 @@
-//! Is there an order of operations that explains every answer?
+//! Searches for a sequential order of operations that explains every reply.
 //!
-//! Owns: the search. Does not own: what each operation does to the state (`models`). Source: Wing and Gong, "Testing and verifying
-//! concurrent objects" (1993), with the memory of visited states of Lowe, "Testing for linearizability" (2017), in the form with
-//! a linked list of calls and returns that Knossos and Porcupine use. Its budget is counted in steps, so that the answer does
-//! not depend on the machine. Invariant: `Impossible` is only said when all orders have been tried.
+//! The algorithm is from Wing and Gong, "Testing and verifying concurrent objects" (1993), with the
+//! memoization of Lowe, "Testing for linearizability" (2017), and the linked list of Knossos and
+//! Porcupine. The budget counts steps, so the result does not depend on the machine.
 //!
-//! An unknown operation has no return: it may be put at any later place, or be left out. A read that fits the state is
-//! taken at once and never tried elsewhere, because it changes nothing for the others.
+//! An operation with an unknown outcome may take effect at any later point, or never. A read that
+//! matches the state is linearized at once and not tried elsewhere, because it affects no other
+//! operation.
 
 use std::collections::HashSet;
 
 use super::models::{State, Step};
 use crate::check::history::Nanos;
 
-/// One operation of one part of the state.
+/// One operation on one independent object.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Entry {
     pub(super) invoked: Nanos,
-    /// When it had taken effect; none if that is unknown.
+    /// The return time, or `None` if the outcome is unknown.
     pub(super) returned: Option<Nanos>,
     pub(super) step: Step,
-    /// Its place among the operations of the key.
+    /// Index into the key's operations.
     pub(super) operation: usize,
 }
 
-/// What the search has shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SearchResult {
-    /// There is such an order.
     Linearizable,
-    /// There is none.
+    /// Every order has been ruled out.
     Impossible,
-    /// The steps were used up.
+    /// The step budget ran out.
     Unknown,
 }
 
-/// Searches; takes the steps that it needs from `steps`.
+/// Searches for a linearization, and subtracts the steps used from `steps`.
 pub(super) fn search(entries: &[Entry], steps: &mut u64) -> SearchResult {
     Search::new(entries).run(steps)
 }
@@ -45,16 +43,16 @@ const NONE: usize = usize::MAX;
 
 struct Search<'a> {
     entries: &'a [Entry],
-    /// The list of calls and returns by time; 0 is its head.
+    /// Doubly linked list of calls and returns in time order, starting at `HEAD`.
     next: Vec<usize>,
     previous: Vec<usize>,
-    /// What stands at a place of the list: an entry, and whether this is its call.
+    /// For each list node, its entry and whether it is the call.
     nodes: Vec<(usize, bool)>,
-    /// Where the call and the return of an entry stand.
+    /// For each entry, the list nodes of its call and its return.
     positions: Vec<(usize, usize)>,
     linearized: EntrySet,
     seen: HashSet<Box<[u64]>>,
-    /// What was taken, with the state before it.
+    /// The entries linearized so far, each with the state before it.
     path: Vec<(usize, State)>,
     state: State,
     remaining: usize,
@@ -67,7 +65,7 @@ impl<'a> Search<'a> {
             events.push((*invoked, false, entry));
             events.extend(returned.map(|returned| (returned.max(*invoked), true, entry)));
         }
-        // At equal times calls come first: then the operations overlap, which allows more.
+        // At equal times calls sort first, so the operations count as concurrent.
         events.sort_unstable();
         let length = events.len() + 1;
         let mut nodes = vec![(NONE, false); length];
@@ -96,6 +94,7 @@ impl<'a> Search<'a> {
                 position =
                     if self.try_linearize(entry) { self.next[HEAD] } else { self.next[position] };
             } else if let Some(entry) = self.backtrack() {
+                // Reached the return of an entry that is not linearized yet, so try another choice.
                 position = self.next[self.positions[entry].0];
             } else {
                 return SearchResult::Impossible;
@@ -104,7 +103,7 @@ impl<'a> Search<'a> {
         SearchResult::Linearizable
     }
 
-    /// Takes an entry as the next one of the order, if it fits and this has not been tried.
+    /// Linearizes `entry` next, if the model allows it and the resulting state is unvisited.
     fn try_linearize(&mut self, entry: usize) -> bool {
         let Some(state) = self.entries[entry].step.apply(self.state) else { return false };
         self.linearized.set(entry, true);
@@ -123,7 +122,7 @@ impl<'a> Search<'a> {
         true
     }
 
-    /// Gives back the last entry for which there may be another choice.
+    /// Undoes entries up to the last one that has an alternative, and returns that entry.
     fn backtrack(&mut self) -> Option<usize> {
         loop {
             let (entry, state) = self.path.pop()?;
@@ -167,12 +166,13 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Which entries are taken. Those with a return come first, by their calls, so that all but a window is full or empty.
+/// Bitset of the linearized entries. Completed entries come first, in call order, so only a small
+/// window of their words is partly filled.
 struct EntrySet {
     /// The bit of each entry.
     bits: Vec<usize>,
     words: Vec<u64>,
-    /// Where the bits of entries without a return begin.
+    /// Index of the first word for entries without a return.
     unknown: usize,
     /// All words before this one are full.
     full: usize,
@@ -208,7 +208,7 @@ impl EntrySet {
         }
     }
 
-    /// Gives what tells this set and `state` from all others.
+    /// Returns a compact memoization key for this set and `state`.
     fn key(&mut self, state: State) -> &[u64] {
         while self.full < self.unknown && self.words[self.full] == u64::MAX {
             self.full += 1;
@@ -230,8 +230,8 @@ impl EntrySet {
     }
 }
 
-/// Gives the few entries that cannot be put in order, out of many that cannot: the shortest beginning of the history that fails, without
-/// the reads and the unread writes that do not matter. Takes `steps_max` steps in all, and gives what it has when they are used up.
+/// Shrinks a non-linearizable history to its shortest failing prefix, minus irrelevant reads and
+/// unread writes. Returns the best result so far after `steps_max` steps.
 pub(super) fn shrink(entries: &[Entry], steps_max: u64) -> Vec<Entry> {
     let left = std::cell::Cell::new(steps_max);
     let fails = |subset: &[Entry]| {
@@ -252,7 +252,7 @@ pub(super) fn shrink(entries: &[Entry], steps_max: u64) -> Vec<Entry> {
     remove_chunks(kept, &mut budget, &fails)
 }
 
-/// Leaves out ever smaller parts, as long as what remains fails.
+/// Removes ever smaller chunks, as long as the rest still fails.
 fn remove_chunks(
     mut kept: Vec<Entry>,
     budget: &mut u32,
@@ -278,7 +278,7 @@ fn remove_chunks(
     kept
 }
 
-/// Cuts the history at the earliest return up to which it fails. What was open then is unknown.
+/// Returns the shortest failing prefix. Writes in flight at its end get an unknown outcome.
 fn failing_prefix(entries: &[Entry], fails: &impl Fn(&[Entry]) -> bool) -> Vec<Entry> {
     let mut ends: Vec<Nanos> = entries.iter().filter_map(|entry| entry.returned).collect();
     ends.sort_unstable();
@@ -296,7 +296,7 @@ fn failing_prefix(entries: &[Entry], fails: &impl Fn(&[Entry]) -> bool) -> Vec<E
     ends.get(first).map_or_else(|| entries.to_vec(), |end| prefix(*end))
 }
 
-/// Leaves out what may be left out of a part: reads, and writes whose value no other entry depends on.
+/// Removes, within `part`, the reads and those writes that no other entry depends on.
 fn without_range(entries: &[Entry], part: std::ops::Range<usize>) -> Vec<Entry> {
     let stays = |index: usize| {
         let step = &entries[index].step;

@@ -1,7 +1,7 @@
-//! Judges histories.
+//! Checks recorded histories for consistency violations.
 //!
-//! Owns: which checker sees what, and the verdict. Does not own: histories (`history`). Each checker has a file of its own, which
-//! names its source. Invariant: the verdict follows from the history and the rules alone: no clock, no chance, no threads.
+//! The verdict depends only on the history and the rules: checkers use no clock, randomness or
+//! threads. Each checker's file cites its source.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -33,12 +33,12 @@ use self::linearizable::{Entry, SearchResult, search, shrink};
 use self::run::{Run, Workload};
 use crate::check::history::{Call, Line, Operation};
 
-/// The name under which the search for an order is counted.
+/// Name of the linearizability checker in a verdict.
 const LINEARIZABLE: &str = "linearizable";
-/// How many steps it may take to shorten what was found.
+/// Step budget for shrinking a counterexample.
 const SHRINK_STEPS_MAX: u64 = 300_000;
 
-/// Judges a history.
+/// Runs all checkers on a history.
 #[must_use]
 pub fn check(history: &[Line], rules: &Rules) -> Verdict {
     let mut verdict = Verdict { findings_max: rules.findings_max as u64, ..Verdict::default() };
@@ -54,7 +54,7 @@ pub fn check(history: &[Line], rules: &Rules) -> Verdict {
     verdict
 }
 
-/// Searches an order for each part of each key.
+/// Checks each independent object of each key for linearizability.
 fn check_linearizable(run: &Run<'_>, verdict: &mut Verdict) {
     for (key, (workload, operations)) in &run.keys {
         if !is_searchable(*workload, operations) {
@@ -70,7 +70,7 @@ fn check_linearizable(run: &Run<'_>, verdict: &mut Verdict) {
                 SearchResult::Linearizable => {}
                 SearchResult::Impossible => {
                     let text = "no order of these operations explains their answers";
-                    // What is only counted need not be made short.
+                    // Shrink only the findings that will be shown.
                     let is_shown = verdict.has_room_for(LINEARIZABLE, text);
                     let lines =
                         if is_shown { counterexample(operations, &entries) } else { Vec::new() };
@@ -86,7 +86,7 @@ fn check_linearizable(run: &Run<'_>, verdict: &mut Verdict) {
     }
 }
 
-/// Tells whether an order is searched: for a counter only if increments are answered, because sums alone leave too many orders.
+/// Returns `true` if the search applies. Counter increments without a result allow too many orders.
 fn is_searchable(workload: Workload, operations: &[&Operation]) -> bool {
     match workload {
         Workload::Messages | Workload::Bound => false,

@@ -1,8 +1,7 @@
-//! What each operation does to the state of its part: a register, an element, a field, a counter, a list, a key with an end.
+//! Sequential models of registers, set elements, hash fields, counters, lists and expiring keys.
 //!
-//! Owns: the models, and how operations are taken apart into independent parts. Does not own: the search. Source: Herlihy and Wing,
-//! "Linearizability" (1990): a history is linearizable if each of its objects is (locality), so elements and fields are
-//! objects of their own. Invariant: what an answer does not tell does not restrict.
+//! A history is linearizable if each of its objects is (Herlihy and Wing, "Linearizability", 1990),
+//! so each element and field is checked separately. An unknown result constrains nothing.
 
 use std::collections::BTreeMap;
 
@@ -11,18 +10,18 @@ use super::rules::nanos;
 use super::run::Workload;
 use crate::check::history::{Answer, Call, Nanos, Operation, Outcome};
 
-/// The state of one part; the default is its beginning. What the fields mean depends on the model.
+/// The state of one object, initially the default. The meaning of the fields depends on the model.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct State {
-    /// The value, the sum, or what stands for all values of a list.
+    /// The value, a counter's sum, or a list's digest.
     value: u128,
-    /// Whether there is a value, or the length of a list.
+    /// A list's length, or a value's TTL state (0 if there is no value).
     len_or_ttl: u64,
-    /// When the value may go.
+    /// The earliest time at which the value may expire.
     min_expiry: Nanos,
 }
 
-/// The extents of a value: it has an end, it has none, or that is unknown. Plain values have none.
+/// TTL states of a value. `MAYBE_TTL` follows a PERSIST whose outcome is unknown.
 const HAS_TTL: u64 = 1;
 const NO_TTL: u64 = 2;
 const MAYBE_TTL: u64 = 3;
@@ -45,13 +44,13 @@ impl State {
         self.len_or_ttl > 0
     }
 
-    /// Tells whether a value with an end may be gone at `now`.
+    /// Returns `true` if the value may have expired at `now`.
     const fn may_expire(self, now: Nanos) -> bool {
         (self.len_or_ttl == HAS_TTL || self.len_or_ttl == MAYBE_TTL) && now >= self.min_expiry
     }
 }
 
-/// What one operation does, with what its answer tells.
+/// An operation on the model, with its result where that is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     Set { value: u64, existed: Option<bool> },
@@ -68,7 +67,7 @@ pub(super) enum Step {
 }
 
 impl Step {
-    /// Gives the state after it, or none if it cannot happen in this one.
+    /// Returns the next state, or `None` if this step is impossible in `state`.
     pub(super) fn apply(&self, state: State) -> Option<State> {
         let fits = |actual: bool, reply: Option<bool>| reply.is_none_or(|reply| reply == actual);
         match *self {
@@ -117,7 +116,7 @@ impl Step {
         )
     }
 
-    /// Gives the same without what the answer tells.
+    /// Returns this step with a write's result marked as unknown.
     pub(super) const fn unanswered(&self) -> Self {
         match *self {
             Self::Set { value, .. } => Self::Set { value, existed: None },
@@ -130,7 +129,7 @@ impl Step {
         }
     }
 
-    /// Tells whether it changes a value and its answer tells nothing.
+    /// Returns `true` for a write whose result reveals nothing about the state.
     pub(super) const fn is_plain_write(&self) -> bool {
         matches!(
             self,
@@ -141,7 +140,7 @@ impl Step {
         )
     }
 
-    /// Tells whether its answer may become wrong when the plain write `write` is left out.
+    /// Returns `true` if removing the plain write `write` may invalidate this step's result.
     pub(super) fn depends_on(&self, write: &Self) -> bool {
         let written = match *write {
             Self::Set { value, .. } | Self::SetTtl { value, .. } => Some(value),
@@ -160,7 +159,7 @@ impl Step {
     }
 }
 
-/// PERSIST: a value that may be gone by then need not be there; one with an end stays from now on.
+/// Applies PERSIST, which removes the TTL unless the value has already expired.
 fn persist(state: State, applied: Option<bool>, returned: Nanos) -> Option<State> {
     let persisted = State { len_or_ttl: NO_TTL, ..state };
     match (state.len_or_ttl, applied) {
@@ -184,7 +183,7 @@ impl State {
         Self { value: total as u64 as u128, ..self }
     }
 
-    /// Mixes another value of a list in; two lists are taken for equal if 128 bits are.
+    /// Appends `value` to the list digest. Lists with equal 128-bit digests count as equal.
     const fn hash_in(self, value: u64) -> Self {
         let mixed = (value as u128 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
         let value = (self.value.rotate_left(29) ^ mixed ^ (mixed >> 67))
@@ -193,7 +192,7 @@ impl State {
     }
 }
 
-/// Takes the operations of a key apart; the names of the parts are what stands behind the key.
+/// Splits a key's operations by element or field. `None` stands for the whole key.
 pub(super) fn partition(
     workload: Workload,
     operations: &[&Operation],
@@ -227,9 +226,9 @@ pub(super) fn partition(
     parts
 }
 
-/// Takes from the longest read where each value was appended: nothing takes values out again, so the list had grown just so.
-/// Without that, the search would try all orders of those whose outcome is unknown.
-/// An append that no read shows came when the list was longer than the longest of them.
+/// Fixes each append's position from the longest read, which is valid because lists only grow. An
+/// append missing from that read came later. Without this, the search would try every order of the
+/// appends with unknown outcomes.
 fn pin_appends(entries: &mut Vec<Entry>, operations: &[&Operation]) {
     let reads = operations.iter().filter_map(|operation| match operation.answer() {
         Some(Answer::Values(values)) => Some(values),
@@ -243,7 +242,7 @@ fn pin_appends(entries: &mut Vec<Entry>, operations: &[&Operation]) {
     }
     let mut lengths: BTreeMap<u64, i64> = BTreeMap::new();
     for (value, length) in longest.iter().zip(1..) {
-        // The second of two can come from no append; the search will tell.
+        // No append explains a duplicate, so the search will reject it.
         lengths.entry(*value).or_insert(length);
     }
     let replied_len = |entry: &Entry| match entry.step {
@@ -282,7 +281,7 @@ fn int_reply(operation: &Operation) -> Option<i64> {
     }
 }
 
-/// Gives the part that an operation belongs to and what it does there; nothing for reads of whole collections, which others check.
+/// Maps an operation to its object and step. Other checkers handle whole-set and whole-hash reads.
 fn to_step(operation: &Operation) -> Option<(Option<u64>, Step)> {
     let reply = bool_reply(operation);
     let is_new = reply.map(|is_new| !is_new);

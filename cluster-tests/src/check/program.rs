@@ -1,6 +1,6 @@
-//! The checkers as a program: reads a file, prints the verdict.
+//! `jepsen check`: reads a history file and prints the verdict.
 //!
-//! Owns: the command line and exit codes. Does not own: verdicts. Invariant: code 0 means passed, 1 broken or unreadable, 2 unknown.
+//! The exit code is 0 for a pass, 1 for a violation or an unreadable file, and 2 for unknown.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -14,14 +14,14 @@ use crate::harness::failure::{Failure, Outcome};
 /// The command line.
 #[derive(Debug, Args)]
 pub struct Line {
-    /// The history: JSON, one line for each line
+    /// The history, as JSON Lines
     file: PathBuf,
-    /// The rules: JSON; what it leaves out has its default
+    /// The rules, as JSON; omitted fields have their defaults
     #[arg(long, value_name = "FILE")]
     rules: Option<PathBuf>,
 }
 
-/// Judges the history of a file and prints the verdict.
+/// Checks a history file and prints the verdict.
 ///
 /// # Errors
 /// When a file cannot be read.

@@ -1,9 +1,8 @@
-//! Did every subscriber hear what it should, once, in order, or was it told?
+//! Checks that subscribers receive published messages once and in order, or a loss notice.
 //!
-//! Owns: messages: real, once, in order, on their channel, inside a subscription, and no silent gap. Does not own: how many are lost;
-//! delivery is at most once. Source: the watch validators of etcd's robustness tests (ordered, unique, reliable), for our promise
-//! that a loss is always told before the next message. Invariant: only messages that were published for sure while a
-//! subscription was confirmed can be missing.
+//! Modelled on the watch validators of etcd's robustness tests. Delivery is at most once, but a
+//! loss must be reported before the next message. Only an acknowledged publish during a confirmed
+//! subscription can count as missing.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +13,6 @@ use crate::check::history::{Call, Line, LossCause, Nanos, Operation, ProcessEven
 
 const NAME: &str = "pubsub";
 
-/// A message that came.
 struct Delivery<'a> {
     at: Nanos,
     channel: &'a str,
@@ -27,14 +25,14 @@ struct Delivery<'a> {
 struct Subscription<'a> {
     requested: Nanos,
     confirmed: Nanos,
-    /// From when on messages may be missing.
+    /// After this time, messages may be missing.
     ending: Nanos,
-    /// From when on none may come.
+    /// After this time, no message may arrive.
     ended: Nanos,
     line: &'a Line,
 }
 
-/// What one subscriber has seen, in its order.
+/// The events of one subscriber, in the order it saw them.
 #[derive(Default)]
 struct SubscriberLog<'a> {
     deliveries: Vec<Delivery<'a>>,
@@ -42,7 +40,7 @@ struct SubscriberLog<'a> {
     subscriptions: BTreeMap<&'a str, Vec<Subscription<'a>>>,
 }
 
-/// The messages of each client, by number.
+/// Publish operations by client and message number.
 type PublishIndex<'a> = BTreeMap<(u32, u64), &'a Operation>;
 
 /// The messages to one channel, by client and in the order of their numbers.
@@ -85,7 +83,7 @@ pub(super) fn check(run: &Run<'_>, verdict: &mut Verdict) {
     }
 }
 
-/// Sorts what is in the history by subscriber. A subscription at a node whose process ends, ends with it.
+/// Groups the history by subscriber. A subscription ends when its node's process exits.
 fn subscriber_logs<'a>(run: &Run<'a>) -> BTreeMap<u32, SubscriberLog<'a>> {
     let mut logs: BTreeMap<u32, SubscriberLog<'_>> = BTreeMap::new();
     for line in run.lines {
@@ -129,7 +127,7 @@ fn subscriber_logs<'a>(run: &Run<'a>) -> BTreeMap<u32, SubscriberLog<'a>> {
     logs
 }
 
-/// Checks the messages that came.
+/// Checks that each delivery was published, and came once, in order and during a subscription.
 fn check_deliveries(
     run: &Run<'_>,
     subscriber: u32,
@@ -179,7 +177,7 @@ fn check_deliveries(
     }
 }
 
-/// One publisher's messages to one channel, beside what a subscriber heard of them.
+/// Finds unreported gaps in one publisher's messages to one subscription.
 struct GapCheck<'r, 'a> {
     run: &'r Run<'a>,
     log: &'r SubscriberLog<'a>,
@@ -208,7 +206,7 @@ impl GapCheck<'_, '_> {
             .map(|received| (received.number, received))
             .collect();
         let newest = received.keys().next_back().copied();
-        // While the network is bad, what nothing has overtaken may still be under way.
+        // During a fault, a message may still be in flight unless a later one has arrived.
         let within = nanos(self.run.rules.deliver_within_ms);
         let is_calm = self.run.is_calm(due_by.saturating_sub(within), due_by);
         let mut missing: Vec<&Operation> = Vec::new();
@@ -229,7 +227,7 @@ impl GapCheck<'_, '_> {
         self.check_gap(subscriber, before, &mut missing, None, verdict);
     }
 
-    /// Looks whether the subscriber was told of what is missing between two messages.
+    /// Checks that the messages missing between two deliveries were reported as lost.
     fn check_gap(
         &self,
         subscriber: u32,
@@ -245,7 +243,7 @@ impl GapCheck<'_, '_> {
         if rules.untold_while_apart && !self.run.is_calm(confirmed, first.returned) {
             return;
         }
-        // A loss may be told before messages that wait already: but they had been published by then.
+        // A loss notice may overtake queued messages, but cannot precede their publication.
         let from = before.map_or(self.subscription.requested, |delivery| {
             let message = self.published.get(&(delivery.publisher, delivery.number));
             message.map_or(delivery.at, |message| message.invoked)

@@ -1,7 +1,7 @@
-//! A history, sorted for those who judge it.
+//! Indexes a history for the checkers: operations by key, and fault periods.
 //!
-//! Owns: which operations belong to which key and workload, and when there were faults. Does not own: verdicts. Invariant: a time
-//! counts as calm only if no fault and no change of a process is near.
+//! A period is *calm* if it overlaps no fault, leaderless period or process event, nor the settle
+//! time after one.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::rules::{Rules, nanos};
 use super::verdict::Verdict;
 use crate::check::history::{Call, FaultOutcome, Line, Nanos, Operation, ProcessEvent};
 
-/// What clients do with a key.
+/// The kind of operations that clients run on a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Workload {
     Register,
@@ -23,7 +23,7 @@ pub(super) enum Workload {
 }
 
 impl Workload {
-    /// Gives the workload that a call belongs to, and how surely: `Delete` and the like are in several.
+    /// Returns a call's workload, and `false` if other workloads use the call too.
     const fn of_call(call: &Call) -> (Self, bool) {
         match call {
             Call::Read | Call::Write(_) | Call::Delete => (Self::Register, false),
@@ -39,7 +39,7 @@ impl Workload {
         }
     }
 
-    /// Gives the workload of a key, or none if its calls do not go together.
+    /// Returns the workload of a key, or `None` if its calls mix workloads.
     fn of_key(operations: &[&Operation]) -> Option<Self> {
         let all = || operations.iter().map(|operation| Self::of_call(&operation.call));
         let fallback = all().map(|(workload, _)| workload).min()?;
@@ -57,14 +57,14 @@ impl Workload {
     }
 }
 
-/// A sorted history.
+/// A history, indexed for the checkers.
 #[derive(Debug)]
 pub(super) struct Run<'a> {
     pub(super) rules: &'a Rules,
     pub(super) lines: &'a [Line],
-    /// The operations of each key by the time of their invocation.
+    /// Each key's workload and operations, sorted by invocation time.
     pub(super) keys: BTreeMap<&'a str, (Workload, Vec<&'a Operation>)>,
-    /// What happened to processes, by time.
+    /// Process events, sorted by time.
     pub(super) processes: Vec<(Nanos, u8, ProcessEvent)>,
     /// The latest time of any line.
     pub(super) end: Nanos,
@@ -103,20 +103,20 @@ impl<'a> Run<'a> {
         Self { rules, lines, keys, processes, end, fault_periods }
     }
 
-    /// Gives until when something was wrong, if something was at `time`.
+    /// Returns the end of the fault period that contains `time`, if any.
     pub(super) fn fault_end(&self, time: Nanos) -> Option<Nanos> {
         let next = self.fault_periods.partition_point(|(_, end)| *end < time);
         self.fault_periods.get(next).filter(|(begin, _)| *begin <= time).map(|(_, end)| *end)
     }
 
-    /// Tells whether nothing was wrong from `from` to `to`.
+    /// Returns `true` if no fault period overlaps `from..=to`.
     pub(super) fn is_calm(&self, from: Nanos, to: Nanos) -> bool {
         let next = self.fault_periods.partition_point(|(_, end)| *end < from);
         self.fault_periods.get(next).is_none_or(|(begin, _)| *begin > to)
     }
 }
 
-/// Gives the times of faults, with the time after each in which it may have effects, merged and sorted.
+/// Returns the fault periods, each extended by `settle`, sorted and merged.
 fn fault_periods(
     lines: &[Line],
     processes: &[(Nanos, u8, ProcessEvent)],

@@ -1,9 +1,7 @@
-//! Do reads of whole sets and hashes hold all that they must, and nothing else?
+//! Checks reads of whole sets and hashes against the writes of each element or field.
 //!
-//! Owns: reads of all elements and all fields, by the times of each element's and field's own changes. Does not own: single elements,
-//! which are linearizable or not, and orders between elements. Source: Jepsen's `set-full` checker, and its names: an element
-//! that was acknowledged is *lost* if no later read has it, *stale* if some later read lacks it. Invariant: each wrong
-//! element of a key is told once.
+//! As in Jepsen's `set-full` checker, an acknowledged element that a read lacks is *stale* if a
+//! later read has it, and otherwise *lost*. Each wrong element is reported once.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +21,7 @@ pub(super) fn check(run: &Run<'_>, verdict: &mut Verdict) {
     }
 }
 
-/// Gives the element or field that an operation changes, and to what.
+/// Returns the element or field that an operation changes, and its new value.
 fn change(operation: &Operation) -> Option<(u64, Option<u64>)> {
     match operation.call {
         Call::Add(element) => Some((element, Some(element))),
@@ -34,7 +32,7 @@ fn change(operation: &Operation) -> Option<(u64, Option<u64>)> {
     }
 }
 
-/// Gives what a read of the whole has shown.
+/// Returns the entries that a read of a whole collection saw.
 fn read_entries(operation: &Operation) -> Option<Vec<(u64, u64)>> {
     match operation.answer()? {
         Answer::Values(values) => Some(values.iter().map(|value| (*value, *value)).collect()),

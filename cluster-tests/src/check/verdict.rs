@@ -1,64 +1,63 @@
-//! What follows from a history.
+//! The result of checking a history.
 //!
-//! Owns: findings, counts, and how they are told. Does not own: how they are found. Invariant: a run has passed only if nothing
-//! was found and everything could be decided.
+//! A run passes only if there is no finding and every check was conclusive.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::check::history::Line;
 
-/// How many findings of a checker with the same text are given in full, so that others are, too.
+/// Limit on detailed findings with the same checker and text, to leave room for others.
 const SAME_TEXT_MAX: usize = 5;
 /// How many lines of one finding are printed.
 const PRINTED_LINES_MAX: usize = 40;
 
-/// A promise that was not kept.
+/// A violated guarantee.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// Which checker found it.
+    /// The checker that found the violation.
     pub checker: &'static str,
-    /// The key or channel; what is behind a `/` is the element or field.
+    /// The key or channel, optionally followed by `/` and an element, field or subscriber.
     pub key: String,
-    /// What is wrong.
+    /// A description of the violation.
     pub text: String,
-    /// The lines of the history that show it, as few as could be.
+    /// The history lines that prove the violation.
     pub lines: Vec<Line>,
 }
 
-/// What a checker has looked at.
+/// Statistics of one checker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Count {
-    /// Keys, elements, fields or subscriptions.
+    /// Number of keys, elements, fields or subscribers checked.
     pub parts: u64,
-    /// Operations or messages.
+    /// Number of operations or messages checked.
     pub operations: u64,
-    /// Findings, with those that are not given in full.
+    /// Number of findings, including those whose details were dropped.
     pub findings: u64,
 }
 
 /// The verdict on a history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// What was found, at most so many of each checker as the rules say.
+    /// The detailed findings, at most `Rules::findings_max` per checker.
     pub findings: Vec<Finding>,
-    /// What each checker has looked at.
+    /// Statistics by checker.
     pub counts: BTreeMap<&'static str, Count>,
-    /// What could not be decided, and why.
+    /// A reason for each inconclusive check.
     pub undecided: Vec<String>,
-    /// Whether something could not be decided. Such a run has failed, too.
+    /// Whether any check was inconclusive, which also fails the run.
     pub unknown: bool,
     pub(super) findings_max: u64,
 }
 
 impl Verdict {
-    /// Tells whether every promise was kept, as far as the history shows, and all could be decided.
+    /// Returns `true` if there is no finding and every check was conclusive.
     #[must_use]
     pub fn passed(&self) -> bool {
         !self.unknown && self.counts.values().all(|count| count.findings == 0)
     }
 
-    /// Tells whether a promise was broken.
+    /// Returns `true` if a guarantee was violated.
     #[must_use]
     pub fn is_broken(&self) -> bool {
         self.counts.values().any(|count| count.findings > 0)
@@ -84,7 +83,7 @@ impl Verdict {
         }
     }
 
-    /// Tells whether another such finding would be given in full.
+    /// Returns `true` if the details of another such finding would be kept.
     pub(super) fn has_room_for(&self, checker: &'static str, text: &str) -> bool {
         let by_checker = || self.findings.iter().filter(|finding| finding.checker == checker);
         let same = by_checker().filter(|finding| finding.text == text).count();

@@ -1,7 +1,6 @@
-//! Is the history one that can be judged?
+//! Checks that written values are unique, which the other checkers rely on.
 //!
-//! Owns: what the other checkers rely on: written values are unique. Does not own: promises of the product. Source: Jepsen's rule that a
-//! broken harness is not a broken system. Invariant: what it finds makes the verdict unknown, never broken.
+//! As in Jepsen, a harness bug is not a product bug: a duplicate makes the verdict unknown.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +8,8 @@ use super::run::Run;
 use super::verdict::Verdict;
 use crate::check::history::{Call, Operation};
 
-/// How many values that are not unique are told.
 const MAX_REPORTS: usize = 5;
 
-/// Checks all operations.
 pub(super) fn check(run: &Run<'_>, verdict: &mut Verdict) {
     let mut duplicates = 0;
     for (key, (_, operations)) in &run.keys {
@@ -28,7 +25,7 @@ pub(super) fn check(run: &Run<'_>, verdict: &mut Verdict) {
     }
 }
 
-/// Gives what names a write: its value, or publisher and number. Elements may be added again after they were removed.
+/// Identifies a write by its value, or by publisher and number. Set elements may repeat.
 fn write_id(operation: &Operation) -> Option<(u64, u64)> {
     match operation.call {
         Call::Write(value)

@@ -1,7 +1,7 @@
-//! `compat NAME`: does quorate work with what others have written for Redis?
+//! `compat NAME`: tests quorate with clients and programs written for Redis.
 //!
-//! Owns the suites in Rust, which `cargo test` runs. Those that need Node.js or Python are in the folder `compat/` beside `src/`.
-//! Invariant: where it can, a suite also runs on redis-server, which proves the suite right.
+//! `cargo test` runs the suites in this module. Suites that need Node.js or Python are in
+//! `cluster-tests/compat/`. Where possible, a suite also runs on redis-server, which validates it.
 
 pub mod driver;
 pub mod presence;
@@ -28,20 +28,20 @@ pub enum Compat {
         /// The addresses of the Redis ports, for connections A, B and so on
         #[arg(long, required = true, value_delimiter = ',', value_name = "IP:PORT")]
         address: Vec<SocketAddr>,
-        /// The servers are the reference
+        /// The servers are redis-server, the reference
         #[arg(long)]
         redis: bool,
         /// The script files
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },
-    /// One with Node.js or Python
+    /// A suite in Node.js or Python
     #[command(external_subcommand)]
     Other(Vec<OsString>),
 }
 
 impl Compat {
-    /// Runs it.
+    /// Runs the suite.
     ///
     /// # Errors
     /// When a script cannot be read, or a suite cannot be started.

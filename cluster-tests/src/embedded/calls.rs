@@ -1,7 +1,6 @@
 //! `embedded --load`: the quorate side of `bench hiqlite`.
 //!
-//! Owns the calls of the typed API that `load.rs` makes. Invariant: reads are local, as those of hiqlite's cache are, unless the
-//! line begins with `linearizable`.
+//! Reads are local, like hiqlite's cache reads, unless the line starts with `linearizable`.
 
 use quorate::{Db, Node};
 
@@ -18,7 +17,7 @@ impl Store for Db {
     }
 }
 
-/// Runs the load of each line of standard input, and prints its outcome. Returns at the end of the input.
+/// Runs each line of standard input as a workload and prints its result.
 pub(super) async fn serve(node: &Node) -> Outcome {
     let mut lines = load::lines();
     while let Some(line) = lines.recv().await {

@@ -1,7 +1,7 @@
 //! The load loop of `bench hiqlite`: writes or reads of 100-byte values over 10,000 keys.
 //!
-//! `calls.rs` runs it on quorate. The crate in `bench/hiqlite` includes this file and runs it on hiqlite, so it may use only
-//! `std` and `tokio`. Invariant: both libraries get the same calls from the same code.
+//! `calls.rs` runs the loop on quorate. The crate in `bench/hiqlite` includes this file so that
+//! both libraries get identical calls. It may therefore use only `std` and `tokio`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 const KEYS: usize = 10_000;
-/// It shares no factor with `KEYS`, so the calls visit all keys, and not in their order.
+/// Coprime to `KEYS`, so the calls visit every key in scattered order.
 const STRIDE: usize = 7_919;
 const CALLERS_MAX: usize = 1_024;
 
@@ -20,11 +20,10 @@ pub(super) trait Store: Clone + Send + Sync + 'static {
     /// Returns when a majority has the value.
     fn write(&self, key: &str, value: &[u8]) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Gives the value of a key.
     fn read(&self, key: &str) -> impl Future<Output = Result<Option<Vec<u8>>, String>> + Send;
 }
 
-/// The calls of one line. Its callers share them.
+/// One workload, shared by its concurrent callers.
 struct Load {
     is_write: bool,
     calls: usize,
@@ -53,7 +52,7 @@ impl Load {
     }
 }
 
-/// Makes one call after the other until none is left. Gives the number of reads that found another value.
+/// Makes calls until none are left. Returns the number of reads that saw a wrong value.
 async fn run_caller(store: impl Store, load: Arc<Load>) -> Result<usize, String> {
     let mut wrong = 0;
     loop {
@@ -67,13 +66,13 @@ async fn run_caller(store: impl Store, load: Arc<Load>) -> Result<usize, String>
         } else if store.read(key).await?.as_ref() != Some(value) {
             wrong += 1;
         }
-        // A local read may never wait, and the node needs this thread too.
+        // A local read might never yield, and the node needs this thread too.
         tokio::task::coop::consume_budget().await;
     }
 }
 
-/// Runs the load of a line `write|read CALLS CALLERS VERSION`, and gives its outcome as JSON. A value holds the number of its key
-/// and the version.
+/// Runs `write|read CALLS CALLERS VERSION` and returns the result as JSON. Each value encodes its
+/// key's number and the version.
 pub(super) async fn run(store: &impl Store, line: &str) -> Result<String, String> {
     let refused = || format!("'{line}' is not 'write|read CALLS CALLERS VERSION'");
     let load = Arc::new(Load::parse(line).ok_or_else(refused)?);
@@ -90,7 +89,7 @@ pub(super) async fn run(store: &impl Store, line: &str) -> Result<String, String
     Ok(format!(r#"{{"seconds": {seconds}, "wrong": {wrong}}}"#))
 }
 
-/// Gives the lines of standard input. A read of it cannot be cancelled, so it has a thread that ends with the process.
+/// Returns the lines of standard input. Reads cannot be cancelled, so a detached thread does them.
 pub(super) fn lines() -> mpsc::Receiver<String> {
     let (sender, lines) = mpsc::channel(1);
     std::thread::spawn(move || {

@@ -1,7 +1,7 @@
-//! The one program with a node inside. Clients reach it through the Rust interface, as a game server does.
+//! A test program that embeds a node and calls it through the Rust API, as a game server does.
 //!
-//! It takes the command line of `quorate serve`, prints the same `ready` line, and then each event of its node. `port` has what
-//! clients can ask of it. Invariant: to the harness it is a node like the others, with the same addresses, signals and HTTP port.
+//! The harness treats it like `quorate serve`: it has the same flags, signals, HTTP port and
+//! `ready` line. It also prints each node event. See `port` for the commands it accepts.
 #![expect(clippy::print_stdout, reason = "the lines are for the one that started this program")]
 
 mod calls;
@@ -22,7 +22,7 @@ use tokio::net::TcpListener;
 
 use crate::harness::failure::{Failure, Outcome};
 
-/// The command line: what [`crate::harness::process::NodeOptions`] writes.
+/// The command line, as built by [`crate::harness::process::NodeOptions`].
 #[derive(Debug, Args)]
 pub struct Line {
     #[arg(long)]
@@ -35,7 +35,7 @@ pub struct Line {
     bootstrap_expect: Option<u16>,
     #[arg(long)]
     secret_file: Option<PathBuf>,
-    /// Where it takes operations
+    /// The address of the client port
     #[arg(long)]
     resp: SocketAddr,
     #[arg(long)]
@@ -44,7 +44,7 @@ pub struct Line {
     config: Option<PathBuf>,
     #[arg(long)]
     data_dir: Option<PathBuf>,
-    /// Run the loads that standard input names, and leave at its end; a part of `bench hiqlite`
+    /// Run workloads from standard input, and leave at its end; used by `bench hiqlite`
     #[arg(long)]
     load: bool,
 }

@@ -1,8 +1,7 @@
-//! The port of the program with a node inside: the words of a request become calls of the Rust interface.
+//! The client port of the embedding program, which maps RESP3 requests to Rust API calls.
 //!
-//! Owns: the small protocol (requests and replies in the frames of RESP3, one request at a time) and what each word calls:
-//! `Node::execute`, `Node::revision`, `Node::bound`, `Node::publish`, a subscriber. `FANOUT` and `RESPOND` go to their benchmarks. Does not own: judgement. Invariant: nothing
-//! goes through the Redis port's own code.
+//! Requests are handled one at a time and bypass the command handling of the real Redis port.
+//! `FANOUT` and `RESPOND` belong to benchmarks.
 #![expect(clippy::wildcard_enum_match_arm, reason = "few of many kinds are meant, here and later")]
 
 use bytes::{Bytes, BytesMut};
@@ -18,16 +17,15 @@ use crate::bench::fanout::inside::Program;
 use crate::bench::requests::peer;
 use crate::harness::failure::{Failure, Outcome};
 
-/// What the reply to `HELLO` says, so that clients know where they are.
+/// The reply to `HELLO`, by which clients recognize this port.
 pub(crate) const GREETING: &str = "embedded";
 
-/// Takes clients in for ever.
 pub(super) async fn serve(node: &Node, listener: &TcpListener) -> Outcome {
     loop {
         let (stream, _) = listener.accept().await?;
         stream.set_nodelay(true)?;
         let connection = Connection::new(node, stream);
-        // Whatever ends a connection, its client sees it.
+        // Errors are ignored, because the client sees the connection close.
         drop(tokio::spawn(async move { drop(connection.run().await) }));
     }
 }
@@ -141,7 +139,7 @@ impl Connection {
         }
     }
 
-    /// Ends a subscription. What waits of it is told before the confirmation.
+    /// Ends a subscription. Queued messages are written before the confirmation.
     fn unsubscribe(&self, channel: &Bytes, out: &mut BytesMut) {
         let subscriber = self.subscriber.as_ref();
         let Some(subscriber) =
@@ -173,14 +171,14 @@ impl Connection {
         reply.ok_or("UNKNOWN no reply")?.map_err(|error| error.to_string())
     }
 
-    /// Sets `key` to `value` if it holds `from`; an empty `from` stands for a key that is not there.
+    /// Sets `key` to `value` if it holds `from`. An empty `from` matches a missing key.
     async fn compare_and_set(
         &self,
         key: &Bytes,
         from: &Bytes,
         value: &Bytes,
     ) -> Result<Reply, String> {
-        // What fails before the transaction is sent surely had no effect, whatever the error says.
+        // A failure before the transaction is sent had no effect, whatever the error says.
         let retryable = |text: String| format!("TRYAGAIN before the transaction: {text}");
         let revision = self.node.revision().await.map_err(|error| retryable(error.to_string()))?;
         let current = self.execute(&["GET".into(), key.clone()]).await.map_err(retryable)?;
@@ -272,7 +270,7 @@ fn write(reply: &Reply, encoder: &mut Encoder<'_>) {
         | Reply::Map(items)
         | Reply::Pairs(items)
         | Reply::Keyed(items) => {
-            // Flat: who reads it knows what is paired.
+            // Pairs are flattened, since the client knows the reply's shape.
             encoder.array(items.len());
             items.iter().for_each(|item| write(item, encoder));
         }

@@ -1,8 +1,6 @@
-//! One connection of a Redis client, as plain as can be.
+//! A minimal Redis client connection.
 //!
-//! Owns: a socket, the bytes that arrived and were not read yet, and the encoding of requests. Does not
-//! own: any knowledge of commands; it sends what it is told and hands back what arrives, in order.
-//! Invariant: nothing waits without a deadline.
+//! The client knows no commands and returns replies in order. Every wait has a deadline.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,17 +14,17 @@ use crate::harness::reply::{Reply, decode};
 
 /// How long a reply may take before the server counts as stuck.
 pub const REPLY_DEADLINE: Duration = Duration::from_secs(10);
-/// How many bytes are asked of the system at once.
+/// Buffer space reserved for each socket read.
 const READ_AHEAD: usize = 64 * 1024;
 
-/// What came next on a connection.
+/// The result of waiting for the next reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Arrival {
     /// A whole reply or push.
     Reply(Reply),
     /// The server closed the connection.
     Closed,
-    /// Nothing within the time given.
+    /// The timeout expired.
     Nothing,
 }
 
@@ -52,8 +50,7 @@ impl Client {
         Ok(Self { stream, unread: Vec::new(), start: 0 })
     }
 
-    /// Connects to `address` with a small buffer of the system for what arrives, so that a client
-    /// that stops reading is noticed soon.
+    /// Connects with a small receive buffer, so that the server soon notices a stalled reader.
     ///
     /// # Errors
     /// As [`Client::connect`].
@@ -84,7 +81,7 @@ impl Client {
         }
     }
 
-    /// Sends a command given as words parted by spaces.
+    /// Sends a command given as space-separated words, and returns its reply.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -93,12 +90,12 @@ impl Client {
         self.call(&words).await
     }
 
-    /// Sends raw bytes. A connection that the server has closed is no failure here: the next read tells.
+    /// Sends raw bytes. A closed connection is reported by the next read, not here.
     ///
     /// # Errors
     /// When the server does not take the bytes in time.
     pub async fn send(&mut self, bytes: &[u8]) -> Outcome {
-        // Both ways at once: a server may stop reading while its replies are not taken.
+        // Read while writing: a server may stop reading until its replies are consumed.
         let deadline = Instant::now() + REPLY_DEADLINE;
         let mut sent = 0;
         while let Some(rest) = bytes.get(sent..).filter(|rest| !rest.is_empty()) {
@@ -119,10 +116,10 @@ impl Client {
         Ok(())
     }
 
-    /// Waits up to `patience` for the next reply or push.
+    /// Waits up to `timeout` for the next reply or push.
     ///
     /// # Errors
-    /// When what arrives is not RESP.
+    /// When the received bytes are not RESP.
     pub async fn next(&mut self, timeout: Duration) -> Outcome<Arrival> {
         let deadline = Instant::now() + timeout;
         loop {
@@ -136,13 +133,13 @@ impl Client {
                 }
                 return Ok(Arrival::Reply(reply));
             }
-            // What was handed out goes, so that a stream which never pauses takes no more and more memory.
+            // Drop the consumed bytes, so that a continuous stream cannot grow the buffer.
             self.unread.drain(..self.start);
             self.start = 0;
             self.unread.reserve(READ_AHEAD);
             match timeout_at(deadline, self.stream.read_buf(&mut self.unread)).await {
                 Err(_) => return Ok(Arrival::Nothing),
-                // A reset after an error reply is a close, too: unread input makes the kernel send one.
+                // A reset counts as a close: the kernel sends one if the server left input unread.
                 Ok(Ok(0) | Err(_)) => return Ok(Arrival::Closed),
                 Ok(Ok(_)) => {}
             }

@@ -1,7 +1,6 @@
-//! File systems that are small, get full, or lose their power.
+//! File systems for tests of full disks and power loss. Needs root.
 //!
-//! Owns: mounting them, filling them, cutting them off, and taking them away again. Does not own: what lies on them.
-//! Invariant: what was mounted here is unmounted when its value is dropped, and the loop device goes with the mount. Needs root.
+//! Dropping a value unmounts its file system and releases any loop device.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -14,10 +13,10 @@ use crate::harness::failure::{Failure, Outcome};
 /// The size of a small disk, as `mount` reads it.
 pub const SMALL_SIZE: &str = "6m";
 
-/// Cuts a mounted file system off without writing its journal: `FS_IOC_SHUTDOWN` with `NOLOGFLUSH`.
+/// Shuts a file system down without flushing its journal: `FS_IOC_SHUTDOWN` with `NOLOGFLUSH`.
 const POWER_CUT_SCRIPT: &str = "import fcntl, os, struct, sys\n\
 for folder in sys.argv[1:]:\n  fcntl.ioctl(os.open(folder, os.O_RDONLY), 0x8004587D, struct.pack('I', 2))";
-/// The file that takes all space.
+/// Name of the file that fills a disk.
 const FILLER: &str = "filler";
 
 fn run(program: &str, arguments: &[&str]) -> Outcome {
@@ -38,10 +37,10 @@ fn path_str(path: &Path) -> Outcome<&str> {
 pub struct Tmpfs(TempDir);
 
 impl Tmpfs {
-    /// Mounts one of `size`.
+    /// Mounts a tmpfs of `size`.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When `mount` fails.
     pub fn mount(size: &str) -> Outcome<Self> {
         let folder = tempfile::tempdir()?;
         let options = format!("size={size}");
@@ -49,7 +48,7 @@ impl Tmpfs {
         Ok(Self(folder))
     }
 
-    /// Returns where it is mounted.
+    /// Returns the mount point.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.0.path()
@@ -58,12 +57,12 @@ impl Tmpfs {
 
 impl Drop for Tmpfs {
     fn drop(&mut self) {
-        // A process that is not yet gone may hold it; lazily, it goes with that process.
+        // Unmount lazily, because an exiting process may still use the file system.
         drop(Command::new("umount").arg("-l").arg(self.0.path()).output());
     }
 }
 
-/// A file system in a file.
+/// A loop-mounted ext4 image.
 #[derive(Debug)]
 pub struct Image {
     file: PathBuf,
@@ -72,10 +71,10 @@ pub struct Image {
 }
 
 impl Image {
-    /// Makes and mounts one of this many bytes.
+    /// Creates and mounts an image of `bytes` bytes.
     ///
     /// # Errors
-    /// When the system refuses, or `mkfs.ext4` is not there.
+    /// When `mkfs.ext4` or `mount` is missing or fails.
     pub async fn create(bytes: u64) -> Outcome<Self> {
         let temp_dir = tempfile::tempdir()?;
         let (file, folder) = (temp_dir.path().join("image"), temp_dir.path().join("mounted"));
@@ -90,7 +89,7 @@ impl Image {
         Ok(image)
     }
 
-    /// Returns where it is mounted.
+    /// Returns the mount point.
     #[must_use]
     pub fn folder(&self) -> &Path {
         &self.folder
@@ -100,20 +99,20 @@ impl Image {
         run("mount", &["-o", "loop", path_str(&self.file)?, path_str(&self.folder)?])
     }
 
-    /// Cuts the power: from now on every call fails, and what was not synced is lost.
+    /// Simulates a power loss: all further I/O fails, and unsynced data is lost.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When the shutdown ioctl fails.
     pub fn cut_power(&self) -> Outcome {
         cut_power(&[self])
     }
 
-    /// Unmounts and mounts it, as a start of the machine does.
+    /// Remounts the image, as a reboot would.
     ///
     /// # Errors
-    /// While a process still uses it.
+    /// When a process still uses the file system.
     pub fn remount(&self) -> Outcome {
-        // It stays unmounted after a first try that could not mount it.
+        // Ignore errors: an earlier failed attempt may have left the image unmounted.
         drop(Command::new("umount").arg(&self.folder).output());
         if std::fs::read_to_string("/proc/mounts")?.contains(path_str(&self.folder)?) {
             return Err(Failure::new("it is still in use"));
@@ -128,10 +127,10 @@ impl Drop for Image {
     }
 }
 
-/// Cuts the power of all `images`, the next one at once.
+/// Simulates a power loss on all `images` in quick succession.
 ///
 /// # Errors
-/// When the system refuses.
+/// When the shutdown ioctl fails.
 pub fn cut_power(images: &[&Image]) -> Outcome {
     let mut arguments = vec!["-c", POWER_CUT_SCRIPT];
     for image in images {
@@ -140,20 +139,20 @@ pub fn cut_power(images: &[&Image]) -> Outcome {
     run("python3", &arguments)
 }
 
-/// Takes all the space that is left below `folder`, into one file.
+/// Fills the file system of `folder` with one large file.
 ///
 /// # Errors
-/// When there is space left all the same.
+/// When free space remains afterwards.
 pub fn fill(folder: &Path) -> Outcome {
     let filler = folder.join(FILLER);
     let df = Command::new("df").args(["--output=avail", "-B1"]).arg(folder).output()?;
     let df = String::from_utf8_lossy(&df.stdout).into_owned();
     if let Some(left) = df.lines().last().map(str::trim) {
-        // What it cannot take whole the pieces below take.
+        // If this fails, the writes below fill the disk.
         drop(run("fallocate", &["-l", left, path_str(&filler)?]));
     }
     let mut filler = std::fs::File::options().append(true).create(true).open(filler)?;
-    // In smaller and smaller pieces, since the last whole one may leave some space.
+    // Use ever smaller writes, because a failed large write may leave some space.
     for piece in [1 << 20, 64 << 10, 4 << 10, 512] {
         while filler.write_all(&vec![b'f'; piece]).and_then(|()| filler.sync_data()).is_ok() {}
     }
@@ -168,10 +167,10 @@ pub fn fill(folder: &Path) -> Outcome {
     }
 }
 
-/// Makes space again.
+/// Frees the space taken by [`fill`].
 ///
 /// # Errors
-/// When the system refuses.
+/// When the filler file cannot be removed.
 pub fn clear(folder: &Path) -> Outcome {
     let filler = folder.join(FILLER);
     if filler.exists() { Ok(std::fs::remove_file(filler)?) } else { Ok(()) }

@@ -1,8 +1,7 @@
-//! The endpoints of nodes that come and go, and what is known of a write that was sent through one.
+//! Node endpoints, and the outcome of a write sent to one.
 //!
-//! Owns: where a node is reached, and the effect of one write. Does not own: what is
-//! written. Invariant: a write counts as done only if its reply arrived, and as refused only if the reply promises that it
-//! had no effect; everything else is unknown.
+//! A write is done only if its reply arrived, and refused only if the reply guarantees that it had
+//! no effect. Every other outcome is unknown.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,23 +14,23 @@ use crate::harness::failure::{Failure, Outcome};
 use crate::harness::reply::Reply;
 use crate::harness::rng::Rng;
 
-/// How long a client waits for one reply: longer than a node waits for an outcome, so that the node tells it first.
+/// Reply timeout. Longer than the node's own timeout, so that the node reports first.
 pub const WRITE_DEADLINE: Duration = Duration::from_secs(15);
-/// How long a node may take to accept a connection; one that is paused takes for ever.
+/// Timeout for connecting and authenticating, since a paused node never answers.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 
-/// Where one start of a node is reached.
+/// The addresses of one node process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Its place, which a later start of it shares.
+    /// The node's number, which stays the same across restarts.
     pub slot: usize,
     /// The node's id.
     pub id: String,
-    /// Its RESP address.
+    /// The address of the Redis port.
     pub resp: SocketAddr,
-    /// Its HTTP address.
+    /// The address of the HTTP port.
     pub http: SocketAddr,
-    /// What a client must say first.
+    /// The password for `AUTH`, if required.
     pub password: Option<String>,
 }
 
@@ -39,7 +38,7 @@ impl Endpoint {
     /// Connects a client.
     ///
     /// # Errors
-    /// When the node does not let it in within two seconds.
+    /// When connecting and authenticating fails or takes more than two seconds.
     pub async fn open(&self) -> Outcome<Client> {
         let opening = async {
             let mut client = Client::connect(self.resp).await?;
@@ -56,28 +55,28 @@ impl Endpoint {
     }
 }
 
-/// Draws one of `endpoints`, not that of `slot` if there is another.
+/// Picks a random endpoint, avoiding `slot` if possible.
 pub fn pick_other(endpoints: &[Endpoint], slot: Option<usize>, rng: &mut Rng) -> Option<Endpoint> {
     let others: Vec<&Endpoint> =
         endpoints.iter().filter(|endpoint| Some(endpoint.slot) != slot).collect();
     rng.pick(&others).or_else(|| endpoints.first()).cloned()
 }
 
-/// What is known of a write.
+/// The outcome of a write, as its client sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// It happened, with this reply.
+    /// The write succeeded with this reply.
     Done(Reply),
-    /// The node says that it surely did not.
+    /// The node guarantees that the write had no effect.
     Refused(String),
-    /// The node says that it may have, or says nothing in time.
+    /// The node reported an unknown outcome, or did not reply in time.
     Unknown(String),
     /// The connection ended without a reply.
     Closed,
 }
 
 impl Effect {
-    /// Judges a reply.
+    /// Classifies a reply.
     #[must_use]
     pub fn from_reply(reply: Reply) -> Self {
         match reply.error_text() {
@@ -88,7 +87,7 @@ impl Effect {
     }
 }
 
-/// Sends one command and waits for what becomes of it.
+/// Sends one command and returns its outcome.
 pub async fn attempt(client: &mut Client, arguments: &[&[u8]]) -> Effect {
     if let Err(failure) = client.send(&encode(arguments)).await {
         return Effect::Unknown(failure.to_string());
@@ -101,10 +100,10 @@ pub async fn attempt(client: &mut Client, arguments: &[&[u8]]) -> Effect {
     }
 }
 
-/// Reads a number; a key that is not there counts as 0.
+/// Reads a number. A missing key counts as 0.
 ///
 /// # Errors
-/// When it is no number, or the node refuses.
+/// When the reply is an error or not a number.
 pub async fn read_number(client: &mut Client, arguments: &[&[u8]]) -> Outcome<u64> {
     let reply = client.call(arguments).await?;
     if matches!(reply, Reply::NilBulk | Reply::Null) {

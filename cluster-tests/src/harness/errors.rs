@@ -1,7 +1,7 @@
-//! What an error reply says of the effect of a mutation: decided one by one.
+//! Classifies error replies by whether the write may have had an effect.
 //!
-//! Owns the table, which every tool here asks. Does not own: time-outs and lost connections, which are always unknown once the request was sent. Invariant: *none*
-//! stands only where the server promises it; a text that is in no row is unknown, and spoils the run.
+//! The effect is *none* only where the server guarantees it. An unlisted error fails the run.
+//! Timeouts and lost connections are always unknown once the request is sent.
 //!
 //! | error reply | effect | why |
 //! |---|---|---|
@@ -13,10 +13,10 @@
 //! | `NOAUTH …` | none | refused before it was looked at |
 //! | anything else | unknown | a word that no workload provokes: the harness or the server is wrong |
 
-/// What is known of the effect of a request that was answered by an error.
+/// The effect of a request that got an error reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// Surely none.
+    /// The request certainly had no effect.
     None,
     /// The outcome is unknown.
     Unknown,
@@ -24,7 +24,7 @@ pub enum Effect {
     Unexpected,
 }
 
-/// Judges an error reply.
+/// Classifies an error reply.
 #[must_use]
 pub fn effect(text: &str) -> Effect {
     let word = text.split(' ').next().unwrap_or_default();

@@ -1,12 +1,10 @@
-//! What a check has to say when it fails.
+//! The error type of the test harness.
 //!
-//! Owns: one text for the person who reads the test's output. Does not own: decisions; nothing here is
-//! matched on, because a failed check is only ever reported. The programs under test have typed errors.
-//! Invariant: a failure always names what was expected and what was seen.
+//! Failures are plain text, because they are only reported and never matched on.
 
 use std::fmt;
 
-/// A failed check or a broken harness, told in words.
+/// The message of a failed check or a harness error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure(String);
 
@@ -16,7 +14,7 @@ impl Failure {
         Self(text.into())
     }
 
-    /// Says where or during what the failure happened.
+    /// Prefixes the message with `context`.
     #[must_use]
     pub fn during(self, context: impl fmt::Display) -> Self {
         Self(format!("{context}: {}", self.0))
@@ -43,7 +41,7 @@ pub type Outcome<T = ()> = Result<T, Failure>;
 /// Fails with `text` unless the condition holds.
 ///
 /// # Errors
-/// When it does not.
+/// When `holds` is `false`.
 pub fn ensure(holds: bool, text: impl FnOnce() -> String) -> Outcome {
     if holds { Ok(()) } else { Err(Failure::new(text())) }
 }

@@ -1,7 +1,6 @@
-//! Rounds and what they measured, as lines for people and for CI.
+//! Runs test rounds and prints their results for people and CI.
 //!
-//! Owns: the count of rounds that passed and failed, medians and other quantiles, how a figure is written. Does not own:
-//! what a round does. Invariant: a round that failed is never part of a figure, and never forgotten by the exit code.
+//! A failed round is excluded from the statistics, but counts for the exit code.
 #![expect(clippy::print_stdout, reason = "the lines are what the tools are for")]
 
 use std::fmt;
@@ -10,12 +9,12 @@ use std::time::Duration;
 
 use crate::harness::failure::Outcome;
 
-/// What several rounds of one kind gave.
+/// The results of repeated rounds.
 #[derive(Debug)]
 pub struct Rounds<T> {
-    /// What the rounds that passed have shown.
+    /// The results of the rounds that passed.
     pub passed: Vec<T>,
-    /// How many failed.
+    /// The number of failed rounds.
     pub failed: usize,
 }
 
@@ -42,7 +41,7 @@ pub async fn rounds<T: fmt::Display>(
 }
 
 impl<T> Rounds<T> {
-    /// Prints the median and the worst of a time that each round has shown.
+    /// Prints the median and maximum of one duration over the passed rounds.
     pub fn figure(&self, name: &str, time: impl Fn(&T) -> Option<Duration>) {
         let times: Vec<Duration> = self.passed.iter().filter_map(time).collect();
         spread(name, times);
@@ -58,22 +57,22 @@ pub fn spread(name: &str, mut times: Vec<Duration>) {
     }
 }
 
-/// Prints any other figure.
+/// Prints a measurement, prefixed with `figure:`.
 pub fn figure(line: impl fmt::Display) {
     println!("figure: {line}");
 }
 
-/// Prints what this machine or this run leaves out, and why.
+/// Prints a skipped check and the reason.
 pub fn skipped(line: impl fmt::Display) {
     println!("left out: {line}");
 }
 
-/// Prints a line that is neither.
+/// Prints a line without a prefix.
 pub fn note(line: impl fmt::Display) {
     println!("{line}");
 }
 
-/// Prints why a step outside of any round failed, and counts it.
+/// Prints the failure of a single step, if any, and returns the number of failures.
 pub fn failed(name: &str, outcome: Outcome) -> usize {
     match outcome {
         Ok(()) => 0,
@@ -84,16 +83,16 @@ pub fn failed(name: &str, outcome: Outcome) -> usize {
     }
 }
 
-/// Gives the exit code for a number of failures.
+/// Returns the exit code for a number of failures.
 #[must_use]
 pub fn exit_code(failures: usize) -> ExitCode {
     if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Gives the value below which the share `share` of the sorted `times` lies, none if there are none.
+/// Returns the `share` quantile of the sorted `times`, or `None` if there are none.
 #[must_use]
 pub fn quantile(times: &[Duration], share: f64) -> Option<Duration> {
-    // Exact enough: the number of times is far below what a double holds.
+    // The length is far below 2^53, so its conversion is exact.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -104,7 +103,7 @@ pub fn quantile(times: &[Duration], share: f64) -> Option<Duration> {
     times.get(index.min(times.len().checked_sub(1)?)).copied()
 }
 
-/// Writes a duration in milliseconds, with a tenth where it counts.
+/// Formats a duration in milliseconds, with one decimal below 100 ms.
 #[must_use]
 pub fn text(time: Duration) -> String {
     let tenths = time.as_micros() / 100;

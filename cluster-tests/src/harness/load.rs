@@ -1,8 +1,8 @@
-//! Clients that keep writing while nodes come and go, and the record of what was promised to them.
+//! Clients that keep writing during faults, and checks that acknowledged writes survive.
 //!
-//! Writer `i` sets each key `w<i>:<n>` to `n`, and increments `c<i>`. A roaming one also sets the register `r<i>` and increments
-//! `shared`. Does not own the nodes. Invariant: a write counts as acknowledged only if its reply arrived, and as refused only if
-//! the reply says that it had no effect. Every other write may have happened or not.
+//! Writer `i` sets each key `w<i>:<n>` to `n` and increments `c<i>`. A roaming writer also sets the
+//! register `r<i>` and increments `shared`. A write that was neither acknowledged nor refused may
+//! or may not have happened.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -21,43 +21,42 @@ use super::process::wait_for;
 use super::reply::Reply;
 use super::rng::Rng;
 
-/// The pause before a client tries again, and between two turns of a roaming one, which keeps the log of a long run small.
+/// Retry delay. Also throttles roaming writers, which keeps the log of a long run small.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// How long nodes may take to accept writes again after a fault.
 const RECOVERY_DEADLINE: Duration = Duration::from_secs(30);
 
-/// What a client does when its connection ends.
+/// How a writer reconnects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Style {
-    /// It connects to the same node again.
+    /// Reconnects to the same node.
     Pinned,
-    /// It moves to another node. Nodes only leave on purpose, so a command without a reply must have had no effect.
+    /// Moves to another node. Nodes leave gracefully, so an unanswered command must have no effect.
     Planned,
-    /// It moves to another node, and now and then reads its numbers at a third.
+    /// Moves to another node, and periodically verifies its values on a different one.
     Roaming,
 }
 
-/// What one writer knows.
+/// The writes of one writer and their outcomes.
 #[derive(Debug, Clone, Default)]
 pub struct Record {
-    /// The number in the names of its keys.
+    /// The writer's number, used in its key names.
     pub id: usize,
-    /// The node that it wrote to last.
+    /// The node that the writer last connected to.
     pub slot: usize,
     /// The keys whose writes were acknowledged, and when.
     pub acknowledged: Vec<(u64, Instant)>,
-    /// When any write was acknowledged.
+    /// The acknowledgement times of all writes.
     pub times: Vec<Instant>,
     /// The first error reply, or the first command that was not answered in time.
     pub error: Option<String>,
-    /// How often a connection ended or could not be made.
+    /// Number of closed or failed connections.
     pub disconnects: usize,
-    /// The keys that may be there or not.
+    /// Keys whose write has an unknown outcome.
     unknown: Vec<u64>,
-    /// The keys that must not be there.
+    /// Keys whose write had no effect, and which must not exist.
     refused: Vec<u64>,
     acked_incrs: u64,
-    /// How many increments may have happened or not.
     unknown_incrs: u64,
     register: u64,
     /// Writes to the register that may still take effect, even after a later one.
@@ -68,7 +67,7 @@ pub struct Record {
     contradiction: Option<String>,
 }
 
-/// Writers under way.
+/// Handle to a set of running writers.
 #[derive(Debug, Default)]
 pub struct Writers {
     stop: Arc<AtomicBool>,
@@ -78,7 +77,7 @@ pub struct Writers {
 }
 
 impl Writers {
-    /// Starts `each` staying writers at each endpoint, numbered from `first_id`.
+    /// Starts `per_node` pinned writers at each endpoint, numbered from `first_id`.
     #[must_use]
     pub fn at(endpoints: &[Endpoint], per_node: usize, first_id: usize) -> Self {
         let mut writers = Self::default();
@@ -116,7 +115,7 @@ impl Writers {
     /// Waits until each writer has had a write acknowledged.
     ///
     /// # Errors
-    /// When one has not within 30 seconds.
+    /// When a writer has had none within 30 seconds.
     pub async fn wait_until_served(&self) -> Outcome {
         wait_for("a first write of each client", RECOVERY_DEADLINE, || async {
             let served = self.served.load(Ordering::Relaxed);
@@ -125,7 +124,7 @@ impl Writers {
         .await
     }
 
-    /// Ends the load and returns what the writers know.
+    /// Stops the writers and returns their records.
     pub async fn finish(self) -> Vec<Record> {
         self.stop.store(true, Ordering::Relaxed);
         self.tasks.join_all().await
@@ -139,7 +138,6 @@ struct Writer {
     rng: Rng,
 }
 
-/// What became of one write.
 enum WriteResult {
     Acked(Reply),
     Refused,
@@ -175,7 +173,7 @@ impl Writer {
         self.record
     }
 
-    /// Connects to another node than the last, if there is one.
+    /// Connects to a different node than last time, if possible.
     async fn connect(&mut self) -> Option<(usize, Client)> {
         let endpoint = pick_other(&self.endpoints.borrow(), Some(self.record.slot), &mut self.rng)?;
         Some((endpoint.slot, endpoint.open().await.ok()?))
@@ -240,7 +238,7 @@ impl Writer {
         }
     }
 
-    /// Reads counter and register at another node. A read that fails shows nothing.
+    /// Verifies the counter and register on another node. A failed read is ignored.
     async fn read_elsewhere(&mut self) {
         let Some((slot, mut client)) = self.connect().await else { return };
         if let Ok(numbers) = self.record.read_numbers(&mut client).await {
@@ -282,18 +280,18 @@ impl Record {
         Ok([counter, read_number(client, &[b"GET", format!("r{}", self.id).as_bytes()]).await?])
     }
 
-    /// Reads this writer's counter and register. `missing` increments may be lost.
+    /// Verifies this writer's counter and register, allowing `missing` lost increments.
     ///
     /// # Errors
-    /// When one is out of bounds.
+    /// When either has an impossible value.
     pub async fn verify_numbers(&self, client: &mut Client, missing: usize) -> Outcome {
         self.check_numbers(self.read_numbers(client).await?, missing as u64)
     }
 
-    /// Reads this writer's keys, and returns the acknowledged ones that are not there.
+    /// Reads this writer's keys, and returns the acknowledged keys that are missing.
     ///
     /// # Errors
-    /// When a value is wrong, or a write that had no effect is there.
+    /// When a value is wrong, or a refused write took effect.
     pub async fn lost(&self, client: &mut Client) -> Outcome<Vec<(u64, Instant)>> {
         let known = self.acknowledged.iter().map(|(number, time)| (*number, Some(*time)));
         let others = self.unknown.iter().chain(&self.refused).map(|number| (*number, None));
@@ -317,7 +315,7 @@ impl Record {
     }
 }
 
-/// Says how many writes were acknowledged, and how many may have happened or not.
+/// Summarizes the numbers of acknowledged and unknown writes.
 #[must_use]
 pub fn summary(records: &[Record]) -> String {
     let acknowledged: usize = records.iter().map(|record| record.times.len()).sum();
@@ -326,7 +324,7 @@ pub fn summary(records: &[Record]) -> String {
     format!("{acknowledged} writes acknowledged, {unknown} unknown")
 }
 
-/// Returns the longest time between two acknowledged writes at a node, from the last one before `from` on.
+/// Returns the longest gap between acknowledgements at `slot`, from the last one before `from`.
 #[must_use]
 pub fn gap(records: &[Record], slot: usize, from: Instant) -> Option<Duration> {
     let here = records.iter().filter(|record| record.slot == slot);
@@ -336,7 +334,8 @@ pub fn gap(records: &[Record], slot: usize, from: Instant) -> Option<Duration> {
     times[first..].windows(2).map(|pair| pair[1] - pair[0]).max()
 }
 
-/// Reads everything back at each endpoint. Writes that were acknowledged within `spared` may be lost; returns how many are.
+/// Verifies all writes at each endpoint. Writes acknowledged during `exempt` may be lost; their
+/// number is returned.
 ///
 /// # Errors
 /// When any other write is lost, a value is wrong, or replies contradict each other.
@@ -346,7 +345,7 @@ pub async fn check(
     exempt: Option<Range<Instant>>,
 ) -> Outcome<usize> {
     let is_exempt = |time: &Instant| exempt.as_ref().is_some_and(|exempt| exempt.contains(time));
-    // A counter that may lose increments may also go back.
+    // If increments may be lost, the counter may also decrease.
     if exempt.is_none() {
         let first = records.iter().find_map(|record| record.contradiction.as_ref());
         first.map_or(Ok(()), |text| Err(Failure::new(text)))?;
@@ -378,7 +377,7 @@ pub async fn check(
     Ok(max_lost)
 }
 
-/// Returns the highest reply of the shared counter. Fails if a reply was given twice, as two leaders would do.
+/// Returns the shared counter's highest reply. Fails on a duplicate, a sign of two leaders.
 fn highest_shared(records: &[Record]) -> Outcome<u64> {
     let mut seen = BTreeSet::new();
     for count in records.iter().flat_map(|record| &record.shared) {
@@ -390,7 +389,7 @@ fn highest_shared(records: &[Record]) -> Outcome<u64> {
 /// Waits until each endpoint has accepted a new write.
 ///
 /// # Errors
-/// When one has not within 30 seconds.
+/// When an endpoint accepts none within 30 seconds.
 pub async fn recover(endpoints: &[Endpoint]) -> Outcome {
     for endpoint in endpoints {
         wait_for(&format!("a write at n{}", endpoint.slot), RECOVERY_DEADLINE, || async {

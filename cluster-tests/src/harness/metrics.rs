@@ -1,7 +1,6 @@
-//! What nodes count about the peer streams between them, as `/metrics` tells it.
+//! Reads counters from the nodes' `/metrics`.
 //!
-//! Owns: reading the counters and the difference of two readings. Does not own: what they must be. Invariant: a counter that a
-//! node does not tell is unknown, and never zero.
+//! A counter that no node reports is `None`, not zero.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +8,19 @@ use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::http_get;
 
-/// All samples of one or more nodes, summed up by the names of their metrics.
+/// The samples of one or more nodes, summed by metric name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counters {
     sums: BTreeMap<String, u64>,
-    /// The lines as they came.
+    /// The individual samples, with their labels.
     samples: Vec<(String, u64)>,
 }
 
 impl Counters {
-    /// Asks all `endpoints`.
+    /// Scrapes all `endpoints`.
     ///
     /// # Errors
-    /// When one does not answer.
+    /// When an endpoint does not answer.
     pub async fn read(endpoints: &[Endpoint]) -> Outcome<Self> {
         let mut counters = Self::default();
         for endpoint in endpoints {
@@ -37,7 +36,7 @@ impl Counters {
     /// Adds the samples of one node.
     fn add_samples(&mut self, text: &str) {
         for line in text.lines().filter(|line| !line.starts_with('#')) {
-            // Labels may hold blanks, the value holds none.
+            // Split at the last space, because labels may contain spaces.
             let Some((name, value)) = line.rsplit_once(' ') else { continue };
             let Ok(value) = value.parse::<u64>() else { continue };
             self.samples.push((name.to_owned(), value));
@@ -46,13 +45,13 @@ impl Counters {
         }
     }
 
-    /// Gives a sum, if any node reported it.
+    /// Returns the sum of a metric, if any node reported it.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<u64> {
         self.sums.get(name).copied()
     }
 
-    /// Gives the samples of one metric by the values of a label.
+    /// Returns the samples of a metric, keyed by the value of `label`.
     #[must_use]
     pub fn by_label(&self, name: &str, label: &str) -> BTreeMap<String, u64> {
         let value = |sample: &str| {
@@ -63,7 +62,7 @@ impl Counters {
         self.samples.iter().filter_map(|(sample, count)| Some((value(sample)?, *count))).collect()
     }
 
-    /// Gives how much a sum has grown since `earlier`.
+    /// Returns the increase of a metric since `earlier`.
     #[must_use]
     pub fn since(&self, earlier: &Self, name: &str) -> Option<u64> {
         Some(self.get(name)?.saturating_sub(earlier.get(name).unwrap_or_default()))

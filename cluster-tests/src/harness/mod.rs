@@ -1,6 +1,6 @@
-//! What all tools share: processes, networks, disks, clients and printed figures.
+//! Shared test infrastructure: processes, networks, disks, clients and result output.
 //!
-//! Owns no check of the product. Invariant: nothing here waits without a deadline.
+//! Every wait in this module has a deadline.
 
 pub mod client;
 pub mod disks;

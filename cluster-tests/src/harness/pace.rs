@@ -1,16 +1,15 @@
-//! A steady pace of commands.
+//! Paces commands at a fixed rate.
 //!
-//! Owns: how many are due at each tick. Does not own: sending them. Invariant: on average the rate is kept; what a late tick has
-//! held up is due at the next one.
+//! A late tick catches up, so the average rate is kept.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
-/// Between two batches of commands.
+/// Interval between batches of commands.
 const TICK: Duration = Duration::from_millis(10);
 
-/// How many commands are due at each tick.
+/// A timer that reports how many commands are due.
 #[derive(Debug)]
 pub struct Pace {
     ticks: Interval,
@@ -20,7 +19,7 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// Begins now, with `rate` commands a second.
+    /// Starts pacing at `rate` commands per second.
     #[must_use]
     pub fn new(rate: f64) -> Self {
         let mut ticks = interval(TICK);
@@ -28,10 +27,10 @@ impl Pace {
         Self { ticks, start: Instant::now(), rate, issued: 0 }
     }
 
-    /// Waits for the next tick, and gives how many commands are due.
+    /// Waits for the next tick and returns the number of commands due.
     ///
     /// # Cancel safety
-    /// Safe: what was not given is due at the next tick.
+    /// Cancel safe: the commands remain due at the next tick.
     pub async fn due(&mut self) -> usize {
         self.ticks.tick().await;
         #[expect(

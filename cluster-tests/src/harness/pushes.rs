@@ -1,7 +1,6 @@
-//! What a client that listens hears: messages, confirmations, and the news that messages were lost.
+//! Parses a subscriber's RESP3 pushes: messages, confirmations and loss notices.
 //!
-//! Owns: telling the pushes of RESP3 apart. Does not own: the connection, or what should have come. Invariant: whatever is no
-//! such push is handed back as the reply that it is, and never dropped.
+//! Anything else is returned as a plain reply, never dropped.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,19 +10,19 @@ use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::reply::Reply;
 
-/// One thing that arrived on a connection that listens.
+/// An event on a subscriber's connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PubSubEvent {
     /// A message on a channel.
     Message {
         /// The channel.
         channel: Vec<u8>,
-        /// What was published.
+        /// The message body.
         payload: Vec<u8>,
     },
-    /// `subscribe` or `unsubscribe` has been done.
+    /// The confirmation of a subscription change.
     Confirmed {
-        /// Which of the two.
+        /// `subscribe` or `unsubscribe`.
         kind: String,
         /// The channel.
         channel: Vec<u8>,
@@ -34,7 +33,7 @@ pub enum PubSubEvent {
     Reply(Reply),
     /// The server closed the connection.
     Closed,
-    /// Nothing within the time given.
+    /// The timeout expired.
     Nothing,
 }
 
@@ -43,7 +42,7 @@ pub enum PubSubEvent {
 pub struct Loss {
     /// Where messages were lost: `slow` or `link`.
     pub cause: String,
-    /// How many, if the count is known.
+    /// The number of lost messages, if known.
     pub count: Option<u64>,
     /// The id of the node that published them.
     pub publisher: Option<String>,
@@ -59,7 +58,7 @@ impl fmt::Display for Loss {
 }
 
 impl PubSubEvent {
-    /// Tells what `reply` is.
+    /// Classifies a reply.
     #[must_use]
     pub fn from_reply(reply: Reply) -> Self {
         let Reply::Push(items) = &reply else { return Self::Reply(reply) };
@@ -80,13 +79,13 @@ impl PubSubEvent {
     }
 }
 
-/// Waits up to `patience` for what comes next on `client`.
+/// Waits up to `timeout` for the next event on `client`.
 ///
 /// # Errors
-/// When what arrives is not RESP.
+/// When the received bytes are not RESP.
 ///
 /// # Cancel safety
-/// Safe: what has arrived stays in the client until it is returned.
+/// Cancel safe: received bytes stay buffered in the client.
 pub async fn next_event(client: &mut Client, timeout: Duration) -> Outcome<PubSubEvent> {
     Ok(match client.next(timeout).await? {
         Arrival::Reply(reply) => PubSubEvent::from_reply(reply),
@@ -95,10 +94,10 @@ pub async fn next_event(client: &mut Client, timeout: Duration) -> Outcome<PubSu
     })
 }
 
-/// Connects through `endpoint` and chooses RESP3, in which losses are told.
+/// Connects to `endpoint` and selects RESP3, which carries loss notices.
 ///
 /// # Errors
-/// When the node does not let it in, or does not speak RESP3.
+/// When the node refuses the connection or RESP3.
 pub async fn open(endpoint: &Endpoint) -> Outcome<Client> {
     let mut client = endpoint.open().await?;
     let reply = client.ask("HELLO 3").await?;
@@ -108,7 +107,7 @@ pub async fn open(endpoint: &Endpoint) -> Outcome<Client> {
     Ok(client)
 }
 
-/// Subscribes to `channel` and waits for the confirmation; what else is heard meanwhile goes to `other`.
+/// Subscribes to `channel` and awaits the confirmation. Earlier events go to `on_event`.
 ///
 /// # Errors
 /// When the connection ends or the confirmation does not come in time.

@@ -1,9 +1,7 @@
-//! Reads what a Redis server sends, in RESP2 and RESP3.
+//! Decodes and displays RESP2 and RESP3 replies.
 //!
-//! Owns: reply bytes → [`Reply`], and how a reply is written for people. Does not own: sockets.
-//! It shares no line with the server's own encoder on purpose: a second reading of the protocol notices
-//! what an encoder and a decoder from one hand would agree on wrongly.
-//! Invariant: two replies are equal exactly if their bytes on the wire mean the same type and content.
+//! This decoder deliberately shares no code with the server, so that a mistake in one cannot cancel
+//! out in the other. Two replies are equal exactly if their type and content are.
 
 use std::fmt;
 
@@ -85,7 +83,8 @@ impl Reply {
     }
 }
 
-/// Decodes the first reply in `bytes` and returns it with its length, or nothing if it is incomplete.
+/// Decodes the first reply in `bytes` and returns it with its length, or nothing if it is
+/// incomplete.
 ///
 /// # Errors
 /// When the bytes cannot be the beginning of a reply.
@@ -177,7 +176,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// Writes `bytes` as a quoted string, as scripts write bulks; long ones are cut for the reader.
+/// Quotes `bytes` in script syntax, truncated to 400 bytes.
 #[must_use]
 pub fn quoted(bytes: &[u8]) -> String {
     let mut text = String::from("\"");

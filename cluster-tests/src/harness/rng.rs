@@ -1,12 +1,11 @@
-//! Chance that can be repeated.
+//! Reproducible random numbers.
 //!
-//! Owns: a small generator (SplitMix64) that gives the same sequence for the same seed. Does not own: what is decided by
-//! it. Invariant: the seed in use can always be told, so that a run can be repeated as far as real processes allow.
+//! The generator remembers its seed, so that a run can be repeated as far as real processes allow.
 
 use std::hash::{BuildHasher, Hasher};
 use std::time::Duration;
 
-/// A generator.
+/// A SplitMix64 generator.
 #[derive(Debug, Clone)]
 pub struct Rng {
     rng_seed: u64,
@@ -14,7 +13,7 @@ pub struct Rng {
 }
 
 impl Rng {
-    /// Begins with `rng_seed`, or with one that differs from run to run.
+    /// Creates a generator from `rng_seed`, or from a random seed.
     #[must_use]
     pub fn new(rng_seed: Option<u64>) -> Self {
         let random_seed = || std::hash::RandomState::new().build_hasher().finish() % 1_000_000;
@@ -22,7 +21,7 @@ impl Rng {
         Self { rng_seed, state: rng_seed }
     }
 
-    /// Returns what it began with.
+    /// Returns the initial seed.
     #[must_use]
     pub const fn rng_seed(&self) -> u64 {
         self.rng_seed
@@ -46,13 +45,13 @@ impl Rng {
         bytes
     }
 
-    /// Draws a number below `bound`, or 0 when there is none.
+    /// Draws a number below `bound`. Returns 0 if `bound` is 0.
     pub fn below(&mut self, bound: usize) -> usize {
         let bound = u64::try_from(bound).unwrap_or(u64::MAX).max(1);
         usize::try_from(self.next() % bound).unwrap_or(0)
     }
 
-    /// Draws a time from `from` to `to`.
+    /// Draws a duration in `from..=to`, in steps of a millisecond.
     pub fn between(&mut self, from: Duration, to: Duration) -> Duration {
         let span = to.saturating_sub(from).as_millis();
         from + Duration::from_millis(self.below(usize::try_from(span).unwrap_or(0) + 1) as u64)
@@ -63,7 +62,7 @@ impl Rng {
         items.get(self.below(items.len())).copied()
     }
 
-    /// Begins another generator, whose sequence has nothing to do with this one's.
+    /// Derives an independent generator.
     #[must_use]
     pub const fn fork(&mut self) -> Self {
         let rng_seed = self.next();

@@ -1,7 +1,6 @@
-//! Looks at processes once in a while and takes down what they hold: memory, processor time, log, disk.
+//! Periodically records the memory, CPU time, log size and disk usage of processes.
 //!
-//! Owns: reading `/proc`, folders and the status page. Does not own: which processes there are, the history. Invariant: a sample
-//! is of the process that it names; where the ids in `/proc` are those of another namespace there are none.
+//! Sampling is refused if `/proc` belongs to another PID namespace.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -15,31 +14,30 @@ use crate::check::history::{Line, Nanos, Recorder};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::{processor_time, resident, status};
 
-/// How long a node may take to tell the size of its log.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A process to look at.
+/// A process to sample.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SampleTarget {
-    /// The number of its node.
+    /// The node's number.
     pub node: u8,
-    /// Its id.
+    /// The process ID.
     pub pid: u32,
-    /// Where it tells its status, if it does.
+    /// The address that serves `/status`, if any.
     pub http: Option<SocketAddr>,
-    /// Its folder on disk, if it has one.
+    /// The data directory, if any.
     pub data: Option<PathBuf>,
 }
 
-/// Samples under way, until this is dropped.
+/// A background sampling task, aborted on drop.
 #[derive(Debug)]
 pub struct Sampler(JoinHandle<()>);
 
 impl Sampler {
-    /// Looks at all `subjects`, as they are then, every so often; times count from `begun`.
+    /// Samples the current `targets` once per `period`. Timestamps count from `start`.
     ///
     /// # Errors
-    /// When `/proc` is not that of this process, so that the sampler can inspect no process.
+    /// When `/proc` belongs to another PID namespace.
     pub fn start(
         recorder: &Recorder,
         start: Instant,
@@ -59,7 +57,7 @@ impl Sampler {
                 let current = targets.borrow().clone();
                 for target in current {
                     let at = Nanos::try_from(start.elapsed().as_nanos()).unwrap_or(Nanos::MAX);
-                    // One that has just ended has nothing to tell.
+                    // The process may have just exited.
                     if let Ok(line) = sample(&target, at).await {
                         recorder.record(line);
                     }
@@ -75,7 +73,7 @@ impl Drop for Sampler {
     }
 }
 
-/// Looks at one process once.
+/// Takes one sample of a process.
 ///
 /// # Errors
 /// When there is no such process.
@@ -97,7 +95,7 @@ pub async fn sample(target: &SampleTarget, at: Nanos) -> Outcome<Line> {
     })
 }
 
-/// Adds up the sizes of all files of a folder; what goes away meanwhile does not count.
+/// Returns the total size of the files under `folder`, ignoring concurrently deleted ones.
 #[must_use]
 pub fn size(folder: &Path) -> u64 {
     let Ok(entries) = std::fs::read_dir(folder) else { return 0 };

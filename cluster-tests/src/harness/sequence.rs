@@ -1,32 +1,31 @@
-//! Whether one publisher's numbers come whole and in order to one subscriber, or else with the exact number that is missing.
+//! Checks that one publisher's sequence numbers reach a subscriber in order.
 //!
-//! Owns: the judgement, number by number. Does not own: connections. Invariant: a gap passes only if exactly so many were told to be
-//! missing, and a number of missing ones only if there is such a gap.
+//! Each gap must match the reported loss count exactly, and each reported loss must have a gap.
 
-/// What one subscriber has heard of one publisher, who counts from 1.
+/// Tracks the numbers that one subscriber receives from a publisher that counts from 1.
 #[derive(Debug, Clone, Default)]
 pub struct SequenceCheck {
     /// The last number that may have been published before the subscription was confirmed.
     since: u64,
     last: Option<u64>,
-    /// Told since the last number came.
+    /// Losses reported since the last received number.
     pending: u64,
-    /// How many came.
+    /// Number of messages received.
     pub received: u64,
-    /// How many were told to be missing.
+    /// Number of messages reported as lost.
     pub reported_lost: u64,
-    /// What should not be.
+    /// The violations found.
     pub violations: Vec<String>,
 }
 
 impl SequenceCheck {
-    /// Begins with a subscription that was confirmed when `published` was the last number that was sent.
+    /// Starts a check. `published` is the last number sent before the subscription was confirmed.
     #[must_use]
     pub fn new(published: u64) -> Self {
         Self { since: published, ..Self::default() }
     }
 
-    /// A number came.
+    /// Records a received number.
     pub fn received(&mut self, number: u64) {
         self.received += 1;
         if self.last.is_some_and(|last| number <= last) {
@@ -37,13 +36,13 @@ impl SequenceCheck {
         self.last = Some(number);
     }
 
-    /// So many were told to be missing.
+    /// Records a loss notice for `count` messages.
     pub const fn lost(&mut self, count: u64) {
         self.pending += count;
         self.reported_lost += count;
     }
 
-    /// Nothing comes any more, and `published` was the last number.
+    /// Checks for a gap at the end. `published` is the last number sent.
     pub fn end(&mut self, published: u64) {
         if self.last.is_none_or(|last| last < published) {
             self.check_gap(published + 1);
@@ -51,13 +50,13 @@ impl SequenceCheck {
         }
     }
 
-    /// Gives the last number that came.
+    /// Returns the last number received.
     #[must_use]
     pub const fn last(&self) -> Option<u64> {
         self.last
     }
 
-    /// Gives how many numbers lie from the first that was due, or came, to the last.
+    /// Returns the number of messages received or reported as lost.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.received + self.reported_lost

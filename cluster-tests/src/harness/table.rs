@@ -1,10 +1,11 @@
-//! The table that every benchmark prints: a row for each figure and a column for each side, in Markdown.
+//! The Markdown result table of benchmarks: a row per metric and a column per system.
 //!
-//! `bench/figures.py` prints the same form. Invariant: a cell is the median of its values, with its ratio to the first column.
+//! A cell shows the median of its values and its ratio to the first column. `bench/figures.py`
+//! prints the same format.
 
 use super::figures::note;
 
-/// The values of each cell, in the order in which rows and sides first came.
+/// Measurements by row and column, both in insertion order.
 #[derive(Debug, Default)]
 pub struct Table {
     rows: Vec<String>,
@@ -20,12 +21,13 @@ fn intern(names: &mut Vec<String>, name: &str) -> usize {
 }
 
 impl Table {
-    /// Adds one measurement. The name of the row says its unit.
+    /// Adds one measurement. The row's name should include the unit.
     pub fn add(&mut self, row: &str, column: &str, value: f64) {
         self.values.push((intern(&mut self.rows, row), intern(&mut self.columns, column), value));
     }
 
-    /// Adds the median, the 99th percentile and the longest of `times` as three rows, unless there are none.
+    /// Adds the median, the 99th percentile and the longest of `times` as three rows, unless there
+    /// are none.
     pub fn add_times(&mut self, row: &str, column: &str, mut times: Vec<std::time::Duration>) {
         times.sort_unstable();
         for (name, share) in [("median", 0.5), ("p99", 0.99), ("longest", 1.0)] {
@@ -64,7 +66,7 @@ impl Table {
         text
     }
 
-    /// Prints it.
+    /// Prints the table.
     pub fn print(&self) {
         note(self.render());
     }

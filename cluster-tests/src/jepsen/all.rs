@@ -1,7 +1,6 @@
 //! All families with three and with five nodes, each in a process of its own.
 //!
-//! Owns: which runs there are, how many at a time, the table at the end. Does not own: a run. Invariant: the exit code is 0 only if every run
-//! has passed; those that this machine cannot do count as passed only with `--allow-missing`.
+//! The exit code is 0 only if every run passed. Skipped runs pass only with `--allow-missing`.
 
 use std::process::{ExitCode, Stdio};
 use std::sync::Arc;
@@ -20,17 +19,17 @@ struct RunResult {
     family: Family,
     nodes: usize,
     code: Option<i32>,
-    /// The result line, or the last one before it ended.
+    /// The run's result line, or else its last line of output.
     summary: String,
 }
 
-/// Runs them.
+/// Runs every family at both cluster sizes, and prints a summary table.
 ///
 /// # Errors
 /// When this program cannot be started again.
 #[expect(clippy::print_stdout, reason = "a tool for a terminal")]
 pub(super) async fn run(line: &Line) -> Outcome<ExitCode> {
-    // Built once, before many want it at a time.
+    // Build the binary once, before the parallel runs need it.
     crate::harness::process::binary()?;
     let permits = Arc::new(Semaphore::new(line.parallel.max(1)));
     let mut runs = JoinSet::new();

@@ -1,7 +1,8 @@
-//! Replays the logs that the nodes have left on their disks, and proves that each batch changed the counters at most once.
+//! Replays the logs that the nodes have left on their disks, and proves that each batch changed the
+//! counters at most once.
 //!
-//! Invariant: a change is read from the state before and after an entry, and compared with what the entry asks for, so that
-//! neither vouches for itself.
+//! Each change is measured from the state before and after an entry, and compared with the entry's
+//! commands, so the two sources check each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,10 +25,11 @@ use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::figures;
 use crate::harness::process::Group;
 
-/// Counters by their keys; one that is not there is 0.
+/// Counter values by key. A missing key counts as 0.
 type Counts = BTreeMap<String, i64>;
 
-/// Reads the counters among `keys` at each node, kills the nodes, and audits each log. It must end with what was read.
+/// Reads the counters on each node, kills the nodes, and checks that each log replays to those
+/// values.
 pub(super) async fn logs(group: &mut Group, keys: &BTreeSet<String>) -> Outcome {
     if !group.is_durable() {
         figures::skipped("the audit of the logs, because the nodes kept nothing on disk");
@@ -70,7 +72,6 @@ fn is_counter(key: &str) -> bool {
     Workload::from_key(key) == Some(Workload::Counter)
 }
 
-/// The command that reads a counter.
 fn read_command(key: &str) -> Words {
     request(key, &Call::Count).unwrap_or_default()
 }
@@ -86,7 +87,7 @@ fn counts<'a>(keyspace: &Keyspace, keys: impl Iterator<Item = &'a String>) -> Ou
     keys.map(|key| Ok((key.clone(), count(key).ok_or_else(|| not_a_number(key))?))).collect()
 }
 
-/// What a request does to a counter: it adds an amount, or deletes it.
+/// Returns the counter that a request changes, with its increment or `None` for a delete.
 #[expect(clippy::wildcard_enum_match_arm, reason = "no other command changes a counter")]
 fn change(request: &Request) -> Option<(String, Option<i64>)> {
     let Request::One(operation) = request else { return None };

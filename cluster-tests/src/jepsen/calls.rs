@@ -1,14 +1,13 @@
-//! Operations of a history as requests, and replies as answers.
+//! Translates history calls to Redis commands, and replies to answers.
 //!
-//! Owns the words of each call and what its reply means. Does not own: which call comes when, and errors. Invariant: a reply of another
-//! shape than the call's is no answer; it is told as such and fails the run.
+//! A reply of the wrong shape yields no answer, which fails the run.
 #![expect(clippy::wildcard_enum_match_arm, reason = "few of many kinds are meant, here and later")]
 
 use super::connection::{Words, words};
 use crate::check::history::{Answer, Call};
 use crate::harness::reply::Reply;
 
-/// The words of a call that is one request; nothing for a CAS, which is several on the Redis port, and for what subscribers do.
+/// Returns the command for `call`, or `None` for CAS and publish, which need special handling.
 pub(super) fn request(key: &str, call: &Call) -> Option<Words> {
     let number = |value: &u64| value.to_string();
     Some(match call {
@@ -40,12 +39,12 @@ pub(super) fn request(key: &str, call: &Call) -> Option<Words> {
     })
 }
 
-/// Every second counter is a field of a hash.
+/// Returns `true` for odd-numbered counters, which are stored as hash fields.
 fn is_field(key: &str) -> bool {
     key.ends_with(['1', '3', '5', '7', '9'])
 }
 
-/// What a reply means.
+/// Parses the reply to `call`, or returns `None` if it has the wrong shape.
 pub(super) fn answer(call: &Call, reply: &Reply) -> Option<Answer> {
     match call {
         Call::Read | Call::FieldGet(_) => value(reply).map(Answer::Value),

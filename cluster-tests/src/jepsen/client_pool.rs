@@ -1,7 +1,7 @@
 //! The clients of one workload, and the keys that they share.
 //!
-//! Owns: which keys are in use and when one has seen enough, the pace, and where a client goes on after an error. Does not own: the
-//! verdict. Invariant: at most ten clients use a key; a client whose operation is unknown gets a new number and a new connection.
+//! At most ten clients use a key. After an operation with an unknown outcome, a client takes a new
+//! number and a new connection.
 #![expect(clippy::wildcard_enum_match_arm, reason = "few of many kinds are meant, here and later")]
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,19 +21,19 @@ use crate::harness::endpoint::{Endpoint, pick_other};
 use crate::harness::reply::Reply;
 use crate::harness::rng::Rng;
 
-/// How many keys of a workload are in use at a time.
+/// Number of keys that a workload uses at a time.
 const ACTIVE_KEYS: usize = 4;
-/// How long a client waits for a reply: it differs, so that some give up during a fault and some get their reply after it.
+/// Range of reply timeouts, so that some clients give up during a fault and others outlast it.
 const REPLY_TIMEOUT: (Duration, Duration) =
     (Duration::from_millis(1000), Duration::from_millis(4000));
-/// After so long no operation is under way: the longest has three parts, each with the longest patience.
+/// Upper bound for one operation: the longest has three round trips, each with its own timeout.
 pub(super) const OPERATION_TIME_MAX: Duration = Duration::from_secs(15);
-/// How long a client stays away from its own node after an error there.
+/// How long a client avoids its home node after an error.
 const AWAY_TIME: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(3000));
-/// How far a client may be behind its pace and still catch up.
+/// How far a client may fall behind its schedule and still catch up.
 const LAG_MAX: Duration = Duration::from_secs(3);
 
-/// A key that has seen enough.
+/// A key that has reached its limit of operations or of unknown outcomes.
 #[derive(Debug)]
 pub(super) struct RetiredKey {
     pub(super) workload: Workload,
@@ -49,21 +49,21 @@ struct ActiveKey {
     last_value: Option<u64>,
 }
 
-/// What the clients of a workload share.
+/// State shared by the clients of one workload.
 #[derive(Debug)]
 pub(super) struct ClientPool {
     workload: Workload,
     book: Arc<Journal>,
     key_set: Mutex<KeySet>,
     retired: mpsc::Sender<RetiredKey>,
-    /// The keys in use and those that were until lately, for subscribers.
+    /// The active and recently retired keys, published for subscribers.
     published: watch::Sender<Vec<String>>,
 }
 
 #[derive(Debug, Default)]
 struct KeySet {
     active: Vec<ActiveKey>,
-    /// Those that were in use until lately.
+    /// Retired keys that subscribers still listen to.
     draining: Vec<String>,
 }
 
@@ -81,7 +81,7 @@ impl ClientPool {
         Arc::new(Self { workload, book, key_set, retired, published })
     }
 
-    /// Gives the keys in use, as they change.
+    /// Returns a receiver for the list of keys in use.
     pub(super) fn keys(&self) -> watch::Receiver<Vec<String>> {
         self.published.subscribe()
     }
@@ -91,19 +91,19 @@ impl ClientPool {
         self.published.send_replace(active.chain(key_set.draining.iter().cloned()).collect());
     }
 
-    /// Shows a retired key no longer.
+    /// Removes a retired key from the published list.
     pub(super) fn unpublish(&self, key: &str) {
         let mut key_set = self.key_set.lock().unwrap_or_else(PoisonError::into_inner);
         key_set.draining.retain(|other| other != key);
         self.publish_keys(&key_set);
     }
 
-    /// Shows no keys any more.
+    /// Clears the published list of keys.
     pub(super) fn close(&self) {
         self.published.send_replace(Vec::new());
     }
 
-    /// Starts a client that is at home at the node in `home`.
+    /// Spawns a client that prefers the node in slot `home`.
     pub(super) fn spawn_client(
         self: &Arc<Self>,
         home: usize,
@@ -127,7 +127,8 @@ impl ClientPool {
         tokio::spawn(client.run(interval, stop))
     }
 
-    /// Draws the next call.
+    /// Returns a random call with its key and the key's index. Retires the key first if it is used
+    /// up.
     fn next_call(self: &Arc<Self>, rng: &mut Rng) -> (usize, String, Call) {
         let mut key_set = self.key_set.lock().unwrap_or_else(PoisonError::into_inner);
         let index = rng.below(key_set.active.len());
@@ -145,7 +146,7 @@ impl ClientPool {
         if let Some(key) = old {
             key_set.draining.push(key.clone());
             self.publish_keys(&key_set);
-            // No task receives it once the run ends; then the key counts as live.
+            // The receiver is gone once the run ends; the key then counts as live.
             let (workload, pool) = (self.workload, Arc::clone(self));
             drop(self.retired.try_send(RetiredKey { workload, key, pool }));
         }
@@ -154,7 +155,7 @@ impl ClientPool {
         (index, key, call)
     }
 
-    /// Learns from an outcome.
+    /// Updates the key's last seen value and its count of unknown outcomes.
     fn record_outcome(&self, index: usize, key: &str, call: &Call, outcome: &Known) {
         let mut key_set = self.key_set.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(entry) = key_set.active.get_mut(index).filter(|entry| entry.key == key) else {
@@ -186,15 +187,14 @@ impl ActiveKey {
     }
 }
 
-/// One client.
 struct PoolClient {
     pool: Arc<ClientPool>,
     number: u32,
     timeout: Duration,
     home: usize,
-    /// Until when it goes elsewhere.
+    /// The client avoids its home node until this time.
     away_until: Instant,
-    /// The node at which it had an error.
+    /// Slot of the node on which the last error occurred.
     avoid: Option<usize>,
     endpoints: watch::Receiver<Vec<Endpoint>>,
     rng: Rng,
@@ -217,7 +217,6 @@ impl PoolClient {
         }
     }
 
-    /// Goes back to its own node when it has been away long enough.
     fn return_home_if_due(&mut self) {
         let is_away = self.conn.as_ref().is_some_and(|conn| conn.slot != self.home);
         if is_away && Instant::now() > self.away_until {
@@ -238,7 +237,7 @@ impl PoolClient {
         };
         match opened {
             Ok(mut conn) => {
-                // What is published through one connection stays in order; no more is promised.
+                // Publish order is only guaranteed per connection, so each counts as a new client.
                 self.number = self.pool.book.next_client();
                 if self.pool.workload == Workload::Bound {
                     let bind = words(&["QUORATE.BIND", "ON", "NODE"]);
@@ -286,14 +285,14 @@ impl PoolClient {
     }
 }
 
-/// Says what is known of an operation, and whether its connection can be used further.
+/// Returns the outcome of an operation, and whether its connection is still usable.
 pub(super) fn classify_response(
     book: &Journal,
     key: &str,
     call: &Call,
     response: Response,
 ) -> (Known, bool) {
-    // A read has no effect, whatever became of it.
+    // A read has no effect, so an unknown outcome can count as failed.
     let unknown = |text| if call.is_read() { Known::Failed(text) } else { Known::Unknown(text) };
     match response {
         Response::Reply(reply) => match calls::answer(call, &reply) {
@@ -313,7 +312,6 @@ pub(super) fn classify_response(
     }
 }
 
-/// Does one operation.
 pub(super) async fn perform(
     conn: &mut NodeConn,
     client: u32,
@@ -337,7 +335,7 @@ pub(super) async fn perform(
     }
 }
 
-/// Sets `key` to `to` if it holds `from`: by WATCH, GET, and MULTI, SET, EXEC in one piece.
+/// Sets `key` to `to` if it holds `from`: WATCH, GET, then pipelined MULTI, SET and EXEC.
 async fn compare_and_set(
     conn: &mut NodeConn,
     key: &str,
@@ -348,7 +346,7 @@ async fn compare_and_set(
     if conn.is_embedded {
         return conn.call(words(&["CAS", key, from, to]), timeout).await;
     }
-    // Until EXEC is sent there is surely no effect, whatever is lost.
+    // A failure before EXEC is sent cannot have any effect.
     let before_exec = |response: Response| match response {
         Response::Unknown { text, .. } => Response::Refused(format!("before EXEC: {text}")),
         other => other,

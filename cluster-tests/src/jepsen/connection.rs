@@ -1,7 +1,6 @@
-//! One client's connection to a node, through the Redis port or to the program with a node inside.
+//! A client connection to a node's Redis port or to the program that embeds a node.
 //!
-//! Owns: the handshake (RESP3, password), one request after the other, and what came of it. Does not own: what is asked. Invariant: a
-//! connection on which a request stayed without its reply is never used again.
+//! A connection is never reused after a request on it went unanswered.
 
 use std::time::Duration;
 
@@ -14,40 +13,38 @@ use crate::harness::errors::{self, Effect};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::reply::Reply;
 
-/// How long a node may take to let a client in; one that is paused takes for ever.
+/// Timeout for connecting and for the handshake, which a paused node never completes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A request as words.
+/// A command name and its arguments.
 pub(super) type Words = Vec<Vec<u8>>;
 
-/// What came of a request.
+/// The outcome of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Response {
-    /// A reply that is no error.
+    /// A successful reply.
     Reply(Reply),
-    /// Surely no effect.
+    /// The request definitely had no effect.
     Refused(String),
-    /// The outcome is unknown. The connection may go on only after an error reply.
+    /// The outcome is unknown. The connection stays usable only if an error reply arrived.
     Unknown { text: String, is_usable: bool },
     /// An error that no workload should provoke.
     Unexpected(String),
 }
 
-/// A connection.
 #[derive(Debug)]
 pub(super) struct NodeConn {
     client: Client,
-    /// The place of the node.
     pub(super) slot: usize,
-    /// Whether the other end is the program with a node inside.
+    /// Whether the peer is the program that embeds a node.
     pub(super) is_embedded: bool,
 }
 
 impl NodeConn {
-    /// Connects and says hello.
+    /// Connects and performs the RESP3 handshake.
     ///
     /// # Errors
-    /// When the node does not let it in in time.
+    /// Fails if the node refuses the client or the handshake times out.
     pub(super) async fn open(endpoint: &Endpoint) -> Outcome<Self> {
         let timed_out = |_| Failure::new(format!("n{} lets nobody in", endpoint.slot));
         let client =
@@ -73,20 +70,20 @@ impl NodeConn {
     /// Sends a request without waiting.
     ///
     /// # Errors
-    /// When the node does not take the bytes.
+    /// Fails if the write fails.
     pub(super) async fn send(&mut self, words: &[&[u8]]) -> Outcome {
         self.client.send(&encode(words)).await
     }
 
-    /// Waits for what comes next.
+    /// Waits for the next reply or push message.
     ///
     /// # Errors
-    /// When it is not RESP.
+    /// Fails if the data is not valid RESP.
     pub(super) async fn next(&mut self, max_wait: Duration) -> Outcome<Arrival> {
         self.client.next(max_wait).await
     }
 
-    /// Sends requests together, and gives the reply to the last one. An error reply to an earlier one counts if the last is one, too.
+    /// Pipelines `requests` and returns the outcome of the last. Earlier replies are discarded.
     pub(super) async fn pipeline(&mut self, requests: &[Words], max_wait: Duration) -> Response {
         let mut bytes = Vec::new();
         for words in requests {
@@ -109,7 +106,7 @@ impl NodeConn {
         last
     }
 
-    /// Sends one request and waits for what comes of it.
+    /// Sends one request and waits for its outcome.
     pub(super) async fn call(&mut self, words: Words, max_wait: Duration) -> Response {
         self.pipeline(&[words], max_wait).await
     }
@@ -124,7 +121,6 @@ fn classify_reply(reply: Reply) -> Response {
     }
 }
 
-/// Makes a request of texts.
 pub(super) fn words(texts: &[&str]) -> Words {
     texts.iter().map(|text| text.as_bytes().to_vec()).collect()
 }

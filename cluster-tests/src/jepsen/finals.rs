@@ -1,7 +1,6 @@
-//! The last phase: all faults are over, and every node must do everything.
+//! The final phase, after all faults have healed: reads and publishes through every node.
 //!
-//! Owns: the last reads of all live keys at every node, and a last message through every node to every subscriber. Does not own: the
-//! verdict on what they saw. Invariant: one operation that fails here fails the phase.
+//! Any failed operation fails the phase.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,20 +18,20 @@ use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::wait_for;
 
-/// How long an operation may take here: on a machine that is busy with other runs.
+/// Timeout per operation, long enough for a machine that is busy with other runs.
 const OP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many connections to a node share the reads.
 const CONNECTIONS: usize = 8;
-/// How long the last messages may take to every subscriber.
+/// Timeout for the final messages to reach every subscriber.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);
-/// After how long one that not every subscriber has heard is followed by another: a link that breaks takes along what was written
-/// to it, and it breaks up to some seconds after the cut that broke it has healed. That its loss is told is judged with all else.
+/// Delay before publishing again if a subscriber missed the message. A link can break seconds after
+/// its partition has healed, and lose messages. The checker verifies that this is reported.
 const REPUBLISH_DELAY: Duration = Duration::from_secs(1);
 
 /// Reads every live key at every node.
 ///
 /// # Errors
-/// When one read is not answered.
+/// When a read fails.
 pub(super) async fn read_all(journal: &Arc<Journal>, endpoints: &[Endpoint]) -> Outcome {
     let keys: Vec<String> = journal.live_keys().into_iter().collect();
     let chunk_len = keys.len().div_ceil(CONNECTIONS).max(1);
@@ -86,11 +85,11 @@ async fn run_op(
     failed.map_or(Ok(()), Err)
 }
 
-/// Publishes to every channel in use through every node, until one message of each is heard by every subscriber. Subscribers
-/// of nodes that were away may still be coming back, and are waited for first.
+/// Waits until every node has a subscriber, then publishes to each channel through each node until
+/// a message reaches all subscribers.
 ///
 /// # Errors
-/// When one does not hear one.
+/// When no message reaches all subscribers in time.
 pub(super) async fn publish_all(
     journal: &Arc<Journal>,
     endpoints: &[Endpoint],

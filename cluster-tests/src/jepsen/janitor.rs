@@ -1,7 +1,6 @@
-//! Judges keys that have seen enough, while the run goes on.
+//! Reads, checks and deletes retired keys while the run continues.
 //!
-//! Owns: the last read of a retired key, its judgement, its removal from the cluster. Does not own: the rules. Invariant: a key is judged
-//! only when no operation on it can be under way any more.
+//! A key is checked only once no operation on it can be in flight.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,28 +19,26 @@ use crate::check::history::Outcome as Known;
 use crate::harness::endpoint::{Endpoint, pick_other};
 use crate::harness::rng::Rng;
 
-/// How long a key rests before its last read: longer than any client waits, and long enough to see another fault or two.
+/// Delay before a key's final read: longer than any client timeout, and spanning another fault.
 const READ_DELAY: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(30));
-/// How long subscribers stay with a channel after the last publish.
+/// How long subscribers stay subscribed after a channel's last publish.
 const UNSUBSCRIBE_DELAY: Duration = Duration::from_secs(12);
-/// How long a channel rests after that.
+/// Delay between unsubscribing from a channel and checking it.
 const CHANNEL_CHECK_DELAY: Duration = Duration::from_secs(8);
-/// How long the last read waits for its reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the last read is tried; after that the key is judged without it, for the faults may last.
+/// How long the final read is retried. Faults may persist, so the key is then checked without it.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What judging needs.
+/// Checks keys and accumulates their verdicts.
 #[derive(Debug, Clone)]
 pub(super) struct KeyChecker {
     pub(super) journal: Arc<Journal>,
     pub(super) sum: Arc<Mutex<VerdictTotals>>,
-    /// One judgement at a time, so that the cluster keeps the processors.
+    /// Allows one check at a time, to leave CPU for the cluster.
     pub(super) permits: Arc<Semaphore>,
 }
 
 impl KeyChecker {
-    /// Judges one key.
     pub(super) async fn check(&self, workload: Workload, key: String) {
         let Ok(_permit) = self.permits.acquire().await else { return };
         let lines = self.journal.take(workload, &key);
@@ -55,7 +52,7 @@ impl KeyChecker {
     }
 }
 
-/// Works until the run stops and everything that was retired is judged or back among the live keys.
+/// Processes retired keys until the run stops. Keys that are unchecked by then stay live.
 pub(super) async fn run(
     checker: KeyChecker,
     mut retired: mpsc::Receiver<RetiredKey>,
@@ -96,7 +93,7 @@ async fn retire(
 ) {
     let RetiredKey { workload, key, pool } = retired;
     let is_channel = workload == Workload::PubSub;
-    // When the run stops meanwhile, it is one of the live keys.
+    // If the run stops meanwhile, the key is checked with the live keys at the end.
     if is_channel && !pause(UNSUBSCRIBE_DELAY, &stop).await {
         return;
     }
@@ -105,7 +102,7 @@ async fn retire(
     if !pause(delay.max(OPERATION_TIME_MAX), &stop).await {
         return;
     }
-    // A subscriber at a node that is paused has yet to hear what waits there.
+    // A subscriber on a paused node may still have messages queued.
     while !checker.journal.subscribed(&key).is_empty() {
         if !pause(Duration::from_secs(1), &stop).await {
             return;
@@ -133,13 +130,13 @@ async fn retire(
         return;
     }
     checker.check(workload, key.clone()).await;
-    // So that the state does not grow with the length of the run. If it fails, the key stays, and no harm is done.
+    // Keep the state bounded. A failed delete only leaves the key behind.
     if let Some(mut conn) = conn {
         drop::<Response>(conn.call(words(&["DEL", &key]), REPLY_TIMEOUT).await);
     }
 }
 
-/// Waits; tells whether the run goes on.
+/// Sleeps for `time`. Returns `false` if the run stopped.
 async fn pause(time: Duration, stop: &AtomicBool) -> bool {
     let until = Instant::now() + time;
     while Instant::now() < until && !stop.load(Ordering::Relaxed) {
@@ -148,7 +145,7 @@ async fn pause(time: Duration, stop: &AtomicBool) -> bool {
     !stop.load(Ordering::Relaxed)
 }
 
-/// Reads all of a key once; tells whether that was answered.
+/// Reads the whole key once. Returns `true` on success.
 pub(super) async fn last_read(
     journal: &Journal,
     conn: &mut NodeConn,

@@ -1,7 +1,7 @@
-//! The books of a run: who gets which number, what happened on each key that is not judged yet, and the counts.
+//! The shared record of a run: IDs, the history of unchecked keys, and statistics.
 //!
-//! Owns: the lines of each live key in memory, the whole history in the file, the counts by outcome. Does not own: the judgement.
-//! Invariant: a key's lines leave memory only to be judged, so that memory is bounded by the keys that live at a time.
+//! The file has the whole history. A key's lines leave memory when it is checked, so memory depends
+//! on the number of live keys.
 #![expect(clippy::wildcard_enum_match_arm, reason = "few of many kinds are meant, here and later")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,12 +13,11 @@ use tokio::time::Instant;
 use super::workload::{UniqueValues, Workload};
 use crate::check::history::{Call, Line, Nanos, Operation, Outcome as Known, Recorder};
 
-/// How much earlier than a key's first operation may be what concerns it.
+/// How far before a channel's first line global events are still relevant to it.
 const LOOKBACK: Nanos = 30_000_000_000;
-/// How many texts of things that must not happen are kept.
 const ERRORS_MAX: usize = 20;
 
-/// How many operations ended how.
+/// Operation counts by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Counts {
     pub(super) ok: u64,
@@ -27,7 +26,6 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    /// All of them.
     pub(super) const fn total(self) -> u64 {
         self.ok + self.failed + self.unknown
     }
@@ -36,21 +34,20 @@ impl Counts {
 #[derive(Debug, Default)]
 struct State {
     keys: BTreeMap<String, Vec<Line>>,
-    /// What comes to these is too late to be judged; nothing does that is waited for.
+    /// Keys that were already checked. Later lines for them go only to the file.
     checked: BTreeSet<String>,
-    /// What concerns no key: faults, processes, losses.
+    /// Lines that belong to no key: faults, process events, leaders and losses.
     background: Vec<Line>,
     counts: BTreeMap<Workload, Counts>,
-    /// What the harness did wrong, or the server said that no workload provokes.
+    /// Harness errors and unexpected server replies.
     errors: Vec<String>,
     errors_dropped: usize,
-    /// The places of the nodes by their ids.
+    /// Slots by node ID.
     ids: BTreeMap<String, u8>,
-    /// Latencies of what was answered, in buckets of an eighth of an octave of microseconds.
+    /// Latency histogram of successful operations; see [`bucket`].
     latencies: BTreeMap<u32, u64>,
 }
 
-/// The books.
 #[derive(Debug)]
 pub(super) struct Journal {
     start: Instant,
@@ -65,7 +62,7 @@ impl Journal {
     pub(super) fn new() -> Self {
         Self {
             start: Instant::now(),
-            // The file has all; memory has what is not judged yet.
+            // The recorder only writes the file. Unchecked lines are kept in `state`.
             recorder: Recorder::with_limit(0),
             values: UniqueValues::default(),
             clients: AtomicU32::new(0),
@@ -78,28 +75,28 @@ impl Journal {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Gives the time since the run began.
+    /// Returns the time since the start of the run.
     pub(super) fn now(&self) -> Nanos {
         self.at(Instant::now())
     }
 
-    /// Gives the time from the beginning of the run to `instant`.
+    /// Converts `instant` to a time since the start of the run.
     pub(super) fn at(&self, instant: Instant) -> Nanos {
         u64::try_from(instant.saturating_duration_since(self.start).as_nanos())
             .unwrap_or(Nanos::MAX)
     }
 
-    /// Gives a client or subscriber a number that no other had.
+    /// Returns a new unique ID for a client or subscriber.
     pub(super) fn next_client(&self) -> u32 {
         self.clients.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Gives a key that no other was.
+    /// Returns a new unique key name.
     pub(super) fn next_key(&self, workload: Workload) -> String {
         format!("{workload}-{}", self.keys.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
-    /// Takes down what concerns `key`.
+    /// Records a line that belongs to `key`.
     pub(super) fn record_for_key(&self, key: &str, line: Line) {
         self.recorder.record(line.clone());
         let mut state = self.state();
@@ -110,7 +107,6 @@ impl Journal {
         }
     }
 
-    /// Takes down an operation.
     pub(super) fn record_op(&self, workload: Workload, record_op: Operation) {
         let micros = record_op.returned.saturating_sub(record_op.invoked) / 1000;
         {
@@ -129,13 +125,13 @@ impl Journal {
         self.record_for_key(&key, Line::Operation(record_op));
     }
 
-    /// Takes down what concerns no key.
+    /// Records a line that belongs to no key.
     pub(super) fn record_global(&self, line: Line) {
         self.recorder.record(line.clone());
         self.state().background.push(line);
     }
 
-    /// Takes down that something must not have happened; it spoils the run.
+    /// Records an unexpected error, which rejects the run.
     pub(super) fn record_error(&self, text: String) {
         self.recorder.record(Line::Note { at: self.now(), text: text.clone() });
         let mut state = self.state();
@@ -146,7 +142,6 @@ impl Journal {
         }
     }
 
-    /// Gives what must not have happened and did.
     pub(super) fn errors(&self) -> Vec<String> {
         let state = self.state();
         let more = state.errors_dropped;
@@ -154,17 +149,16 @@ impl Journal {
         state.errors.iter().cloned().chain(more).collect()
     }
 
-    /// Remembers which node has this id.
     pub(super) fn register_node(&self, id: &str, slot: u8) {
         self.state().ids.insert(id.to_owned(), slot);
     }
 
-    /// Gives the place of the node that has or had this id.
+    /// Returns the slot of the node that has or had this ID.
     pub(super) fn slot_of(&self, id: &str) -> Option<u8> {
         self.state().ids.get(id).copied()
     }
 
-    /// Gives the counts of all workloads together.
+    /// Returns the counts summed over all workloads.
     pub(super) fn counts(&self) -> Counts {
         let mut all = Counts::default();
         for counts in self.state().counts.values() {
@@ -175,12 +169,11 @@ impl Journal {
         all
     }
 
-    /// Gives the counts of each workload.
     pub(super) fn by_workload(&self) -> BTreeMap<Workload, Counts> {
         self.state().counts.clone()
     }
 
-    /// Gives the time in milliseconds that so many of a thousand answered operations did not exceed.
+    /// Returns a latency quantile of the successful operations, in milliseconds.
     pub(super) fn latency(&self, per_mille: u64) -> f64 {
         let latencies = self.state().latencies.clone();
         let all: u64 = latencies.values().sum();
@@ -194,12 +187,12 @@ impl Journal {
         0.0
     }
 
-    /// Gives the keys that are not judged yet.
+    /// Returns the keys that have not been checked yet.
     pub(super) fn live_keys(&self) -> BTreeSet<String> {
         self.state().keys.keys().cloned().collect()
     }
 
-    /// Gives the nodes with a subscriber to `channel` whose subscription is confirmed and has not ended.
+    /// Returns the nodes with an active, confirmed subscription to `channel`.
     pub(super) fn subscribed(&self, channel: &str) -> BTreeSet<u8> {
         let state = self.state();
         let mut active = BTreeMap::new();
@@ -217,7 +210,7 @@ impl Journal {
         active.into_values().collect()
     }
 
-    /// Gives the nodes at which a message was heard.
+    /// Returns the nodes that recently delivered message `sequence` of `client`.
     pub(super) fn receivers(&self, channel: &str, client: u32, sequence: u64) -> BTreeSet<u8> {
         let state = self.state();
         let lines = state.keys.get(channel).into_iter().flatten().rev().take(10_000);
@@ -231,7 +224,7 @@ impl Journal {
             .collect()
     }
 
-    /// Takes the lines of `key` out of memory, in the order of time, with what else concerns it.
+    /// Removes the lines of `key` and returns them with the relevant global lines, sorted by time.
     pub(super) fn take(&self, workload: Workload, key: &str) -> Vec<Line> {
         let mut state = self.state();
         let key_lines = state.keys.remove(key).unwrap_or_default();
@@ -250,7 +243,7 @@ impl Journal {
     }
 }
 
-/// The eighth of an octave that so many microseconds are in.
+/// Returns the histogram bucket of a latency. There are eight buckets per power of two.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "from 0 to 8 * 64")]
 fn bucket(micros: u64) -> u32 {
     ((micros.max(1) as f64).log2() * 8.0) as u32
@@ -263,7 +256,6 @@ fn start_time(line: &Line) -> Nanos {
     }
 }
 
-/// Makes an operation.
 pub(super) fn operation(
     client: u32,
     slot: usize,

@@ -1,7 +1,6 @@
-//! All clients of a run together.
+//! Starts and stops the clients and subscribers of a run.
 //!
-//! Owns: how many there are, who is at home where, starting and stopping them. Does not own: what one does (`team`, `subscribers`).
-//! Invariant: once stopped, no operation of theirs is under way.
+//! Once the clients are stopped, none of their operations is in flight.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,16 +17,16 @@ use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::rng::Rng;
 
-/// How many clients a team has, so at most so many use a key at a time.
+/// Clients per pool, which bounds the concurrency on a key.
 const CLIENTS_PER_POOL: usize = 8;
-/// How many teams a workload has, each with keys of its own: enough for the rate also where an answer takes a tenth of a second.
+/// Client pools per workload, each with its own keys. Enough to reach the rate at 100 ms latency.
 const POOLS: usize = 3;
-/// The pace is set higher than the rate that is asked for by this many hundredths, since some of the time goes to faults.
+/// The send rate as a percentage of the target rate, to make up for time lost to faults.
 const RATE_PERCENT: u32 = 130;
-/// How many retired keys may wait for their judgement.
+/// Maximum number of retired keys queued for the janitor.
 const RETIRED_MAX: usize = 4096;
 
-/// Clients under way.
+/// The running clients, subscribers and janitor.
 pub(super) struct Load {
     pools: Vec<(Workload, Arc<ClientPool>)>,
     stop: Arc<AtomicBool>,
@@ -37,7 +36,6 @@ pub(super) struct Load {
     janitor: JoinHandle<()>,
 }
 
-/// What is wanted.
 #[derive(Debug, Clone)]
 pub(super) struct LoadConfig<'a> {
     pub(super) workloads: &'a [Workload],
@@ -107,10 +105,10 @@ impl Load {
         load
     }
 
-    /// Stops the clients, but not the subscribers, and waits until each has its last outcome.
+    /// Stops the clients and waits for their last operations. Subscribers keep running.
     ///
     /// # Errors
-    /// When one broke.
+    /// When a task panicked.
     pub(super) async fn stop_clients(&mut self) -> Outcome {
         self.stop.store(true, Ordering::Relaxed);
         for client in self.clients.drain(..) {
@@ -120,7 +118,6 @@ impl Load {
         result.map_err(|error| Failure::new(format!("the janitor broke: {error}")))
     }
 
-    /// Gives the teams of a workload.
     pub(super) fn pools(&self, workload: Workload) -> impl Iterator<Item = &Arc<ClientPool>> {
         let matching = self.pools.iter().filter(move |(other, _)| *other == workload);
         matching.map(|(_, pool)| pool)
@@ -129,7 +126,7 @@ impl Load {
     /// Stops the subscribers.
     ///
     /// # Errors
-    /// When one broke.
+    /// When a task panicked.
     pub(super) async fn stop_listening(self) -> Outcome {
         self.stop_listening.store(true, Ordering::Relaxed);
         for subscriber in self.subscribers {

@@ -1,15 +1,15 @@
-//! Real processes under faults, and the verdict on what their clients saw.
+//! Jepsen-style tests: runs real processes under faults and checks their clients' history.
 //!
-//! Owns: the command lines of `jepsen` and `soak`. Does not own: a run (`run`), faults (`nemesis`), the judgement of histories
-//! (`check`). Invariant: a fault that did not happen never counts as passed, and what this machine cannot do is named.
+//! A fault that was never injected does not count as passed. Checks that this machine cannot run
+//! are reported.
 //!
 //! ```text
-//! run ── load ── team ── wire ──── the nodes' Redis ports, or the program with a node inside (embedded)
+//! run ── load ── client_pool ── connection ── the nodes' Redis ports, or an embedded node
 //!  │      │        │
-//!  │      │        └─ book ── history file; the lines of keys that are not judged yet
+//!  │      │        └─ journal ─ history file; the lines of keys that are not checked yet
 //!  │      ├─ subscribers ─┘
 //!  │      └─ janitor ─────── judges keys that have seen enough, and deletes them
-//!  ├─ nemesis ── faults      scene ── leaders, processes, a line every five seconds
+//!  ├─ nemesis ── faults      monitor ── leaders, processes, a line every five seconds
 //!  ├─ finals ── last reads and messages at every node
 //!  └─ audit ─── the logs on the disks
 //! ```
@@ -53,43 +53,44 @@ pub struct Line {
     /// How many nodes there are: 3 or 5
     #[arg(long, default_value_t = 3)]
     nodes: usize,
-    /// For how long
+    /// Duration of the run
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
-    /// How many operations a second shall be answered
+    /// Target rate of successful operations per second
     #[arg(long, default_value_t = 1000)]
     rate: u32,
-    /// What clients do
+    /// The workloads to run
     #[arg(long, value_delimiter = ',', default_values_t = Workload::ALL)]
     workloads: Vec<Workload>,
-    /// The seed of what is left to chance
+    /// The random seed
     #[arg(long)]
     rng_seed: Option<u64>,
-    /// Where the history goes; without it, it is kept only if the run does not pass
+    /// Directory for the history; by default it is kept only if the run fails
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// A short run: any one fault of the family is enough, else each kind of it must have happened
+    /// Require only one kind of the family's faults to occur, instead of every kind
     #[arg(long)]
     brief: bool,
     /// Exit with 0 if this machine cannot do what the family needs
     #[arg(long)]
     allow_missing: bool,
-    /// Do without disks
+    /// Run the nodes without disks
     #[arg(long, alias = "no-disk")]
     in_memory: bool,
-    /// Keep the whole log, and check at the end that no request changed a counter twice; not for families that fill a disk
+    /// Keep the whole log, and check at the end that no request changed a counter twice; not for
+    /// families that fill a disk
     #[arg(long, conflicts_with = "all")]
     audit_logs: bool,
-    /// Let all nodes be `quorate serve`, and none a program with a node inside
+    /// Run only `quorate serve` processes, and no embedded node
     #[arg(long)]
     no_embedded: bool,
-    /// Do without namespaces, and so without what needs them
+    /// Run without network namespaces, and without the faults that need them
     #[arg(long)]
     no_network: bool,
     /// Run every family with three and with five nodes, each in a process of its own
     #[arg(long, conflicts_with_all = ["family", "nodes", "no_network"])]
     all: bool,
-    /// How many of them at a time
+    /// How many runs of --all execute at a time
     #[arg(long, default_value_t = 1, requires = "all")]
     parallel: usize,
 }
@@ -97,7 +98,7 @@ pub struct Line {
 /// The command line of a long run.
 #[derive(Debug, Clone, clap::Args)]
 pub struct SoakLine {
-    /// For how long
+    /// Duration of the run
     #[arg(long, default_value_t = 1.0)]
     hours: f64,
     /// How many nodes there are: 3 or 5
@@ -106,21 +107,21 @@ pub struct SoakLine {
     /// Which family of faults
     #[arg(long, default_value = "mixed")]
     family: Family,
-    /// How many operations a second shall be answered
+    /// Target rate of successful operations per second
     #[arg(long, default_value_t = 1000)]
     rate: u32,
-    /// The seed of what is left to chance
+    /// The random seed
     #[arg(long)]
     rng_seed: Option<u64>,
-    /// Where the history goes
+    /// Directory for the history
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
 
-/// Runs one family, or all; prints what happens, and the figures at the end.
+/// Runs one fault family or all of them, and prints progress and results.
 ///
 /// # Errors
-/// When the harness does not get as far as a verdict.
+/// When the harness fails before it reaches a verdict.
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
     run::check_nodes(line.nodes)?;
     if line.all {

@@ -1,7 +1,4 @@
-//! What can be seen of a run from outside while it goes on: who leads, what happens to processes, how fast it goes.
-//!
-//! Owns: the lines about leaders and processes, and a line for the terminal every five seconds. Does not own: faults, operations.
-//! Invariant: it only looks; nothing in a run depends on it.
+//! Monitors a run: records leaders and process events, and prints progress.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,12 +13,10 @@ use crate::check::history::Line;
 use crate::harness::endpoint::Endpoint;
 use crate::harness::process::{ProcessLog, fetch_view};
 
-/// How often the nodes are asked who leads.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(400);
-/// How often a line is printed.
 const PRINT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What happens at the moment, in words.
+/// A description of the current fault, for the progress line.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FaultStatus(Arc<Mutex<String>>);
 
@@ -35,7 +30,7 @@ impl FaultStatus {
     }
 }
 
-/// Looks until `stop`, and takes down what was done to processes until the end.
+/// Spawns the monitor task, which runs until `stop` is set.
 pub(super) fn watch(
     journal: &Arc<Journal>,
     endpoints: watch::Receiver<Vec<Endpoint>>,
@@ -77,7 +72,7 @@ async fn poll_leader(
     }
 }
 
-/// Takes down what was done to processes.
+/// Moves the pending process events into the history.
 pub(super) fn drain_events(journal: &Journal, events: &ProcessLog) {
     for (when, slot, what) in events.take() {
         let node = u8::try_from(slot).unwrap_or(u8::MAX);

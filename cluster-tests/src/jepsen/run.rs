@@ -1,7 +1,7 @@
-//! One run: a cluster, clients, one family of faults, the end, the verdict.
+//! One run: forms a cluster, injects faults under load, and reaches a verdict.
 //!
-//! Owns: the order of these. Does not own: what each of them does. Invariant: whatever happens after the cluster has formed, the history so
-//! far is judged; a run that did not come to its end in order is rejected, never passed.
+//! Once the cluster has formed, the history is always checked. A run that does not finish cleanly
+//! is rejected, never passed.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,17 +28,16 @@ use crate::harness::network::Network;
 use crate::harness::process::{Group, Plan};
 use crate::harness::rng::Rng;
 
-/// How long the cluster is left alone between two.
+/// Range of the pause between two faults.
 const FAULT_GAP: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(5));
 /// How long the cluster may take to form, and to serve everywhere again once all faults are over.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(90);
-/// Each node has a host of its own, since its namespace stands for one; snapshots come often, so that they meet faults.
+/// Each namespace counts as its own host. Snapshots are frequent, so that faults hit them.
 const CONFIG: &str = "[cluster]\nvoters_target = {nodes}\n\n[consensus]\nsnapshot_log_bytes = \"256 KiB\"\n\n\
      [node]\nhost = \"host-{slot}\"\n";
-/// The word that the command line of the program with a node inside begins with.
+/// The subcommand that runs an embedded node.
 const EMBEDDED: &str = "embedded";
 
-/// What is to be run.
 #[derive(Debug, Clone)]
 pub(super) struct Setup {
     pub(super) family: Family,
@@ -58,15 +57,15 @@ pub(super) struct Setup {
     pub(super) audits_logs: bool,
 }
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Debug)]
 pub(super) struct Report {
     pub(super) end: RunStatus,
-    /// The last lines: result, figures, reasons.
+    /// The summary to print: result, statistics and reasons.
     pub(super) lines: Vec<String>,
 }
 
-/// Runs it; `missing` is why there is no network, if so.
+/// Performs the run. `missing` is the reason why there is no network, if there is none.
 ///
 /// # Errors
 /// When the cluster does not form.
@@ -108,10 +107,9 @@ pub(super) async fn run(
     run.conclude(&folder, elapsed)
 }
 
-/// Where the history goes.
 fn output_dir(setup: &Setup, rng: &Rng) -> PathBuf {
     setup.out.clone().unwrap_or_else(|| {
-        // Process ids are no help: in a namespace of its own each run has the same.
+        // PIDs are not unique here, because each run has its own PID namespace.
         let (seed, now) = (rng.rng_seed(), Clock::system().now().as_millis());
         let name = format!("jepsen-{}-{}-{seed}-{now}", setup.family, setup.nodes);
         std::env::temp_dir().join(name)
@@ -142,13 +140,13 @@ struct Run<'a> {
     nemesis: Nemesis,
     field: FaultEnv,
     checker: KeyChecker,
-    /// Why the run is to be rejected.
+    /// Reasons to reject the run.
     reasons: Vec<String>,
     samples: Samples,
 }
 
 impl Run<'_> {
-    /// Everything between the forming of the cluster and the verdict; gives how long clients were at work.
+    /// Runs the load, the faults and the final checks. Returns the duration of the fault phase.
     async fn execute(&mut self) -> Duration {
         let stop = Arc::new(AtomicBool::new(false));
         let journal = Arc::clone(&self.checker.journal);
@@ -197,7 +195,7 @@ impl Run<'_> {
         elapsed
     }
 
-    /// Does one fault after the other until `until`, and leaves none.
+    /// Injects faults one at a time until `until`, and heals them all.
     async fn inject_faults(&mut self, until: Instant, status: &monitor::FaultStatus) -> Outcome {
         let result = loop {
             let gap = self.field.rng.between(FAULT_GAP.0, FAULT_GAP.1);
@@ -211,7 +209,7 @@ impl Run<'_> {
                 continue;
             }
             let at = self.checker.journal.now();
-            // Told before it is there, for keys are judged while it comes about.
+            // Record the fault in advance, because keys are checked while it is being injected.
             let pending = Fault::indeterminate(self.setup.family, "on its way", "");
             self.record(at, None, &pending);
             let fault = self.nemesis.install(&mut self.field).await;
@@ -228,7 +226,7 @@ impl Run<'_> {
                 break Err(failure.during(fault));
             }
         };
-        // Once more, also when it broke in the middle: the last phase needs every node.
+        // Heal again, even after an error: the final phase needs every node.
         self.nemesis.heal(&mut self.field).await.and(result)
     }
 
@@ -292,7 +290,6 @@ impl Run<'_> {
         Ok(Report { end, lines })
     }
 
-    /// Writes the page on the run.
     fn write_report(
         &self,
         sum: &VerdictTotals,
@@ -368,7 +365,7 @@ impl Run<'_> {
     }
 }
 
-/// Gives each log of a node in which a thread panicked.
+/// Returns the first panic line of each node log.
 fn panics(folder: &Path) -> Outcome<Vec<String>> {
     let mut lines = Vec::new();
     for entry in std::fs::read_dir(folder)? {
@@ -393,7 +390,7 @@ impl From<Report> for std::process::ExitCode {
 /// Fails unless there are three or five nodes.
 ///
 /// # Errors
-/// When there are not.
+/// For any other number of nodes.
 pub(super) fn check_nodes(nodes: usize) -> Outcome {
     let text = format!("{nodes} nodes: there can be 3 or 5");
     if matches!(nodes, 3 | 5) { Ok(()) } else { Err(Failure::new(text)) }

@@ -1,9 +1,7 @@
-//! How much memory and disk each node takes, over the time of a run.
+//! Samples each node's memory, log and disk usage, and checks that they stay bounded.
 //!
-//! Owns: when samples are taken, and the judgement that nothing grows without bound. Does not own: how one is taken (`sampler`), the plots.
-//! Where processes are started again and again, memory begins anew each time: what one keeps is judged over a single life, if one is long
-//! enough.
-//! Invariant: a node that is not there gives no sample, rather than a wrong one.
+//! A restart resets memory, so leaks are also checked within the longest-lived process. A node that
+//! is down yields no sample.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,18 +20,16 @@ use crate::harness::endpoint::Endpoint;
 use crate::harness::process::{Group, ProcessLog};
 use crate::harness::sampler::{SampleTarget, sample};
 
-/// How often.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-/// The median of the last quarter may be this much larger than that of the second: in hundredths, and in bytes for what is small.
+/// Limit on the last quarter's median, as a percentage of the second quarter's.
 const GROWTH_MAX: u64 = 130;
-/// What may come on top, for it is less than the noise.
+/// Additional growth that is tolerated as noise.
 const SLACK_BYTES: u64 = 16 * 1024 * 1024;
-/// How long a process must live before its memory is judged by itself: until then it warms up.
+/// Minimum lifetime for a process's memory to be checked. Before that, it is still warming up.
 const MIN_LIFETIME: Duration = Duration::from_secs(30 * 60);
-/// The same as [`GROWTH_MAX`] for the memory of such a process, with nothing on top.
+/// Like [`GROWTH_MAX`], but for the memory of a single process and without slack.
 const LIFE_GROWTH_MAX: u64 = 110;
 
-/// What was seen of one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Usage {
     at: Nanos,
@@ -45,7 +41,7 @@ struct Usage {
 
 type Metric = fn(&Usage) -> Option<u64>;
 
-/// All samples by their nodes, in the order of time.
+/// The samples of each node, in time order.
 pub(super) type Samples = BTreeMap<u8, Vec<Line>>;
 
 /// Takes samples until `stop`.
@@ -66,7 +62,7 @@ pub(super) fn start(
         let mut samples = Samples::new();
         while !stop.load(Ordering::Relaxed) {
             for target in targets(&events, &endpoints, &folders) {
-                // One that has just ended has nothing to tell.
+                // The process may have just exited.
                 if let Ok(line) = sample(&target, journal.now()).await {
                     journal.recorder.record(line.clone());
                     samples.entry(target.node).or_default().push(line);
@@ -99,8 +95,7 @@ fn targets(
     events.pids().into_iter().filter_map(to_target).collect()
 }
 
-/// Tells how much each node took in the second and in the last quarter of the run, and of its longest life: figures, and what has grown
-/// too much.
+/// Compares early and late usage per node. Returns the statistics and the excessive growths.
 pub(super) fn check_growth(samples: &Samples) -> (Vec<String>, Vec<String>) {
     let (mut figures, mut leaks) = (Vec::new(), Vec::new());
     for (node, lines) in samples {
@@ -154,15 +149,15 @@ fn quarters(lines: &[Line], measure: Metric) -> Option<Quarters> {
     Some(Quarters { early: quarter(2)?, late: quarter(4)? })
 }
 
-/// Returns how many processes a node was, one after another, and the samples of the one that lived longest. Each begins with no time of a
-/// processor spent.
+/// Returns the number of processes in a node's samples, and the samples of the longest-lived. A
+/// drop in CPU time marks a restart.
 fn longest_life(lines: &[Line]) -> (usize, &[Line]) {
     let cpu_ms = |line: &Line| to_usage(line).map_or(0, |usage| usage.processor_ms);
     let lives = || lines.chunk_by(|prev, next| cpu_ms(prev) <= cpu_ms(next));
     (lives().count(), lives().max_by_key(|life| time_span(life)).unwrap_or_default())
 }
 
-/// Returns how much time lies between the first of these samples and the last.
+/// Returns the time between the first and the last sample.
 fn time_span(life: &[Line]) -> Duration {
     let at = |line: Option<&Line>| line.and_then(to_usage).map_or(0, |usage| usage.at);
     Duration::from_nanos(at(life.last()).saturating_sub(at(life.first())))
@@ -188,7 +183,7 @@ mod tests {
 
     const MIB: u64 = 1024 * 1024;
 
-    /// Samples of one node every half minute for 50 minutes, by their number.
+    /// Generates 100 samples, 30 s apart, from functions of the sample number.
     fn run(resident: impl Fn(u64) -> u64, processor_ms: impl Fn(u64) -> u64) -> Samples {
         let line = |number| Line::Sample {
             at: number * 30_000_000_000,
@@ -221,7 +216,7 @@ mod tests {
 
     #[test]
     fn short_lives_are_counted_and_not_judged() {
-        // It grows again after each of five starts.
+        // Memory ramps up again after each of five starts.
         let ramp = |number: u64| (50 + number % 20) * MIB;
         let (figures, leaks) = check_growth(&run(ramp, |number| number % 20));
         assert_eq!(leaks, Vec::<String>::new());

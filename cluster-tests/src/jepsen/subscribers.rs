@@ -1,7 +1,6 @@
-//! One subscriber at each node, which listens to the channels in use and takes down what it hears.
+//! Runs one subscriber per node, which follows the active channels and records its events.
 //!
-//! Owns: the subscriptions, and the lines of what was heard and lost. Does not own: what is published (the team does), the verdict.
-//! Invariant: a subscriber's number stands for one connection; whatever comes later is told by another.
+//! Each connection gets a new subscriber ID.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,12 +18,11 @@ use crate::harness::client::Arrival;
 use crate::harness::endpoint::Endpoint;
 use crate::harness::reply::Reply;
 
-/// How often a subscriber looks whether other channels are in use.
+/// Interval for checking whether the set of active channels has changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long it waits before it connects again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
-/// Starts the one at the node in `slot`.
+/// Starts the subscriber for the node in `slot`.
 pub(super) fn start(
     slot: usize,
     journal: &Arc<Journal>,
@@ -60,7 +58,7 @@ pub(super) fn start(
     })
 }
 
-/// What a channel is to a subscriber.
+/// The state of one subscription. Pending states hold the time of the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Subscribing(Nanos),
@@ -74,7 +72,7 @@ struct Subscriber<'a> {
     journal: &'a Journal,
     conn: NodeConn,
     channels: BTreeMap<String, State>,
-    /// When the connection was last seen.
+    /// The time of the last sign of life from the connection.
     last_seen: Nanos,
 }
 
@@ -89,7 +87,7 @@ impl Subscriber<'_> {
             let channels: Vec<String> =
                 active.iter().flat_map(|keys| keys.borrow().clone()).collect();
             is_open = self.reconcile(&channels).await;
-            // All that is there is taken before the next look.
+            // Drain all pending pushes before reconciling again.
             let mut wait = POLL_INTERVAL;
             while is_open {
                 match self.conn.next(wait).await {

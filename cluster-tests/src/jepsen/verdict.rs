@@ -1,8 +1,7 @@
-//! What a run comes to.
+//! The overall result of a run, and its exit code.
 //!
-//! Owns: the sum of all judgements, the reasons to reject a run, the exit code and the last lines. Does not own: the judgement of
-//! histories (`check`). Invariant: code 0 stands for a run whose required faults happened, whose history is whole, and in which
-//! no checker found anything or gave up.
+//! Exit code 0 means that all required faults happened, the history is complete, and no checker
+//! found a violation or gave up.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -14,23 +13,23 @@ use crate::check::{self, Rules, Verdict};
 /// How many findings are kept with their text.
 const FINDINGS_MAX: usize = 50;
 
-/// How a run ended.
+/// The result of a run, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RunStatus {
-    /// Everything was as it should be.
+    /// All checks passed.
     Valid,
-    /// This machine cannot do what the family needs.
+    /// This machine cannot inject the family's faults.
     Skipped,
-    /// Something did not happen that should have, so that the run shows nothing.
+    /// A required event, such as a fault, did not happen, so the run proves nothing.
     Rejected,
     /// A checker gave up.
     Unknown,
-    /// A promise was broken.
+    /// A guarantee was violated.
     Invalid,
 }
 
 impl RunStatus {
-    /// Its word in the result line.
+    /// Returns the label printed in the result line.
     pub(super) const fn label(self) -> &'static str {
         match self {
             Self::Valid => "valid",
@@ -41,7 +40,7 @@ impl RunStatus {
         }
     }
 
-    /// Its exit code; 2 is wrong usage.
+    /// Returns the exit code. Code 2 is reserved for usage errors.
     pub(super) fn code(self) -> ExitCode {
         ExitCode::from(match self {
             Self::Valid => 0,
@@ -53,29 +52,27 @@ impl RunStatus {
     }
 }
 
-/// Judges the lines of one key.
+/// Checks the history of one key.
 pub(super) fn check_key(_workload: Workload, lines: &[Line]) -> Verdict {
-    // Processes behind a Redis port tell no client that they had lost their session.
+    // The Redis port does not notify clients when the node loses its session.
     check::check(lines, &Rules { sessions_are_told: false, ..Rules::default() })
 }
 
-/// All judgements of a run.
+/// The combined verdicts of all keys of a run.
 #[derive(Debug, Default)]
 pub(super) struct VerdictTotals {
-    /// How many keys were judged.
+    /// Number of keys checked.
     pub(super) keys: u64,
-    /// How many operations or messages each checker has looked at.
+    /// Number of operations or messages checked, by checker.
     pub(super) checked: BTreeMap<String, u64>,
-    /// What is wrong or could not be decided.
+    /// Descriptions of violations and undecided checks.
     pub(super) findings: Vec<String>,
-    /// How many findings there are.
     pub(super) finding_count: u64,
     /// Whether a checker gave up.
     pub(super) is_unknown: bool,
 }
 
 impl VerdictTotals {
-    /// Adds the judgement of one key.
     pub(super) fn add(&mut self, verdict: Verdict) {
         self.keys += 1;
         let undecided = verdict.undecided.iter().map(|text| format!("undecided: {text}"));
@@ -89,7 +86,7 @@ impl VerdictTotals {
         }
     }
 
-    /// Says what was checked.
+    /// Formats the number of operations that each checker examined.
     pub(super) fn checkers(&self) -> String {
         let parts = self.checked.iter().map(|(checker, count)| format!("{checker} {count}"));
         parts.collect::<Vec<_>>().join(", ")

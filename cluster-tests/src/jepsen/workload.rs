@@ -1,6 +1,6 @@
-//! The workloads: which calls, how many of each, and when a key has seen enough.
+//! The workloads: their mix of calls and their limits per key.
 //!
-//! Owns the mix. Does not own: the words of a call, and who sends it. Invariant: every value is written once in a run.
+//! Each value is written only once in a run.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,14 +10,13 @@ use crate::check::history::Call;
 use crate::harness::failure::Failure;
 use crate::harness::rng::Rng;
 
-/// How long keys with a deadline live at most.
 const TTL_MAX_MS: usize = 2500;
 /// How many fields a hash has.
 const FIELDS: usize = 4;
 /// How many bound fields a key has.
 const BOUND_FIELDS: usize = 8;
 
-/// One of them.
+/// A kind of data and the operations that clients perform on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "named as their keys")]
 pub enum Workload {
@@ -32,7 +31,7 @@ pub enum Workload {
 }
 
 impl Workload {
-    /// All of them.
+    /// All workloads.
     pub const ALL: [Self; 8] = [
         Self::Register,
         Self::Set,
@@ -44,7 +43,7 @@ impl Workload {
         Self::PubSub,
     ];
 
-    /// Returns its name, with which its keys begin.
+    /// Returns the workload's name, which is also the prefix of its keys.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -59,12 +58,12 @@ impl Workload {
         }
     }
 
-    /// Returns the workload of a key.
     pub(super) fn from_key(key: &str) -> Option<Self> {
         key.split('-').next()?.parse().ok()
     }
 
-    /// How many operations a key sees before another takes its place. A set and a list are read whole, so that theirs are fewer.
+    /// Returns the number of operations after which a key is retired. Sets and lists get fewer
+    /// because they are read in full.
     pub(super) const fn operations_max(self) -> usize {
         match self {
             Self::Register | Self::Expiry | Self::Bound => 400,
@@ -74,13 +73,13 @@ impl Workload {
         }
     }
 
-    /// With so many unknown operations a key is given up: each stays open for ever, and makes the check dearer; most of all where
-    /// their order counts.
+    /// Returns the number of unknown outcomes after which a key is retired. Each stays pending
+    /// forever and slows the checker, especially where order matters.
     pub(super) const fn unknown_max(self) -> usize {
         if matches!(self, Self::List) { 2 } else { 6 }
     }
 
-    /// The read that shows all there is.
+    /// Returns the call that reads a key's entire value.
     pub(super) const fn full_read(self) -> Option<Call> {
         match self {
             Self::Register | Self::Expiry => Some(Call::Read),
@@ -93,7 +92,7 @@ impl Workload {
         }
     }
 
-    /// Draws the next call on a key of which `recent` was seen last.
+    /// Returns a random call for a key whose last seen value is `recent`.
     pub(super) fn random_call(
         self,
         rng: &mut Rng,
@@ -165,12 +164,11 @@ impl FromStr for Workload {
     }
 }
 
-/// Gives every value once.
 #[derive(Debug, Default)]
 pub(super) struct UniqueValues(AtomicU64);
 
 impl UniqueValues {
-    /// Gives the next one; they grow, and begin with 1.
+    /// Returns the next value, counting from 1.
     pub(super) fn fresh(&self) -> u64 {
         self.0.fetch_add(1, Ordering::Relaxed) + 1
     }

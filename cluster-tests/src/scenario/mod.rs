@@ -1,6 +1,6 @@
-//! `scenario NAME`: one planned course of events on real processes, and the conditions that it must meet.
+//! `scenario NAME`: runs a scripted sequence of events on real processes and checks the outcome.
 //!
-//! Owns the list of scenarios. Invariant: exit code 0 means that every round was played and passed.
+//! Exit code 0 means that every round ran and passed.
 
 pub mod bound;
 pub mod durable;
@@ -20,25 +20,25 @@ use crate::harness::network::Network;
 /// The scenarios.
 #[derive(Debug, clap::Subcommand)]
 pub enum Scenario {
-    /// Kills or cuts off the leader under load, and measures how long no write is answered
+    /// Kills or isolates the leader under load, and measures the write outage
     Failover(failover::FailoverArgs),
-    /// Lets the leader leave on purpose, and measures the same
+    /// Stops the leader gracefully under load, and measures the write outage
     Leaves(leaves::LeavesArgs),
     /// Restarts each node in turn under load
     Rolling(rolling::RollingArgs),
-    /// Kills one process of two and three of five; the others must go on
+    /// Kills one of two and three of five processes; the survivors must keep serving
     Survivor(survivor::SurvivorArgs),
     /// Grows and shrinks a fleet while nodes are killed
     Fleet(fleet::FleetArgs),
     /// Upgrades a fleet of the last release, rolls it back, and changes its settings
     Upgrade(upgrade::UpgradeArgs),
-    /// Kills and stops processes with bound state, which must go and come back in one step
+    /// Kills and pauses processes whose bound state must vanish and return atomically
     Bound(bound::BoundArgs),
     /// Kills durable nodes all at once, damages their files, fills their disk and cuts their power
     Durable(durable::DurableArgs),
     /// Starts, kills and restarts processes that find each other on this machine
     Rendezvous(rendezvous::RendezvousArgs),
-    /// Subscribes at one node and at once publishes at another, again and again
+    /// Repeatedly subscribes on one node and immediately publishes on another
     Rounds(rounds::RoundsArgs),
     /// Checks that a busy channel sends little to nodes without a listener
     Traffic(traffic::TrafficArgs),
@@ -47,7 +47,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    /// Names the part that needs network namespaces, if there is one.
+    /// Describes the part of the scenario that needs network namespaces, if any.
     #[must_use]
     #[expect(clippy::wildcard_enum_match_arm, reason = "most scenarios run on loopback")]
     pub const fn needs_network(&self) -> Option<&'static str> {
@@ -58,10 +58,10 @@ impl Scenario {
         }
     }
 
-    /// Plays it.
+    /// Runs the scenario.
     ///
     /// # Errors
-    /// When a condition is not met, or the nodes do not start.
+    /// Fails if a check fails or the nodes do not start.
     pub async fn run(&self, network: Option<Network>) -> Outcome<ExitCode> {
         let passed = |()| ExitCode::SUCCESS;
         match self {

@@ -1,7 +1,6 @@
-//! Processes that find each other on one machine without configuration: started at once, killed, started again.
+//! Starts, kills and restarts processes that discover each other on one machine.
 //!
-//! Owns: the order of the rounds, and the check that there is one cluster. Does not own: the processes. Invariant: a round
-//! passes only if all living processes are in one and the same cluster and see one state.
+//! A round passes only if all live processes form a single cluster and see the same state.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -20,7 +19,7 @@ use crate::harness::process::{
 };
 use crate::harness::reply::Reply;
 
-/// The command line.
+/// Command-line arguments.
 #[derive(Debug, Args)]
 pub struct RendezvousArgs {
     /// How many rounds of each kind
@@ -31,11 +30,11 @@ pub struct RendezvousArgs {
     processes: usize,
 }
 
-/// What one round has shown.
+/// The result of one round.
 #[derive(Debug, Clone)]
 pub struct Round {
     summary: String,
-    /// From the start of the processes until the last one is ready.
+    /// Time until the last process was ready.
     ready: Duration,
 }
 
@@ -45,10 +44,10 @@ impl fmt::Display for Round {
     }
 }
 
-/// Runs all rounds and prints what they have shown.
+/// Runs all rounds and prints their results.
 ///
 /// # Errors
-/// When the harness itself fails.
+/// Fails if the harness itself fails.
 pub async fn run(args: &RendezvousArgs) -> Outcome<ExitCode> {
     let count = args.processes.max(2);
     let mut failed = 0;
@@ -76,7 +75,7 @@ pub async fn run(args: &RendezvousArgs) -> Outcome<ExitCode> {
     Ok(figures::exit_code(failed + rounds.failed))
 }
 
-/// Processes that meet in a folder of their own.
+/// Processes that share a private rendezvous folder.
 struct LocalCluster {
     program: PathBuf,
     folder: TempDir,
@@ -104,7 +103,7 @@ impl LocalCluster {
         Process::start(&options.name, command, self.folder.path())
     }
 
-    /// Starts `count` processes at the same moment and waits until all are ready; tells how long that took.
+    /// Starts `count` processes at once and returns the time until all are ready.
     async fn start(&mut self, count: usize) -> Outcome<Duration> {
         let start = Instant::now();
         let processes: Vec<_> = (0..count).map(|_| self.spawn()).collect::<Outcome<_>>()?;
@@ -125,7 +124,7 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Sees that every process has what [`Meeting::write`] wrote.
+    /// Checks that every process reads the key set by [`Self::write_marker`].
     async fn check_marker(&self) -> Outcome {
         for node in &self.nodes {
             let value = node.client().await?.ask("GET kept").await?;
@@ -136,13 +135,11 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Kills the process at `place` and forgets it.
     fn kill(&mut self, index: usize) -> Outcome {
         self.nodes.remove(index).process.signal(Signal::Kill)
     }
 
-    /// Checks that all are in one cluster, which knows of all and of no other node, and that what
-    /// one has written all others read.
+    /// Checks that exactly these processes form one cluster, and that all of them see a write.
     async fn check_converged(&self) -> Outcome {
         let checked = wait_for("one cluster", FORM_DEADLINE, || async {
             let mut formations = Vec::new();
@@ -194,10 +191,10 @@ impl LocalCluster {
     }
 }
 
-/// Starts all at once, kills some of them, starts as many again; kills all, and starts all again.
+/// Starts all processes at once, then kills and replaces first some and then all of them.
 ///
 /// # Errors
-/// When they are not in one cluster, each time, or have lost a write.
+/// Fails if the processes do not form one cluster after each step, or lose a write.
 pub async fn start_and_restart(count: usize, number: usize) -> Outcome<Round> {
     let mut cluster = LocalCluster::new()?;
     let ready = cluster.start(count).await?;
@@ -221,10 +218,10 @@ pub async fn start_and_restart(count: usize, number: usize) -> Outcome<Round> {
     Ok(Round { summary, ready })
 }
 
-/// Kills the only process there is, while the others join through it.
+/// Kills the first process while the others are joining through it.
 ///
 /// # Errors
-/// When they are not in one cluster afterwards.
+/// Fails if the others do not form one cluster.
 pub async fn first_killed(count: usize, number: usize) -> Outcome<Round> {
     let mut cluster = LocalCluster::new()?;
     cluster.start(1).await?;
@@ -242,15 +239,15 @@ pub async fn first_killed(count: usize, number: usize) -> Outcome<Round> {
     })
 }
 
-/// Kills one of two processes; the other one goes on with what was written, and a third one joins it.
+/// Kills one of two processes. The survivor must keep the data and accept a third process.
 ///
 /// # Errors
-/// When what was written is gone, or the two are not one cluster.
+/// Fails if the data is lost or the processes do not form one cluster.
 pub async fn kill_one_of_two(number: usize) -> Outcome<Round> {
     let mut cluster = LocalCluster::new()?;
     cluster.start(2).await?;
     cluster.check_converged().await?;
-    // Until both vote, what is acknowledged is with one of them alone.
+    // Until both are voters, an acknowledged write may exist on one process only.
     cluster.await_voters(2).await?;
     cluster.write_marker().await?;
     cluster.kill(number % 2)?;

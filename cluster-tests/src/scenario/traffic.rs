@@ -1,8 +1,6 @@
-//! What a busy channel costs the nodes on which no client listens to it.
+//! Measures the traffic that a busy channel causes on nodes without a subscriber.
 //!
-//! Owns: the phases, the bytes between each two nodes in each of them. Does not own: counting bytes, which the kernel does (`network`),
-//! and the nodes (`metrics`). Invariant: before and after pruning the same messages go at the same rate, in one cluster; what
-//! flows when no client publishes is measured, too, and told.
+//! The same load runs in one cluster before and after pruning. Idle traffic is the baseline.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,27 +22,25 @@ use crate::harness::process::{Group, Plan};
 use crate::harness::pushes::{self, PubSubEvent, next_event, subscribe};
 use crate::harness::sequence::SequenceCheck;
 
-/// How long a cluster may take to settle.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a message may take.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the cluster is left alone before and between measurements.
+/// Pause before and between measurements.
 const PHASE_GAP: Duration = Duration::from_secs(1);
-/// The share of the flood that may go on after pruning, beside what flows anyway.
+/// Fraction of the flood traffic that may remain after pruning, above the idle baseline.
 const RESIDUAL_MAX: f64 = 0.05;
-/// The publisher's node, that of the first listener, and that of a late one.
+/// Slots of the publisher, the first listener and the late listener.
 const SLOTS: (usize, usize, usize) = (1, 2, 5);
 
-/// The command line.
+/// Command-line arguments.
 #[derive(Debug, Clone, clap::Args)]
 pub struct TrafficArgs {
     /// How many nodes
     #[arg(long, default_value_t = 8)]
     nodes: usize,
-    /// Messages a second
+    /// Messages per second
     #[arg(long, default_value_t = 2_000)]
     rate: usize,
-    /// Bytes of a message
+    /// Message size in bytes
     #[arg(long, default_value_t = 128)]
     size: usize,
     /// How long each phase is measured
@@ -52,10 +48,10 @@ pub struct TrafficArgs {
     time: f64,
 }
 
-/// Runs all phases and prints what each has shown.
+/// Runs all phases and prints their results.
 ///
 /// # Errors
-/// When messages go on to nodes without a listener, or a listener misses one.
+/// Fails if nodes without a listener keep receiving messages, or a listener misses one.
 pub async fn run(args: &TrafficArgs, network: Option<Network>) -> Outcome {
     if args.nodes < SLOTS.2 + 1 {
         return Err(Failure::new(format!("at least {} nodes are needed", SLOTS.2 + 1)));
@@ -137,7 +133,7 @@ async fn run_phases(args: &TrafficArgs, group: &mut Group) -> Outcome {
     errors.first().map_or(Ok(()), |text| Err(Failure::new(text)))
 }
 
-/// Compares what goes on with the flood, and says where it is too much.
+/// Compares the traffic after pruning with the flood, and returns an error for each excess.
 fn check_pruning(
     label: &str,
     slots: &[usize],
@@ -181,18 +177,17 @@ fn check_pruning(
 
 type RateGetter = fn(&Rates, usize) -> Option<f64>;
 
-/// Bytes a second.
+/// Traffic in bytes per second.
 #[derive(Debug, Default)]
 struct Rates {
-    /// From the publisher's node to each other one.
+    /// Network traffic from the publisher's node, by destination slot.
     wire: BTreeMap<usize, f64>,
-    /// As the publisher's node counts them.
+    /// Peer stream traffic from the publisher's node, according to its metrics.
     streams: BTreeMap<usize, f64>,
-    /// Over all nodes.
+    /// Network traffic between all nodes.
     total: Option<f64>,
 }
 
-/// Where the counters stand.
 struct ByteCounts {
     at: Instant,
     wire: Option<BTreeMap<Cut, u64>>,
@@ -229,7 +224,7 @@ impl Rates {
         self.streams.get(&slot).copied()
     }
 
-    /// Prints what went to `slots`.
+    /// Prints the rates towards `slots`.
     fn print(&self, label: &str, slots: &[usize]) {
         let list = |rate: RateGetter| {
             let mut rates: Vec<f64> = slots.iter().filter_map(|slot| rate(self, *slot)).collect();
@@ -286,7 +281,7 @@ impl Meter<'_> {
     }
 }
 
-/// Where messages go.
+/// Whether all messages share one channel or each uses a new one.
 #[derive(Debug, Clone, Copy)]
 enum Channels {
     Shared,
@@ -294,7 +289,7 @@ enum Channels {
 }
 
 impl Channels {
-    /// All names have one length.
+    /// Returns the channel for message `number`. All names have equal length, so rates compare.
     fn name(self, number: u64) -> String {
         match self {
             Self::Shared => "busy:0000000000".into(),
@@ -322,7 +317,7 @@ impl Publisher {
         Ok(Self { sent, stop, task })
     }
 
-    /// Stops it, and gives how many it has published.
+    /// Stops the publisher and returns the number of messages published.
     async fn stop(self) -> Outcome<u64> {
         self.stop.send_replace(true);
         self.task
@@ -370,7 +365,7 @@ async fn publish(
     }
 }
 
-/// Listens to the busy channel, and judges what comes.
+/// Subscribes to the busy channel and checks the sequence of messages.
 struct Listener {
     /// The last number that was published, once it is known.
     end: watch::Sender<Option<u64>>,
@@ -389,7 +384,7 @@ impl Listener {
         Ok(Self { end, task: tokio::spawn(listen(client, check, early, end_rx)) })
     }
 
-    /// Waits until the last one has come, and gives what was heard.
+    /// Waits for the last published message and returns the result of the sequence check.
     async fn finish(self, published: u64) -> Outcome<SequenceCheck> {
         self.end.send_replace(Some(published));
         self.task.await.map_err(|error| Failure::new(format!("a listener broke: {error}")))?
@@ -428,7 +423,7 @@ fn record_event(check: &mut SequenceCheck, event: PubSubEvent) -> Outcome {
             check.received(number.map_err(|_| Failure::new("a message that is no number"))?);
             Ok(())
         }
-        // Nothing may be lost here; what is missing must not be forgiven.
+        // No loss is allowed here, so even a reported one is a violation.
         PubSubEvent::Lost(loss) => {
             check.violations.push(loss.to_string());
             Ok(())

@@ -1,7 +1,7 @@
-//! How each kind of fault is done to a simulated cluster, and undone.
+//! Applies and heals faults in a simulated cluster. `nemesis` and scenarios choose them.
 //!
-//! Owns what is wrong at the moment. Does not choose it: `nemesis` and scenarios do. Invariant: what a fault may lose is within
-//! what the cluster promises to bear: nodes without their data are never so many that a majority of the voters is gone.
+//! Faults stay within the cluster's guarantees: outside fleets, a majority of voters never loses
+//! its data.
 
 use std::time::Duration;
 
@@ -14,34 +14,33 @@ use super::setup::odds;
 use super::world::World;
 use crate::check::history::{FaultOutcome, Line, Nanos, ProcessEvent};
 
-/// What a fault does as long as it is there.
+/// The ongoing effect of a fault.
 #[derive(Clone, Debug)]
 enum Effect {
-    /// Nothing goes from the first to the second.
+    /// All traffic is dropped on these `(from, to)` links.
     Cuts(Vec<(usize, usize)>),
-    /// The same, on and off.
+    /// These links are cut and restored at the given interval.
     Flaps(Vec<(usize, usize)>, Duration),
-    /// Datagrams from the first to the second fare so.
+    /// These `(from, to)` links use degraded settings.
     Links(Vec<(usize, usize)>, Link),
-    /// These are stopped.
+    /// The processes on these hosts are paused.
     Paused(Vec<usize>),
-    /// These are stopped with their clocks, and hear nothing.
+    /// These hosts are paused together with their clocks, and receive nothing.
     Frozen(Vec<usize>),
-    /// The wall clock of this one is off, or jumps to and fro.
+    /// A host's wall clock is off by this many milliseconds, intermittently if a period is given.
     Skewed(usize, i64, Option<Duration>),
-    /// The monotonic clock of this one is fast or slow.
+    /// The host's monotonic clock runs fast or slow.
     Rate(usize),
-    /// The disk of this one does not do what it should.
+    /// The host's disk fails or is full.
     Disk(usize),
-    /// These leave and come back, one after the other.
+    /// Hosts that still await their turn in a rolling restart.
     Rolling(Vec<usize>),
-    /// A node is on this machine for a time.
+    /// A temporary node runs on this host.
     Guest(usize),
-    /// Nothing that lasts.
+    /// The fault has no ongoing effect.
     OneShot,
 }
 
-/// A fault that is there.
 #[derive(Clone, Debug)]
 pub(super) struct ActiveFault {
     kind: Kind,
@@ -52,7 +51,7 @@ pub(super) struct ActiveFault {
 }
 
 impl World {
-    /// Has a fault happen for `length`; tells whether it could.
+    /// Injects a fault for `length`. Returns `false` if it had to be skipped.
     pub fn inject(&mut self, kind: Kind, target: Target, length: Duration) -> bool {
         let targets = self.targets(target);
         let applied =
@@ -76,14 +75,13 @@ impl World {
         true
     }
 
-    /// Tells whether the disk of a machine is made to fail now.
     pub(super) fn has_active_disk_fault(&self, number: usize) -> bool {
         let affects =
             |active: &ActiveFault| matches!(active.effect, Effect::Disk(host) if host == number);
         self.active.iter().any(affects)
     }
 
-    /// The links that are cut now, or flap.
+    /// Returns the links that are currently cut or flapping.
     pub(super) fn active_cuts(&self) -> Vec<(usize, usize)> {
         let cuts = self.active.iter().flat_map(|active| match &active.effect {
             Effect::Cuts(cuts) | Effect::Flaps(cuts, _) => &cuts[..],
@@ -92,13 +90,13 @@ impl World {
         cuts.copied().collect()
     }
 
-    /// How many faults are there.
+    /// Returns the number of active faults.
     #[must_use]
     pub fn active_fault_count(&self) -> usize {
         self.active.len()
     }
 
-    /// Ends all faults, and has every machine that is to run start soon.
+    /// Heals all faults and moves pending restarts forward.
     pub fn heal_all(&mut self) {
         for active in std::mem::take(&mut self.active) {
             self.heal(active);
@@ -117,7 +115,7 @@ impl World {
         self.log("all faults have ended");
     }
 
-    /// Ends what is over, and goes on with what changes.
+    /// Heals expired faults and advances the periodic ones.
     pub(super) fn tick_faults(&mut self) {
         let mut is_network_changed = false;
         for active in std::mem::take(&mut self.active) {
@@ -154,7 +152,7 @@ impl World {
         }
     }
 
-    /// Has the next node of a rolling restart leave once all are there.
+    /// Restarts the next node of a rolling restart once all nodes are ready.
     fn tick_rolling_restart(&mut self) {
         let is_rolling = |active: &ActiveFault| matches!(active.effect, Effect::Rolling(_));
         let Some(index) = self.active.iter().position(is_rolling) else { return };
@@ -173,7 +171,7 @@ impl World {
         }
     }
 
-    /// Has a node leave, and another come after it.
+    /// Makes a node leave and restart after `pause`. Returns `false` if it cannot be spared.
     fn leave(&mut self, number: usize, pause: Duration) -> bool {
         let host = &self.hosts[number];
         let can_leave =
@@ -185,7 +183,7 @@ impl World {
         true
     }
 
-    /// Has several leave at the same time, which loses nothing where others stay and can take over.
+    /// Makes several nodes leave at once, which is safe if others remain to take over.
     fn leave_together(&mut self, numbers: &[usize], pause: Duration) -> Option<(String, Effect)> {
         if !self.all_ready() || numbers.len() == self.states.len() {
             return None;
@@ -229,7 +227,7 @@ impl World {
                     self.kill(number, Survival::Everything, self.now);
                     self.states[number].id = None;
                 }
-                // One that may not go stays.
+                // A guest that cannot be spared stays in the cluster.
                 self.states[number].should_run =
                     self.states[number].leaving_since.is_none() && self.hosts[number].is_alive();
             }
@@ -242,7 +240,7 @@ impl World {
         self.ctx.record(Line::Fault { at: since, until, family, text, outcome });
     }
 
-    /// Brings the network in line with the faults that are there.
+    /// Rebuilds the network state from the active faults.
     pub(super) fn apply_network(&self) {
         self.network.heal();
         self.network.reset_links();
@@ -271,7 +269,7 @@ impl World {
         }
     }
 
-    /// The machines that a target means now, those with a process only.
+    /// Resolves `target` to host numbers. Random choices consider only live processes.
     fn targets(&mut self, target: Target) -> Vec<usize> {
         let alive = |number: &usize| {
             self.hosts[*number].is_alive() && self.states[*number].leaving_since.is_none()
@@ -309,7 +307,7 @@ impl World {
         self.shuffled(candidates).into_iter().take(count.max(1)).collect()
     }
 
-    /// The machines of those who vote, as far as the leader knows.
+    /// Returns the hosts of the voters, according to the leader.
     fn voters(&self) -> Vec<usize> {
         let statuses = self.statuses();
         let leader = self.leader();
@@ -402,13 +400,13 @@ impl World {
         self.states[guest].should_run = true;
         self.states[guest].start_at = Some(self.now);
         if self.setup.is_durable {
-            // What it kept from the last time is of a node that has left.
+            // Any data left on the disk belongs to a node that has left.
             self.wipe(guest);
         }
         Some((host_names(&[guest]), Effect::Guest(guest)))
     }
 
-    /// Leaves out a leader that may have a lease: that assumes a clock which goes on.
+    /// Freezes the targets, except a leader that may hold a lease: leases assume a running clock.
     fn freeze(&mut self, targets: &[usize]) -> Option<(String, Effect)> {
         let may_freeze = |number: &usize| {
             let host = &self.hosts[*number];
@@ -531,7 +529,7 @@ impl World {
                 },
                 _ => Survival::Everything,
             };
-            // Not all of them come back at the same moment.
+            // Stagger the restarts.
             let jitter = Duration::from_millis(self.rng.below(300) as u64);
             self.kill(*number, survival, self.now + length + jitter);
             if kind == Kind::Wipe {

@@ -1,7 +1,6 @@
-//! What can go wrong in a simulated cluster, and where.
+//! The kinds and targets of simulated faults.
 //!
-//! Owns the names. Does not do anything: `world` does. Invariant: each kind has a name that a scenario can use, and a family
-//! under which it is counted.
+//! Scenario files and reports refer to them by their kebab-case names.
 
 use std::fmt;
 
@@ -11,35 +10,35 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// Nothing to and from the targets.
+    /// The targets are cut off from all other nodes.
     Isolate,
-    /// Two halves that do not hear each other.
+    /// The cluster is split into two halves.
     Halves,
-    /// A third that hears no other node.
+    /// A third of the nodes is cut off from the rest.
     MinorityThird,
-    /// Each hears a majority, and no two the same one.
+    /// Each node reaches only its neighbours in a ring, up to a quarter of the ring each way.
     MajoritiesRing,
-    /// Two halves that one node in the middle hears both.
+    /// Two halves, with one node that reaches both.
     Bridge,
     /// Datagrams go one way only.
     OneWay,
-    /// Cut off and back, again and again.
+    /// The targets are repeatedly cut off and reconnected.
     Flapping,
     /// Datagrams are lost.
     Loss,
-    /// They take long.
+    /// Datagrams are delayed.
     Delay,
-    /// They arrive twice.
+    /// Datagrams are duplicated.
     Duplication,
-    /// They overtake each other.
+    /// Datagrams are reordered.
     Reordering,
-    /// They arrive changed.
+    /// Datagrams are corrupted.
     Corruption,
-    /// Long ones vanish.
+    /// Datagrams above a size limit are dropped.
     LongOnesVanish,
     /// The process is stopped and continued.
     Pause,
-    /// The process is killed; what the system had of its writes stays.
+    /// The process is killed; its unsynced writes survive.
     Kill,
     /// The machine loses its power.
     PowerCut,
@@ -57,15 +56,15 @@ pub enum Kind {
     BitFlip,
     /// The wall clock is off.
     Skew,
-    /// The wall clock jumps to and fro.
+    /// The wall clock jumps back and forth.
     Strobe,
     /// The monotonic clock is fast or slow.
     Rate,
-    /// The node leaves as planned, and another comes.
+    /// The node leaves gracefully, and a new process starts on its machine.
     Leave,
     /// Every node leaves and comes back, one after the other.
     Rolling,
-    /// A node comes on a machine that had none, and goes.
+    /// A node joins on a spare machine and later leaves.
     Join,
     /// The machine is paused together with its clocks, and datagrams to it are lost.
     Freeze,
@@ -73,7 +72,7 @@ pub enum Kind {
     Relocate,
     /// In a fleet: new machines start, as many as there are targets.
     ScaleUp,
-    /// In a fleet: the processes of a machine leave as planned, and the machine is gone.
+    /// In a fleet: a machine's processes leave gracefully, and the machine is removed.
     ScaleDown,
     /// In a fleet: the process is killed, and another starts at its port.
     Crash,
@@ -81,14 +80,15 @@ pub enum Kind {
     Reboot,
     /// In a fleet: the machine loses all its processes, and never returns.
     Vanish,
-    /// In a fleet: the same, and a new machine starts in its place.
+    /// In a fleet: like `Vanish`, but a new machine starts in its place.
     Replace,
-    /// In a fleet: nothing between the machines of the targets and the others.
+    /// In a fleet: the targets' machines are cut off from the others.
     Split,
 }
 
 impl Kind {
-    /// Those that half of all seeds draw. The others follow from the setup: see [`Setup`](super::setup::Setup).
+    /// Kinds that a seed enables with 50% probability each. The rest depend on the
+    /// [`Setup`](super::setup::Setup).
     pub const ALL: [Self; 28] = [
         Self::Isolate,
         Self::Halves,
@@ -120,7 +120,7 @@ impl Kind {
         Self::Join,
     ];
 
-    /// Tells whether it has no meaning without a disk.
+    /// Returns `true` if the fault applies only to nodes with a disk.
     #[must_use]
     pub const fn needs_disk(self) -> bool {
         matches!(
@@ -143,32 +143,32 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Whom a fault meets.
+/// The nodes that a fault hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Target {
-    /// The node that leads, or any if none does.
+    /// The leader, or any node if there is none.
     Leader,
-    /// A node that votes and does not lead.
+    /// A voter other than the leader.
     Follower,
     /// A node that does not vote, or any if there is none.
     Observer,
     /// Any node.
     One,
-    /// This machine.
+    /// The machine with this number.
     Machine(usize),
-    /// As many as the cluster can do without.
+    /// The largest minority of the live nodes.
     Minority,
-    /// As many as it cannot do without.
+    /// The smallest majority of the live nodes.
     Majority,
-    /// All of them.
+    /// All live nodes.
     All,
-    /// All that vote. Chance does not draw it.
+    /// All voters. Used only by scenarios.
     Voters,
 }
 
 impl Target {
-    /// What chance draws from, with how often each is drawn.
+    /// The targets of random faults, with their weights.
     pub const WEIGHTS: [(usize, Self); 7] = [
         (35, Self::Leader),
         (15, Self::Follower),

@@ -1,8 +1,7 @@
-//! One simulated machine with one game process on it: a runtime of its own, so that a process can be killed, stopped and
-//! given another clock as a real one can.
+//! A simulated machine with one process. Each process has its own runtime, so it can be killed,
+//! paused or given a different clock.
 //!
-//! Owns the runtime, the disk and the clocks of one machine. Does not decide what happens to them. Invariant: a killed
-//! process does nothing more: its socket and its disk are taken from it before its tasks are dropped.
+//! A killed process has no further effects: it loses its socket and disk before its tasks drop.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,10 +23,10 @@ use super::local_rendezvous::{self, JoinResult};
 use super::view::HostView;
 use crate::harness::failure::Failure;
 
-/// How far the simulation goes in one step.
+/// Virtual time per simulation step.
 pub const STEP: Duration = Duration::from_millis(1);
 
-/// What the wall clocks read when a run begins, in milliseconds since 1970.
+/// Wall clock time at the start of a run, in milliseconds since the Unix epoch.
 pub const EPOCH: u64 = 1_700_000_000_000;
 
 /// A process that runs on a simulated machine.
@@ -36,45 +35,45 @@ struct Process {
     runtime: Runtime,
     node: Node,
     is_paused: bool,
-    /// Whether its clocks stand still too.
+    /// Whether the process's clocks are paused too.
     is_frozen: bool,
-    /// World time that this process has not lived through because it was stopped.
+    /// Time that passed while the process was paused, applied when it resumes.
     missed: Duration,
-    /// Why the node has stopped by itself, once it has.
+    /// The reason, once the node has stopped on its own.
     stopped: watch::Receiver<Option<String>>,
-    /// Whether the node has left on purpose.
+    /// Set once a graceful leave has completed.
     has_left: watch::Sender<bool>,
-    /// Whether it was told to: the program around it asks for nothing more.
+    /// Set when a leave begins, so that clients stop sending requests.
     leaving: Arc<AtomicBool>,
-    /// How its meeting has ended, if it has one.
+    /// Present if the process starts through a rendezvous folder.
     join_result: Option<JoinResult>,
 }
 
 /// One simulated machine.
 #[derive(Debug)]
 pub struct Host {
-    /// Its place in the cluster, from 0.
+    /// The host's index, from 0.
     pub number: usize,
-    /// Where its node is reached.
+    /// The address that the node listens on.
     pub address: SocketAddr,
-    /// How many processes were started on it.
+    /// Number of processes started so far.
     pub starts: u64,
-    /// How fast its monotonic clock runs, in thousandths of the true speed.
+    /// Speed of the monotonic clock, in thousandths of the true speed.
     pub rate: u32,
-    /// Thousandths of a step that its clock has yet to make up for.
+    /// Fraction of a step carried over to the next one, in thousandths.
     step_remainder: u32,
     disk: Option<SimDisk>,
-    /// Where its processes meet the others, if they do.
+    /// The rendezvous folder, if any.
     pub(super) folder: Option<Arc<TempDir>>,
     /// How far the wall clock is off, in milliseconds.
     skew: Arc<AtomicI64>,
     process: Option<Process>,
-    /// Whether a process on it has started a thread. What a thread does, and when, follows from no seed.
+    /// Set if a process spawned a thread, which breaks determinism.
     has_threads: Arc<AtomicBool>,
 }
 
 impl Host {
-    /// A machine without a process; with a disk if its nodes keep their data.
+    /// Creates a host without a process, with a disk if `is_durable`.
     #[must_use]
     pub fn new(number: usize, address: SocketAddr, is_durable: bool) -> Self {
         let disk = is_durable.then(SimDisk::new);
@@ -95,7 +94,7 @@ impl Host {
     /// Starts a process with a node inside.
     ///
     /// # Errors
-    /// When the node does not start.
+    /// Fails if the node does not start.
     pub fn start(
         &mut self,
         network: &MemoryNetwork,
@@ -112,7 +111,7 @@ impl Host {
         })
     }
 
-    /// Starts a process whose node `assemble` makes.
+    /// Starts a process whose node is built by `assemble`.
     pub(super) fn start_with(
         &mut self,
         network: &MemoryNetwork,
@@ -162,7 +161,7 @@ impl Host {
         Ok(())
     }
 
-    /// Lets the process live for one step.
+    /// Runs the process for one [`STEP`].
     pub fn step(&mut self) {
         self.step_by(STEP);
     }
@@ -192,8 +191,7 @@ impl Host {
         });
     }
 
-    /// Kills the process: nothing that it had not yet handed to the system leaves it. Of what its disk had not synced
-    /// `survival` is left.
+    /// Kills the process at once. `survival` selects which unsynced writes remain on disk.
     pub fn kill(&mut self, network: &MemoryNetwork, survival: Survival) {
         let Some(process) = self.process.take() else { return };
         network.remove(self.address);
@@ -202,14 +200,14 @@ impl Host {
         process.runtime.shutdown_background();
     }
 
-    /// Stops the process as SIGSTOP does, or lets it go on. What its clocks missed they make up for at once.
+    /// Pauses or resumes the process, like SIGSTOP and SIGCONT. On resume its clocks jump ahead.
     pub fn pause(&mut self, is_paused: bool) {
         if let Some(process) = &mut self.process {
             (process.is_paused, process.is_frozen) = (is_paused, false);
         }
     }
 
-    /// Stops the process together with its clocks, as a hypervisor does. They never make up for it.
+    /// Pauses the process and its clocks, like a hypervisor. The clocks never catch up.
     pub fn freeze(&mut self) {
         if let Some(process) = &mut self.process {
             (process.is_paused, process.is_frozen) = (true, true);
@@ -221,7 +219,7 @@ impl Host {
         self.skew.store(millis, Ordering::Relaxed);
     }
 
-    /// Begins to leave the cluster as planned; see [`Host::has_left`].
+    /// Starts a graceful leave; see [`Host::has_left`].
     pub fn leave(&self) {
         if let Some(process) = &self.process {
             process.leaving.store(true, Ordering::Relaxed);
@@ -233,31 +231,31 @@ impl Host {
         }
     }
 
-    /// Tells the program around the node whether it is on its way out.
+    /// Returns the flag that is set when the node starts to leave.
     #[must_use]
     pub fn leaving_flag(&self) -> Arc<AtomicBool> {
         self.process.as_ref().map(|process| Arc::clone(&process.leaving)).unwrap_or_default()
     }
 
-    /// Tells whether the node has left and its process has nothing more to do.
+    /// Returns `true` if a graceful leave has completed.
     #[must_use]
     pub fn has_left(&self) -> bool {
         self.process.as_ref().is_some_and(|process| *process.has_left.borrow())
     }
 
-    /// Tells whether a process lives here, running or stopped.
+    /// Returns `true` if the host has a process, running or paused.
     #[must_use]
     pub const fn is_alive(&self) -> bool {
         self.process.is_some()
     }
 
-    /// Tells whether its process is stopped.
+    /// Returns `true` if the process is paused.
     #[must_use]
     pub fn is_paused(&self) -> bool {
         self.process.as_ref().is_some_and(|process| process.is_paused)
     }
 
-    /// Tells why the node has stopped by itself, if it has.
+    /// Returns the reason if the node stopped on its own or its rendezvous failed.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
         let process = self.process.as_ref()?;
@@ -265,19 +263,19 @@ impl Host {
         process.stopped.borrow().clone().or_else(join_error)
     }
 
-    /// Tells whether its process is on its way into the cluster that meets in a folder.
+    /// Returns `true` while the process's rendezvous is in progress.
     pub(super) fn is_joining(&self) -> bool {
         let join_result = self.process.as_ref().and_then(|process| process.join_result.as_ref());
         join_result.is_some_and(|join_result| join_result.borrow().is_none())
     }
 
-    /// The node, if its process lives.
+    /// Returns the node, if its process is alive.
     #[must_use]
     pub fn node(&self) -> Option<&Node> {
         self.process.as_ref().map(|process| &process.node)
     }
 
-    /// What the node says, by the clock of its own process, if it lives.
+    /// Returns the node's status, taken with its own process's clock.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
         let process = self.process.as_ref()?;
@@ -285,13 +283,13 @@ impl Host {
         Some(process.node.status())
     }
 
-    /// Tells whether a process on it has ever started a thread beside the one that all of them run on.
+    /// Returns `true` if any process on this host has spawned a thread.
     #[must_use]
     pub fn has_threads(&self) -> bool {
         self.has_threads.load(Ordering::Relaxed)
     }
 
-    /// What an observer sees of it.
+    /// Returns a read-only view of the host.
     #[must_use]
     pub fn view(&self) -> HostView<'_> {
         HostView {
@@ -305,18 +303,18 @@ impl Host {
         }
     }
 
-    /// The disk, if it has one.
+    /// Returns the disk, if any.
     #[must_use]
     pub const fn disk(&self) -> Option<&SimDisk> {
         self.disk.as_ref()
     }
 
-    /// Puts an empty disk in the place of the one it has.
+    /// Replaces the disk with an empty one.
     pub fn wipe(&mut self) {
         self.disk = self.disk.is_some().then(SimDisk::new);
     }
 
-    /// Runs a task in the process.
+    /// Spawns a task in the process. The task starts once any rendezvous has finished.
     pub fn spawn<F>(&self, task: impl FnOnce(Node) -> F)
     where
         F: Future<Output = ()> + Send + 'static,

@@ -1,7 +1,6 @@
-//! Upgrades in the simulator: the first processes play a release of the level before, and all later ones are new.
+//! Simulated upgrades: the first processes act as an older release and are replaced during faults.
 //!
-//! Owns the operator who replaces the old processes while other faults go on. Invariant: the feature level does not rise while an old
-//! process is a member.
+//! The feature level must not rise while an old process is a member.
 
 use std::time::Duration;
 
@@ -14,24 +13,24 @@ use serde::{Deserialize, Serialize};
 use super::fault::{Kind, Target};
 use super::world::World;
 
-/// How long a machine is without a process when the operator replaces it.
+/// Downtime of a machine while its process is replaced.
 const RESTART_DELAY: Duration = Duration::from_millis(200);
-/// The first processes have started by then.
+/// Processes that start before this time act as the old release.
 const OLD_RELEASE_UNTIL: Duration = Duration::from_secs(2);
 
-/// What the later processes of a run have that the first ones lack.
+/// How the upgraded processes differ from the initial ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Upgrade {
     /// The newest feature level.
     Program,
-    /// Shorter heartbeat and election times too.
+    /// The newest feature level, plus shorter heartbeat and election times.
     ProgramAndTimes,
     /// The newest feature level, but the operator forgets the last old process. For scenarios.
     AllButOne,
 }
 
 impl World {
-    /// Makes the configuration of a process that starts that of an old or a new one.
+    /// Configures a starting process as the old or the new release.
     pub(super) fn choose_release(&self, number: usize, config: &mut Config) {
         let Some(upgrade) = self.setup.upgrade else { return };
         let cluster = &mut config.cluster;
@@ -39,7 +38,8 @@ impl World {
         if self.now < OLD_RELEASE_UNTIL {
             cluster.played_level = (number < self.setup.nodes).then_some(Level::V0_2);
         } else if upgrade == Upgrade::ProgramAndTimes && self.elections() > 0 {
-            // Release 0.2.0 refuses a node with other times, unless that node can take the times of a cluster.
+            // Release 0.2.0 rejects a node with other timings unless it can adopt an existing
+            // cluster's.
             cluster.heartbeat_interval = cluster.heartbeat_interval * 4 / 5;
             cluster.election_timeout_min = cluster.election_timeout_min * 4 / 5;
             cluster.election_timeout_max = cluster.election_timeout_max * 4 / 5;
@@ -66,7 +66,8 @@ impl World {
         }
     }
 
-    /// Finds a level that rose too early. An old process that was no member then is refused, and the operator replaces it.
+    /// Reports a level that rose too early. Also replaces old processes, which the cluster now
+    /// rejects.
     pub(super) fn check_levels(&mut self) {
         for number in self.old_processes() {
             let has_risen = |(_, status): &(usize, Status)| {

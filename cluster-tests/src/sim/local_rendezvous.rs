@@ -1,8 +1,8 @@
-//! Simulated processes that meet in a folder and keep journals there, so that all of them may be killed.
+//! Simulated processes that share a rendezvous folder, whose journals survive killing all of them.
 //!
-//! Owns the folder, and the start of a process through `rendezvous`. The files are real, and threads write them. A paused clock waits
-//! for those threads, so they take no virtual time; but no seed decides the order within that millisecond, and so only scenarios meet.
-//! Invariant: the program around a node begins only when the meeting has ended, as in a game.
+//! Real threads write real files. The paused clock waits for them, so they take no virtual time,
+//! but their order is not deterministic; only scenarios use this. As in a game, clients start only
+//! after the rendezvous has finished.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,10 +16,10 @@ use super::invariants::Invariants;
 use super::world::World;
 use crate::harness::failure::{Failure, Outcome};
 
-/// How a meeting has ended, once it has.
+/// The result of a rendezvous, once it has finished.
 pub(super) type JoinResult = watch::Receiver<Option<Result<(), String>>>;
 
-/// Starts a node, through the meeting in `folder` if there is one. That goes on in a task.
+/// Starts a node. With a `folder`, the rendezvous continues in a background task.
 pub(super) async fn start(
     folder: Option<PathBuf>,
     mut config: Config,
@@ -51,7 +51,7 @@ pub(super) async fn start(
 }
 
 impl World {
-    /// Has all processes meet in a new folder, if the setup says so.
+    /// Gives all hosts one new rendezvous folder if the setup uses journals.
     pub(super) fn prepare_rendezvous(&mut self) {
         match self.setup.has_journals.then(tempfile::tempdir).transpose() {
             Ok(folder) => {
@@ -62,12 +62,14 @@ impl World {
         }
     }
 
-    /// Tells whether a process may start now. One that waited for another's turn would hold up the whole world.
+    /// Returns `false` during a rendezvous: a second process would wait for it and block the
+    /// simulation.
     pub(super) fn may_start(&self) -> bool {
         !self.hosts.iter().any(super::host::Host::is_joining)
     }
 
-    /// The first process after the death of all forms another cluster with another log. Only the history of the clients spans both.
+    /// Resets the invariants once all processes are dead, because the next one starts a new log.
+    /// Only the client history spans both logs.
     pub(super) fn renew_invariants(&mut self) {
         if self.setup.has_journals && !self.hosts.iter().any(super::host::Host::is_alive) {
             self.invariants = Invariants::new(Duration::from_millis(self.setup.times.session));

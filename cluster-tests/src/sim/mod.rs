@@ -1,10 +1,8 @@
-//! Whole nodes on simulated machines, all in one thread, from one seed.
+//! Deterministic simulation: complete nodes on simulated machines, in one thread, from one seed.
 //!
-//! Owns the command line of the simulator. The parts: `setup` is what a seed decides beforehand, `world` the machines and the
-//! true time, `chaos` the faults, `nemesis` the chance behind them, `clients` the load, `settle` the second phase, `run` one
-//! seed, `scenario` one with a name, `seeds` many of them, `autoscaler` machines that come and go,
-//! `restarts` machines with their folders.
-//! Invariant: the same seed gives the same datagrams at the same times, in every process.
+//! The same seed produces the same datagrams at the same times, in any process. [`run`] executes
+//! one seed: [`setup`] derives its parameters, [`world`] steps the machines, [`nemesis`] picks
+//! faults, [`chaos`] applies them, and [`settle`] checks the recovery.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -45,7 +43,7 @@ use crate::check::history;
 use crate::harness::failure::Outcome;
 use crate::harness::figures::{exit_code, note};
 
-/// One seed in this process; a part of `sim`.
+/// Runs one seed in this process; used internally by `sim`.
 #[derive(Debug, Args)]
 pub struct SeedArgs {
     /// The seed
@@ -54,10 +52,10 @@ pub struct SeedArgs {
     /// How many virtual seconds
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// A fleet under an autoscaler
+    /// Simulate a fleet under an autoscaler
     #[arg(long, conflicts_with = "scenario")]
     fleet: bool,
-    /// The file of a scenario instead
+    /// Run this scenario file instead of a seed
     #[arg(long, value_name = "FILE", conflicts_with = "seed")]
     scenario: Option<PathBuf>,
     /// A plan of `sim --restarts` instead: `seed-N`, `order-N` or a name
@@ -65,15 +63,15 @@ pub struct SeedArgs {
     plan: Option<String>,
 }
 
-/// Repeats a seed, and tells what happens.
+/// Replays a seed and prints its events.
 #[derive(Debug, Args)]
 pub struct ReplayArgs {
     #[command(flatten)]
     what: SeedArgs,
-    /// What nodes log is printed too, as far as this lets it through: `info`, `quorate=debug`
+    /// Also print node logs that match this filter, such as `info` or `quorate=debug`
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
-    /// Where the history goes, as JSON lines
+    /// Write the history to this file, as JSON lines
     #[arg(long, value_name = "FILE", conflicts_with = "plan")]
     history: Option<PathBuf>,
 }
@@ -93,7 +91,7 @@ impl SeedArgs {
 /// Runs one seed and prints its report as JSON.
 ///
 /// # Errors
-/// When it cannot be run.
+/// Fails if the scenario cannot be read or the run panics.
 pub fn seed(args: &SeedArgs) -> Outcome<ExitCode> {
     let report = if let Some(plan) = &args.plan {
         restarts::run(plan, false)?
@@ -105,10 +103,10 @@ pub fn seed(args: &SeedArgs) -> Outcome<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs one seed and prints what happens.
+/// Runs one seed and prints its events.
 ///
 /// # Errors
-/// When it cannot be run, or the history cannot be written.
+/// Fails if the run cannot complete or the history cannot be written.
 pub fn replay(args: &ReplayArgs) -> Outcome<ExitCode> {
     args.log.as_deref().map_or(Ok(()), node_log::enable)?;
     if let Some(plan) = &args.what.plan {

@@ -1,8 +1,7 @@
-//! Plants known bugs in a copy of the sources, and counts how many seeds the simulator needs to catch each.
+//! Plants known bugs in a copy of the sources, and counts how many seeds the simulator needs to
+//! catch each.
 //!
-//! Owns: the copy, the edits of `mutants/mutants.toml`, the build of the copy, the table. Does not own: the simulator, which runs as
-//! the copy's own program. Invariant: the sources themselves are never changed, and an edit whose place is not found exactly
-//! once is a failure, never left out.
+//! The original sources are never modified. An edit that does not match exactly once is an error.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -15,17 +14,16 @@ use serde::Deserialize;
 
 use crate::harness::failure::{Failure, Outcome};
 
-/// The list, from the top of the sources.
+/// Relative to the repository root.
 const LIST_PATH: &str = "cluster-tests/mutants/mutants.toml";
-/// The folder of the scenarios.
 const SCENARIOS_DIR: &str = "cluster-tests/scenarios";
-/// What tells the copy which mutant is awake.
+/// The module added to the copy to select the active mutant.
 const SELECTOR_PATH: &str = "cluster-tests/mutants/awake.rs";
 
 /// Plants known bugs in a copy of the sources, and counts how many seeds it takes to catch each.
 #[derive(Debug, Args)]
 pub struct MutantsArgs {
-    /// Check only that each edit finds its place
+    /// Only check that each edit applies
     #[arg(long)]
     apply_only: bool,
     /// Only these mutants, by name
@@ -46,7 +44,7 @@ pub struct MutantsArgs {
     /// The profile with which the copy is built
     #[arg(long, default_value = "sim", value_parser = ["sim", "release"])]
     profile: String,
-    /// The top of the sources
+    /// The repository root
     #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/.."))]
     sources: PathBuf,
 }
@@ -65,9 +63,9 @@ struct Mutant {
     like: String,
     /// A file in `scenarios` that is tried before the seeds, for a bug that they rarely reach.
     scenario: Option<String>,
-    /// The full name of a test of the library that catches it, for a bug in what the simulator does not run.
+    /// Full name of a library test that catches a bug in code that the simulator does not run.
     test: Option<String>,
-    /// Whether it takes the seeds of fleets.
+    /// Whether to run the seeds with `--fleet`.
     #[serde(default)]
     fleet: bool,
     edit: Vec<Edit>,
@@ -81,13 +79,12 @@ struct Edit {
     put: String,
 }
 
-/// How a mutant was caught.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Detection {
-    /// How many seeds it took, this one counted.
+    /// Number of seeds tried, including the failing one.
     seeds: u64,
     seed: u64,
-    /// The first line that names what is wrong.
+    /// The first line of the finding.
     finding: String,
 }
 
@@ -95,7 +92,7 @@ struct Detection {
 /// Runs the tool.
 ///
 /// # Errors
-/// When an edit does not find its place, the copy cannot be built, or a mutant was not caught.
+/// Fails if an edit does not apply, the copy does not build, or a mutant escapes.
 pub fn run(args: &MutantsArgs) -> Outcome {
     let list = read_list(&args.sources)?;
     let copy = args.sources.join("target/mutants");
@@ -152,8 +149,8 @@ fn choose<'a>(list: &'a MutantList, only: &[String]) -> Outcome<Vec<&'a Mutant>>
     Ok(list.mutant.iter().filter(is_chosen).collect())
 }
 
-/// Copies what git knows of the sources, and changes the copy. Files that come out as they are already are left alone, so that
-/// a second build is short.
+/// Copies all files that git does not ignore and applies the edits. Unchanged files are not
+/// rewritten, which keeps rebuilds fast.
 fn plant_all(sources: &Path, copy: &Path, list: &MutantList) -> Outcome {
     let mut git = Command::new("git");
     git.current_dir(sources).args(["ls-files", "--cached", "--others", "--exclude-standard"]);
@@ -182,7 +179,7 @@ fn plant_all(sources: &Path, copy: &Path, list: &MutantList) -> Outcome {
     write_if_changed(&copy.join("src/mutants.rs"), &std::fs::read(sources.join(SELECTOR_PATH))?)
 }
 
-/// Makes all edits of one file.
+/// Applies all edits for one file.
 fn plant(file: &str, text: String, list: &MutantList) -> Outcome<String> {
     let original = text.clone();
     let mut text = text;
@@ -213,14 +210,15 @@ fn write_if_changed(path: &Path, bytes: &[u8]) -> Outcome {
     Ok(std::fs::write(path, bytes)?)
 }
 
-/// Cargo in the copy, with a build folder of its own. In a shared one, cargo would take the copy's results for those of the sources.
+/// Returns a cargo command for the copy. It needs its own target folder, or cargo would mistake its
+/// artifacts for those of the original.
 fn cargo_in(copy: &Path, active: Option<&str>) -> Command {
     let mut cargo = mutant_command(Path::new("cargo"), active);
     cargo.current_dir(copy).env("CARGO_TARGET_DIR", "target").env("CARGO_INCREMENTAL", "0");
     cargo
 }
 
-/// Builds the copy, and gives its test program.
+/// Builds the copy and returns the path of its `cluster-tests` binary.
 fn build(copy: &Path, profile: &str) -> Outcome<PathBuf> {
     let mut cargo = cargo_in(copy, None);
     cargo.args(["build", "--locked", "--workspace", "--bin", "cluster-tests"]);
@@ -230,7 +228,8 @@ fn build(copy: &Path, profile: &str) -> Outcome<PathBuf> {
     Ok(copy.join("target").join(profile).join("cluster-tests"))
 }
 
-/// Tries a mutant's scenario, then seeds. Gives how many seeds it took, and the finding, which counts only if it is the mutant's own.
+/// Tries the mutant's scenario, then seeds. Returns the seed count and the finding. Fails if the
+/// same run also fails without the mutant.
 fn catch(program: &Path, mutant: &Mutant, args: &MutantsArgs) -> Outcome<Option<(String, String)>> {
     let baseline_failure = |label: String, finding: String| {
         Err(Failure::new(format!("with no mutant awake {label} fails: {finding}")))
@@ -251,7 +250,7 @@ fn catch(program: &Path, mutant: &Mutant, args: &MutantsArgs) -> Outcome<Option<
     }
 }
 
-/// Runs one test of the copy's library, which must pass without the mutant. Gives no count of seeds, and the name of the test if it fails.
+/// Like [`catch`], but runs a library test, which must pass without the mutant.
 fn catch_by_test(copy: &Path, mutant: &str, test: &str) -> Outcome<Option<(String, String)>> {
     let run = |active: Option<&str>| -> Outcome<String> {
         let mut cargo = cargo_in(copy, active);
@@ -267,7 +266,7 @@ fn catch_by_test(copy: &Path, mutant: &str, test: &str) -> Outcome<Option<(Strin
     Ok(is_caught.then(|| ("-".to_owned(), format!("test `{test}`"))))
 }
 
-/// Runs seeds until one fails; gives that one, and how many seeds there were up to it.
+/// Runs seeds in parallel and returns the lowest one that fails.
 fn search_seeds(program: &Path, mutant: &Mutant, args: &MutantsArgs) -> Outcome<Option<Detection>> {
     let (next, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
     let search = || -> Outcome<Option<Detection>> {
@@ -300,7 +299,7 @@ fn search_seeds(program: &Path, mutant: &Mutant, args: &MutantsArgs) -> Outcome<
     Ok(first)
 }
 
-/// The copy's program, with a mutant awake or none.
+/// Returns a command that runs `program` with the given mutant active, or with none.
 fn mutant_command(program: &Path, active: Option<&str>) -> Command {
     let mut command = Command::new(program);
     command.stdin(Stdio::null()).env_remove("QUORATE_MUTANT");
@@ -308,7 +307,7 @@ fn mutant_command(program: &Path, active: Option<&str>) -> Command {
     command
 }
 
-/// Runs a scenario; gives what is wrong, if anything.
+/// Runs a scenario and returns its first finding, if any.
 fn try_scenario(program: &Path, active: Option<&str>, file: &Path) -> Outcome<Option<String>> {
     #[derive(Deserialize)]
     struct Report {
@@ -322,7 +321,7 @@ fn try_scenario(program: &Path, active: Option<&str>, file: &Path) -> Outcome<Op
     })
 }
 
-/// Replays one seed; gives what is wrong, if anything.
+/// Runs one seed and returns its first finding, if any.
 fn try_seed(
     program: &Path,
     active: Option<&str>,
@@ -342,7 +341,7 @@ fn try_seed(
     Ok(Some(finding(&text)))
 }
 
-/// What `sim` says of the seed that failed, or else its last words, as a cell of a table.
+/// Extracts the first finding, or else the last line, from `sim` output for use in a table cell.
 fn finding(text: &str) -> String {
     let first = text.lines().skip_while(|line| !line.starts_with("FAILED")).nth(1);
     let summary = first.or_else(|| text.lines().rev().find(|line| !line.trim().is_empty()));

@@ -1,6 +1,4 @@
-//! Chance that makes things go wrong.
-//!
-//! Owns when and what. Does not know how: `chaos` does. Invariant: it draws only kinds that the setup allows.
+//! Schedules random faults of the kinds that the setup allows. `chaos` applies them.
 
 use std::time::Duration;
 
@@ -9,10 +7,9 @@ use super::setup::{odds, weighted};
 use super::world::World;
 use crate::harness::rng::Rng;
 
-/// How many faults there may be at once.
 const ACTIVE_FAULTS_MAX: usize = 4;
 
-/// Makes things go wrong, one after the other or several at once.
+/// Injects random, possibly overlapping faults.
 #[derive(Debug)]
 pub struct Nemesis {
     rng: Rng,
@@ -22,7 +19,7 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
-    /// Begins after the cluster has had a moment to form.
+    /// Creates a nemesis whose first fault is delayed to let the cluster form.
     #[must_use]
     pub fn new(world: &World) -> Self {
         let mut rng = Rng::new(Some(world.setup.seed ^ 0x00ba_dcab));
@@ -31,7 +28,7 @@ impl Nemesis {
         Self { rng, kinds, interval_ms, next_at: first }
     }
 
-    /// Does something if it is time.
+    /// Injects a fault if one is due.
     pub fn tick(&mut self, world: &mut World) {
         if world.now < self.next_at {
             return;

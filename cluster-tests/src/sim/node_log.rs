@@ -1,7 +1,6 @@
-//! What nodes say in their logs, with the virtual time and the machine in front.
+//! Prints node logs, prefixed with the virtual time and the host number.
 //!
-//! Owns the moment that stands in front of a line. Does not own the lines. Invariant: a run goes the same way whether its log
-//! is read or not.
+//! Enabling logs does not change the course of a run.
 
 use std::cell::Cell;
 use std::fmt;
@@ -14,11 +13,10 @@ use tracing_subscriber::fmt::time::FormatTime;
 use crate::harness::failure::{Failure, Outcome};
 
 thread_local! {
-    /// The world's time, and the machine that takes its step.
+    /// The virtual time and the host that is currently running.
     static MOMENT: Cell<(Duration, usize)> = const { Cell::new((Duration::ZERO, 0)) };
 }
 
-/// Says whose step it is.
 pub(super) fn set_current_host(now: Duration, number: usize) {
     MOMENT.set((now, number));
 }
@@ -33,10 +31,10 @@ impl FormatTime for VirtualTimer {
     }
 }
 
-/// Prints what nodes log, as far as `filter` lets it through (`info`, `quorate=debug`).
+/// Starts printing node logs that match `filter`, such as `info` or `quorate=debug`.
 ///
 /// # Errors
-/// When that is no filter.
+/// Fails if the filter is invalid.
 pub(super) fn enable(filter: &str) -> Outcome {
     let filter = EnvFilter::try_new(filter).map_err(|error| Failure::new(error.to_string()))?;
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_timer(VirtualTimer);

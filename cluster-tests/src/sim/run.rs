@@ -1,7 +1,6 @@
-//! One seed from beginning to end.
+//! Runs one seed: a fault phase, a recovery phase and the report.
 //!
-//! Owns the two phases and the report. Does not own what happens in them. Invariant: a run uses nothing of the process that it
-//! runs in but the processor: a process runs one seed.
+//! A run must not depend on other state in its process, so each process runs one seed.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -20,75 +19,75 @@ use crate::check::history::{Head, Line, Outcome, Recorder};
 use crate::check::{Rules, check};
 use crate::harness::failure::Failure;
 
-/// How much of a run, in hundredths, has faults.
+/// Percentage of a run during which faults are injected.
 const FAULT_PHASE_PERCENT: u32 = 65;
 /// How many keys of each workload are in use at once.
 const KEYS: usize = 3;
 
-/// What a run gave.
+/// The results of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// Its seed.
+    /// The seed of the run.
     pub seed: u64,
-    /// What must not be.
+    /// The violations found.
     pub findings: Vec<String>,
-    /// How long it was, in virtual milliseconds.
+    /// Simulated duration, in milliseconds.
     pub virtual_ms: u64,
-    /// How long it took, in milliseconds. Not the same in every run.
+    /// Real duration, in milliseconds. Not deterministic.
     pub took_ms: u64,
-    /// How many nodes it began with.
+    /// Initial number of nodes.
     pub nodes: usize,
-    /// Operations by outcome.
+    /// Number of successful operations.
     pub ok: u64,
-    /// Those that surely had no effect.
+    /// Number of operations that definitely had no effect.
     pub failed: u64,
-    /// Those whose outcome is unknown.
+    /// Number of operations with an unknown outcome.
     pub unknown: u64,
-    /// Messages heard.
+    /// Number of messages received by subscribers.
     pub heard: u64,
     /// Faults that happened, by kind.
     pub faults: BTreeMap<String, u64>,
-    /// Faults that could not happen.
+    /// Faults that could not be injected, by kind.
     pub skipped: BTreeMap<String, u64>,
-    /// What else happened in a fleet, and how often.
+    /// Counts of other fleet events, by name.
     pub counts: BTreeMap<String, u64>,
     /// How many terms had a leader.
     pub elections: u64,
-    /// How many votes, entries and applications the invariants were held to.
+    /// Number of votes, log entries and applied entries checked against the invariants.
     pub judged: u64,
     /// How many datagrams were sent.
     pub datagrams: u64,
-    /// A hash of all datagrams' times, addresses, lengths and fates.
+    /// A hash of every datagram's time, addresses, length and delivery outcome.
     pub trace: u64,
-    /// A hash of all their bytes.
+    /// A hash of all datagram payloads.
     pub contents: u64,
     /// A hash of the history.
     pub history: u64,
-    /// A hash of what all nodes had at the end.
+    /// A hash of the final state.
     pub state: u64,
-    /// The last events, if something was found.
+    /// The most recent events, if there are findings.
     pub events: Vec<String>,
 }
 
 impl Report {
-    /// What must be equal when a seed is run again.
+    /// Returns the hashes that must match when a seed is run again.
     #[must_use]
     pub const fn digests(&self) -> [u64; 4] {
         [self.trace, self.contents, self.history, self.state]
     }
 }
 
-/// FNV-1a.
+/// Returns the FNV-1a hash of `bytes`.
 #[must_use]
 pub fn digest(bytes: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, step)
 }
 
-/// Runs a setup on a thread of its own, whose generators and clocks are then fresh. Gives the report and the history.
+/// Runs a setup on a new thread, for fresh generators and clocks. Returns the report and history.
 ///
 /// # Errors
-/// When the thread cannot be had or has panicked.
+/// Fails if the thread cannot be spawned or panics.
 pub fn run(
     setup: Setup,
     steps: Vec<Step>,
@@ -97,8 +96,9 @@ pub fn run(
     on_seeded_thread(setup.seed, move || simulate(setup, steps, is_verbose))
 }
 
-/// Runs `work` on a new thread whose randomness follows from `seed`, and adds the real time to its report.
-#[expect(clippy::disallowed_methods, reason = "how long it took is told, and decides nothing")]
+/// Runs `work` on a new thread whose randomness follows from `seed`, and adds the real time to its
+/// report.
+#[expect(clippy::disallowed_methods, reason = "real time is only reported")]
 pub(super) fn on_seeded_thread<T: Send + 'static>(
     seed: u64,
     work: impl FnOnce() -> (Report, T) + Send + 'static,
@@ -159,7 +159,7 @@ fn at_seconds(seconds: f64) -> Duration {
     Duration::try_from_secs_f64(seconds).unwrap_or_default()
 }
 
-/// Tells of machines on which something ran beside the simulation, so that the seed may give something else next time.
+/// Reports hosts that spawned a thread, which makes the seed non-reproducible.
 fn check_no_threads(world: &mut World) {
     let with_threads =
         world.hosts.iter().filter(|host| host.has_threads() && host.folder.is_none());
@@ -169,7 +169,6 @@ fn check_no_threads(world: &mut World) {
     }
 }
 
-/// Has the history judged.
 fn check_history(world: &mut World, lines: &[Line]) {
     let promised = world.setup.fleet.map(|_| world.guaranteed_ops(lines));
     if let Some(promised) = &promised {
@@ -184,13 +183,13 @@ fn check_history(world: &mut World, lines: &[Line]) {
     }
 }
 
-/// What a cluster with these settings promises.
+/// Returns the checker rules for the guarantees that this setup gives.
 fn rules(setup: &Setup) -> Rules {
     let times = &setup.times;
     let has = |kind: &Kind| setup.faults.contains(kind);
     let has_wall_skew = [Kind::Skew, Kind::Strobe].iter().any(has);
-    // The first leader after a stop of all nodes takes its wall clock. One whose monotonic clock runs at another rate or stands
-    // still takes the deadlines with it.
+    // Expiry times are unbounded if a leader's monotonic clock drifts or freezes, or if the first
+    // leader after a full restart adopts a skewed wall clock.
     let is_unbounded = has(&Kind::Rate) || has(&Kind::Freeze) || setup.is_durable && has_wall_skew;
     Rules {
         expiry_epsilon_ms: if is_unbounded {
@@ -233,7 +232,7 @@ fn build_report(world: &World, lines: &[Line]) -> Report {
             Line::Heard { .. } => report.heard += 1,
             _ => {}
         }
-        // A line that cannot be written has no digest, in any run.
+        // A line that fails to serialize is skipped in every run, so digests stay comparable.
         bytes.extend(serde_json::to_vec(line).unwrap_or_default());
     }
     report.history = digest(&bytes);

@@ -1,7 +1,6 @@
-//! Scenarios: runs that have a name, because a seed once showed something, or because another system once failed so.
+//! Named runs that reproduce a bug once found by a seed or seen in another system.
 //!
-//! Owns the form of their files. Does not run them. Invariant: a scenario says all that its run depends on: a seed, what is set in
-//! place of what the seed draws, and what happens when.
+//! A scenario file fully determines its run: a seed, overrides of the setup, and timed faults.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,64 +13,64 @@ use super::levels::Upgrade;
 use super::setup::{Setup, Workload};
 use crate::harness::failure::{Failure, Outcome};
 
-/// Something that happens.
+/// A scheduled fault.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Step {
-    /// When, in virtual seconds.
+    /// Start time, in virtual seconds.
     pub at: f64,
-    /// For how many.
+    /// Duration, in virtual seconds.
     #[serde(rename = "for")]
     pub length: f64,
-    /// What.
+    /// The fault to inject.
     pub fault: Kind,
-    /// To whom.
+    /// The nodes to hit.
     pub target: Target,
 }
 
-/// A scenario. What is not set is drawn from the seed.
+/// A scenario file. Unset values are derived from the seed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Scenario {
-    /// What it is about, in a sentence.
+    /// A one-sentence description.
     pub name: String,
-    /// What it once showed, here or elsewhere.
+    /// The bug that the scenario reproduces.
     pub showed: String,
-    /// What is not set follows from it.
+    /// The seed for all unset values.
     pub seed: u64,
-    /// How many virtual seconds.
+    /// Duration, in virtual seconds.
     pub seconds: u64,
     /// Whether there are two processes on one machine, in memory.
     #[serde(default)]
     pub is_pair: bool,
-    /// Whether those meet in a folder and keep journals there.
+    /// Whether the pair uses a rendezvous folder with journals.
     #[serde(default)]
     pub has_journals: bool,
-    /// How many nodes there are at first.
+    /// Initial number of nodes.
     pub nodes: Option<usize>,
-    /// How many machines more.
+    /// Number of spare machines.
     pub spares: Option<usize>,
     /// Whether nodes have disks.
     pub is_durable: Option<bool>,
     /// Whether all run on one machine.
     pub is_one_machine: Option<bool>,
-    /// Whether leaders answer reads on a lease; they do unless this says otherwise.
+    /// Whether leaders serve reads on a lease. Defaults to `true`.
     pub has_leader_lease: Option<bool>,
-    /// How many nodes shall vote.
+    /// Target number of voters.
     pub voters_target: Option<u16>,
     /// The size of a log at which a snapshot is taken, in bytes.
     pub snapshot_log_bytes: Option<u64>,
-    /// What clients do.
+    /// The client workloads.
     pub workloads: Option<Vec<Workload>>,
-    /// How many operations a second.
+    /// Operations per second.
     pub rate: Option<u64>,
     /// Whether the first processes are old, and how they are replaced.
     pub upgrade: Option<Upgrade>,
-    /// The fleet, if the nodes are one.
+    /// The fleet plan, if the nodes run under an autoscaler.
     pub fleet: Option<Plan>,
-    /// What may go wrong by chance.
+    /// The kinds of random faults.
     pub faults: Option<Vec<Kind>>,
-    /// What happens.
+    /// The scheduled faults.
     #[serde(default)]
     pub steps: Vec<Step>,
 }
@@ -80,14 +79,14 @@ impl Scenario {
     /// Reads a file.
     ///
     /// # Errors
-    /// When it cannot be read, or is no scenario.
+    /// Fails if the file cannot be read or parsed.
     pub fn read(path: &Path) -> Outcome<Self> {
         let text = std::fs::read_to_string(path)?;
         let parse_failure = |error: toml::de::Error| Failure::new(error.to_string());
         toml::from_str(&text).map_err(|error| parse_failure(error).during(path.display()))
     }
 
-    /// What is decided beforehand.
+    /// Returns the seed's setup with this scenario's overrides applied.
     #[must_use]
     pub fn setup(&self) -> Setup {
         let mut setup = Setup::from_seed(self.seed, Duration::from_secs(self.seconds));
@@ -109,7 +108,7 @@ impl Scenario {
         if let Some(workloads) = &self.workloads {
             setup.workloads.clone_from(workloads);
         }
-        // They would disturb what the seed once showed.
+        // These features would change the run that the scenario is meant to reproduce.
         (setup.has_jobs, setup.has_rushes, setup.upgrade) = (false, false, self.upgrade);
         (setup.has_newer_commands, setup.eviction) = (false, None);
         setup.faults.retain(|kind| Kind::ALL.contains(kind) || self.fleet.is_some());
@@ -126,10 +125,10 @@ pub fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios")
 }
 
-/// All scenarios' files, in the order of their names.
+/// Returns the paths of all scenario files, sorted.
 ///
 /// # Errors
-/// When the folder cannot be read.
+/// Fails if the folder cannot be read.
 pub fn files() -> Outcome<Vec<PathBuf>> {
     let entries = std::fs::read_dir(folder())?;
     let mut files: Vec<PathBuf> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();

@@ -1,7 +1,6 @@
-//! Many seeds, each in a process of its own.
+//! Runs many seeds, each in its own process, and sums up their reports.
 //!
-//! Owns the processes, their limits, and the figures over all of them. Does not look inside. Invariant: a seed that hangs, dies or
-//! panics is a finding of that seed, and of no other.
+//! A hang, crash or panic counts as a finding of that seed and affects no other.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -24,11 +23,10 @@ use crate::jepsen::nemesis::faketime;
 
 /// How much address space a seed may use, in KiB.
 const MEMORY_MAX: u64 = 4 * 1024 * 1024;
-/// How many times as fast the machine's clocks run for the second of two runs.
+/// Speedup of the real clocks in the second run of `--twice`.
 const CLOCK_SPEEDUP: u32 = 100_000;
-/// How often progress is told.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// How many of the slowest seeds are named.
+/// Number of slowest seeds to report.
 const SLOWEST_COUNT: usize = 5;
 
 /// Runs whole clusters in one thread each, from seeds.
@@ -55,16 +53,16 @@ pub struct SimArgs {
     /// With --restarts: every order of stops and starts, or the sample that --seeds selects
     #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "from", "count"])]
     orders: bool,
-    /// How many virtual seconds each
+    /// Virtual seconds per seed
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// How many at once
+    /// How many seeds run in parallel
     #[arg(long, default_value_t = 4)]
     jobs: usize,
-    /// After how many real seconds no other seed is begun
+    /// Start no new seed after this many real seconds
     #[arg(long, value_name = "SECONDS")]
     budget: Option<u64>,
-    /// Run each seed twice, in two processes, and compare; for the second one the machine's clocks run 100,000 times as fast
+    /// Run each seed twice and compare; the second run's real clocks are 100,000 times faster
     #[arg(long)]
     twice: bool,
     /// How many processes keep the processor busy meanwhile
@@ -81,7 +79,6 @@ fn range(text: &str) -> Result<std::ops::Range<u64>, String> {
     Ok(number(from)?..number(to)?)
 }
 
-/// What is to be run.
 #[derive(Clone, Debug)]
 enum Job {
     Seed { seed: u64, seconds: u64, is_fleet: bool },
@@ -111,7 +108,7 @@ impl fmt::Display for Job {
     }
 }
 
-/// What is known over all seeds.
+/// Totals over all seeds.
 #[derive(Debug, Default)]
 struct Tally {
     seeds: u64,
@@ -133,10 +130,10 @@ struct Tally {
     slowest: Vec<(u64, u64)>,
 }
 
-/// Runs them.
+/// Runs the selected seeds and prints the totals.
 ///
 /// # Errors
-/// When no process can be started.
+/// Fails if a process cannot be started.
 pub async fn run(args: &SimArgs) -> Outcome<ExitCode> {
     let count = args.from..args.from.saturating_add(args.count);
     let seeds = args.seeds.clone().unwrap_or(count);
@@ -185,7 +182,7 @@ pub async fn run(args: &SimArgs) -> Outcome<ExitCode> {
     Ok(exit_code(tally.failed_jobs.len() + tally.divergent_jobs.len()))
 }
 
-/// Runs a seed, twice if it is to be compared.
+/// Runs a job, and with `twice` repeats it. The returned flag is `false` if the runs differ.
 async fn run_job(job: Job, time_limit: Duration, twice: Option<ClockEnv>) -> (Job, Report, bool) {
     let failure_report = |failure: Failure| Report {
         seed: if let Job::Seed { seed, .. } = job { seed } else { 0 },
@@ -201,10 +198,10 @@ async fn run_job(job: Job, time_limit: Duration, twice: Option<ClockEnv>) -> (Jo
     (job, first, is_equal)
 }
 
-/// What is set in the environment of the process of a second run, so that the machine's clocks run otherwise for it.
+/// Environment variables that alter the real clocks of a child process.
 type ClockEnv = Vec<(&'static str, String)>;
 
-/// A clock by which the machine seems to be so slow that a simulation takes days.
+/// Returns an environment in which a run appears to take days, exposing any use of real time.
 fn fast_clock_env() -> ClockEnv {
     match faketime() {
         Ok(library) => vec![("LD_PRELOAD", library), ("FAKETIME", format!("+0 x{CLOCK_SPEEDUP}"))],
@@ -240,7 +237,7 @@ async fn run_in_child(
     })
 }
 
-/// A process that keeps a processor busy.
+/// Spawns a process that keeps one CPU busy.
 fn spawn_cpu_hog() -> Outcome<Child> {
     let mut command = Command::new("sh");
     command.args(["-c", "while :; do :; done"]).stdin(Stdio::null()).kill_on_drop(true);

@@ -1,7 +1,6 @@
-//! The second phase: nothing is wrong any more, and the cluster has to come to rest.
+//! The recovery phase: with all faults healed, the cluster must converge and serve requests.
 //!
-//! Owns what must hold then, and by when. Changes nothing but the data it writes to see whether that works. Invariant: what is
-//! not there in time is a finding, with what the nodes say instead.
+//! A missed deadline is reported as a finding, together with the nodes' statuses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,16 +18,15 @@ use super::setup::Workload;
 use super::world::World;
 use crate::check::history::{Answer, Call, Line, Outcome};
 
-/// How long the cluster may take to come to rest, beside the time after which a silent voter is replaced.
+/// Timeout for convergence, in addition to the time needed to replace a silent voter.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a fresh write, a read or a message may take then.
+/// Timeout for a write, read or message in a settled cluster.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// The channel of the last messages.
 const FINAL_CHECK_CHANNEL: &[u8] = b"last-words";
-/// How long a look at all keys of all nodes may take.
+/// Timeout for dumping all keys of all nodes.
 const DUMP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Waits until all is well; notes a finding if it is not in time.
+/// Waits for the cluster to settle, and reports a finding on timeout.
 pub fn await_settled(world: &mut World) {
     let start = world.now;
     let until = start + SETTLE_TIMEOUT + Duration::from_millis(world.setup.times.replace_after);
@@ -41,7 +39,7 @@ pub fn await_settled(world: &mut World) {
     }
 }
 
-/// What every node says, for people.
+/// Formats the status of every node for a finding.
 pub(super) fn describe_nodes(world: &World) -> String {
     let statuses = world.statuses().into_iter().map(|(number, status)| {
         let raft = &status.raft;
@@ -64,7 +62,7 @@ pub(super) fn describe_nodes(world: &World) -> String {
     statuses.collect::<Vec<_>>().join("; ")
 }
 
-/// Why the cluster is not at rest; none if it is.
+/// Returns why the cluster has not settled, or `None` if it has.
 pub(super) fn unsettled_reason(world: &World) -> Option<String> {
     if !world.all_ready() {
         return Some("not every node serves".to_owned());
@@ -85,12 +83,13 @@ pub(super) fn unsettled_reason(world: &World) -> Option<String> {
     let alive: BTreeSet<_> = statuses.iter().map(|(_, status)| status.node.id).collect();
     let voters = voters.first().map(|voters| voters.as_slice()).unwrap_or_default();
     let expected = usize::from(world.setup.voters_target).min(alive.len());
-    // Two vote while there are two.
+    // The number of voters is odd, except in a cluster of two.
     let expected = expected - usize::from(expected > 2 && expected.is_multiple_of(2));
     // A fleet has five voters where it has the machines for them.
     let is_five = world.setup.fleet.is_some() && voters.len() == 5;
     let all_alive = voters.iter().all(|voter| alive.contains(voter));
-    // Two or four that all vote bear no more failures without a dead voter, so it keeps its vote until a node comes.
+    // If an even number of live nodes all vote, removing a dead voter adds no fault tolerance, so
+    // it stays until another node joins.
     let keeps_dead_voter = world.setup.fleet.is_some()
         && alive.len().is_multiple_of(2)
         && voters.len() == alive.len() + 1
@@ -107,7 +106,7 @@ pub(super) fn unsettled_reason(world: &World) -> Option<String> {
     (world.setup.has_newer_commands && is_low).then(|| "the feature level has not risen".to_owned())
 }
 
-/// Ends the load. Everything that is under way must end too, and a node behind a slow link must catch up.
+/// Stops the load, then waits for operations in flight to finish and for all nodes to catch up.
 pub fn end_load(world: &mut World) {
     world.ctx.stop();
     let wait = Duration::from_millis(3 * world.setup.patience) + REQUEST_TIMEOUT;
@@ -128,13 +127,13 @@ pub fn end_load(world: &mut World) {
     }
 }
 
-/// Has every node write, read and publish, and waits until all have done so.
+/// Checks that every node can write, read and publish.
 pub fn run_final_checks(world: &mut World) {
     let expected = world.statuses().len();
     let finished = Arc::new(Mutex::new(0));
     let subscribed = Arc::new(tokio::sync::Barrier::new(expected.max(1)));
     let mut keys = used_keys(world);
-    // In a fleet, a read may take a long round trip, and older keys are not judged.
+    // Reads in a fleet can be slow and old keys are not checked, so skip those.
     keys.retain(|(key, _)| world.setup.fleet.is_none() || world.ctx.is_in_use(key));
     let keys = Arc::new(keys);
     let machines: Vec<usize> = world.statuses().into_iter().map(|(number, _)| number).collect();
@@ -159,7 +158,7 @@ pub fn run_final_checks(world: &mut World) {
     }
 }
 
-/// All keys that were used, with how each is read.
+/// Returns every key in the history, with the call that reads it.
 fn used_keys(world: &World) -> Vec<(String, Call)> {
     let lines = world.ctx.recorder().lines();
     let mut keys = BTreeMap::new();
@@ -183,7 +182,7 @@ fn used_keys(world: &World) -> Vec<(String, Call)> {
     keys.into_iter().collect()
 }
 
-/// What one node has to do at the end.
+/// One node's part of the final checks.
 struct FinalCheck {
     ctx: super::clients::context::ClientCtx,
     node: u8,
@@ -197,7 +196,7 @@ impl FinalCheck {
     async fn run(self, node: &Node) {
         self.write(node).await;
         for (at, (key, call)) in self.keys.iter().enumerate() {
-            // Each key at two nodes.
+            // Read each key on two nodes.
             if at % self.nodes == self.index || (at + 1) % self.nodes == self.index {
                 self.read(node, key, call).await;
             }
@@ -220,7 +219,7 @@ impl FinalCheck {
         self.expect_ok(node, key, call.clone(), |_| true).await;
     }
 
-    /// Does what must work now.
+    /// Performs `call` and reports a finding unless it succeeds with a valid answer.
     async fn expect_ok(
         &self,
         node: &Node,
@@ -243,7 +242,7 @@ impl FinalCheck {
         pending.complete(outcome, None, self.ctx.stamp());
     }
 
-    /// Publishes once every node listens, and waits for what every node publishes.
+    /// Publishes once all nodes have subscribed, and waits for a message from each.
     async fn check_pubsub(&self, node: &Node) {
         let subscriber = node.subscriber();
         let Ok(subscription) = subscriber.subscribe(Kind::Channel, FINAL_CHECK_CHANNEL) else {
@@ -274,7 +273,7 @@ impl FinalCheck {
     }
 }
 
-/// Compares what all nodes have, once they have applied equally much; gives a digest of it.
+/// Compares the nodes' states at an equal applied index, and returns a digest of the state.
 pub fn compare_states(world: &mut World) -> u64 {
     let applied = |world: &World| -> BTreeSet<u64> {
         world.statuses().iter().map(|(_, status)| status.raft.applied).collect()
@@ -288,7 +287,8 @@ pub fn compare_states(world: &mut World) -> u64 {
         let dumps = dump_all(world);
         let distinct: BTreeSet<&String> = dumps.values().collect();
         let is_complete = dumps.len() == world.statuses().len();
-        // A clock that ran ahead takes long to come back, and each look writes entries meanwhile. Equal states are equal all the same.
+        // While a clock is still ahead, dumping can append entries. Retry if that may explain a
+        // difference; equal dumps are accepted regardless.
         if !is_complete || (distinct.len() > 1 && applied(world) != before) {
             continue;
         }
@@ -302,7 +302,8 @@ pub fn compare_states(world: &mut World) -> u64 {
     0
 }
 
-/// Takes what each node has of each key. A node that meets a key whose time has passed by its own reckoning asks the log first.
+/// Dumps every key on every node. A key that has expired by the local clock is read through the
+/// log.
 fn dump_all(world: &mut World) -> BTreeMap<usize, String> {
     let mut keys = used_keys(world);
     keys.retain(|(key, _)| !key.starts_with(&name_of(Workload::PubSub)));
@@ -337,13 +338,13 @@ async fn dump(node: &Node, keys: &[(String, Call)]) -> String {
         }
         let replies = node.read(&requests, Consistency::Local).await.unwrap_or_default();
         let replies: Vec<Reply> = replies.into_iter().map(sorted).collect();
-        // What was never there, or is gone, is the same on all.
+        // A key that never existed and a deleted key produce the same text.
         text.push_str(&format!("{key} {replies:?}\n"));
     }
     text
 }
 
-/// Gives elements of sets and fields an order.
+/// Sorts set members and hash fields so that replies can be compared.
 fn sorted(reply: Reply) -> Reply {
     match reply {
         Reply::Set(mut items) => {

@@ -1,7 +1,6 @@
-//! What a seed decides before anything runs: the cluster, its settings, the faults that may happen and the load.
+//! Derives the cluster, settings, fault kinds and load of a run from its seed.
 //!
-//! Owns the draw and the configuration of a node. Pure. Invariant: a setup follows from its seed and length alone, and each part
-//! is drawn from a branch of its own, so that another choice in one part leaves the others as they were.
+//! Each part uses its own branch of the generator, so changing one part leaves the others intact.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,7 +15,7 @@ use super::fault::Kind;
 use super::levels::Upgrade;
 use crate::harness::rng::Rng;
 
-/// What clients do.
+/// A client workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Workload {
@@ -26,20 +25,20 @@ pub enum Workload {
     Set,
     /// Fields of hashes.
     Hash,
-    /// Numbers that are added to.
+    /// Counters that are incremented.
     Counter,
     /// Lists that are appended to.
     List,
     /// Values that expire.
     Expiry,
-    /// Fields that go with their writer.
+    /// Hash fields bound to their writer's session.
     Bound,
-    /// Messages.
+    /// Published messages.
     PubSub,
 }
 
 impl Workload {
-    /// All of them.
+    /// All workloads.
     pub const ALL: [Self; 8] = [
         Self::Register,
         Self::Set,
@@ -55,11 +54,11 @@ impl Workload {
 /// The times that must be equal on all nodes, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Times {
-    /// Between two signs of life of a leader.
+    /// The leader's heartbeat interval.
     pub heartbeat: u64,
     /// The shortest election timeout.
     pub election_min: u64,
-    /// The longest.
+    /// The longest election timeout.
     pub election_max: u64,
     /// The session timeout.
     pub session: u64,
@@ -67,21 +66,21 @@ pub struct Times {
     pub replace_after: u64,
 }
 
-/// How datagrams fare without a fault, in microseconds and thousandths.
+/// Link quality when no fault is active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkProfile {
-    /// How long each takes at least.
+    /// Minimum delay, in microseconds.
     pub delay_us: u64,
-    /// How much longer it may take.
+    /// Maximum additional delay, in microseconds.
     pub jitter_us: u64,
-    /// How many of a thousand are lost.
+    /// Lost datagrams per thousand.
     pub loss: u32,
-    /// How many of a thousand arrive twice.
+    /// Duplicated datagrams per thousand.
     pub duplication: u32,
 }
 
 impl LinkProfile {
-    /// As the network takes it.
+    /// Converts the profile to the simulated network's link settings.
     #[must_use]
     pub fn link(self) -> Link {
         Link {
@@ -94,71 +93,74 @@ impl LinkProfile {
     }
 }
 
-/// Everything that is decided beforehand.
+/// The parameters of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setup {
-    /// What everything follows from.
+    /// The seed of all randomness.
     pub seed: u64,
     /// How long the run is, in virtual milliseconds, with both phases.
     pub length_ms: u64,
-    /// How many nodes there are at first.
+    /// Initial number of nodes.
     pub nodes: usize,
-    /// How many machines more there are, on which nodes may join later.
+    /// Number of spare machines on which nodes may join later.
     pub spares: usize,
     /// Whether nodes have disks.
     pub is_durable: bool,
     /// Whether all run on one machine, so that each knows of the others' deaths.
     pub is_one_machine: bool,
-    /// Whether the processes of a pair meet in a folder and keep journals, so that both may be killed. No seed draws it.
+    /// Whether a pair keeps journals in a rendezvous folder, so both may be killed. Scenarios only.
     pub has_journals: bool,
-    /// How many nodes shall vote.
+    /// Target number of voters.
     pub voters_target: u16,
-    /// The times of the cluster.
+    /// The cluster's intervals and timeouts.
     pub times: Times,
     /// The size of a log at which a snapshot is taken.
     pub snapshot_log_bytes: u64,
-    /// After how many useless messages a channel is pruned.
+    /// Number of unwanted messages after which a channel is pruned.
     pub prune_after: u32,
     /// How many pruned channels are kept.
     pub prunes_max: usize,
-    /// How long a node looks for an outcome, in milliseconds.
+    /// The node's request timeout, in milliseconds.
     pub request_timeout: u64,
-    /// How long a client waits, in milliseconds.
+    /// The client's timeout, in milliseconds.
     pub patience: u64,
-    /// How datagrams fare without a fault.
+    /// Link quality when no fault is active.
     pub wire: LinkProfile,
-    /// What may go wrong.
+    /// The kinds of random faults.
     pub faults: Vec<Kind>,
     /// The time between two faults, on average, in milliseconds.
     pub fault_every: u64,
-    /// What clients do.
+    /// The client workloads.
     pub workloads: Vec<Workload>,
-    /// Whether processes push jobs to each other and wait for them. Without an upgrade, they also compete for claims.
+    /// Whether processes push jobs to each other and wait for them. Without an upgrade, they also
+    /// compete for claims.
     pub has_jobs: bool,
-    /// Whether clients now and then use the registers without a pause.
+    /// Whether clients send occasional bursts of register operations.
     pub has_rushes: bool,
-    /// Whether clients also use the commands of feature level 3. Never with an upgrade, whose level they would raise too early.
+    /// Whether clients use level 3 commands. Off during upgrades, where they would raise the level
+    /// early.
     pub has_newer_commands: bool,
-    /// The policy, if the state is a small cache. It evicts only keys with a deadline, which no checked call has then.
+    /// The eviction policy, if any. Only keys with a TTL are evicted, and checked keys then have
+    /// none.
     pub eviction: Option<EvictionPolicy>,
-    /// Whether the first processes are of an older release, and what their successors bring.
+    /// The upgrade to perform, if the first processes run an older release.
     pub upgrade: Option<Upgrade>,
     /// Whether leaders answer reads on a lease. If so, no leader is paused with its clocks.
     pub has_leader_lease: bool,
     /// How many clients each process has.
     pub clients: usize,
-    /// How many operations a second all of them do.
+    /// Operations per second across all clients.
     pub rate: u64,
-    /// The fleet, if the nodes are one. Then `nodes` and `spares` count processes.
+    /// The fleet plan, if any. In a fleet, `nodes` and `spares` count processes.
     pub fleet: Option<Plan>,
 }
 
-/// Tells yes in `percent` of a hundred cases.
+/// Returns `true` with a probability of `percent` percent.
 pub fn odds(rng: &mut Rng, percent: usize) -> bool {
     rng.below(100) < percent
 }
 
-/// Draws one of the choices by their weights.
+/// Picks a random choice according to the weights.
 pub fn weighted<T: Copy>(rng: &mut Rng, choices: &[(usize, T)]) -> Option<T> {
     let mut roll = rng.below(choices.iter().map(|(weight, _)| weight).sum());
     for (weight, choice) in choices {
@@ -171,7 +173,7 @@ pub fn weighted<T: Copy>(rng: &mut Rng, choices: &[(usize, T)]) -> Option<T> {
 }
 
 impl Setup {
-    /// Draws a setup.
+    /// Derives a setup from `seed`.
     #[must_use]
     pub fn from_seed(seed: u64, length: Duration) -> Self {
         let mut root = Rng::new(Some(seed));
@@ -223,7 +225,7 @@ impl Setup {
             fleet: None,
         };
         setup.faults.extend(has_freezes.then_some(Kind::Freeze));
-        // Only where a neighbour sees the old lock does it differ from a move.
+        // A relocation differs from a move only if a neighbour can see the old lock.
         setup.faults.extend((is_durable && is_one_machine).then_some(Kind::Relocate));
         setup.has_newer_commands = setup.upgrade.is_none();
         if setup.has_newer_commands && !setup.workloads.contains(&Workload::Expiry) {
@@ -232,7 +234,7 @@ impl Setup {
         if is_pair { setup.into_pair() } else { setup }
     }
 
-    /// Makes it two processes of one machine that keep nothing on disk, of which one is stopped now and then: the other goes on.
+    /// Converts the setup to two in-memory processes on one machine, with pause faults enabled.
     #[must_use]
     pub fn into_pair(mut self) -> Self {
         (self.nodes, self.is_durable, self.is_one_machine) = (2, false, true);
@@ -241,13 +243,13 @@ impl Setup {
         self
     }
 
-    /// How many machines there are.
+    /// Returns the number of machines, including spares.
     #[must_use]
     pub const fn machines(&self) -> usize {
         self.nodes + self.spares
     }
 
-    /// The address of a machine's nodes; each move gives it another.
+    /// Returns a machine's address, which changes with each move.
     #[must_use]
     pub fn address(machine: usize, moves: u16) -> SocketAddr {
         let number = u16::try_from(machine + 1).unwrap_or(u16::MAX);
@@ -255,7 +257,7 @@ impl Setup {
         SocketAddr::from(([10, 0, 0, last], 7_000 + number + 100 * moves))
     }
 
-    /// The configuration of the node at `address` of a machine.
+    /// Returns the configuration for the node on `machine`.
     #[must_use]
     pub fn config(&self, machine: usize, address: SocketAddr, seeds: Vec<String>) -> Config {
         let mut config = Config::default();

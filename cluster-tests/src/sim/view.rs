@@ -1,7 +1,6 @@
-//! What an observer of a simulated cluster sees between two steps.
+//! A read-only view of the simulated cluster between two steps.
 //!
-//! Owns the shape only. Does not judge. Invariant: a view is taken while nothing runs, so that all machines are seen at one
-//! and the same moment.
+//! No task runs while a view is taken, so it shows all machines at the same instant.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,19 +19,18 @@ pub struct View<'a> {
 /// One machine.
 #[derive(Debug)]
 pub struct HostView<'a> {
-    /// Its number, from 0.
+    /// The host's index, from 0.
     pub number: usize,
-    /// Where its node is reached.
+    /// The address that the node listens on.
     pub address: SocketAddr,
-    /// How many processes were started on it so far: another number is another process, with the same node id if it kept
-    /// its disk.
+    /// Number of processes started so far. A new process keeps the node ID if the disk survived.
     pub starts: u64,
-    /// Whether it has a disk that outlives its processes.
+    /// Whether the host has a disk that outlives its processes.
     pub is_durable: bool,
-    /// Whether its process is stopped at the moment. It may be looked at all the same.
+    /// Whether the process is paused. A paused node can still be inspected.
     pub is_paused: bool,
-    /// Whether its process is on its way out: it leaves, or its node has stopped by itself.
+    /// Whether the node is leaving or has stopped on its own.
     pub is_ending: bool,
-    /// Its node; none while no process lives there.
+    /// The node, or `None` if no process is alive.
     pub node: Option<&'a Node>,
 }

@@ -1,7 +1,6 @@
-//! A cluster on simulated machines, and the true time.
+//! Steps a cluster of simulated machines through virtual time, and restarts their processes.
 //!
-//! Owns the machines, the order in which they take their steps, and which of them are to run. Does not decide what goes wrong
-//! (`nemesis`) nor how (`chaos`). Invariant: the same setup gives the same datagrams at the same times, in every process.
+//! The same setup produces the same datagrams at the same times, in any process.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -25,62 +24,59 @@ use super::view::View;
 use crate::check::history::{Line, ProcessEvent};
 use crate::harness::rng::Rng;
 
-/// How often the world looks after its machines.
+/// Interval for supervising hosts and updating faults.
 const TICK_INTERVAL: Duration = Duration::from_millis(10);
-/// For how long the machines have been on when a run begins.
 pub(super) const INITIAL_UPTIME: Duration = Duration::from_secs(1_000_000);
-/// How often it notes who leads.
+/// Interval for recording leaders and checking feature levels.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
-/// How many of the last events are kept.
+/// Number of recent events that are kept.
 const EVENTS_MAX: usize = 200;
-/// How many findings are kept; a broken run would repeat itself.
+/// Limits the findings kept, since a broken run repeats them.
 const FINDINGS_MAX: usize = 20;
 
-/// What is known of a machine beside its process.
+/// Per-host state that outlives the host's processes.
 #[derive(Debug, Default)]
 pub(super) struct HostState {
-    /// The node that runs there, or whose data lie there.
+    /// The node that runs on the host or has its data there.
     pub(super) id: Option<NodeId>,
-    /// How often it was given another address.
+    /// Number of address changes.
     pub(super) moves: u16,
-    /// The locks of the machine that it came from, while it runs on another one.
+    /// The original machine's locks, while the node is relocated.
     home_locks: Option<MemoryHost>,
-    /// When its next process starts.
+    /// When the next process starts.
     pub(super) start_at: Option<Duration>,
-    /// Whether a bit of its disk was flipped: it may refuse to start, or to go on.
+    /// Whether a bit on the disk was flipped, which allows the node to stop or refuse to start.
     pub(super) is_corrupted: bool,
-    /// Whether its disk was made to fail since its process began.
+    /// Whether the current process has been exposed to a disk fault.
     pub(super) has_disk_fault: bool,
-    /// When it was told to leave.
     pub(super) leaving_since: Option<Duration>,
-    /// Whether a node is to run there again when its process has ended.
+    /// Whether the process is restarted after it ends.
     pub(super) should_run: bool,
 }
 
 /// A cluster on simulated machines.
 #[derive(Debug)]
 pub struct World {
-    /// What was decided beforehand.
+    /// The parameters of the run.
     pub setup: Setup,
     /// The true time since the run began.
     pub now: Duration,
-    /// What the clients share.
+    /// State shared by the clients.
     pub ctx: ClientCtx,
-    /// Between the machines.
+    /// The simulated network.
     pub network: MemoryNetwork,
     pub(super) hosts: Vec<Host>,
     pub(super) states: Vec<HostState>,
     pub(super) active: Vec<ActiveFault>,
     pub(super) rng: Rng,
-    /// How often each kind of fault was there, and how often it could not be.
+    /// Counts of injected and of skipped faults, by kind.
     pub(super) installed: BTreeMap<String, u64>,
     pub(super) skipped: BTreeMap<String, u64>,
-    /// How often other things happened that a run should reach.
+    /// Coverage counters for other events.
     pub(super) counts: BTreeMap<String, u64>,
     pub(super) fleet: Fleet,
     pub(super) locks: Vec<MemoryHost>,
     pub(super) invariants: Invariants,
-    /// The last things that happened.
     events: VecDeque<String>,
     is_verbose: bool,
     findings: Vec<String>,
@@ -89,7 +85,7 @@ pub struct World {
 }
 
 impl World {
-    /// Makes the machines; their nodes start within the first moments.
+    /// Creates the hosts and schedules their first processes.
     #[must_use]
     pub fn new(setup: Setup, ctx: ClientCtx, is_verbose: bool) -> Self {
         let mut root = Rng::new(Some(setup.seed ^ 0x5eed));
@@ -137,7 +133,7 @@ impl World {
         world
     }
 
-    /// Goes one step on.
+    /// Advances the simulation by one step.
     pub fn step(&mut self) {
         self.now += STEP;
         self.set_clocks();
@@ -162,12 +158,12 @@ impl World {
         }
     }
 
-    /// Sets what libraries read that ask the system for the time and not a process of the simulation.
+    /// Sets the time seen by libraries that read the system clocks directly.
     fn set_clocks(&self) {
         seeded::set_clocks(Duration::from_millis(EPOCH) + self.now, INITIAL_UPTIME + self.now);
     }
 
-    /// Goes on until `until`, or as soon as `done` says so, asked every so often; tells whether it did.
+    /// Steps until `until`, polling `done` on each tick. Returns `true` if `done` ended the run.
     pub fn run_until(&mut self, until: Duration, mut done: impl FnMut(&mut Self) -> bool) -> bool {
         while self.now < until {
             self.step();
@@ -182,27 +178,27 @@ impl World {
         self.now.as_millis().is_multiple_of(interval.as_millis())
     }
 
-    /// What an observer sees now.
+    /// Returns a view of all hosts at the current instant.
     #[must_use]
     pub fn view(&self) -> View<'_> {
         View { now: self.now, hosts: self.hosts.iter().map(Host::view).collect() }
     }
 
-    /// What the nodes say, by machine.
+    /// Returns the host number and status of every live node.
     #[must_use]
     pub fn statuses(&self) -> Vec<(usize, Status)> {
         let nodes = self.hosts.iter().filter_map(|host| Some((host.number, host.status()?)));
         nodes.collect()
     }
 
-    /// The machine of the leader with the highest term, if there is one.
+    /// Returns the host of the leader with the highest term, if any.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
         let leaders = self.statuses().into_iter().filter(|(_, s)| s.raft.role == Role::Leader);
         leaders.max_by_key(|(_, status)| status.raft.term).map(|(number, _)| number)
     }
 
-    /// Notes an event for people.
+    /// Appends a line to the event log.
     pub fn log(&mut self, text: impl Into<String>) {
         let line = format!("{:>9.3} {}", self.now.as_secs_f64(), text.into());
         if self.is_verbose {
@@ -218,7 +214,7 @@ impl World {
         *self.counts.entry(name.to_owned()).or_default() += 1;
     }
 
-    /// Notes something that must not be.
+    /// Reports a violation.
     pub fn report(&mut self, text: impl Into<String>) {
         let text = text.into();
         self.log(format!("FOUND: {text}"));
@@ -227,25 +223,25 @@ impl World {
         }
     }
 
-    /// What was found so far.
+    /// Returns the violations found so far.
     #[must_use]
     pub fn findings(&self) -> &[String] {
         &self.findings
     }
 
-    /// The last events.
+    /// Returns the most recent events.
     #[must_use]
     pub fn events(&self) -> Vec<String> {
         self.events.iter().cloned().collect()
     }
 
-    /// How much the invariants have judged.
+    /// Returns the number of events checked against the invariants.
     #[must_use]
     pub const fn checked(&self) -> u64 {
         self.invariants.checked()
     }
 
-    /// How many terms had a leader.
+    /// Returns the number of terms that had a leader.
     #[must_use]
     pub fn elections(&self) -> usize {
         self.leaders.len()
@@ -256,7 +252,7 @@ impl World {
         self.ctx.record(Line::Process { at: self.ctx.stamp(), node, what });
     }
 
-    /// Sees to machines whose nodes have ended, have left, or are to start.
+    /// Cleans up nodes that stopped or left, and starts the processes that are due.
     fn supervise(&mut self) {
         for finding in self.ctx.take_findings() {
             self.report(finding);
@@ -271,7 +267,7 @@ impl World {
                 self.states[number].leaving_since = None;
                 self.forget_unless_durable(number);
             }
-            // The limits of a leave grow by 40 round trips.
+            // Allow 40 extra round trips for a leave across regions.
             let round_trip_ms = self.setup.fleet.map_or(0, |plan| plan.round_trip_ms);
             let leave_max = LEAVE_TIMEOUT + Duration::from_millis(40 * round_trip_ms);
             if self.states[number].leaving_since.is_some_and(|since| self.now > since + leave_max) {
@@ -287,7 +283,7 @@ impl World {
         }
     }
 
-    /// A node in memory is gone with its process.
+    /// Forgets the ID of an in-memory node, which does not outlive its process.
     fn forget_unless_durable(&mut self, number: usize) {
         if !self.setup.is_durable {
             self.states[number].id = None;
@@ -309,7 +305,7 @@ impl World {
         }
     }
 
-    /// Ends the process of a machine; the next one starts at `start_at` if one is wanted.
+    /// Kills a host's process and, if the host should run, schedules a restart at `start_at`.
     pub(super) fn kill(&mut self, number: usize, survival: Survival, start_at: Duration) {
         if self.hosts[number].is_alive() {
             self.record_process(number, ProcessEvent::Killed);
@@ -321,11 +317,12 @@ impl World {
         state.start_at = state.should_run.then_some(start_at);
     }
 
-    /// Gives a machine without a process an empty disk.
+    /// Empties the disk of a host that has no process.
     pub(super) fn wipe(&mut self, number: usize) {
         self.hosts[number].wipe();
         if !self.setup.is_one_machine {
-            // The lock files go too. Nothing proves the death of the old process, so only silence ends its session.
+            // The lock files go too. Nothing proves the death of the old process, so only silence
+            // ends its session.
             self.locks[number] = MemoryHost::default();
         }
         self.states[number].id = None;
@@ -333,7 +330,7 @@ impl World {
         self.log(format!("n{number} has an empty disk"));
     }
 
-    /// Takes a disk without a process to a machine of its own, or back from there.
+    /// Moves a stopped node's disk to a separate machine, or back.
     pub(super) fn relocate(&mut self, number: usize) {
         let (state, locks) = (&mut self.states[number], &mut self.locks[number]);
         match state.home_locks.take() {
@@ -401,7 +398,7 @@ impl World {
         }
     }
 
-    /// Tells whether all machines that are to run have a node that serves.
+    /// Returns `true` if every host that should run has a ready node.
     #[must_use]
     pub fn all_ready(&self) -> bool {
         let is_up = |number: usize| {
@@ -411,12 +408,12 @@ impl World {
         (0..self.hosts.len()).all(|number| !self.states[number].should_run || is_up(number))
     }
 
-    /// Tells whether the nodes on these machines may be lost for good, all of them, and no voter's majority with them; nor that of
-    /// the voters there will be if a leader that has not heard of it yet has them vote, too.
+    /// Returns `true` if a majority of voters survives the permanent loss of these hosts, even if a
+    /// leader unaware of the loss still promotes them to voters.
     pub(super) fn may_lose(&self, numbers: &[usize]) -> bool {
         let kept = |number: &usize| {
             let state = &self.states[*number];
-            // One that leaves may be gone before the others have let it go, and a guest that has does not come back as who it was.
+            // A leaving node may exit before it is removed, and a guest never returns with its ID.
             let stays = state.should_run && state.leaving_since.is_none();
             !numbers.contains(number) && !state.is_corrupted && stays
         };
@@ -439,5 +436,5 @@ impl World {
     }
 }
 
-/// How long a planned leave may take: the product says about 3 s.
+/// Timeout for a graceful leave, which is documented to take up to about 3 s.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(8);

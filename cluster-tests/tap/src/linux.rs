@@ -1,8 +1,7 @@
 //! Sockets and TUN devices in other network namespaces.
 //!
-//! Owns what needs `unsafe`: setns(2), the ioctl TUNSETIFF, and waiting for a device with tokio. Does not own what is done with
-//! the devices. Invariant: only a thread of this crate's own changes its namespace, and it ends right after; what it opened
-//! stays in the namespace in which it was opened.
+//! Holds the `unsafe` code: setns(2), the TUNSETIFF ioctl and registration with tokio. Only a
+//! short-lived helper thread changes its namespace; whatever it opens stays in that namespace.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -13,10 +12,10 @@ use std::path::Path;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// Does `work` in the network namespace that lies at `namespace`.
+/// Runs `work` in the network namespace at the path `namespace`.
 ///
 /// # Errors
-/// When the namespace cannot be entered, or `work` fails.
+/// Fails if the namespace cannot be entered or `work` fails.
 pub fn within<T: Send>(
     namespace: &Path,
     work: impl FnOnce() -> io::Result<T> + Send,
@@ -30,11 +29,11 @@ pub fn within<T: Send>(
     })
 }
 
-/// Makes the TUN device `name` in `namespace`: what it reads are the IP packets that leave by it, what is written arrives. It
-/// does not block, and the device goes when the file is closed.
+/// Creates the non-blocking TUN device `name` in `namespace`. Reads return outgoing IP packets and
+/// writes inject incoming ones. Closing the file removes the device.
 ///
 /// # Errors
-/// When the system refuses.
+/// Fails if the namespace cannot be entered or the device cannot be created.
 pub fn tun(namespace: &Path, name: &str) -> io::Result<File> {
     within(namespace, || {
         let mut options = OpenOptions::new();
@@ -45,26 +44,27 @@ pub fn tun(namespace: &Path, name: &str) -> io::Result<File> {
     })
 }
 
-/// A device of which one task at a time takes packets.
+/// An asynchronous TUN device, read by one task at a time.
 #[derive(Debug)]
 pub struct Device(AsyncFd<File>);
 
 impl Device {
-    /// Lets the current runtime wait for packets of `file`, which [`tun`] has made.
+    /// Registers a file returned by [`tun`] with the current runtime.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// Fails if the registration fails.
     #[expect(unsafe_code, reason = "tokio cannot know that a file keeps its descriptor")]
     pub fn new(file: File) -> io::Result<Self> {
-        // SAFETY: a `File` owns its descriptor until it is dropped, and always tells the same one.
+        // SAFETY: a `File` owns its descriptor until it is dropped, and always returns the same
+        // one.
         let registered = unsafe { AsyncFd::register_with_interest(file, Interest::READABLE) };
         registered.map(Self).map_err(io::Error::from)
     }
 
-    /// Takes the next packet that leaves by the device.
+    /// Reads the next outgoing packet.
     ///
     /// # Errors
-    /// When the device is gone.
+    /// Fails if the device has been removed.
     pub async fn take(&self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let mut ready = self.0.readable().await?;
@@ -74,10 +74,10 @@ impl Device {
         }
     }
 
-    /// Lets a packet arrive.
+    /// Injects an incoming packet.
     ///
     /// # Errors
-    /// When the device is down or gone, or has no room.
+    /// Fails if the device is down, removed or full.
     pub fn give(&self, packet: &[u8]) -> io::Result<()> {
         self.0.get_ref().write(packet).map(drop)
     }
@@ -85,7 +85,7 @@ impl Device {
 
 #[expect(unsafe_code, reason = "setns has no safe form in the standard library")]
 fn enter(namespace: &File) -> io::Result<()> {
-    // SAFETY: the descriptor is open, and the calling thread has only begun.
+    // SAFETY: the descriptor is open, and the calling thread was spawned for this call.
     let status = unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) };
     if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

@@ -1,7 +1,6 @@
-//! Backups of a running cluster, and clusters that begin with one.
+//! Backs up a running cluster and restores a new one from the backup.
 //!
-//! Owns: what is in a backup and what is not, and how a file that is none is refused. Does not own: the layout of the file;
-//! the storage has that. Invariant: what stands in the restored cluster was written through a port of the first one.
+//! Covers what a backup includes and omits, and the rejection of invalid files.
 
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -50,7 +49,7 @@ async fn check(node: &Node) -> Outcome {
     for n in (0..KEYS).step_by(97) {
         assert_eq!(client.ask(&format!("GET k{n}")).await?, bulk(&format!("v{n}")));
     }
-    // Keys of the first database, without the one that was bound to a node that is not here.
+    // Database 0 lacks only the key that was bound to a node of the old cluster.
     assert_eq!(client.ask("DBSIZE").await?, Reply::Integer(3_005));
     assert_eq!(client.ask("EXISTS bound").await?, Reply::Integer(0));
     assert_eq!(client.ask("HLEN h").await?, Reply::Integer(2));
@@ -76,7 +75,7 @@ async fn backup_restores_into_a_new_cluster() -> Outcome {
     })
     .await?;
     check(&second.nodes[0]).await?;
-    // Others join it as they join any cluster, without the backup.
+    // Further nodes join as usual, without the backup.
     second.options[0].extra_args.clear();
     second.join().await?;
     second.nodes[1].wait_until_serving().await?;
@@ -110,7 +109,7 @@ async fn damaged_backup_is_refused() -> Outcome {
         run_to_exit(&cluster, &["--restore", &path, "--seed", "127.0.0.1:1"]).await?;
     assert_eq!(code, Some(2), "{text}");
     assert!(text.contains("node.seeds"), "{text}");
-    // No node answers there: no file, and none of the old one's name is touched.
+    // A backup from an unreachable node leaves no file behind, not even a partial one.
     let endpoint = cluster.nodes[0].http;
     cluster.nodes.clear();
     let path = cluster.folder.path().join("other");
@@ -124,7 +123,7 @@ async fn damaged_backup_is_refused() -> Outcome {
     Ok(())
 }
 
-/// Starts a node with these further arguments; gives its exit code and the end of what it said.
+/// Starts a node with extra arguments, and returns its exit code and the end of its log.
 async fn run_to_exit(cluster: &Cluster, extra_args: &[&str]) -> Outcome<(Option<i32>, String)> {
     let mut options = cluster.options[0].clone();
     (options.name, options.listen) = ("refused".to_owned(), None);

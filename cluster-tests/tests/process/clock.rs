@@ -1,7 +1,7 @@
-//! Deadlines and TIME of real nodes whose wall clocks are set while they run.
+//! Tests expiry and TIME on real nodes whose wall clocks change while they run.
 //!
-//! Owns: what clients see before and after a clock is set. Does not own: how it is set; `libfaketime` does that, and leaves the timers
-//! alone. Without it the tests say what they left out. Invariant: the clock of this process is the right one.
+//! `libfaketime` shifts the wall clocks but not the timers; without it the tests are skipped. The
+//! test process's own clock is the reference.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,19 +16,20 @@ use tokio::time::Instant;
 
 const HOUR: i64 = 3_600_000;
 const MINUTE: i64 = 60_000;
-/// How long something may take on a busy machine.
+/// Generous, for busy machines.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// How many milliseconds two replies may be apart for the same reason.
+/// Allowed difference between two time readings; generous, for busy machines.
 const TOLERANCE_MS: i64 = 5_000;
 
-/// Nodes whose wall clocks follow files.
+/// A cluster whose wall clocks are controlled through files.
 struct SkewedCluster {
     cluster: Cluster,
     clocks: Vec<PathBuf>,
 }
 
 impl SkewedCluster {
-    /// Starts a cluster whose wall clocks are all `ahead` milliseconds ahead. None where there is no `libfaketime`.
+    /// Starts a cluster with all clocks `ahead` milliseconds off. Returns `None` without
+    /// `libfaketime`.
     async fn start(count: usize, ahead: i64) -> Outcome<Option<Self>> {
         let library = match faketime() {
             Ok(library) => library,
@@ -49,7 +50,7 @@ impl SkewedCluster {
         Ok(Some(Self { cluster, clocks }))
     }
 
-    /// Sets the clocks of all nodes, and waits until TIME says so everywhere.
+    /// Sets all clocks and waits until TIME reflects the change on every node.
     async fn set(&self, ahead: i64) -> Outcome {
         self.clocks.iter().try_for_each(|clock| set_wall_clock(clock, ahead))?;
         for node in &self.cluster.nodes {
@@ -59,7 +60,7 @@ impl SkewedCluster {
     }
 }
 
-/// Unix time in milliseconds, which this process has right.
+/// Returns the true Unix time in milliseconds.
 fn now() -> i64 {
     i64::try_from(Clock::system().now().as_millis()).unwrap_or(i64::MAX)
 }
@@ -72,7 +73,7 @@ async fn number(client: &mut Client, line: &str) -> Outcome<i64> {
     Ok(number)
 }
 
-/// What TIME tells, in milliseconds.
+/// Returns the result of TIME in milliseconds.
 async fn time(client: &mut Client) -> Outcome<i64> {
     let reply = client.ask("TIME").await?;
     let number = |at: usize| {
@@ -105,7 +106,6 @@ fn assert_near(label: &str, actual: i64, expected: i64) {
     );
 }
 
-/// Waits until `key` is gone.
 async fn await_expiry(client: &mut Client, key: &str) -> Outcome {
     let deadline = Instant::now() + TIMEOUT;
     while number(client, &format!("EXISTS {key}")).await? == 1 {
@@ -116,7 +116,7 @@ async fn await_expiry(client: &mut Client, key: &str) -> Outcome {
     Ok(())
 }
 
-/// A key that expires after some time, and one that expires at an instant, each with all that tells of its end.
+/// Checks that TIME and the TTL commands agree, for a relative and an absolute deadline.
 async fn check_ttls(client: &mut Client) -> Outcome {
     let time = time(client).await?;
     for key in ["after", "until"] {
@@ -129,7 +129,7 @@ async fn check_ttls(client: &mut Client) -> Outcome {
     Ok(())
 }
 
-/// What happens to clients of a node whose clock starts `ahead` and is then set right, and set wrong again.
+/// Tests a node whose clock starts `ahead`, is corrected, and is then skewed again.
 async fn check_skew(ahead: i64) -> Outcome {
     let Some(skewed) = SkewedCluster::start(1, ahead).await? else { return Ok(()) };
     let mut client = skewed.cluster.nodes[0].client().await?;
@@ -199,7 +199,7 @@ async fn a_leader_whose_clock_is_set_hours_ahead_of_the_others_expires_nothing()
         assert_near("TIME", time(&mut client).await?, now());
         check_ttls(&mut client).await?;
     }
-    // The others are set too: then that is the time.
+    // Once the other clocks agree, the cluster adopts the new time.
     skewed.set(8 * HOUR).await?;
     assert_eq!(number(&mut client, "EXISTS after until").await?, 1);
     Ok(())

@@ -1,4 +1,4 @@
-//! The first command of the README.
+//! Tests `quorate dev`, the first command in the README.
 
 use std::net::SocketAddr;
 use std::process::Command;

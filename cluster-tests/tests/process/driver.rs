@@ -1,4 +1,4 @@
-//! The suite of matchmaking drivers, on each of them.
+//! Runs the matchmaking driver suite against each implementation.
 
 use cluster_tests::compat::driver::{
     Backend, clustered, context, start_nodes, suite, with_timeout,
@@ -8,7 +8,7 @@ use cluster_tests::harness::process::{RedisServer, redis_server};
 
 use crate::{CPU_LOCK, all_passed, left_out};
 
-/// Runs every check on an empty list.
+/// Runs every check, clearing the room list before each.
 async fn run_suite(fixture: &Backend) -> Outcome {
     let mut outcomes = Vec::new();
     for (name, run) in suite::all() {

@@ -1,8 +1,7 @@
-//! Data that earlier versions have stored.
+//! Checks that data stored by earlier versions can still be read.
 //!
-//! Owns: what must be found in the files below `data/format-1`, which the first released version wrote: a data folder that has only a
-//! log, one that has a snapshot and a log behind it, and a backup. Does not own: their bytes. Invariant: these files never change; another
-//! format gets a folder of its own.
+//! The first release wrote `data/format-1`: a folder with only a log, one with a snapshot and a
+//! log, and a backup. Never change these files; a new format gets a new folder.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +10,7 @@ use cluster_tests::harness::client::Client;
 use cluster_tests::harness::failure::{Failure, Outcome};
 use cluster_tests::harness::process::Cluster;
 
-/// When the keys expire that have a deadline at an instant: in the year 2100.
+/// The absolute deadline of the stored keys: the year 2100, in Unix seconds.
 const EXPIRES_AT: i64 = 4_102_444_800;
 
 fn fixture_path(name: &str) -> PathBuf {
@@ -34,7 +33,7 @@ async fn open(name: &str) -> Outcome<Cluster> {
     .await
 }
 
-/// Compares the replies to some commands, as they are shown, with those that the version gave which wrote the data.
+/// Checks that each command gets the reply that the original version gave.
 async fn expect(client: &mut Client, exchanges: &[(&str, &str)]) -> Outcome {
     for (line, expected) in exchanges {
         let actual = client.ask(line).await?.to_string().replace("(integer) ", "");
@@ -43,7 +42,7 @@ async fn expect(client: &mut Client, exchanges: &[(&str, &str)]) -> Outcome {
     Ok(())
 }
 
-/// What stands in the released folder, and in the released backup of it.
+/// Checks the data shared by the log-only folder and the backup.
 async fn check_contents(cluster: &Cluster) -> Outcome {
     let mut client = cluster.nodes[0].client().await?;
     expect(
@@ -74,7 +73,7 @@ async fn check_contents(cluster: &Cluster) -> Outcome {
 async fn reads_format_1_log() -> Outcome {
     let mut cluster = open("log.tar.gz").await?;
     check_contents(&cluster).await?;
-    // What this version has added is read again too.
+    // Entries appended by this version must survive a restart too.
     cluster.nodes[0].client().await?.ask("SET count 42").await?;
     cluster.restart().await?;
     check_contents(&cluster).await
@@ -103,7 +102,7 @@ async fn reads_format_1_snapshot_and_log() -> Outcome {
             ],
         )
         .await?;
-        // It was set for 2,000,000,000 s in December 2026.
+        // This key was given a TTL of 2,000,000,000 s in December 2026.
         let end = client.ask("EXPIRETIME after").await?.to_string();
         assert!(end.starts_with("(integer) 37975652"), "{end}");
     }

@@ -1,6 +1,6 @@
-//! Lua scripts of many clients while the leader is killed, and scripts that do not end.
+//! Tests concurrent Lua scripts during a leader failure, and scripts that never finish.
 //!
-//! Owns: the clients and the sums. Invariant: a script that was answered took effect once, with all of its calls.
+//! An acknowledged script must take effect exactly once, with all of its calls.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,21 +15,21 @@ use tokio::time::{Instant, sleep};
 const CLIENTS: usize = 64;
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Ten calls on one key, of which each reads what the one before has written, and one on the client's own.
+/// Increments a shared key ten times by read-modify-write, and a per-client counter once.
 const COUNTER_SCRIPT: &str = "
     for call = 1, 10 do
         redis.call('SET', KEYS[1], (redis.call('GET', KEYS[1]) or 0) + 1)
     end
     return redis.call('HINCRBY', 'clients', ARGV[1], 1)";
 
-/// How many scripts of a client surely took effect, and how many more may have.
+/// One client's acknowledged scripts, and those with an unknown outcome.
 #[derive(Debug, Default)]
 struct ScriptCounts {
     done: u64,
     unknown: u64,
 }
 
-/// What the clients share: whether they are to end, and how many scripts were answered.
+/// State shared by all clients.
 #[derive(Debug, Default)]
 struct Progress {
     is_over: AtomicBool,
@@ -37,7 +37,7 @@ struct Progress {
 }
 
 impl Progress {
-    /// Waits until so many more scripts were answered.
+    /// Waits until `more` further scripts have been acknowledged.
     async fn await_replies(&self, more: u64) {
         let (goal, deadline) =
             (self.answered.load(Ordering::Relaxed) + more, Instant::now() + PROGRESS_TIMEOUT);

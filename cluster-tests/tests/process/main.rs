@@ -17,15 +17,15 @@ use std::io::Write;
 use cluster_tests::harness::failure::{Outcome, ensure};
 use tokio::sync::Mutex;
 
-/// Held by tests that a busy processor would disturb, and by those that keep it busy.
+/// Serializes tests that are sensitive to CPU load or that cause it.
 static CPU_LOCK: Mutex<()> = Mutex::const_new(());
 
-/// Says what this machine cannot test. The test runner would hide what `eprintln!` prints.
+/// Reports a skipped check. Writes to stderr directly, since the test runner captures `eprintln!`.
 fn left_out(text: &str) {
     drop(writeln!(std::io::stderr(), "\nleft out: {text}"));
 }
 
-/// Returns whether this system is not Linux, and then reports `what` as left out.
+/// Returns `true`, and reports `what` as skipped, unless running on Linux.
 fn lacks_linux(what: &str) -> bool {
     let is_other = !cfg!(target_os = "linux");
     if is_other {
@@ -34,7 +34,7 @@ fn lacks_linux(what: &str) -> bool {
     is_other
 }
 
-/// Returns whether this system is Windows, and then reports `what` as left out.
+/// Returns `true`, and reports `what` as skipped, on Windows.
 fn lacks_unix(what: &str) -> bool {
     if cfg!(windows) {
         left_out(&format!("{what}, which Windows does not have"));
@@ -42,7 +42,7 @@ fn lacks_unix(what: &str) -> bool {
     cfg!(windows)
 }
 
-/// Fails with all the checks of a suite that failed.
+/// Combines all failed checks of a suite into one error.
 fn all_passed(outcomes: Vec<(&str, Outcome)>) -> Outcome {
     let failed = |(name, outcome): (&str, Outcome)| Some(outcome.err()?.during(name).to_string());
     let failed: Vec<String> = outcomes.into_iter().filter_map(failed).collect();

@@ -1,7 +1,7 @@
-//! Nodes as processes under a limit on memory, with a state that clients fill.
+//! Fills nodes that run under a process memory limit.
 //!
-//! Owns: the default limit, its warning, and what a full cluster still does. Does not own: the size of each value;
-//! the keyspace's tests have that. Invariant: no fixed port, no pause but to wait for a condition.
+//! Covers the default state limit, its warning, and the operations that a full cluster still
+//! serves.
 #![cfg(target_os = "linux")]
 
 use std::time::Duration;
@@ -13,10 +13,11 @@ use cluster_tests::harness::reply::Reply;
 
 use crate::CPU_LOCK;
 
-/// What each process may take, in bytes.
+/// Memory limit per process, in bytes.
 const DATA_MAX: u64 = 400_000_000;
 
-/// One request for each type of value, and a script. `#` is a number, and `V` a value that begins with it.
+/// One request for each type of value, and a script. `#` is a number, and `V` a value that begins
+/// with it.
 const WRITES: [&str; 7] = [
     "SET string:# V",
     "HSET hash # V",
@@ -46,9 +47,10 @@ async fn fill(client: &mut Client, requests: &[&str], size: usize) -> Outcome {
     Err(Failure::new("nothing was refused"))
 }
 
-/// `used_memory` and `maxmemory`, once the node has all that was written.
+/// Returns `used_memory` and `maxmemory`, once the node has applied all earlier writes.
 async fn usage(node: &Node) -> Outcome<[u64; 2]> {
     let mut client = node.client().await?;
+    // A linearizable read makes the node catch up first.
     client.ask("DBSIZE").await?;
     let info = client.ask("INFO memory").await?;
     let info = String::from_utf8_lossy(info.bytes().unwrap_or_default()).into_owned();
@@ -81,7 +83,7 @@ async fn fill_and_restart(is_durable: bool) -> Outcome {
     cluster.wait_for_voters().await?;
     let mut client = cluster.nodes[0].client().await?;
     fill(&mut client, &WRITES, 40_000).await?;
-    // A node shows that it serves by a small write.
+    // Make room for the small write that the readiness check performs.
     assert_eq!(client.ask("DEL string:0 string:7").await?, Reply::Integer(2));
     let [used, limit] = usage(&cluster.nodes[0]).await?;
     assert!(used > limit / 100 * 99, "{used} of {limit}");
@@ -141,13 +143,13 @@ async fn each_type_and_scripts_fill_a_chosen_limit_and_the_node_warns() -> Outco
         assert!((LIMIT - 8_000..=LIMIT + LIMIT / 16).contains(&used), "{request}: {used}");
     }
 
-    // A script that meets the limit between its writes has no effect.
+    // A script that hits the limit between its writes has no effect.
     client.ask("FLUSHALL").await?;
     let endless = b"for n = 1, 1e6 do redis.call('SETRANGE', n, 100000, 'x') end";
     assert!(is_refused(&client.call(&[b"EVAL", endless, b"0"]).await?));
     assert_eq!(client.ask("DBSIZE").await?, Reply::Integer(0));
 
-    // A transaction that is refused runs no script, and the script behind it is not mistaken for that one.
+    // A refused transaction runs no script, and the next script must not be confused with it.
     client.ask("SETRANGE large 1048000 x").await?;
     client.ask("MULTI").await?;
     client.call(&[b"EVAL", b"return redis.call('DEL', 'large')", b"0"]).await?;
@@ -177,7 +179,7 @@ async fn idle_connections_free_their_buffers() -> Outcome {
     let mut pool = Vec::new();
     for _ in 0..CONNECTIONS {
         let mut client = node.client().await?;
-        // A read, so that the log keeps nothing of it.
+        // Use a read, so that the log does not retain the value.
         assert_eq!(client.call(&[b"SISMEMBER", b"set", &value]).await?, Reply::Integer(0));
         pool.push(client);
     }

@@ -1,4 +1,4 @@
-//! The presence suite, on each implementation.
+//! Runs the presence suite against each implementation.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A few rounds of the scenarios `rendezvous`, `bound` and `failover`. More rounds measure; these only check.
+//! Runs a few rounds of the `rendezvous`, `bound` and `failover` scenarios as correctness tests.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ async fn survivor_of_two_keeps_the_data() -> Outcome {
 async fn bound_state_of_a_killed_node_vanishes_before_the_session_timeout() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
     let data = BoundData { fields: 20, keys: 20 };
-    // The leader, and one that follows it.
+    // Round 0 kills the leader, round 1 a follower.
     for number in [0, 1] {
         let round = kill_node(data, number).await?;
         assert!(round.gone_after < Duration::from_secs(1), "{round}");

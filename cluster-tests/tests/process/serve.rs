@@ -1,7 +1,6 @@
-//! Nodes as processes on real sockets: how they start, end, refuse, and survive what is thrown at them.
+//! Tests node processes on real sockets: startup, exit codes, and malformed input on both ports.
 //!
-//! Owns: the command line's contract, exit codes, and hostile bytes at both ports. Does not own: what commands
-//! reply; scripts have that. Invariant: no fixed port, no pause but to wait for a condition.
+//! The tests use no fixed ports or sleeps. Command replies are covered by the scripts.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
@@ -24,10 +23,10 @@ use crate::{lacks_linux, lacks_unix};
 use crate::CPU_LOCK;
 
 const MIB: usize = 1024 * 1024;
-/// The configured limit of a bulk, which its error must name.
+/// The bulk string size limit, which the error message must state.
 const BULK_MAX: usize = 16 * MIB;
 
-/// A repeatable stream of bytes that looks like noise.
+/// A deterministic xorshift generator.
 struct Noise(u64);
 
 impl Noise {
@@ -114,7 +113,7 @@ async fn full_view(node: &Node) -> Outcome<serde_json::Value> {
     }
 }
 
-/// Starts a node that must end with code 2, and checks that one line of standard error names the reason.
+/// Checks that a node exits with code 2 and prints one error line that contains all `reasons`.
 async fn expect_refusal(options: NodeOptions, reasons: &[&str]) -> Outcome {
     let folder = tempfile::tempdir()?;
     let mut process = Node::spawn(&binary()?, &options, folder.path())?;
@@ -223,8 +222,7 @@ async fn a_node_with_another_secret_is_refused_and_changes_nothing() -> Outcome 
         secret_file: Some(secret_file),
         ..NodeOptions::default()
     };
-    // Gossip needs a moment to tell every node about all the others; from then on, nothing may
-    // change.
+    // Wait for gossip to converge; the membership must not change afterwards.
     for node in &cluster.nodes {
         wait_for("a full view", FORM_DEADLINE, || full_view(node)).await?;
     }
@@ -263,7 +261,7 @@ fn resident(node: &Node) -> Outcome<u64> {
     if lacks_linux("bounds on the memory of a process") { Ok(0) } else { node.process.resident() }
 }
 
-/// Sends `bytes`, not minding that the server may hang up on the way, and reads what it says until it does.
+/// Sends `bytes`, ignoring write errors, and reads until the server closes. `None` means a timeout.
 async fn send_raw(address: SocketAddr, bytes: &[u8]) -> Outcome<Option<String>> {
     let mut stream = TcpStream::connect(address).await?;
     let (mut reader, mut writer) = stream.split();
@@ -272,7 +270,7 @@ async fn send_raw(address: SocketAddr, bytes: &[u8]) -> Outcome<Option<String>> 
         drop(writer.write_all(bytes).await);
         drop(writer.shutdown().await);
     };
-    // A reset is an end like any other: there was unread input when the server closed.
+    // A reset counts as a normal close: the server closed with input unread.
     let both = async { tokio::join!(write, reader.read_to_end(&mut answer)) };
     match tokio::time::timeout(REPLY_DEADLINE, both).await {
         Ok(_) => Ok(Some(String::from_utf8_lossy(&answer).into_owned())),
@@ -289,7 +287,7 @@ async fn noise_at_the_resp_port_ends_connections_and_nothing_else() -> Outcome {
     let mut noise = Noise(0x9e37_79b9_7f4a_7c15);
     let mut sent = 0;
     while sent < 64 * MIB {
-        // A first byte that promises a command on every other connection.
+        // Start every other connection with a valid command prefix.
         let mut bytes = noise.bytes(MIB);
         if sent % (2 * MIB) == 0 {
             bytes.splice(0..0, *b"*2\r\n$3\r\nGET\r\n$1000000\r\n");
@@ -310,7 +308,7 @@ async fn truncated_and_oversized_requests_leave_memory_bounded() -> Outcome {
     let cluster = Cluster::start(1).await?;
     let node = &cluster.nodes[0];
     let before = resident(node)?;
-    // Claims of much, of which nothing comes: as many as may hold on.
+    // Announce large requests, never complete them, and keep the connections open.
     let mut held = Vec::new();
     for prefix in
         ["*1048576\r\n", "*2\r\n$3\r\nGET\r\n$16000000\r\n", "*1\r\n$4\r\nPI", "\"half a line"]
@@ -323,7 +321,7 @@ async fn truncated_and_oversized_requests_leave_memory_bounded() -> Outcome {
     }
     let grown = resident(node)?.saturating_sub(before);
     assert!(grown < 96 * MIB as u64, "claims alone grew memory by {} MiB", grown / MIB as u64);
-    // Each protocol error is told once, and then the connection ends.
+    // Each protocol error gets one reply, and then the connection closes.
     for (bytes, reason) in [
         ("*2147483648\r\n", "invalid multibulk length"),
         ("*1\r\n$-7\r\n", "invalid bulk length"),
@@ -347,7 +345,7 @@ async fn oversized_bulk_error_states_the_limit() -> Outcome {
     let Arrival::Reply(reply) = client.next(REPLY_DEADLINE).await? else { panic!("no answer") };
     let text = reply.error_text().unwrap_or_default();
     assert!(text.contains(&BULK_MAX.to_string()), "the limit of {BULK_MAX} is not in: {text}");
-    // Up to the limit it is taken.
+    // A value below the limit is accepted.
     let mut client = cluster.nodes[0].client().await?;
     let value = vec![b'x'; BULK_MAX - MIB];
     assert_eq!(client.call(&[b"SET", b"big", &value]).await?, ok());
@@ -372,7 +370,7 @@ async fn noise_at_the_cluster_port_changes_nothing() -> Outcome {
     while sent < 64 * MIB {
         let length = 1 + usize::try_from(noise.next() % 1200).unwrap();
         let mut bytes = noise.bytes(length);
-        // A long header of QUIC version 1 on every fourth, so that it looks like a first packet.
+        // Give every fourth datagram a QUIC v1 long header so that it resembles an Initial packet.
         if round.is_multiple_of(4) && bytes.len() > 5 {
             bytes[..5].copy_from_slice(&[0xc3, 0, 0, 0, 1]);
         }

@@ -1,6 +1,4 @@
-//! The simulator as a program: some seeds, one of them twice, and a seed that cannot be done in time.
-//!
-//! Owns: nothing. Does not own: the many seeds, which `just sim` runs. Invariant: each of these can fail.
+//! Smoke tests of the `sim` command. `just sim` runs the full set of seeds.
 
 use std::process::{Command, Output};
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 const COLUMNS: usize = 7;
 const ROWS: usize = 6;
 
-/// A seat of a match: 0 begins, 1 follows.
+/// A player's index. Seat 0 moves first.
 pub type Seat = usize;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ pub struct Board {
     pub winner: Option<Seat>,
 }
 
-/// What a room saves for the next process.
+/// The state that a room saves for its next owner.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Game {
     pub players: [Player; 2],
@@ -41,7 +41,7 @@ pub struct Game {
 }
 
 impl Board {
-    /// Makes a move if the rules allow it, and tells whether they do.
+    /// Makes a move. Returns `false` if it is illegal.
     pub fn play(&mut self, seat: Seat, Move { turn, column }: Move) -> bool {
         let has_space = self.columns.get(column).is_some_and(|pieces| pieces.len() < ROWS);
         if self.is_over || turn != self.turn || seat != turn % 2 || !has_space {
@@ -54,12 +54,12 @@ impl Board {
         true
     }
 
-    /// Ends the match against the player who is to move.
+    /// Ends the match as a loss for the player whose turn it is.
     pub fn forfeit(&mut self) {
         (self.is_over, self.winner) = (true, Some(1 - self.turn % 2));
     }
 
-    /// Tells whether the top piece of a column is in a line of four.
+    /// Returns `true` if the top piece of `column` is in a line of four.
     fn completes_four(&self, seat: Seat, column: usize) -> bool {
         let row = self.columns[column].len() - 1;
         let piece = |right: isize, up: isize| {

@@ -1,7 +1,7 @@
 //! Which process runs the lobby and each room, and how the others reach it.
 //!
-//! Each of them is a claim, and a byte stream service of the same name. Invariant: a name without an owner is started by the first process
-//! that needs it or hears of it.
+//! Each of them is a claim, and a byte stream service of the same name. Invariant: a name without
+//! an owner is started by the first process that needs it or hears of it.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use crate::wire::Wire;
 use crate::{lobby, room};
 
-/// Keeps a room that fails at each start from busying the cluster.
+/// Keeps a room that fails on every start from flooding the cluster.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
@@ -25,7 +25,7 @@ pub struct Host {
     is_stopping: watch::Sender<bool>,
 }
 
-/// What the lobby or a room runs with.
+/// The resources of a running lobby or room.
 pub struct Service {
     pub db: Db,
     pub claim: Claim,
@@ -41,7 +41,8 @@ impl Host {
         self.node.db()
     }
 
-    /// Opens a stream to the owner of a name. Gives none if there is no such room. After an error, try again.
+    /// Opens a stream to the owner of `name`. Returns `None` if there is no such room. Retry on
+    /// error.
     pub async fn connect(&self, name: &str) -> Result<Option<Wire>> {
         let name = name.as_bytes();
         let owner = match self.node.owner(name).await? {
@@ -57,7 +58,8 @@ impl Host {
         Ok(Some(Wire::new(self.node.connect(owner, name).await?)))
     }
 
-    /// Takes over rooms that have no owner: new ones, and those of processes that have left or died.
+    /// Takes over rooms that have no owner: new ones, and those of processes that have left or
+    /// died.
     pub async fn adopt_rooms(self) {
         let mut vacant = self.node.vacant(room::PREFIX.as_bytes());
         while let Some(name) = vacant.next().await {
@@ -76,7 +78,7 @@ impl Host {
         self.is_stopping.closed().await;
     }
 
-    /// Claims a name and runs it. Tells whether this process got it.
+    /// Claims `name` and runs its service. Returns `true` if this process got the claim.
     async fn start(&self, name: &[u8]) -> Result<bool> {
         let mut is_stopping = self.is_stopping.subscribe();
         if *is_stopping.borrow() {

@@ -1,6 +1,6 @@
-//! Who has won most, in a sorted set that all processes share.
+//! The win counts, in a sorted set that all processes share.
 //!
-//! Owns its keys and its channel. Invariant: a match counts once, even if two owners of its room both record it.
+//! Invariant: a match counts once, even if two owners of its room both record it.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use quorate::{Db, Result};
 
 const WINS: &str = "wins";
 const CHANGED: &str = "wins-changed";
-/// Longer than the saved state of a room is kept.
+/// How long a match stays marked as recorded. Must outlast the room's saved state.
 const RECORDED_TTL: Duration = Claim::KEEP.saturating_mul(2);
 
 pub async fn record(db: &Db, room: &[u8], winner: &str) -> Result<()> {
@@ -23,9 +23,9 @@ pub async fn record(db: &Db, room: &[u8], winner: &str) -> Result<()> {
     Ok(())
 }
 
-/// Gives the best ten now, and again after each change.
+/// Yields the top ten now and after each change.
 pub async fn follow(db: Db) -> Result<impl Stream<Item = Result<Vec<(String, u32)>>>> {
-    // The news that messages were lost is a reason to read again, too.
+    // A loss notice also triggers a new read.
     let changes = db.subscribe::<()>(CHANGED).await?.map(drop);
     let read = move |()| db.zrevrange_with_scores(WINS, 0, 9).into_future();
     Ok(stream::iter([()]).chain(changes).then(read))

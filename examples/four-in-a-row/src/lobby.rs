@@ -1,6 +1,7 @@
 //! Matchmaking: one lobby in the whole cluster pairs players in the order in which they come.
 //!
-//! It saves nothing: when it moves, the waiting player connects again. Invariant: a room is saved before its players hear of it.
+//! The lobby saves no state: when it moves, the waiting player reconnects. Invariant: a room is
+//! saved before its players are notified.
 
 use std::future::pending;
 
@@ -41,7 +42,7 @@ pub async fn run(Service { db, listener, .. }: &mut Service) -> Result<()> {
     }
 }
 
-/// A waiting player has nothing to say, so anything on the stream ends the wait.
+/// A waiting player sends nothing, so any event on the stream counts as leaving.
 async fn leaves(waiting: &mut Option<(Player, Wire)>) {
     match waiting {
         Some((_, wire)) => drop(wire.receive::<()>().await),

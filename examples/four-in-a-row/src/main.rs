@@ -1,6 +1,6 @@
 //! Four in a row for any number of processes, with no other server. README.md explains the parts.
 //!
-//! Owns the start and the end of one process. Invariant: on SIGTERM, its rooms are released before its node leaves.
+//! Invariant: on SIGTERM, a process releases its rooms before its node leaves.
 
 mod game;
 mod host;
@@ -19,7 +19,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::host::Host;
 
 const USAGE: &str = "usage: four-in-a-row GAME_IP:PORT [CLUSTER_PAGE_IP:PORT]";
-/// Leaves out the routine lines of the libraries below quorate.
+/// Filters out routine logs from quorate's dependencies.
 const LOG: &str = "info,openraft=error,openraft::raft=off,chitchat=warn";
 
 #[tokio::main]

@@ -1,7 +1,7 @@
 //! One match, on the process that owns its claim.
 //!
-//! Owns the turn clock and the players' streams, which begin anew when the room moves. Invariant: a move is saved before a player sees it,
-//! so a kill loses no move that was shown.
+//! The turn timer and the players' streams restart when the room moves. Invariant: a move is saved
+//! before a player sees it, so a crash loses no visible move.
 
 use std::time::Duration;
 

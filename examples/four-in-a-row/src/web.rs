@@ -1,6 +1,7 @@
-//! What browsers reach: the page, the leaderboard, and WebSockets to the lobby and the rooms.
+//! The HTTP routes: the page, the leaderboard, and WebSockets to the lobby and the rooms.
 //!
-//! Any process accepts any player, and relays to the owner. Invariant: a WebSocket stays open while its room moves.
+//! Any process accepts any player, and relays to the owner. Invariant: a WebSocket stays open while
+//! its room moves.
 
 use std::time::Duration;
 
@@ -22,14 +23,15 @@ use crate::wire::{MESSAGE_MAX, Update, Wire};
 use crate::{leaderboard, lobby, room};
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How long a process looks for an owner. The browser then connects again, perhaps to another process.
+/// How long a process looks for an owner. The browser then connects again, perhaps to another
+/// process.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Deserialize)]
 struct PlayQuery {
     name: String,
     token: String,
-    /// Without one, the player goes to the lobby.
+    /// If `None`, the player joins the lobby.
     room: Option<u64>,
 }
 

@@ -1,6 +1,7 @@
 //! The messages between a player's process and the lobby or a room: lines of JSON on a byte stream.
 //!
-//! Owns their form and their size. Invariant: a stream begins with the player, and browsers get each [`Update`] as it is.
+//! Invariant: a stream's first message is the player, and each [`Update`] reaches the browser
+//! unchanged.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::game::{Board, Player, Seat};
 pub const MESSAGE_MAX: usize = 4096;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a browser is told.
+/// A message to the browser.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub enum Update {
@@ -41,7 +42,7 @@ impl Wire {
         Self(Framed::new(stream, LinesCodec::new_with_max_length(MESSAGE_MAX)))
     }
 
-    /// Reads the player with whom a new stream begins.
+    /// Reads the first message of a new stream, which identifies the player.
     pub async fn greet(stream: ByteStream) -> Result<(Player, Self)> {
         let mut wire = Self::new(stream);
         Ok((timeout(HELLO_TIMEOUT, wire.receive()).await??, wire))

@@ -1,6 +1,7 @@
-//! TLS on the HTTP port: its settings, and a connection whose handshake is under way.
+//! TLS settings and handshake of the HTTP port.
 //!
-//! Invariant: with TLS, only this machine is served in the clear, and only if no client certificate is required.
+//! Invariant: with TLS enabled, plaintext is accepted only from this machine, and only if client
+//! certificates are not required.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -19,7 +20,7 @@ use crate::transport::port_tls::{MaybeTlsStream, TlsServer, send_and_close};
 /// The whole `[http]` table.
 pub type Table = Extended<Config, Access>;
 
-/// The keys of `[http]` about how clients reach the port.
+/// The `[http]` settings that control how clients connect.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Access {
@@ -40,7 +41,7 @@ impl Access {
     /// Checks the files, if the port is enabled.
     ///
     /// # Errors
-    /// [`Error::Tls`].
+    /// Returns [`Error::Tls`] if a file is unusable.
     pub fn check(&self, config: &Config) -> Result<(), Error> {
         if config.enabled { self.server().map(drop) } else { Ok(()) }
     }
@@ -59,7 +60,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 const NEEDS_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n\
     This port needs TLS. Use https://, or give quorate the cluster's --url in place of --http.\n";
 
-/// Shakes hands with the client at `address`.
+/// Performs the TLS handshake, or accepts plaintext where that is allowed.
 pub(super) async fn handshake(
     server: Arc<TlsServer>,
     stream: TcpStream,

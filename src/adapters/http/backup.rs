@@ -1,7 +1,7 @@
 //! `GET /backup`: the whole state as a backup file, or with `?format=rdb` as a Redis RDB file.
 //!
-//! It has no password, so it answers only requests from this machine. Invariant: a truncated answer
-//! lacks the final piece that marks it complete.
+//! The route has no password, so it accepts only local requests. Invariant: a truncated response
+//! lacks the final chunk that marks it complete.
 
 use std::convert::Infallible;
 

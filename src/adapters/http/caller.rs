@@ -11,15 +11,16 @@ use axum::serve::IncomingStream;
 
 use super::listener::BoundedListener;
 
-/// What a proxy adds to the requests of others that it passes on.
+/// Headers that proxies add to forwarded requests.
 const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
 
 /// The other end of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
     address: IpAddr,
-    /// The one address of this machine at which the port listens. Where it listens at all, `127.0.0.1` is among them; and in
-    /// containers whose ports a program passes on, all callers may seem to call from the address that they call.
+    /// The listen address, or `None` for a wildcard. A wildcard listener is reachable over
+    /// loopback, and behind a container's port proxy every caller may appear to come from the
+    /// address it dialled.
     listen_ip: Option<IpAddr>,
 }
 
@@ -31,19 +32,19 @@ impl Caller {
         }
     }
 
-    /// Tells whether the request comes from this machine.
+    /// Returns `true` if the request comes from this machine and was not forwarded by a proxy.
     pub(super) fn is_local(self, headers: &HeaderMap) -> bool {
         let is_forwarded = PROXY_HEADERS.iter().any(|name| headers.contains_key(*name));
         self.is_same_host() && !is_forwarded
     }
 
-    /// Tells whether the connection comes from this machine.
     pub(super) fn is_same_host(self) -> bool {
         // No other host has the address of this machine.
         self.address.is_loopback() || self.listen_ip == Some(self.address)
     }
 
-    /// Tells whether a user at this machine asks, and not a site that a browser has open there.
+    /// Returns `true` if the request comes from a local user, not from a site open in a local
+    /// browser.
     pub(super) fn is_operator(self, headers: &HeaderMap) -> bool {
         self.is_local(headers) && has_trusted_host(headers) && !is_cross_origin(headers)
     }
@@ -55,7 +56,6 @@ impl Connected<IncomingStream<'_, BoundedListener>> for Caller {
     }
 }
 
-/// The text of a header.
 pub(super) fn header_str<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
 }
@@ -69,18 +69,18 @@ fn host(headers: &HeaderMap) -> Option<&str> {
     }
 }
 
-/// Tells whether this port was asked for by a name that no other site can have.
+/// Returns `true` if the `Host` header rules out DNS rebinding.
 pub(super) fn has_trusted_host(headers: &HeaderMap) -> bool {
     host(headers).is_some_and(is_ip_or_localhost)
 }
 
-/// Tells whether no other site can be called so: names can be led anywhere, addresses and `localhost` cannot.
+/// Unlike DNS names, IP addresses and `localhost` cannot be rebound by another site.
 fn is_ip_or_localhost(host: &str) -> bool {
     let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     address.parse::<IpAddr>().is_ok() || host.eq_ignore_ascii_case("localhost")
 }
 
-/// Tells whether a browser sends this for the page of another site. To follow a link to here is no harm.
+/// Returns `true` if a browser sent the request for another site. Following a link is allowed.
 pub(super) fn is_cross_origin(headers: &HeaderMap) -> bool {
     let is_link = header_str(headers, "sec-fetch-mode") == Some("navigate");
     let is_other_site =

@@ -1,6 +1,6 @@
 //! The settings of the HTTP port: the `[http]` table.
 //!
-//! Invariant: by default it is open to this machine only.
+//! By default, the port listens on loopback only.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,18 +14,19 @@ use serde::{Deserialize, Serialize};
 pub struct Config {
     /// Whether the port is opened. Default true.
     pub enabled: bool,
-    /// The TCP address. Default `127.0.0.1:7380`. Port 0 takes any free one. Only the page asks for a password: on an address
-    /// that others reach, they can read the names and addresses of all nodes. From this machine it also takes POST /recover and GET /backup.
+    /// The TCP address. Default `127.0.0.1:7380`; port 0 picks a free port. Only the page requires
+    /// a password: any client that reaches the port can read the names and addresses of all nodes.
+    /// Local clients may also use `POST /recover` and `GET /backup`.
     pub listen: SocketAddr,
-    /// A file that holds the password of the page for requests from other machines; spaces and line ends around it are left out.
-    /// Default none: they are refused. Requests from this machine need none.
+    /// A file with the password that remote clients need for the page; surrounding whitespace is
+    /// trimmed. Default none: remote clients are refused. Local clients need no password.
     pub password_file: Option<PathBuf>,
-    /// How many connections may be open at once. Default 64. Raised: more memory. Lowered: the next one waits until
-    /// one ends.
+    /// Maximum number of open connections; further clients wait. Default 64. Higher values use more
+    /// memory.
     pub connections_max: u16,
-    /// How long a connection may go without a response: that bounds a slow request, a client that does not read, and an
-    /// idle connection. Default 30 s. Raised: an idle client holds one of `connections_max` longer. Lowered: a client
-    /// that asks rarely connects anew each time.
+    /// How long a connection may go without a response. Bounds slow requests, slow readers and idle
+    /// connections. Default 30 s. If higher, idle clients count against `connections_max` for
+    /// longer; if lower, infrequent clients must reconnect.
     #[serde(with = "crate::time::duration_text")]
     pub request_timeout: Duration,
 }

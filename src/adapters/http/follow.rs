@@ -1,6 +1,6 @@
-//! `/follow`: lets an operator inspect the bridge to a Redis, or give it an order.
+//! `/follow`: lets an operator inspect and control the Redis bridge.
 //!
-//! Only this machine may call it. An order is in a header that no web page can send by itself.
+//! Local callers only. Orders use a custom header, which web pages cannot send cross-origin.
 //! Invariant: `GET` changes nothing.
 
 use axum::Router;
@@ -11,10 +11,10 @@ use axum::routing::get;
 use super::caller::{self, Caller};
 use crate::bridge::{Bridge, Order};
 
-/// The header of a `POST`: `promote` with or without `write-back` and `force`, or `write-back`, or `demote`.
+/// The header of a `POST`: `promote` with or without `write-back` and `force`, or `write-back`, or
+/// `demote`.
 const HEADER: &str = "quorate-follow";
 
-/// Makes the path.
 pub(super) fn router(bridge: Option<Bridge>) -> Router {
     Router::new().route("/follow", get(handle).post(handle)).with_state(bridge)
 }

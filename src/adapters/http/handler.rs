@@ -1,7 +1,7 @@
 //! The page, the health checks and the metrics for a server that the game runs itself.
 //!
-//! Owns the call of the routes without a socket. Does not check who asks: the game's own login does. Invariant: it has no route that
-//! changes the node or gives out a backup.
+//! Calls the routes without a socket and leaves authentication to the game. Invariant: no route
+//! changes the node or exports a backup.
 
 use std::sync::Arc;
 
@@ -15,12 +15,14 @@ use tower_service::Service;
 use super::page;
 use crate::node::Node;
 
-/// The largest body of an answer.
+/// Maximum size of a response body.
 const BODY_MAX: usize = 64 * 1024 * 1024;
 
-/// Answers the `GET` requests of the page, `/healthz`, `/readyz`, `/status` and `/metrics`. Cheap to clone.
+/// Answers the `GET` requests of the page, `/healthz`, `/readyz`, `/status` and `/metrics`. Cheap
+/// to clone.
 ///
-/// It asks for no password, so mount it behind a login. The page uses relative URLs: any path that ends with `/` will do.
+/// The handler does not authenticate, so mount it behind a login. The page uses relative URLs, so
+/// any path that ends with `/` works.
 #[derive(Clone, Debug)]
 pub struct Handler(Router);
 
@@ -44,7 +46,7 @@ impl Answer {
 }
 
 impl Handler {
-    /// Makes the handler of `node`.
+    /// Creates a handler for `node`.
     #[must_use]
     pub fn new(node: &Node) -> Self {
         let status_node = node.clone();
@@ -52,7 +54,8 @@ impl Handler {
         Self(health.merge(page::without_password(node.clone())))
     }
 
-    /// Answers a `GET` request. `path` is what follows the place where the handler is mounted, with its query: `/` is the page.
+    /// Handles a `GET` request. `path` is relative to the mount point and includes the query; `/`
+    /// is the page.
     #[must_use]
     pub fn get(&self, path: &str) -> BoxFuture<'static, Answer> {
         let (mut routes, request) = (self.0.clone(), Request::get(path).body(Body::empty()));
@@ -63,7 +66,7 @@ impl Handler {
                     "the path is not a valid URL path",
                 );
             };
-            // A router is always ready.
+            // `Router` is always ready, so `poll_ready` can be skipped.
             let Ok(response) = routes.call(request).await;
             let (head, body) = response.into_parts();
             let Ok(body) = to_bytes(body, BODY_MAX).await else {

@@ -21,13 +21,13 @@ use super::access::{Stream, handshake};
 use super::caller::Caller;
 use crate::transport::port_tls::TlsServer;
 
-/// Accepts at most so many connections at once; the others wait in the kernel's queue.
+/// A listener with a connection limit. Excess clients wait in the kernel's backlog.
 pub(super) struct BoundedListener {
     listener: TcpListener,
     tls: Option<Arc<TlsServer>>,
     permits: Arc<Semaphore>,
     timeout: Duration,
-    /// The address at which it listens, if that is a single one.
+    /// The listen address, or `None` for a wildcard.
     address: Option<IpAddr>,
 }
 
@@ -82,10 +82,10 @@ impl axum::serve::Listener for BoundedListener {
     }
 }
 
-/// How long to leave the kernel alone when it has no file descriptor left.
+/// Delay after a failed `accept`, typically for lack of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The handshake runs in the task of its connection, so that it holds up no other client.
+/// The handshake runs in the connection's own task, so it cannot delay other clients.
 enum StreamState {
     Handshaking(BoxFuture<'static, io::Result<Box<dyn Stream>>>),
     Open(Box<dyn Stream>),
@@ -104,7 +104,7 @@ impl StreamState {
     }
 }
 
-/// A connection with its place and its deadline.
+/// A connection that holds a permit and times out when idle.
 pub(super) struct BoundedStream {
     stream: StreamState,
     deadline: Pin<Box<Sleep>>,
@@ -114,12 +114,12 @@ pub(super) struct BoundedStream {
 }
 
 impl BoundedStream {
-    /// The address of this machine that was called, if the port listens there alone.
+    /// Returns the listen address, or `None` for a wildcard.
     pub(super) const fn listen_ip(&self) -> Option<IpAddr> {
         self.listen_ip
     }
 
-    /// Gives the error of a passed deadline, and otherwise has the task woken when it passes.
+    /// Fails if the deadline has passed; otherwise registers the waker for it.
     fn poll_deadline(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         match self.deadline.as_mut().poll(cx) {
             Poll::Ready(()) => Err(io::ErrorKind::TimedOut.into()),
@@ -179,7 +179,7 @@ impl AsyncWrite for BoundedStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let result = ready!(self.stream.poll_open(cx))?.poll_shutdown(cx);
-        // With TLS it writes, and a client may never read.
+        // A TLS shutdown writes to the socket, and the client may never read.
         if result.is_pending() {
             self.poll_deadline(cx)?;
         }

@@ -12,7 +12,6 @@ use crate::node::status::{
 };
 use crate::node::system;
 
-/// Writes the metrics of one moment.
 pub(super) fn render(status: &Status) -> String {
     let mut out = String::with_capacity(2_048);
     let Status { node, cluster, .. } = status;
@@ -120,7 +119,7 @@ fn state(out: &mut String, status: &Status) {
     counter(out, "quorate_evicted_keys_total", help, status.evicted_keys);
 }
 
-/// The last leader that a node heard of may have died with the majority.
+/// Returns 0 on a halted node, whose last known leader may have died with the majority.
 fn has_leader(status: &Status) -> u64 {
     u64::from(status.raft.leader.is_some() && status.node.state != State::Halted)
 }
@@ -143,8 +142,8 @@ fn requests(out: &mut String, stats: &RequestsStatus) {
     counter(out, "quorate_requests_failed_total", failed, stats.failed);
 }
 
-/// Writes what the system tells of this process, under the names that all programs use.
-/// Source: <https://prometheus.io/docs/instrumenting/writing_clientlibs/#process-metrics>.
+/// Writes the standard process metrics. Source:
+/// <https://prometheus.io/docs/instrumenting/writing_clientlibs/#process-metrics>.
 fn process(out: &mut String) {
     if let Some(bytes) = system::Memory::read().resident {
         let help = "Resident memory of this process, in bytes.";
@@ -255,7 +254,7 @@ fn peer_streams(out: &mut String, peer_streams: &[PeerStreamStatus]) {
     }
 }
 
-/// Writes what waits for subscribers and what they lost, by cause.
+/// Writes subscriber queue sizes, and lost messages by cause.
 fn subscribers(out: &mut String, stats: &SubscribersStatus) {
     let help = "Subscribers on this node: Redis clients and those of the program.";
     gauge(out, "quorate_subscribers", help, stats.count);

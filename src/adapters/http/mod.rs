@@ -1,8 +1,7 @@
 //! The HTTP port: the cluster's page, health, status and Prometheus metrics.
 //!
-//! Owns the routes and `axum`. Only `recover` and `follow` change the node. Invariants:
-//! connections, time and request size are bounded; only this machine may change the node or export
-//! its data.
+//! Only `recover` and `follow` change the node. Invariants: connections, time and request size are
+//! bounded; only local callers may change the node or export its data.
 
 mod access;
 mod backup;
@@ -41,7 +40,7 @@ use crate::bridge::Bridge;
 use crate::node::Node;
 use crate::node::status::{self, Status};
 
-/// Asks the node how it is; cheap, and never waits.
+/// Returns the node's status. Cheap and non-blocking.
 type StatusFn = Arc<dyn Fn() -> Status + Send + Sync>;
 
 /// An open HTTP port. It closes when this is dropped.
@@ -51,18 +50,18 @@ pub struct Server {
     task: JoinHandle<io::Result<()>>,
 }
 
-/// Why the port cannot open.
+/// An error opening the HTTP port.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Its address cannot be had: it is taken, or not of this machine. The operator must change `http.listen`.
+    /// The address is in use or not local. Change `http.listen`.
     #[error("cannot open the http port at {address}: {source}")]
     Bind {
-        /// The address.
+        /// The requested address.
         address: SocketAddr,
-        /// What the system says.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A file of `[http.tls]` cannot be used; the text names it.
+    /// A file in `[http.tls]` is unusable. The message names the file.
     #[error("http.tls: {0}")]
     Tls(String),
 }
@@ -71,13 +70,13 @@ impl Server {
     /// Opens the port of `node`.
     ///
     /// # Errors
-    /// When the address cannot be had.
+    /// Fails if the address cannot be bound.
     pub async fn bind(node: &Node, config: &Config) -> Result<Self, Error> {
         Self::bind_with(node.clone(), None, config).await
     }
 
-    /// The same for a node that may have a bridge, which `/follow` then shows and steers.
-    // A plain function, so that the port is compiled here once and not again in each program.
+    /// Like [`Self::bind`], with an optional bridge that `/follow` reports on and controls.
+    // Not an `async fn`, so that the server is compiled once rather than in each dependent crate.
     #[must_use]
     pub fn bind_with(
         node: Node,
@@ -87,7 +86,7 @@ impl Server {
         Self::bind_with_access(node, bridge, config, Access::default())
     }
 
-    /// The same with TLS.
+    /// Like [`Self::bind_with`], with TLS settings.
     #[must_use]
     pub fn bind_with_access(
         node: Node,
@@ -139,7 +138,7 @@ impl Server {
         Ok(Self { address, task })
     }
 
-    /// Gives the address at which it is open.
+    /// Returns the bound address.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
@@ -169,7 +168,7 @@ fn router(get_status: StatusFn) -> Router {
         .with_state(get_status)
 }
 
-/// Answers as long as the process can answer at all.
+/// Liveness check: always succeeds.
 async fn healthz() -> &'static str {
     "ok\n"
 }

@@ -1,7 +1,7 @@
-//! `POST /recover`: lets an operator form the cluster anew from this node.
+//! `POST /recover`: lets an operator re-form the cluster from this node.
 //!
-//! Only this machine may call it, and only with a header that no web page can send by itself.
-//! Invariant: the answer says what may be lost.
+//! Local callers only. Requires a custom header, which web pages cannot send cross-origin.
+//! Invariant: the response reports what may have been lost.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -20,13 +20,12 @@ use crate::node::operator;
 
 type RecoverFuture = Pin<Box<dyn Future<Output = Result<Recovered, Refusal>> + Send>>;
 
-/// Has the node recover.
+/// Starts recovery on the node.
 pub(super) type RecoverFn = Arc<dyn Fn() -> RecoverFuture + Send + Sync>;
 
-/// The header by which a caller confirms that it means this port.
+/// Required header that guards against accidental and cross-site requests.
 pub(super) const HEADER: &str = "quorate-recover";
 
-/// Makes the path.
 pub(super) fn router(recover: RecoverFn) -> Router {
     Router::new().route("/recover", post(handle)).with_state(recover)
 }

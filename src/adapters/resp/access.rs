@@ -1,6 +1,7 @@
-//! The settings about how clients reach the Redis port: TLS, its host name, a unix socket.
+//! Connection settings of the Redis port: TLS, host name and unix socket.
 //!
-//! They are keys of `[resp]`, beside those of `config.rs`. Invariant: a host name is one word, so that it cannot break a reply.
+//! These keys share `[resp]` with those in `config.rs`. Invariant: a host name contains no
+//! separators, so it cannot corrupt a reply.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,17 +17,18 @@ use crate::transport::port_tls::TlsServer;
 /// The whole `[resp]` table.
 pub type Table = Extended<Config, Access>;
 
-/// The keys of `[resp]` about how clients reach the port.
+/// The `[resp]` settings that control how clients connect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Access {
-    /// The files for TLS. With them, the TCP port takes no plain client. Default none.
+    /// The TLS files. If set, the TCP port rejects plaintext clients. Default none.
     pub tls: Option<Tls>,
-    /// The name that SENTINEL and CLUSTER give for this node in place of its IP address, so that certificates verify. Default none.
+    /// The host name that SENTINEL and CLUSTER report instead of this node's IP address, so that
+    /// certificates verify. Default none.
     pub advertise_host: Option<String>,
-    /// The path of a unix socket that serves the same as the TCP port, without TLS. Default none.
+    /// The path of a unix socket to serve in addition to the TCP port, without TLS. Default none.
     pub unix_socket: Option<PathBuf>,
-    /// Its permissions. Default `0o600`: only the user of this process.
+    /// The permissions of the unix socket. Default `0o600`: owner only.
     pub unix_socket_mode: u32,
 }
 
@@ -52,10 +54,11 @@ impl Extension for Access {
 }
 
 impl Access {
-    /// Checks all that can be checked before the port opens, in place of [`Config::check`].
+    /// Validates the settings without opening the port. Use this instead of [`Config::check`].
     ///
     /// # Errors
-    /// As [`Config::check`], except that required client certificates serve as a password; and [`Error::Access`].
+    /// Fails with [`Error::Access`], or like [`Config::check`], except that no password is needed
+    /// if client certificates are required.
     pub fn check(&self, config: &Config) -> Result<(), Error> {
         match config.check() {
             Err(Error::Exposed { .. }) if self.requires_certificate() => {}

@@ -1,8 +1,8 @@
 //! The trait through which the Redis port uses the cluster's users, so that tests can replace the
 //! node.
 //!
-//! `login.rs` has the user of one connection. Invariant: requests with a caller are answered only
-//! if that user has not changed.
+//! See `login.rs` for per-connection state. Invariant: a request with a caller runs only if that
+//! user is unchanged.
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -13,7 +13,7 @@ use crate::command::{Operation, Reply, Request};
 use crate::consensus::{KnownUsers, Receipt};
 use crate::node::{self, Interrupt, Node};
 
-/// What the port asks of a node about users: see the methods of [`Node`].
+/// The user-related methods of [`Node`] that the port needs.
 #[async_trait]
 pub(super) trait Accounts {
     fn users(&self) -> watch::Receiver<KnownUsers>;

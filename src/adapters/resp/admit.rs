@@ -1,7 +1,7 @@
 //! Decides whether a command runs, is queued or is refused, with Redis' checks in Redis' order.
 //!
-//! The order is: unknown command, arity, password, rights, subscriber mode, MULTI. Invariant: a refusal
-//! inside MULTI makes EXEC fail. Source: Redis 7.2, `processCommand`.
+//! The order is: unknown command, arity, password, rights, subscriber mode, MULTI. Invariant: a
+//! refusal inside MULTI makes EXEC fail. Source: Redis 7.2, `processCommand`.
 
 use bytes::Bytes;
 
@@ -13,15 +13,15 @@ use crate::command::arguments::Arguments;
 use crate::command::table::{self, Spec};
 use crate::command::{Command, Error, unknown_command};
 
-/// How many words a command may have that the port answers in one go.
+/// Word limit for port commands that run without yielding.
 const WORDS_MAX: usize = 4_096;
 
-/// Where a command goes.
+/// The component that executes a command.
 #[derive(Clone, Copy)]
 pub(super) enum Route {
-    /// To the node.
+    /// Executed by the node.
     Keyspace(&'static Spec),
-    /// The port answers it itself.
+    /// Executed by the port itself.
     Port(&'static PortCommand),
 }
 
@@ -36,10 +36,10 @@ impl Route {
 }
 
 impl Connection {
-    /// Finds where a command goes, if it may.
+    /// Checks that a command may run, and returns its route.
     ///
     /// # Errors
-    /// With the text for the client; an open transaction is then spoiled.
+    /// Returns the error reply, and marks any open transaction as failed.
     pub(super) fn admit(&mut self, words: &[Bytes]) -> Result<Route, String> {
         let text = match route(words) {
             Ok(route) => match self
@@ -88,7 +88,6 @@ impl Connection {
         None
     }
 
-    /// The refusal of a key that is too long.
     fn key_length_error(&self, route: &Route, words: &[Bytes]) -> Option<String> {
         if !matches!(route, Route::Keyspace(_)) {
             return None;
@@ -98,7 +97,7 @@ impl Connection {
             .map(|error| error.to_string())
     }
 
-    /// Tells whether the command is queued, as MULTI is open.
+    /// Returns `true` if the command must be queued in the open transaction.
     pub(super) fn should_queue(&self, route: Route) -> bool {
         let is_unqueued = matches!(route, Route::Port(row) if row.has(commands::UNQUEUED));
         self.transaction.is_some() && !is_unqueued
@@ -107,7 +106,7 @@ impl Connection {
     /// Queues a command of `bytes` bytes.
     ///
     /// # Errors
-    /// With the text for the client when too much is queued.
+    /// Returns the error reply if the transaction exceeds its limits.
     pub(super) fn queue(&mut self, queued: QueuedCommand, bytes: usize) -> Result<(), String> {
         let config = &self.shared.config;
         let limits = Limits {
@@ -119,7 +118,6 @@ impl Connection {
     }
 }
 
-/// The refusal of more words than the port goes through in one go.
 fn word_count_error(route: &Route, words: &[Bytes]) -> Option<String> {
     let Route::Port(row) = route else { return None };
     let count = words.len();
@@ -128,7 +126,7 @@ fn word_count_error(route: &Route, words: &[Bytes]) -> Option<String> {
         .then(|| format!("ERR '{name}' with {count} words exceeds limit of {WORDS_MAX}"))
 }
 
-/// Makes a command on the keyspace of its words.
+/// Parses a keyspace command.
 pub(super) fn parse(spec: &'static Spec, words: &[Bytes]) -> Result<Command, Error> {
     let parse = spec.parse.ok_or_else(|| Error::Text(unknown_command(words).into()))?;
     let name_words = if spec.name.contains('|') { 2 } else { 1 };

@@ -1,6 +1,4 @@
 //! The trait through which the Redis port uses a node, so that tests can replace the node.
-//!
-//! Invariant: its methods have the names of those of [`Node`].
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -23,12 +21,11 @@ use crate::node::{self, ClientQueryHandler, Node};
 use crate::pubsub::{self, Draft, Kind, QueueLimits, RequestError, Subscriber, SubscribersReport};
 use crate::time::Timestamp;
 
-/// What INFO and its kin tell of a node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NodeInfo {
     pub(super) node_id: String,
     pub(super) node_name: String,
-    /// Whether it cannot serve yet, but will.
+    /// Whether the node is still joining or syncing.
     pub(super) is_loading: bool,
     pub(super) state: String,
     pub(super) cluster: String,
@@ -39,28 +36,28 @@ pub(super) struct NodeInfo {
     pub(super) members: usize,
 }
 
-/// What a port asks of a node: see the methods of [`Node`].
+/// The methods of [`Node`] that the port needs.
 #[async_trait]
 pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
     /// Waits until every other node publishes to this one.
     async fn ready(&self);
 
-    /// The longest key.
+    /// Returns the maximum key length.
     fn key_max(&self) -> usize;
 
-    /// Which keys are bound without being asked.
+    /// Returns the patterns of keys that are bound automatically.
     fn patterns(&self) -> Patterns;
 
-    /// Lets a client in, whose writes can go with it.
+    /// Registers a client to which writes can be bound.
     fn client(&self) -> Client;
 
-    /// What is added to a client's number to make its id. A node's own id has 52 random bits, so the ids of two nodes' clients are far
-    /// apart, and JavaScript's numbers hold them.
+    /// Returns the offset from a client's number to its id. Node ids have 52 random bits, so client
+    /// ids of different nodes are far apart and still fit a JavaScript number.
     fn client_id_base(&self) -> u64 {
         0
     }
 
-    /// Lets a port answer the other ports of the cluster.
+    /// Registers a port to answer queries from the cluster's other ports.
     fn register_port(&self, _port: Weak<dyn ClientQueryHandler>) {}
 
     async fn query_other_ports(
@@ -81,27 +78,26 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
         KeyStats::default()
     }
 
-    /// Tells whether the log can carry the flags of keyspace notifications.
+    /// Returns `true` if keyspace notification flags can be replicated through the log.
     fn shares_notify_flags(&self) -> bool {
         false
     }
 
-    /// Which keyspace notifications are given.
+    /// Returns the enabled keyspace notifications.
     fn notify_flags(&self) -> Flags;
 
-    /// Changes them.
     fn set_notify_flags(&self, flags: Flags);
 
     async fn execute(&self, requests: Vec<Request>) -> Vec<Result<Reply, node::Error>>;
 
-    /// Ends the Lua script that runs in the cluster; tells whether one does.
+    /// Kills the running Lua script. Returns `false` if there is none.
     async fn kill_script(&self) -> bool {
         false
     }
 
     async fn watch(&self, database: u8, keys: &[Bytes]) -> Result<u64, node::Error>;
 
-    /// Unix time, as absolute deadlines follow it.
+    /// Returns the Unix time against which absolute deadlines are measured.
     async fn unix_time(&self) -> Timestamp;
 
     fn publish(
@@ -118,10 +114,11 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
         timeout: Duration,
     ) -> Result<Bytes, RequestError>;
 
-    /// As [`Backend::publish`], for many: the counts of each run, and an error for each message that is refused.
+    /// Batched [`Backend::publish`]. Returns receiver counts for each run of accepted messages, and
+    /// an error for each refused message.
     fn publish_all(&self, drafts: &[Draft]) -> Vec<Result<pubsub::Counts, pubsub::Error>>;
 
-    /// Tells whether the messages of a transaction can go into its log entry.
+    /// Returns `true` if a transaction's messages can be part of its log entry.
     fn logs_messages(&self) -> bool {
         false
     }
@@ -136,10 +133,9 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Opens a subscriber with those limits.
     fn subscriber(&self, limits: QueueLimits) -> Subscriber;
 
-    /// What waits for this node's subscribers, and what they lost.
+    /// Returns the queue sizes and losses of this node's subscribers.
     fn subscribers(&self) -> SubscribersReport;
 
     async fn channels(&self, kind: Kind, pattern: Option<Bytes>) -> Vec<Bytes>;
@@ -156,13 +152,13 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
     /// The state as this node has applied it.
     fn snapshot(&self) -> Snapshot;
 
-    /// The revision of that state.
+    /// Returns the revision of the applied state.
     fn revision(&self) -> u64;
 
-    /// Where RDB files are saved, and how the last one went.
+    /// Returns the location of RDB files and the result of the last save.
     fn dumps(&self) -> Arc<Dumps>;
 
-    /// An RDB file with the functions, and perhaps the keys.
+    /// Streams an RDB file with the function libraries and, if `has_keys`, the keys.
     async fn rdb_file(&self, has_keys: bool) -> Result<mpsc::Receiver<Bytes>, node::Error>;
 
     /// The size of the state and its limit.
@@ -176,10 +172,10 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
         0
     }
 
-    /// Adds a client that caches what it reads.
+    /// Registers a client for client-side caching.
     fn track(&self) -> Tracker;
 
-    /// All such clients of this node.
+    /// Returns all tracking clients of this node.
     fn trackers(&self) -> &Trackers;
 }
 

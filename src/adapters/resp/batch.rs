@@ -8,26 +8,25 @@ use crate::bridge::RawCommand;
 use crate::command::{Error, Operation, Request};
 use crate::pubsub::{self, Counts, Draft};
 
-/// What waits to be executed and answered.
 #[derive(Default)]
 pub(super) struct CommandBatch {
-    /// What is published before the requests are executed.
+    /// Messages to publish before the requests are executed.
     pub(super) drafts: Vec<Draft>,
     pub(super) requests: Vec<Request>,
-    /// The words of each, for the case that the user changes on their way.
+    /// The raw form of each request, for rechecking if the user changes meanwhile.
     pub(super) admitted: Vec<RawRequest>,
-    /// The same as their client has sent them, if the node has a bridge.
+    /// The requests as the client sent them; only kept if the node has a bridge.
     pub(super) verbatim: Vec<RawCommand>,
     pub(super) slots: Vec<ReplySlot>,
-    /// The command whose slot comes next; empty for one that was rejected.
+    /// The command name for the next slot; empty if the command was rejected.
     pub(super) command: &'static str,
-    /// How many bytes the requests have.
     bytes: usize,
-    /// How many of the requests may have replies that are much larger than they are.
+    /// Number of requests that are in `BULK_READS`.
     bulk_reads: usize,
 }
 
-/// Commands whose replies are put together from the elements of collections. Values of strings are shared and cost nothing.
+/// Commands whose replies grow with the size of a collection. String reads are not listed, because
+/// their values are shared rather than copied.
 const BULK_READS: [&str; 16] = [
     "hgetall",
     "hkeys",
@@ -47,8 +46,7 @@ const BULK_READS: [&str; 16] = [
     "sunion",
 ];
 
-/// How many commands of a pipeline that gather elements are given to the node at once: their replies are in memory together. It
-/// follows what the client asks for.
+/// Adaptive limit on the bulk reads per batch, whose replies are all in memory at once.
 #[derive(Debug)]
 pub(super) struct BulkReadLimit {
     max: usize,
@@ -61,12 +59,11 @@ impl Default for BulkReadLimit {
 }
 
 impl BulkReadLimit {
-    /// As long as nothing is known of the client.
     const INITIAL: usize = 8;
-    /// Replies of more than this together are many.
+    /// A batch whose replies exceed this size resets the limit to one.
     const LARGE_BATCH_BYTES: usize = 1024 * 1024;
 
-    /// Learns from the size of the replies to one batch.
+    /// Adjusts the limit to the total reply size of the last batch.
     pub(super) fn adjust(&mut self, size: usize) {
         self.max = if size > Self::LARGE_BATCH_BYTES {
             1
@@ -76,7 +73,6 @@ impl BulkReadLimit {
     }
 }
 
-/// The place of one reply.
 pub(super) struct ReplySlot {
     pub(super) source: ReplySource,
     /// Whether the client wants no reply.
@@ -84,21 +80,20 @@ pub(super) struct ReplySlot {
     pub(super) command: &'static str,
 }
 
-/// Where a reply comes from.
 pub(super) enum ReplySource {
-    /// The next one of the node.
+    /// The node's next reply.
     Node,
-    /// The same for a `RESTORE` with this mistake; see `restore.rs`.
+    /// An invalid `RESTORE`, whose error depends on the node's next reply; see `restore.rs`.
     Restore(Error),
     /// An error that is known already.
     Error(String),
     /// `+QUEUED`.
     Queued,
-    /// How many received the next one of what is published.
+    /// The receiver count of the next published message.
     Published,
 }
 
-/// What the messages of a batch came to, in their order.
+/// The receiver counts of a batch's messages, in order.
 pub(super) struct ReceiverCounts {
     runs: std::vec::IntoIter<Result<Counts, pubsub::Error>>,
     ready: std::vec::IntoIter<u64>,
@@ -109,7 +104,7 @@ impl ReceiverCounts {
         Self { runs: runs.into_iter(), ready: Vec::new().into_iter() }
     }
 
-    /// Waits until it is known how many received the next message.
+    /// Waits for the receiver count of the next message.
     pub(super) async fn next(&mut self) -> Result<u64, pubsub::Error> {
         loop {
             if let Some(count) = self.ready.next() {
@@ -126,7 +121,6 @@ impl CommandBatch {
         self.slots.push(ReplySlot { source, is_silent, command: self.command });
     }
 
-    /// Adds a command for the node.
     pub(super) fn push_operation(
         &mut self,
         name: &str,
@@ -140,7 +134,7 @@ impl CommandBatch {
         self.push(ReplySource::Node, is_silent);
     }
 
-    /// Adds the question that stands for a `RESTORE` with a mistake.
+    /// Adds the `EXISTS` probe that replaces an invalid `RESTORE`.
     pub(super) fn push_restore(
         &mut self,
         probe: Operation,
@@ -153,7 +147,6 @@ impl CommandBatch {
         self.push(ReplySource::Restore(error), is_silent);
     }
 
-    /// Adds a message to be published.
     pub(super) fn push_draft(&mut self, draft: Draft, is_silent: bool) {
         let size = draft.channel.len().saturating_add(draft.payload.len());
         self.bytes = self.bytes.saturating_add(size);
@@ -165,7 +158,7 @@ impl CommandBatch {
         self.slots.is_empty()
     }
 
-    /// Tells whether it should be executed before more is added.
+    /// Returns `true` if the batch should be executed before more is added.
     pub(super) const fn is_full(
         &self,
         requests_max: usize,
@@ -177,7 +170,6 @@ impl CommandBatch {
             || self.bulk_reads >= bulk_limit.max
     }
 
-    /// Tells whether some of its replies are put together from elements.
     pub(super) const fn has_bulk_reads(&self) -> bool {
         self.bulk_reads > 0
     }

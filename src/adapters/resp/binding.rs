@@ -1,8 +1,8 @@
 //! Decides which owner a connection's writes are bound to, from `QUORATE.BIND` and the configured
 //! patterns.
 //!
-//! The node releases them when the connection's [`Client`] is dropped. Invariant: an operation is
-//! bound to this connection only through its [`Client`], so its end is never missed.
+//! The node releases bound data when the connection's [`Client`] is dropped. Invariant: operations
+//! are bound to a connection only through its [`Client`], so no disconnect is missed.
 
 use bytes::Bytes;
 
@@ -11,12 +11,11 @@ use crate::command::{Command, Error, Operation, ScriptCommand};
 use crate::consensus::{BOUND_MAX, Client};
 use crate::node::bind::{BindTo, Patterns};
 
-/// What binds the writes of one connection.
 #[derive(Debug)]
 pub(super) struct Binder {
     patterns: Patterns,
     client: Client,
-    /// What the client has chosen for all its writes; none leaves it to the patterns.
+    /// The `QUORATE.BIND` setting for all writes. If `None`, the patterns decide.
     pub(super) bind_to: Option<BindTo>,
 }
 
@@ -25,15 +24,15 @@ impl Binder {
         Self { patterns, client, bind_to: None }
     }
 
-    /// Makes an operation of a command, bound as the client has chosen or the patterns say.
+    /// Wraps `command` in an operation, bound according to `bind_to` or the patterns.
     ///
     /// # Errors
-    /// With the text for the client when too many clients have yet to be released.
+    /// Fails if too many clients with bound state are awaiting release.
     pub(super) fn operation(&self, database: u8, command: Command) -> Result<Operation, Error> {
         self.operation_as(self.bind_to, database, command)
     }
 
-    /// The same for a choice that is made within a transaction.
+    /// Like [`Self::operation`], with a `bind_to` that was set inside a transaction.
     pub(super) fn operation_as(
         &self,
         bind_to: Option<BindTo>,
@@ -69,14 +68,14 @@ fn too_many_clients() -> Error {
     Error::Text(text.into())
 }
 
-/// Reads what a client chooses.
+/// Parses the arguments of `QUORATE.BIND`.
 ///
 /// ```text
 /// QUORATE.BIND <ON | OFF> [CONNECTION | NODE]
 /// ```
 ///
 /// # Errors
-/// When it is something else.
+/// Returns a syntax error for any other arguments.
 pub(super) fn parse_bind(words: &[Bytes]) -> Result<Option<BindTo>, Error> {
     let is = |at: usize, keyword: &str| {
         words.get(at).is_some_and(|word| word.eq_ignore_ascii_case(keyword.as_bytes()))

@@ -1,9 +1,7 @@
-//! A client that waits for a list element, a stream entry, the reply to a request, or the end of a
-//! pause.
+//! Blocking commands: waiting for a list element, a stream entry, a reply or the end of a pause.
 //!
-//! Ends the wait on the command's timeout, on CLIENT UNBLOCK, or when the connection ends.
-//! `pop_delivery.rs` checks that the client received its element. Invariant: while a client waits, none
-//! of its later commands runs.
+//! A wait ends on timeout, CLIENT UNBLOCK or disconnect. `pop_delivery.rs` checks that the client
+//! received its element. Invariant: while a client is blocked, none of its later commands runs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,10 +21,9 @@ use crate::consensus::Receipt;
 use crate::node::{self, Interrupt};
 use crate::pubsub::RequestError;
 
-/// How a wait has ended.
 enum WaitOutcome {
     Node(Result<(Reply, Option<Receipt>), node::Error>),
-    /// With these bytes from the Redis behind a bridge.
+    /// The raw reply from the bridged Redis.
     Redis(BytesMut),
 }
 
@@ -49,7 +46,7 @@ impl WaitOutcome {
 }
 
 impl Driver {
-    /// Waits until the command is served, its time is up or another client unblocks this one, and writes the reply.
+    /// Blocks until the command is served, times out or is unblocked, then writes the reply.
     pub(super) async fn block(
         &mut self,
         operation: Operation,
@@ -60,7 +57,7 @@ impl Driver {
         self.flush().await?;
         self.confirm_pop()?;
         self.write().await?;
-        // A wait that a bridge has ended begins again on the other side.
+        // A wait interrupted by a bridge switchover restarts on the new side.
         let outcome = loop {
             let permit = self.connection.permit().await;
             if let Some(text) = self.connection.recheck_acl(&words, false) {
@@ -73,7 +70,7 @@ impl Driver {
             self.connection.handle.begin_wait(wake_tx);
             let for_redis =
                 verbatim.as_ref().filter(|_| permit.as_ref().is_some_and(RoutePermit::is_redis));
-            // Redis measures the time itself.
+            // Redis enforces the timeout itself.
             let unblock =
                 interrupt(operation.command.timeout().filter(|_| for_redis.is_none()), wake_rx);
             let interrupt = or_recalled(unblock, permit.as_ref(), Arc::clone(&is_recalled));
@@ -81,7 +78,7 @@ impl Driver {
             self.connection.handle.end_wait();
             self.connection.login.blocked_command = None;
             self.refresh_user();
-            // What it has popped goes back with the receipt.
+            // On refusal, dropping the receipt puts the popped elements back.
             if let Some(text) = self.connection.recheck_acl(&words, false) {
                 break refused(text);
             }
@@ -134,7 +131,7 @@ impl Driver {
             tokio::select! {
                 biased;
                 reply = &mut wait => return Ok(reply),
-                // The end of the connection drops the wait, which ends it.
+                // A disconnect drops `wait`, which cancels it.
                 result = self.pump(true) => result?,
             }
         }
@@ -142,8 +139,8 @@ impl Driver {
 
     /// QUORATE.REQUEST channel payload timeout-ms
     ///
-    /// Reply: what the responder replies, or an error whose first word tells which one: `NORESPONDERS`, `GONE`, `DECLINED`,
-    /// `TIMEOUT`, `BUSY`, or `ERR` for the rest. A time-out of 0 is none.
+    /// Replies with the responder's payload, or an error with the code `NORESPONDERS`, `GONE`,
+    /// `DECLINED`, `TIMEOUT`, `BUSY` or `ERR`. A timeout of 0 waits forever.
     pub(super) async fn send_request(
         &mut self,
         words: &[Bytes],
@@ -174,7 +171,7 @@ impl Driver {
                         Err("UNBLOCKED client unblocked via CLIENT UNBLOCK".to_owned())
                     }
                 },
-                // The end of the connection drops the request.
+                // A disconnect drops the request.
                 result = self.pump(true) => result?,
             }
         };
@@ -193,7 +190,7 @@ impl Driver {
         }
     }
 
-    /// Waits until a command may run: CLIENT PAUSE holds it up. Those before it are done first.
+    /// Waits while CLIENT PAUSE blocks the command. Earlier commands are flushed first.
     pub(super) async fn await_pause(&mut self, route: Route) -> Result<(), CloseReason> {
         let writes = match route {
             Route::Keyspace(spec) => spec.has("write") || matches!(spec.name, "eval" | "evalsha"),
@@ -207,6 +204,7 @@ impl Driver {
         let shared = Arc::clone(&self.connection.shared);
         while shared.pause.deadline(writes).is_some() {
             self.flush().await?;
+            // Subscribe before checking again, so that an UNPAUSE in between is not missed.
             let mut changes = shared.pause.subscribe();
             let Some(until) = shared.pause.deadline(writes) else { break };
             tokio::select! {
@@ -221,7 +219,6 @@ impl Driver {
     }
 }
 
-/// The text of the error reply to a request that has no reply.
 fn request_error_text(error: &RequestError) -> String {
     let code = match error {
         RequestError::NoResponders => "NORESPONDERS",
@@ -256,7 +253,7 @@ pub(super) async fn interrupt(
     }
 }
 
-/// Also interrupts when a bridge wants its pass back, and notes that.
+/// Extends `unblock` to also fire, and set `is_recalled`, when the bridge recalls the permit.
 pub(super) fn or_recalled(
     unblock: impl Future<Output = Interrupt> + Send + 'static,
     permit: Option<&RoutePermit>,

@@ -1,8 +1,8 @@
 //! Routes a connection's commands on a node with a bridge to a Redis.
 //!
-//! While Redis takes the writes, commands on keys and a few others go there. Logins and
-//! subscriptions stay here, so a change of sides disconnects no client. Invariant: a pass is never
-//! held while the port waits for a client to read.
+//! While Redis is the primary, key commands and a few others go there. Logins and subscriptions
+//! stay local, so a switchover disconnects no client. Invariant: a permit is never held while
+//! waiting for a client to read.
 
 use bytes::Bytes;
 
@@ -15,12 +15,12 @@ const FORWARDED: [&str; 5] =
     ["function|kill", "pubsub|channels", "pubsub|numsub", "script|kill", "spublish"];
 
 impl Connection {
-    /// Keeps the words of a command, if they may have to go to Redis.
+    /// Copies the raw command if it may have to be forwarded to Redis.
     pub(super) fn verbatim(&self, words: &[Bytes]) -> Option<RawCommand> {
         self.proxy.as_ref().map(|_| RawCommand { database: self.database, words: words.to_vec() })
     }
 
-    /// Waits until commands may run. None without a bridge.
+    /// Waits until commands may run. Returns `None` without a bridge.
     pub(super) async fn permit(&mut self) -> Option<RoutePermit> {
         let permit = Box::pin(self.proxy.as_mut()?.acquire(self.version)).await;
         if let Some(tracking) = self.tracking.as_mut().filter(|_| permit.is_redis()) {
@@ -29,14 +29,14 @@ impl Connection {
         Some(permit)
     }
 
-    /// The way to Redis, if commands go there.
+    /// Returns the Redis proxy if `permit` routes commands there.
     pub(super) fn redis(&mut self, permit: Option<&RoutePermit>) -> Option<&mut Proxy> {
         self.proxy.as_deref_mut().filter(|_| permit.is_some_and(RoutePermit::is_redis))
     }
 }
 
 impl Driver {
-    /// Has Redis answer a command of the port, if it should. Tells whether it did.
+    /// Forwards a port command to Redis if required. Returns `true` if it was forwarded.
     pub(super) async fn forward(
         &mut self,
         name: &str,

@@ -1,6 +1,6 @@
 //! The settings of the Redis port: the `[resp]` table.
 //!
-//! Invariant: by default it is open to this machine only.
+//! By default, the port listens on loopback only.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -18,81 +18,84 @@ use crate::pubsub::QueueLimits;
 pub struct Config {
     /// Whether the port is opened. Default true.
     pub enabled: bool,
-    /// The TCP address. Default `127.0.0.1:6379`. Port 0 takes any free one. An address that other machines reach is
-    /// refused without a password.
+    /// The TCP address. Default `127.0.0.1:6379`; port 0 picks a free port. An address reachable
+    /// from other machines requires a password.
     pub listen: SocketAddr,
-    /// The password of the user `default`. Default none: any client that reaches the address is that user. Better
-    /// kept in a file: see `password_file`.
+    /// The password of the `default` user. Default none: every client is logged in as that user.
+    /// Prefer `password_file`.
     pub password: Option<Password>,
-    /// A file that holds the password; spaces and line ends around it are left out. Default none. Beats `password`.
+    /// A file with the password; surrounding whitespace is trimmed. Overrides `password`. Default
+    /// none.
     pub password_file: Option<PathBuf>,
-    /// How many clients may be connected at once. Default 10,000. Where the process may not open as many files, fewer are let
-    /// in, and a warning names both numbers. Raised: more memory and file descriptors. Lowered: the next one is told
-    /// `ERR max number of clients reached`.
+    /// Maximum number of connected clients; further clients get
+    /// `ERR max number of clients reached`. Default 10,000. Reduced, with a warning, to fit the
+    /// open-file limit. Higher values use more memory and file descriptors.
     pub clients_max: usize,
-    /// The longest argument. Default 16 MiB, as `cluster.value_max`. Raised: a client can claim more memory, and a value
-    /// above `cluster.value_max` is refused all the same. Lowered: longer ones end the connection with both numbers.
+    /// Maximum size of an argument; a larger one closes the connection with an error. Default 16
+    /// MiB, like `cluster.value_max`, which applies regardless. Higher values let a client use more
+    /// memory.
     pub bulk_max: ByteSize,
-    /// How many arguments a request may have. Default 1,048,576. Raised: a client can claim more memory. Lowered: larger
-    /// requests end the connection with both numbers.
+    /// Maximum number of arguments per request; more close the connection with an error. Default
+    /// 1,048,576. Higher values let a client use more memory.
     pub arguments_max: usize,
-    /// The largest request, all its arguments together, each with 32 bytes of bookkeeping. Default 64 MiB. Raised: a
-    /// client can claim more memory. Lowered: larger ones end the connection with both numbers.
+    /// Maximum size of a request, counting 32 bytes of overhead per argument; a larger one closes
+    /// the connection with an error. Default 64 MiB. Higher values let a client use more memory.
     pub request_max: ByteSize,
-    /// How many commands of a pipeline are given to the node at once. Default 1,024. Raised: more throughput of very
-    /// long pipelines, and larger log entries. Lowered: a pipeline takes more steps.
+    /// Maximum number of pipelined commands per batch. Default 1,024. Higher values speed up very
+    /// long pipelines but produce larger log entries.
     pub pipeline_requests_max: usize,
-    /// How many bytes of a pipeline are given to the node at once; a single larger command goes alone. Default 1 MiB.
-    /// Raised, lowered: as `pipeline_requests_max`.
+    /// Maximum bytes of pipelined commands per batch; a larger command is still accepted. Default 1
+    /// MiB. See `pipeline_requests_max` for the trade-off.
     pub pipeline_bytes_max: ByteSize,
-    /// How many commands may be queued behind MULTI. Default 65,536. Raised: a client can claim more memory, and hold up
-    /// all others longer. Lowered: more commands make EXEC fail, with both numbers.
+    /// Maximum number of commands in a transaction; more make EXEC fail. Default 65,536. Higher
+    /// values let a client use more memory and delay other clients for longer.
     pub transaction_requests_max: usize,
-    /// How many bytes the commands queued behind MULTI may have. Default 16 MiB. Raised: as above, and
-    /// `transport.frame_max.append` must hold it. Lowered: more make EXEC fail, with both numbers.
+    /// Maximum total size of a transaction; more makes EXEC fail. Default 16 MiB. Must fit in
+    /// `transport.frame_max.append`. See `transaction_requests_max` for the trade-off.
     pub transaction_bytes_max: ByteSize,
-    /// How large a reply may be; EXEC's counts as one. A client that reads slowly is not read from until it catches up. Default
-    /// 256 MiB. Raised: one client can claim more memory. Lowered: larger replies are an error with both numbers, and within
-    /// EXEC those that fit stay.
+    /// Maximum size of a reply; a larger one becomes an error. EXEC's array counts as one reply,
+    /// and keeps the elements that fit. Default 256 MiB. Higher values let a client use more
+    /// memory. A slow reader's requests are not read until it catches up.
     pub output_max: ByteSize,
-    /// How many bytes of messages may wait for a subscribed client, beside about 128 KiB that are on their way to its socket.
-    /// Above it the client is cut off, or by its choice messages are dropped: see `QUORATE.SUBSCRIBER`. Default 32 MiB, as
-    /// in Redis. Raised: a slow subscriber holds more memory. Lowered: a burst cuts off subscribers that would have caught
-    /// up.
+    /// Maximum bytes of messages queued for a subscriber, plus about 128 KiB in flight to its
+    /// socket. Beyond that the client is disconnected, or loses messages if it chose so with
+    /// `QUORATE.SUBSCRIBER`. Default 32 MiB, as in Redis. Higher values tolerate larger bursts but
+    /// use more memory.
     pub output_pubsub_hard_max: ByteSize,
-    /// How many bytes of messages may wait for a subscribed client for `output_pubsub_soft_time`. Default 8 MiB, as in
-    /// Redis. Raised: a subscriber that stays behind holds more memory. Lowered: it is cut off at a smaller backlog.
+    /// The backlog that a subscriber may exceed for at most `output_pubsub_soft_time`. Default 8
+    /// MiB, as in Redis. Higher values let a lagging subscriber hold more memory.
     pub output_pubsub_soft_max: ByteSize,
-    /// See `output_pubsub_soft_max`. Default 60 s, as in Redis. Raised: a subscriber may stay behind longer. Lowered: it
-    /// has less time to catch up.
+    /// How long a subscriber may stay above `output_pubsub_soft_max`. Default 60 s, as in Redis.
     #[serde(with = "crate::time::duration_text")]
     pub output_pubsub_soft_time: Duration,
-    /// How long a client may be silent; subscribed and blocked ones are left alone. Default 0 s: for ever, as in Redis.
-    /// Raised: a client that vanished without a word holds its place longer. Lowered: quiet clients must connect anew.
+    /// Idle timeout for clients that are neither subscribed nor blocked. Default 0 s (disabled), as
+    /// in Redis. If higher, vanished clients hold their slots for longer; if lower, quiet clients
+    /// must reconnect.
     #[serde(with = "crate::time::duration_text")]
     pub timeout_idle: Duration,
-    /// After how long without a word from a client the kernel asks whether its machine is still there; one that does not
-    /// answer for as long again is dropped, also when it is subscribed or blocked. Default 300 s, as in Redis; 0 s is never.
-    /// Counted in whole seconds, at most 32,767. Raised: a client whose machine vanished holds its place, and what is bound to
-    /// it, longer. Lowered: more idle packets.
+    /// Idle time before TCP keep-alive probes start. A client that does not answer for as long
+    /// again is dropped, even if subscribed or blocked. Default 300 s, as in Redis; 0 s disables
+    /// probes. Rounded up to seconds, at most 32,767. If higher, a vanished client keeps its slot
+    /// and bound data for longer; if lower, more probes are sent.
     #[serde(with = "crate::time::duration_text")]
     pub tcp_keepalive: Duration,
-    /// How long a client may leave waiting replies unread. Default 60 s. Raised: a client that hangs holds its replies
-    /// longer. Lowered: slow networks end connections.
+    /// How long a client may leave pending replies unread. Default 60 s. If higher, a hung client
+    /// holds memory for longer; if lower, slow networks cause disconnects.
     #[serde(with = "crate::time::duration_text")]
     pub timeout_write: Duration,
-    /// The address under which clients find this listener when they ask another node for one (SENTINEL, CLUSTER). Port 0 stands for
-    /// the port of `listen`. Other nodes must reach it, too, or they do not name it. Default none: `listen` or, where that is every address, the one that other nodes use.
+    /// The address that SENTINEL and CLUSTER report for this listener. Port 0 means the port of
+    /// `listen`. Other nodes report the address only if they can reach it. Defaults to `listen`, or
+    /// to the node's cluster IP if `listen` is a wildcard.
     pub advertise: Option<SocketAddr>,
-    /// The one name of a master that SENTINEL knows. Default none: any name is that of the same master.
+    /// The only master name that SENTINEL accepts. Default none: all names refer to the same
+    /// master.
     pub master_name: Option<String>,
-    /// Whether the nodes look like a Redis Cluster, whose clients use all of them. Default false: each looks like a single
-    /// Redis. Set it alike on all nodes.
+    /// Whether the nodes present themselves as a Redis Cluster, so that clients use all of them.
+    /// Default false: each node appears standalone. Use the same value on all nodes.
     pub cluster: bool,
 }
 
 impl Config {
-    /// How far a subscribed client may fall behind.
     pub(super) const fn queue_limits(&self) -> QueueLimits {
         QueueLimits {
             hard: self.output_pubsub_hard_max,

@@ -1,8 +1,7 @@
 //! The state of one client's connection: its options, queued commands, watches, subscriptions and
 //! reply buffer.
 //!
-//! `driver.rs` handles the socket and the order. Invariant: `out` holds only complete replies and
-//! pushes.
+//! `driver.rs` handles I/O and ordering. Invariant: `out` holds only complete replies and pushes.
 
 use std::sync::Arc;
 
@@ -27,60 +26,54 @@ use crate::node;
 use crate::pubsub::{Delivery, Error as ListenError, Kind, Subscriber};
 use crate::resp::{Encoder, Version};
 
-/// How many bytes may wait for the socket before messages wait in their queue instead. With a message of usual size behind
-/// it, it fits the buffer that an idle connection keeps, so that a busy one does not get a new one for each write.
+/// Pending output above which messages stay in the subscriber queue. This plus a typical message
+/// fits the buffer that idle connections keep, so busy ones do not reallocate on every write.
 const PUSH_BUFFER_MAX: usize = 48 * 1024;
 
-/// The state of one connection.
 pub(super) struct Connection {
     pub(super) shared: Arc<Shared>,
     pub(super) handle: Arc<ClientHandle>,
     /// Replies and pushes on their way to the client.
     pub(super) out: Output,
-    /// What is left of its turn.
     pub(super) budget: TimeSlice,
     pub(super) version: Version,
     pub(super) database: u8,
     pub(super) is_authenticated: bool,
     pub(super) login: Login,
     pub(super) reply_mode: ReplyMode,
-    /// Whether the connection ends when `out` is written.
+    /// Whether to close the connection once `out` is flushed.
     pub(super) is_closing: bool,
     /// Whether the client has asked for CONFIG.
     pub(super) has_read_config: bool,
-    /// Which RDB file SYNC gives it.
+    /// Selects the RDB file that SYNC sends.
     pub(super) sync_options: super::commands::SyncOptions,
-    /// What was queued since MULTI.
+    /// The commands queued since MULTI.
     pub(super) transaction: Option<Transaction>,
     pub(super) watched: Vec<Watched>,
-    /// With what its writes go.
     pub(super) binder: Binder,
-    /// Its way to Redis, if the node has a bridge.
+    /// The proxy to Redis, if the node has a bridge.
     pub(super) proxy: Option<Box<Proxy>>,
     pub(super) pubsub: Subscriptions,
-    /// Where it is shown what clients send, since MONITOR.
+    /// Set by MONITOR.
     pub(super) monitor: Option<Monitor>,
-    /// What it is told of, since CLIENT TRACKING ON.
+    /// Set by CLIENT TRACKING ON.
     pub(super) tracking: Option<Box<Tracking>>,
-    /// Whether EXEC's array is being written, so that pushes must wait. The driver ends it.
+    /// Whether EXEC's array is being written, which defers pushes. Cleared by the driver.
     pub(super) is_in_exec: bool,
-    /// The command whose reply is written now, for INFO.
+    /// The command being answered, for INFO statistics.
     pub(super) command: &'static str,
     /// Pushes that wait for the end of EXEC's array.
     deferred: BytesMut,
-    /// Always empty: kept for its memory.
+    /// Scratch buffer, kept to reuse its allocation.
     deliveries: Vec<Delivery>,
 }
 
-/// Whether replies are written, as `CLIENT REPLY` says.
+/// The `CLIENT REPLY` setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum ReplyMode {
-    /// They are.
     #[default]
     On,
-    /// The next command's is not.
     SkipNext,
-    /// None is.
     Off,
 }
 
@@ -117,13 +110,12 @@ impl Connection {
         }
     }
 
-    /// Writes a reply in the client's protocol version.
     pub(super) const fn reply(&mut self) -> Encoder<'_> {
         self.out.encoder(self.version)
     }
 
-    /// Writes a reply of the node, of `size` bytes. `before` is the size of those that are parts of the same reply; gives their size
-    /// with this one. An error stands in the place of one with which they exceed `resp.output_max`.
+    /// Writes a node reply of `size` bytes. `before` is the size of the enclosing reply so far;
+    /// returns the new total. Writes an error instead if the total would exceed `resp.output_max`.
     pub(super) async fn add_reply(&mut self, reply: Reply, size: usize, before: usize) -> usize {
         let total = before.saturating_add(size);
         if self.exceeds_limit(total) {
@@ -138,11 +130,11 @@ impl Connection {
         total
     }
 
-    /// Runs a command of the port. What it writes counts as in [`Connection::answer`]; but EXEC counts by itself, and what a client
-    /// listens to it is told in any case.
+    /// Runs a port command, limiting its output like [`Connection::add_reply`]. EXEC enforces the
+    /// limit itself, and subscription confirmations are exempt.
     pub(super) async fn run(&mut self, row: &PortCommand, words: &[Bytes], before: usize) -> usize {
         self.refresh_user();
-        // `EXEC` must end its transaction in any case, and checks by itself.
+        // `EXEC` must always end its transaction, so it checks permissions itself.
         if row.name != "exec"
             && let Some(text) = self.recheck_acl(words, self.is_in_exec)
         {
@@ -164,7 +156,7 @@ impl Connection {
         before
     }
 
-    /// Drops a reply that the client does not get.
+    /// Drops an unsent reply, yielding periodically if it is large.
     pub(super) async fn discard(&mut self, reply: Reply, size: usize) {
         if size >= LARGE_REPLY_BYTES {
             let mut out = Output::default();
@@ -177,7 +169,7 @@ impl Connection {
         size as u64 > self.shared.config.output_max.as_u64()
     }
 
-    /// The command has run all the same, which matters where it wrote.
+    /// Reports an oversized reply. The command has still run, which matters for writes.
     fn refuse_reply(&mut self, size: usize) {
         let limit = self.shared.config.output_max.as_u64();
         self.error(&format!(
@@ -185,7 +177,6 @@ impl Connection {
         ));
     }
 
-    /// Writes `+OK`.
     pub(super) fn ok(&mut self) {
         self.reply().ok();
     }
@@ -196,17 +187,16 @@ impl Connection {
         self.reply().error(text);
     }
 
-    /// Writes what the node said instead of an answer.
     pub(super) fn node_error(&mut self, error: &node::Error) {
         self.error(&error.to_string());
     }
 
-    /// Tells whether only the few commands of a RESP2 subscriber are allowed.
+    /// Returns `true` in RESP2 subscriber mode, which allows only a few commands.
     pub(super) fn is_subscriber_only(&self) -> bool {
         self.version == Version::Resp2 && self.pubsub.is_active()
     }
 
-    /// Gives whether the command that comes now stays without a reply.
+    /// Returns `true` if the next command's reply must be suppressed.
     pub(super) fn begin_command(&mut self) -> bool {
         match self.reply_mode {
             ReplyMode::On => false,
@@ -228,14 +218,14 @@ impl Connection {
         self.pubsub.write(delivery, &mut to);
     }
 
-    /// Lets the pushes out that waited for the end of EXEC's array.
+    /// Releases the pushes that were deferred during EXEC.
     pub(super) fn end_exec(&mut self) {
         self.is_in_exec = false;
         let deferred = std::mem::take(&mut self.deferred);
         self.out.add_bytes(deferred);
     }
 
-    /// Writes lines of MONITOR, as far as there is space.
+    /// Writes `first`, then further MONITOR lines while there is space.
     pub(super) fn push_lines(&mut self, first: &str) {
         self.reply().status(first);
         while self.may_push()
@@ -245,13 +235,13 @@ impl Connection {
         }
     }
 
-    /// Tells whether messages may be written: while much waits for the socket they stay in their queue, whose limits and
-    /// policies are for them.
+    /// Returns `true` if the output has room for messages. Otherwise they stay in the subscriber
+    /// queue, where its limits and overflow policy apply.
     pub(super) fn may_push(&self) -> bool {
         self.out.len() < PUSH_BUFFER_MAX
     }
 
-    /// Writes the messages that are here, as far as there is space.
+    /// Writes queued messages while there is space.
     pub(super) fn push_pending(&mut self) -> Result<(), ListenError> {
         self.refresh_user();
         if self.login.is_revoked {
@@ -274,8 +264,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Writes all messages that are here, which are no more than the queue's limit, and none that comes meanwhile. None
-    /// waits for the node's state.
+    /// Writes all currently queued messages, but no later arrivals, so the queue's limit bounds the
+    /// output. Does not wait for causal delivery.
     pub(super) async fn push_all(&mut self) -> Result<(), ListenError> {
         let Some(subscriber) = &self.pubsub.subscriber else { return Ok(()) };
         subscriber.set_causal(false);
@@ -292,13 +282,14 @@ impl Connection {
         Ok(())
     }
 
-    /// Ends all subscriptions one by one: to drop the subscriber with very many would hold up every other client.
+    /// Unsubscribes incrementally, because dropping many subscriptions at once would stall other
+    /// clients.
     pub(super) async fn unsubscribe_all(&mut self) {
         let Some(subscriber) = &self.pubsub.subscriber else { return };
         for kind in [Kind::Channel, Kind::Pattern, Kind::Sharded] {
             let names = subscriber.subscriptions(kind);
             for name in &names {
-                // The client hears nothing of it.
+                // No confirmation is sent.
                 let _was_subscribed = subscriber.unsubscribe(kind, name);
                 self.budget.spend(1).await;
             }
@@ -306,7 +297,7 @@ impl Connection {
         }
     }
 
-    /// Forgets everything that the client chose, as at the start of a connection; what waits to be written stays.
+    /// Restores the state of a new connection, but keeps pending output.
     pub(super) fn reset(&mut self) {
         self.version = Version::Resp2;
         self.database = 0;
@@ -323,7 +314,7 @@ impl Connection {
         self.handle.update(|info| info.name.clear());
     }
 
-    /// Shows the others what this connection is now.
+    /// Publishes the connection's state for CLIENT LIST.
     pub(super) fn update_info(&self) {
         let queued = self.transaction.as_ref().map(Transaction::len);
         let (channels, patterns) = (self.pubsub.channels, self.pubsub.patterns);

@@ -14,10 +14,10 @@ use crate::command::{Error, Reply};
 use crate::time::Timestamp;
 
 const ENTRIES_MAX: usize = 128;
-/// A refusal like an earlier one is counted with it, if it comes within this time.
+/// Identical denials within this window share one entry.
 const MERGE_WINDOW: Duration = Duration::from_secs(60);
 
-/// Where a request stood.
+/// The context in which the denied command was issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Context {
     TopLevel,
@@ -35,7 +35,7 @@ impl Context {
     }
 }
 
-/// What was refused to whom.
+/// The fields by which denials are merged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DenialKey {
     pub(super) reason: &'static str,
@@ -44,7 +44,7 @@ pub(super) struct DenialKey {
     pub(super) user: String,
 }
 
-/// One refusal, or several alike.
+/// One denial, or several identical ones.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) id: u64,
@@ -56,7 +56,7 @@ pub(super) struct Entry {
     pub(super) last: Timestamp,
 }
 
-/// The latest entries, the newest first, and the id of the next.
+/// The latest entries, newest first, and the next entry id.
 #[derive(Debug, Default)]
 pub(super) struct Denials(Mutex<(VecDeque<Entry>, u64)>);
 
@@ -110,7 +110,8 @@ impl Connection {
         self.record_denial(reason, context, object, &self.login.name);
     }
 
-    /// Notes a refusal that has ended a script. The script ran on the leader, so this node knows only the error's text.
+    /// Logs a denial that aborted a script. The script ran on the leader, so only the error text is
+    /// available here.
     pub(super) fn log_script_denial(&self, reply: &Reply) {
         let Reply::Error(Error::Text(text)) = reply else { return };
         let Some(text) = text.strip_prefix("ERR ACL failure in script: ") else { return };

@@ -1,8 +1,7 @@
-//! Tells clients where the other nodes' Redis ports are.
+//! Lets clients discover the Redis ports of other nodes.
 //!
-//! Announces this port's address, chooses the node that SENTINEL names, and publishes
-//! `+switch-master`. `node` knows which nodes serve. Invariant: a named node is this one, or has
-//! just answered.
+//! Advertises this port, picks the master for SENTINEL, and publishes `+switch-master`. Invariant:
+//! a reported node is either this one or has just answered a probe.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -22,21 +21,19 @@ use super::server::Shared;
 use crate::ids::NodeId;
 use crate::node::{Node, RedisEndpoint};
 
-/// The name that clients give their master unless the user has chosen another.
 const DEFAULT_MASTER_NAME: &[u8] = b"mymaster";
-/// How many names of masters are remembered, and how long one may be.
+/// Limits on the number and length of remembered master names.
 const NAMES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 256;
-/// How long a port may take to answer.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// What discovery asks of a node: see the methods of [`Node`].
+/// The methods of [`Node`] that discovery needs.
 #[async_trait]
 pub(super) trait Discovery: Sync {
-    /// Where other nodes reach this one.
+    /// Returns the IP address at which other nodes reach this one.
     fn cluster_ip(&self) -> IpAddr;
 
-    /// After how long a node that is silent is taken for dead.
+    /// Returns how long a node may be silent before it is considered dead.
     fn session_timeout(&self) -> Duration;
 
     async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>);
@@ -51,7 +48,7 @@ pub(super) trait Discovery: Sync {
 
     async fn redis_endpoints_other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint>;
 
-    /// Gives a message to the listeners of this node alone.
+    /// Publishes a message to local subscribers only.
     fn announce(&self, channel: &[u8], payload: Bytes);
 }
 
@@ -90,7 +87,7 @@ impl Discovery for Node {
     }
 }
 
-/// The names by which clients of this node have asked for a master.
+/// The master names that this node's clients have queried.
 pub(super) struct MasterNames(Mutex<BTreeSet<Bytes>>);
 
 impl Default for MasterNames {
@@ -100,20 +97,21 @@ impl Default for MasterNames {
 }
 
 impl MasterNames {
-    /// Tells whether there is a master of that name: any is one, unless the configuration names one.
+    /// Returns `true` if `name` is a master. Unless one is configured, any name is accepted and
+    /// remembered.
     pub(super) fn is_known(&self, config: &Config, name: &Bytes) -> bool {
         if let Some(only) = &config.master_name {
             return only.as_bytes() == &name[..];
         }
         let mut names = self.0.lock();
         if names.len() < NAMES_MAX && name.len() <= NAME_BYTES_MAX && !names.contains(name) {
-            // A copy: the name is a part of the request, whose memory would be kept.
+            // Copy, because `name` would keep the whole request buffer alive.
             names.insert(Bytes::copy_from_slice(name));
         }
         true
     }
 
-    /// The names under which the master is listed, and its change is told.
+    /// Returns the names used to list the master and announce failovers.
     pub(super) fn names(&self, config: &Config) -> Vec<Bytes> {
         match &config.master_name {
             Some(only) => vec![Bytes::copy_from_slice(only.as_bytes())],
@@ -122,16 +120,15 @@ impl MasterNames {
     }
 }
 
-/// The last look at which ports answer.
 #[derive(Default)]
 pub(super) struct ProbeCache {
     round: tokio::sync::Mutex<Option<ProbeRound>>,
-    /// The ports that answered then, or those that serve if they have changed since.
+    /// The ports that answered the last probe, or the advertised ports if those changed since.
     last: Mutex<Vec<RedisEndpoint>>,
 }
 
 impl ProbeCache {
-    /// The ports that serve, as far as that is known without waiting.
+    /// Returns the last known live ports without probing.
     pub(super) fn last(&self) -> Vec<RedisEndpoint> {
         self.last.lock().clone()
     }
@@ -143,14 +140,16 @@ struct ProbeRound {
     answered: Vec<RedisEndpoint>,
 }
 
-/// The ports of the nodes that serve and answer, the one that SENTINEL names first. A death may be known a while later than a client
-/// sees it, so each other port is tried. One look serves all who asked before it began: node-redis 5 waits for ever for a master that was
-/// named and is dead.
+/// Returns the reachable Redis ports, with the SENTINEL master first.
+///
+/// Other ports are probed, because a client may notice a death before the cluster does, and
+/// node-redis 5 waits forever for a dead master. Callers that arrive before a probe round starts
+/// share its result.
 pub(super) async fn live_endpoints(shared: &Shared) -> Vec<RedisEndpoint> {
     cached_endpoints(shared, Duration::ZERO).await
 }
 
-/// The same, but a look that began up to `age_max` ago serves too.
+/// Like [`live_endpoints`], but reuses a probe round that started up to `age_max` ago.
 pub(super) async fn cached_endpoints(shared: &Shared, age_max: Duration) -> Vec<RedisEndpoint> {
     let requested_at = Instant::now();
     let endpoints = shared.backend.all_redis_endpoints().await;
@@ -174,12 +173,12 @@ pub(super) async fn cached_endpoints(shared: &Shared, age_max: Duration) -> Vec<
     answered
 }
 
-/// The host name of a port, if its node has told one.
+/// Returns the endpoint's advertised host name, if valid.
 pub(super) fn host_name(shared: &Shared, endpoint: &RedisEndpoint) -> Option<String> {
     shared.backend.redis_host(endpoint.node).filter(|name| is_host_name(name))
 }
 
-/// What clients dial to reach a port: its host name, or else its IP address.
+/// Returns the endpoint's host name, or else its IP address.
 pub(super) fn host(shared: &Shared, endpoint: &RedisEndpoint) -> String {
     host_name(shared, endpoint).unwrap_or_else(|| endpoint.address.ip().to_string())
 }
@@ -188,7 +187,7 @@ async fn is_reachable(address: SocketAddr) -> bool {
     matches!(timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
-/// Tells the other nodes where this port is, and the listeners of this node when the master changes. Runs until it is dropped.
+/// Advertises this port and notifies local subscribers of master changes. Runs until dropped.
 pub(super) async fn run(shared: Arc<Shared>) {
     let backend = &shared.backend;
     let address = advertised_address(&shared.config, shared.address, backend.cluster_ip());
@@ -213,7 +212,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
 /// ```text
 /// +switch-master  name old-ip old-port new-ip new-port
 /// ```
-/// Source: <https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/>, "Pub/Sub messages".
+/// Source: <https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/>, "Pub/Sub
+/// messages".
 fn announce_switch(shared: &Shared, before: &str, now: &str) {
     let addresses = format!(" {before} {now}");
     for name in shared.masters.names(&shared.config) {
@@ -222,8 +222,8 @@ fn announce_switch(shared: &Shared, before: &str, now: &str) {
     }
 }
 
-/// The address that clients of other nodes are told: the configured one, or that of the listener. A listener that is open on all
-/// addresses is reached by the one that the cluster uses.
+/// Returns the configured address, or else the bound one with a wildcard replaced by the cluster
+/// IP.
 fn advertised_address(config: &Config, bound: SocketAddr, cluster: IpAddr) -> SocketAddr {
     match config.advertise {
         Some(address) if address.port() == 0 => SocketAddr::new(address.ip(), bound.port()),

@@ -1,7 +1,7 @@
 //! The loop of one connection: read, decode, run in order, reply, wait.
 //!
-//! Owns the order and the back pressure. Invariants: replies come in the order of the requests; a
-//! push comes between replies, after those of earlier requests; the output for a client is bounded.
+//! Invariants: replies are in request order; a push comes between replies, after those of earlier
+//! requests; back pressure bounds each client's output.
 //!
 //! ```text
 //! bytes → requests → [keyspace commands: one batch] → node → replies → bytes
@@ -35,19 +35,18 @@ use crate::node;
 use crate::pubsub::{Draft, Error as ListenError, Kind};
 use crate::resp::ProtocolError;
 
-/// From how many waiting bytes on a client is not read from until it has taken some.
+/// Pending output above which the client's requests are no longer read.
 pub(super) const OUTPUT_HIGH_WATER: usize = 1024 * 1024;
 
 /// How many words of a request count as one unit of work.
 const WORDS_PER_UNIT: usize = 8;
 
-/// From how many words on a request is made a command beside the tasks that serve others.
+/// Requests with at least this many words are parsed on a blocking thread.
 const OFFLOAD_WORDS_MIN: usize = 8 * 1024;
 
-/// How many messages are put into the queues of subscribers at once.
+/// Target number of subscriber deliveries per chunk of published messages.
 const DELIVERIES_PER_CHUNK: usize = 16 * 1024;
 
-/// Why a connection ends.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CloseReason {
     #[error("the client went away")]
@@ -83,7 +82,7 @@ impl From<ListenError> for CloseReason {
     }
 }
 
-/// One connection at work.
+/// Drives the I/O and command execution of one connection.
 pub(super) struct Driver {
     pub(super) wire: Wire,
     pub(super) connection: Connection,
@@ -92,13 +91,13 @@ pub(super) struct Driver {
     pub(super) last_command: &'static str,
     /// Whether the node has been in sync with its cluster.
     is_in_sync: bool,
-    /// How many got the last message that it published; a guess before the first.
+    /// Receiver count of the last published message; initially an estimate.
     fan_out: usize,
-    /// The first command that waits for the node.
+    /// The first command of the batch, for SLOWLOG.
     pub(super) first_command: CommandExcerpt,
-    /// What the client took off a list last and has not confirmed.
+    /// The last blocking pop, until its delivery is confirmed.
     pub(super) pending_pop: Option<PendingPop>,
-    /// Wakes it when the users change.
+    /// Wakes the driver when the users change.
     pub(super) users: watch::Receiver<KnownUsers>,
 }
 
@@ -106,7 +105,7 @@ impl Driver {
     pub(super) fn new(mut wire: Wire, connection: Connection) -> Self {
         wire.set_authenticated(connection.is_authenticated);
         let mut users = connection.shared.backend.users();
-        // They may have changed since the connection looked.
+        // The users may have changed since `connection` read them.
         users.mark_changed();
         Self {
             wire,
@@ -122,8 +121,8 @@ impl Driver {
         }
     }
 
-    /// Serves the client until the connection ends. Gives its socket back: who sees it closed may rely on the end of all that the
-    /// connection had.
+    /// Serves the client until the connection ends. Returns the socket still open, so that the
+    /// client sees it close only after all cleanup is done.
     pub(super) async fn run(mut self) -> (CloseReason, Wire) {
         let reason = loop {
             if let Err(reason) = self.serve().await {
@@ -147,8 +146,8 @@ impl Driver {
         self.pump(false).await
     }
 
-    /// Runs all requests that are here. Messages that came before them are written first: a client may take any reply as the sign
-    /// that it has all that was published before its request.
+    /// Runs all buffered requests. Pending messages are written first, because a client may treat
+    /// any reply as proof that it has every message published before its request.
     pub(super) async fn process(&mut self) -> Result<(), CloseReason> {
         self.push_pending()?;
         loop {
@@ -179,7 +178,7 @@ impl Driver {
         self.close(error.into()).await
     }
 
-    /// Lets the client have what waits for it, and ends.
+    /// Flushes pending output, then closes with `reason`.
     async fn close(&mut self, reason: CloseReason) -> Result<(), CloseReason> {
         self.flush().await?;
         self.drain().await?;
@@ -328,7 +327,7 @@ impl Driver {
                 return self.queue_reply(ReplySource::Error(error.to_string()), is_silent).await;
             }
         };
-        // Messages of the script take another way, and must not overtake those before it.
+        // A script's messages take a different path and must not overtake earlier ones.
         if !self.batch.drafts.is_empty() && matches!(operation.command, Command::Script(_)) {
             self.flush().await?;
         }
@@ -350,7 +349,7 @@ impl Driver {
         self.flush_if_full().await
     }
 
-    /// Waits until messages reach every node and come from every node: only then is a subscription what it says.
+    /// Waits until messages flow to and from every node, so that a subscription misses none.
     pub(super) async fn await_sync(&mut self) -> Result<(), CloseReason> {
         if !self.is_in_sync {
             self.flush().await?;
@@ -391,7 +390,7 @@ impl Driver {
         let connection = &mut self.connection;
         connection.handle.update(|info| info.last_command = row.name);
         if matches!(row.name, "quit" | "reset") {
-            // Behind it the client gets none of them.
+            // Queued messages can no longer be delivered after this command.
             connection.push_all().await?;
         }
         if row.name == "reset" {
@@ -399,8 +398,8 @@ impl Driver {
         }
         let mark = connection.out.mark();
         connection.run(row, words, 0).await;
-        // CLIENT REPLY ON is answered, though it was silent until then; CLIENT REPLY OFF is not. What a client listens to it
-        // is told in any case, as it is told the messages.
+        // CLIENT REPLY ON gets a reply even if replies were off; CLIENT REPLY OFF does not.
+        // Subscription confirmations, like messages, are always sent.
         let enables_replies = row.name == "client|reply" && connection.reply_mode == ReplyMode::On;
         let is_quiet = (is_silent && !enables_replies) || connection.reply_mode != ReplyMode::On;
         if is_quiet && !row.name.ends_with("subscribe") {
@@ -434,7 +433,7 @@ impl Driver {
         ReceiverCounts::new(runs)
     }
 
-    /// Executes what waits, and writes its replies.
+    /// Executes the pending batch and writes its replies.
     pub(super) async fn flush(&mut self) -> Result<(), CloseReason> {
         if self.batch.is_empty() {
             return Ok(());
@@ -501,7 +500,7 @@ impl Driver {
         self.push_pending()
     }
 
-    /// Writes what the node has answered, unless the client wants no reply; gives its size.
+    /// Writes the node's reply unless `is_silent`, and returns its size.
     pub(super) async fn write_reply(
         &mut self,
         reply: Result<Reply, node::Error>,
@@ -524,14 +523,14 @@ impl Driver {
         0
     }
 
-    /// Writes the messages that are here; no request is half answered now.
+    /// Writes pending invalidations and messages. Call only between replies.
     pub(super) fn push_pending(&mut self) -> Result<(), CloseReason> {
         self.push_invalidations()?;
         Ok(self.connection.push_pending()?)
     }
 }
 
-/// Makes a command of its words, and gives them back. One of very many is made on a thread for such work.
+/// Parses a command, on a blocking thread if it is very long. Also returns `words`.
 async fn parse_owned(
     spec: &'static Spec,
     words: Vec<Bytes>,

@@ -1,8 +1,8 @@
 //! Limits the clients to the available file descriptors, and refuses the next client with an error.
 //!
-//! Leaves a share to the node, and keeps one descriptor in reserve. Does not change the process's
-//! limit, because the process may be a game server; the `quorate` program raises its own.
-//! Invariant: a client that cannot be served is told so.
+//! Leaves some descriptors to the node and keeps one in reserve. Never changes the process limit,
+//! which may belong to a game server; the `quorate` binary raises its own. Invariant: a client that
+//! cannot be served gets an error.
 
 use std::fs::File;
 use std::io;
@@ -11,17 +11,17 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-/// How many descriptors clients leave to the node: for its log and snapshots, its sockets, and the connections of the HTTP port.
+/// Descriptors left for the node's log, snapshots, sockets and HTTP connections.
 const NODE_FDS: u64 = 128;
-/// How long to wait for a client that was there a moment ago.
+/// Timeout for retrying an `accept` that failed for lack of descriptors.
 const ACCEPT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// How many files a process may open that lets in `clients` clients.
+/// Returns the open-file limit required for `clients` clients.
 pub(super) const fn required_fds(clients: usize) -> u64 {
     (clients as u64).saturating_add(NODE_FDS)
 }
 
-/// Gives how many clients are let in when `wanted` are asked for.
+/// Caps `wanted` to the number of clients that the open-file limit allows.
 pub(super) fn clients_max(wanted: usize) -> usize {
     let Some(limit) = limit() else { return wanted };
     let capacity = client_capacity(limit);
@@ -35,13 +35,13 @@ pub(super) fn clients_max(wanted: usize) -> usize {
     capacity
 }
 
-/// How many clients fit a limit of open files. Where it is very low, the node gets half of it.
+/// Returns how many clients fit an open-file limit. The node keeps at most half of the limit.
 fn client_capacity(limit: u64) -> usize {
     let reserved = NODE_FDS.min(limit / 2);
     usize::try_from(limit.saturating_sub(reserved)).unwrap_or(usize::MAX).max(1)
 }
 
-/// How many files this process may open; nothing when there is no limit.
+/// Returns the open-file limit, or `None` if unlimited.
 #[cfg(unix)]
 fn limit() -> Option<u64> {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current
@@ -52,24 +52,24 @@ const fn limit() -> Option<u64> {
     None
 }
 
-/// A descriptor that is given up to accept a client for which there is no other.
+/// A spare descriptor, released to accept a client when no other is left.
 #[derive(Debug)]
 pub(super) struct SpareFd(Option<File>);
 
 impl SpareFd {
     pub(super) fn new() -> Self {
-        // Without it the next client waits until another one ends.
+        // If this fails, excess clients wait until another client disconnects.
         Self(File::open("/dev/null").ok())
     }
 
-    /// Accepts the client for which there was no descriptor, so that it can be turned away. Gives nothing when another part of
-    /// the process was faster.
+    /// Releases the spare and accepts a client, so that it can be refused. Returns `None` if
+    /// another thread took the descriptor first.
     pub(super) async fn accept(&mut self, listener: &TcpListener) -> Option<TcpStream> {
         self.0 = None;
         timeout(ACCEPT_TIMEOUT, listener.accept()).await.ok()?.ok().map(|(stream, _)| stream)
     }
 
-    /// Takes the descriptor back.
+    /// Reopens the spare descriptor.
     pub(super) fn restore(&mut self) {
         if self.0.is_none() {
             *self = Self::new();
@@ -77,7 +77,7 @@ impl SpareFd {
     }
 }
 
-/// Tells whether the process, or the system, has no descriptor left.
+/// Returns `true` if the process or the system is out of descriptors.
 #[cfg(unix)]
 pub(super) fn is_none_left(error: &io::Error) -> bool {
     use rustix::io::Errno;

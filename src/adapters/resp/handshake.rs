@@ -1,6 +1,6 @@
-//! A client of a port with TLS, until its handshake is done.
+//! TLS handshakes of the Redis port.
 //!
-//! Invariant: each handshake holds a place of `resp.clients_max`, or one of a few places for clients that are refused.
+//! Invariant: each handshake counts against either `resp.clients_max` or `REFUSALS_MAX`.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use super::registry::ClientHandle;
 use super::socket::Socket;
 use crate::transport::port_tls::{MaybeTlsStream, TlsServer, send_and_close};
 
-/// How many clients beyond `resp.clients_max` get a handshake at once, to be told so. Further ones see only the end.
+/// Concurrent handshakes allowed just to report that `resp.clients_max` is reached. Further clients
+/// are disconnected without an error.
 const REFUSALS_MAX: usize = 16;
 
-/// The TLS side of a port.
 pub(super) struct Handshakes {
     pub(super) server: Arc<TlsServer>,
     refusals: Arc<Semaphore>,
@@ -26,7 +26,7 @@ impl Handshakes {
         Self { server, refusals: Arc::new(Semaphore::new(REFUSALS_MAX)) }
     }
 
-    /// Gives the socket behind the handshake, or logs why there is none.
+    /// Performs the handshake. On failure, logs the reason and returns `None`.
     pub(super) async fn accept(&self, stream: TcpStream, handle: &ClientHandle) -> Option<Socket> {
         let result = tokio::select! {
             biased;
@@ -44,14 +44,14 @@ impl Handshakes {
                 send_and_close(stream, b"-ERR this port needs TLS; connect with rediss://\r\n")
                     .await;
             }
-            // Health checks and other nodes only look whether the port is open.
+            // Health checks and other nodes only probe whether the port is open.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => {}
             Err(error) => tracing::info!(%client, %error, "resp: no TLS handshake"),
         }
         None
     }
 
-    /// Gives the task that sends a client `refusal`, if there is a place for one.
+    /// Returns a future that sends `refusal` over TLS, or `None` if too many are in progress.
     pub(super) fn refuse(
         &self,
         stream: TcpStream,

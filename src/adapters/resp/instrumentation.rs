@@ -1,4 +1,4 @@
-//! Reports a connection's commands to MONITOR before they run, and to SLOWLOG if they took long. Counts them for INFO.
+//! Reports a connection's commands to MONITOR, SLOWLOG and the INFO counters.
 //!
 //! Invariant: administrative commands are not shown, as in Redis.
 
@@ -20,7 +20,6 @@ impl Driver {
         stats.count(name, |it| it.calls.add(1));
     }
 
-    /// Counts a command that may not run.
     pub(super) fn count_rejected(&mut self, words: &[Bytes]) {
         (self.batch.command, self.connection.command) = ("", "");
         if let Some(spec) = table::resolve(words).ok().or_else(|| table::find(words.first()?)) {
@@ -28,7 +27,7 @@ impl Driver {
         }
     }
 
-    /// Says whose reply comes next. `each` is the node's time for one request of the batch.
+    /// Attributes the next reply to `command`, with its share of the batch's execution time.
     pub(super) fn begin_reply(
         &mut self,
         command: &'static str,
@@ -41,7 +40,7 @@ impl Driver {
         }
     }
 
-    /// Notes how long the node took for the first command and those that came with it, if that was long. Gives the share of one.
+    /// Adds the batch to SLOWLOG if it was slow. Returns the average time per request.
     pub(super) fn record_duration(&mut self, took: Duration, more: usize) -> Duration {
         let first = std::mem::take(&mut self.first_command);
         let shared = &self.connection.shared;
@@ -51,7 +50,6 @@ impl Driver {
         took / u32::try_from(more).unwrap_or(u32::MAX).saturating_add(1)
     }
 
-    /// Shows a command to those who watch.
     pub(super) fn feed_monitors(&self, route: Route, words: &[Bytes]) {
         let connection = &self.connection;
         let shared = &connection.shared;

@@ -11,14 +11,13 @@ use tokio::net::TcpStream;
 
 use super::Config;
 
-/// After how many unanswered questions the kernel gives a client up, as in Redis.
+/// Unanswered probes after which the kernel drops the connection, as in Redis.
 const RETRIES: u32 = 3;
-/// The longest time that Linux takes.
+/// The largest keep-alive time that Linux accepts.
 const SECONDS_MAX: u64 = 32_767;
 
 impl Config {
-    /// After how many silent seconds the kernel asks a client whether it is still there; 0 for never. The kernel counts in
-    /// whole seconds.
+    /// Returns the idle time before the first probe, rounded up to seconds. 0 disables probes.
     pub(super) fn keepalive_seconds(&self) -> u64 {
         let has_fraction = self.tcp_keepalive.subsec_nanos() > 0;
         let seconds = self.tcp_keepalive.as_secs().saturating_add(u64::from(has_fraction));
@@ -26,7 +25,7 @@ impl Config {
     }
 }
 
-/// Has the kernel ask the client after that many silent seconds, and then three times as often, as Redis does.
+/// Starts probing after `seconds` of silence, at intervals of a third of that, as Redis does.
 pub(super) fn enable(stream: &TcpStream, seconds: u64) -> io::Result<()> {
     if seconds == 0 {
         return Ok(());

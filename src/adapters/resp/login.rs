@@ -1,8 +1,8 @@
 //! The user of one connection: logging in, checking requests, and following changes of the user.
 //!
-//! `recheck.rs` repeats requests whose user has changed on their way. Invariants: while no user
-//! changes, an unrestricted user costs one atomic load for each command; a connection that has lost
-//! its user or a subscription's channel gets no further message.
+//! `recheck.rs` retries requests whose user changed while they were in flight. Invariants: while no
+//! user changes, an unrestricted user costs one atomic load per command; a connection that loses
+//! its user or access to a subscribed channel gets no further messages.
 
 use std::sync::Arc;
 
@@ -26,20 +26,20 @@ const NEEDS_NO_PASSWORD: &str = "ERR AUTH <password> called without any password
 const STALE_USERS: &str =
     "TRYAGAIN this node is not in contact with its cluster, so it cannot check the user's rights";
 
-/// Who a connection is.
+/// The authentication state of a connection.
 pub(super) struct Login {
     changes: watch::Receiver<KnownUsers>,
-    /// Whether the node's copy of the users was current at the last look.
+    /// Whether the node's copy of the users was up to date when last read.
     is_current: bool,
     pub(super) name: Bytes,
     user: Arc<User>,
-    /// What the client has shown, until the cluster has confirmed the user as this node knew it.
+    /// The client's credential, kept until the cluster confirms this node's copy of the user.
     unconfirmed: Option<Credential>,
-    /// Whether it is the process's own client at its private port, to which users do not apply.
+    /// Whether this is an in-process client of the private port, which is exempt from ACLs.
     is_internal: bool,
     /// Whether the connection must end.
     pub(super) is_revoked: bool,
-    /// The blocking command in which it waits.
+    /// The command on which the client is blocked.
     pub(super) blocked_command: Option<Vec<Bytes>>,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Login {
 struct Credential(Option<PasswordHash>);
 
 impl Login {
-    /// The login of a new connection, and whether that needs no password.
+    /// Returns the login of a new connection, and whether it is authenticated without a password.
     pub(super) fn new(shared: &Shared) -> (Self, bool) {
         let mut changes = shared.backend.users();
         let known = changes.borrow_and_update().clone();
@@ -66,17 +66,17 @@ impl Login {
         (login, is_open)
     }
 
-    /// The users as this node has them now.
+    /// Returns this node's current copy of the users.
     pub(super) fn users(&self) -> Arc<Users> {
         Arc::clone(&self.changes.borrow().users)
     }
 
-    /// For whom its requests are checked.
+    /// Returns the identity attached to requests, or `None` for an internal client.
     pub(super) fn caller(&self) -> Option<Caller> {
         (!self.is_internal).then(|| Caller::new(&self.name, &self.user))
     }
 
-    /// The version of the user by which requests are checked now.
+    /// Returns the user version against which requests are checked.
     pub(super) fn version(&self) -> u64 {
         self.user.version
     }
@@ -85,22 +85,22 @@ impl Login {
         self.user.is_unrestricted()
     }
 
-    /// Notes that the cluster has answered a request of this user. From now on a new password does not log it out, as in Redis.
+    /// Records that the cluster accepted a request of this user. From then on, as in Redis, a
+    /// password change does not log the client out.
     pub(super) const fn confirm(&mut self) {
         self.unconfirmed = None;
     }
 }
 
 impl Shared {
-    /// The password that this port adds to those of a user.
+    /// Returns the port's configured password if `name` is the default user.
     pub(super) fn port_password(&self, name: &[u8]) -> Option<PasswordHash> {
         let password = self.password.as_ref().filter(|_| name == b"default");
         password.map(|password| PasswordHash::of(password.reveal()))
     }
 }
 
-/// Tells whether a command concerns only the connection or the node's health, so that a node may answer it by a copy of the users that
-/// is not current.
+/// Returns `true` for commands that concern only the connection or the node's health.
 fn allows_stale_users(spec: &Spec) -> bool {
     match spec.group {
         "connection" | "sentinel" => !spec.has("admin") && spec.name != "client|tracking",
@@ -118,7 +118,7 @@ impl Connection {
     /// Logs the client in. A failure changes nothing.
     ///
     /// # Errors
-    /// With the text for the client.
+    /// Returns the error reply.
     pub(super) async fn log_in(&mut self, name: &[u8], password: &[u8]) -> Result<(), String> {
         let (password, port) = (Some(PasswordHash::of(password)), self.shared.port_password(name));
         let is_internal = self.shared.is_private && password == port;
@@ -145,7 +145,7 @@ impl Connection {
         Ok(())
     }
 
-    /// The same for `AUTH password`, which Redis refuses where no password is needed.
+    /// Handles `AUTH password`, which Redis rejects if no password is required.
     pub(super) async fn log_in_as_default(&mut self, password: &[u8]) -> Result<(), String> {
         if self.shared.password.is_none() {
             self.shared.backend.await_users().await.map_err(|error| error.to_string())?;
@@ -156,7 +156,7 @@ impl Connection {
         self.log_in(b"default", password).await
     }
 
-    /// Takes over a change of the user, and ends what the user may no longer do.
+    /// Applies any change to the user, and stops whatever is no longer permitted.
     pub(super) fn refresh_user(&mut self) {
         if self.login.changes.has_changed().unwrap_or(false) {
             let known = self.login.changes.borrow_and_update().clone();
@@ -169,6 +169,7 @@ impl Connection {
     fn apply_users(&mut self, known: &KnownUsers) {
         let login = &mut self.login;
         login.is_current = known.is_current;
+        // Compare ids, so that a deleted and recreated user does not inherit the login.
         let user = known.users.get(&login.name).filter(|user| user.id == login.user.id);
         login.is_revoked |= user.is_none();
         login.user = user.cloned().unwrap_or_default();
@@ -199,7 +200,6 @@ impl Connection {
                 && [Kind::Channel, Kind::Pattern, Kind::Sharded].into_iter().all(may_keep))
     }
 
-    /// Tells whether the user may run a request now.
     pub(super) fn may_run(&self, words: &[Bytes]) -> bool {
         self.is_authenticated && self.denial(words).is_none()
     }
@@ -211,13 +211,13 @@ impl Connection {
         self.login.user.check(table::row_of(words)?, words).err()
     }
 
-    /// The error for a request that has just come and that the user may not run.
+    /// Returns the error reply if the user may not run a newly received request.
     pub(super) fn acl_error(&self, words: &[Bytes]) -> Option<String> {
         if !self.login.is_current && self.needs_current_users(words) {
             return Some(STALE_USERS.to_owned());
         }
         let Some(denial) = self.denial(words) else { return self.bridge_acl_error(words) };
-        // As in Redis, it is queued, and `EXEC` has its error.
+        // As in Redis, the command is queued and fails in `EXEC`.
         if matches!(denial, Denial::Sort(_)) && self.transaction.is_some() {
             return None;
         }
@@ -225,7 +225,7 @@ impl Connection {
         Some(denial.error(&self.login.name))
     }
 
-    /// The error for a request that was admitted earlier and that the user may not run now.
+    /// Returns the error reply if the user may no longer run an admitted request.
     pub(super) fn recheck_acl(&self, words: &[Bytes], is_queued: bool) -> Option<String> {
         if !self.is_authenticated {
             let is_exempt = table::row_of(words).is_some_and(|spec| spec.has("no_auth"));
@@ -237,7 +237,8 @@ impl Connection {
         Some(if is_queued { denial.error_in_exec(name) } else { denial.error(name) })
     }
 
-    /// Redis would run a script with the rights of the bridge.
+    /// Denies scripts to restricted users, because Redis would run them with the bridge's
+    /// permissions.
     fn bridge_acl_error(&self, words: &[Bytes]) -> Option<String> {
         if self.proxy.is_none() || self.login.is_unrestricted() {
             return None;
@@ -247,7 +248,7 @@ impl Connection {
         (spec.group == "scripting" && !spec.name.contains('|')).then(|| text.to_owned())
     }
 
-    /// The node itself makes commands on the keyspace wait for the users, unless they go to a Redis.
+    /// Keyspace commands wait for current users inside the node, unless they may go to Redis.
     fn needs_current_users(&self, words: &[Bytes]) -> bool {
         table::row_of(words).is_some_and(|spec| match spec.parse {
             Some(_) => self.proxy.is_some(),
@@ -257,7 +258,7 @@ impl Connection {
 }
 
 impl Driver {
-    /// Tells whether a request must wait until the node's copy of the users is current.
+    /// Returns `true` if a request must wait until the node's copy of the users is current.
     pub(super) fn must_await_users(&self, words: &[Bytes]) -> bool {
         let connection = &self.connection;
         !connection.login.is_current
@@ -265,14 +266,14 @@ impl Driver {
             && connection.needs_current_users(words)
     }
 
-    /// Waits for that, at most as long as a request may take.
+    /// Waits, up to the request timeout, until the node's copy of the users is current.
     pub(super) async fn await_users(&mut self, words: &[Bytes]) -> Result<(), CloseReason> {
         self.flush().await?;
-        // These wait without a limit for a node that starts.
+        // Pub/sub commands wait indefinitely for a node that is starting.
         if table::row_of(words).is_some_and(|it| it.group == "pubsub" && !it.name.contains('|')) {
             self.await_sync().await?;
         }
-        // Without them, the request is refused.
+        // On failure, `admit` refuses the request.
         let _result = self.connection.shared.backend.await_users().await;
         self.refresh_user();
         Ok(())

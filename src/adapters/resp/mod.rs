@@ -1,9 +1,8 @@
 //! The Redis port: any Redis client can use any node.
 //!
-//! Owns the listener, the connections with their order, limits and passwords, and the commands that
-//! need no replicated data. `resp` parses the protocol, and `command` and `keyspace` define the
-//! other commands. Invariant: a client's input is bounded and answered in order, as by one
-//! standalone Redis 7.2.
+//! Handles connections, limits, authentication and the commands that need no replicated data.
+//! `resp` parses the protocol; `command` and `keyspace` define the other commands. Invariant: a
+//! client's input is bounded and answered in order, as by a standalone Redis 7.2.
 
 mod access;
 mod accounts;

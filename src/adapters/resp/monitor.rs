@@ -1,8 +1,8 @@
 //! MONITOR: formats the commands that clients send to this node, and queues them for each
 //! monitoring connection.
 //!
-//! Invariants: without such a connection, a command costs one load of a counter; each queue is
-//! bounded, and dropped lines are counted and reported.
+//! Invariants: without a monitor, a command costs one atomic load; each queue is bounded, and
+//! dropped lines are counted and reported.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -20,10 +20,10 @@ use crate::time::Timestamp;
 const WORDS_MAX: usize = 128;
 const BYTES_MAX: usize = 1024;
 
-/// How many bytes of lines may wait for one connection.
+/// Maximum bytes queued per monitor.
 const QUEUE_MAX: usize = 4 * 1024 * 1024;
 
-/// The connections that are shown what clients send.
+/// The connections in MONITOR mode.
 #[derive(Debug, Default)]
 pub(super) struct Monitors {
     count: AtomicUsize,
@@ -43,7 +43,7 @@ struct Queue {
     lost: u64,
 }
 
-/// One of them, for as long as this lives.
+/// One connection's MONITOR feed. Unregisters on drop.
 #[derive(Debug)]
 pub(super) struct Monitor {
     monitors: Arc<Monitors>,
@@ -51,7 +51,6 @@ pub(super) struct Monitor {
 }
 
 impl Monitors {
-    /// Shows a connection from now on what clients send.
     pub(super) fn register(self: &Arc<Self>) -> Monitor {
         let feed = Arc::new(Feed::default());
         let mut feeds = self.feeds.lock();
@@ -60,12 +59,11 @@ impl Monitors {
         Monitor { monitors: Arc::clone(self), feed }
     }
 
-    /// Tells whether any client wants to see commands.
     pub(super) fn has_monitors(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
     }
 
-    /// Shows a command that `client` has sent.
+    /// Sends a command from `client` to all monitors.
     pub(super) fn broadcast(&self, at: Timestamp, database: u8, client: &str, words: &[Bytes]) {
         let line: Arc<str> = format_line(at, database, client, words).into();
         for feed in &*self.feeds.lock() {
@@ -122,7 +120,7 @@ impl Drop for Monitor {
     }
 }
 
-/// A line as Redis writes it. What a client must know to come in is left out.
+/// Formats a line as Redis does, with credentials redacted.
 fn format_line(at: Timestamp, database: u8, client: &str, words: &[Bytes]) -> String {
     let millis = at.as_millis();
     let mut line = format!("{}.{:03}000 [{database} {client}]", millis / 1000, millis % 1000);

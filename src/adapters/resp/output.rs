@@ -1,7 +1,7 @@
 //! One client's pending output, in order: encoded bytes, and large replies that are encoded as the
 //! client reads.
 //!
-//! Invariant: at most [`PART`] bytes of a large reply are encoded at a time, however long it is.
+//! Invariant: a large reply is encoded about [`CHUNK_BYTES`] at a time, however long it is.
 
 use std::collections::VecDeque;
 
@@ -12,23 +12,22 @@ use super::time_slice::TimeSlice;
 use crate::command::Reply;
 use crate::resp::{Encoder, Version};
 
-/// Replies from this size on are encoded when their turn comes.
+/// Replies of at least this size are encoded lazily.
 pub(super) const LARGE_REPLY_BYTES: usize = 64 * 1024;
-/// An empty buffer of more than this is given back.
+/// Empty buffers larger than this are freed.
 const IDLE_BUFFER_MAX: usize = 64 * 1024;
 
-/// Replies and pushes on their way to a client.
 #[derive(Default)]
 pub(super) struct Output {
-    /// What is written first: a part of `waiting`.
+    /// The next bytes to write, taken from `queue`.
     front: BytesMut,
-    /// A value that comes behind `front`, written from where it lies.
+    /// A large value that follows `front` and is written without copying.
     value: Bytes,
-    /// What comes then.
+    /// Output that follows `value`.
     queue: VecDeque<Part>,
-    /// About how many bytes `waiting` has.
+    /// Approximate size of `queue` in bytes.
     size: usize,
-    /// Small replies and pushes, behind all else.
+    /// Small replies and pushes, written last.
     tail: BytesMut,
 }
 
@@ -37,7 +36,7 @@ enum Part {
     Reply { encoder: ReplyEncoder, size: usize },
 }
 
-/// A place in the output, behind which it can be cut off as long as nothing is written.
+/// A position at which the output can be split. Invalidated by any write to the socket.
 #[derive(Clone, Copy)]
 pub(super) struct Mark {
     parts: usize,
@@ -45,7 +44,7 @@ pub(super) struct Mark {
 }
 
 impl Output {
-    /// Writes behind all that waits.
+    /// Returns an encoder that appends to the output.
     pub(super) const fn encoder(&mut self, version: Version) -> Encoder<'_> {
         Encoder::new(&mut self.tail, version)
     }
@@ -63,17 +62,16 @@ impl Output {
         self.queue.push_back(Part::Reply { encoder: ReplyEncoder::new(reply, version), size });
     }
 
-    /// Adds encoded replies.
     pub(super) fn add_bytes(&mut self, bytes: BytesMut) {
         self.tail.unsplit(bytes);
     }
 
-    /// Makes space for that many bytes of small replies.
+    /// Reserves capacity for small replies.
     pub(super) fn reserve(&mut self, bytes: usize) {
         self.tail.reserve(bytes);
     }
 
-    /// About how many bytes wait.
+    /// Returns the approximate number of pending bytes.
     pub(super) fn len(&self) -> usize {
         let next = self.front.len().saturating_add(self.value.len());
         next.saturating_add(self.size).saturating_add(self.tail.len())
@@ -90,10 +88,10 @@ impl Output {
         Mark { parts: self.queue.len(), tail: self.tail.len() }
     }
 
-    /// Takes away what was added since `mark`. Nothing may have been written since.
+    /// Removes and returns everything added since `mark`. Nothing may have been written since.
     pub(super) fn split_off(&mut self, mark: Mark) -> Self {
         let mut removed = Self { queue: self.queue.split_off(mark.parts), ..Self::default() };
-        // What was the tail then is the first part behind it now.
+        // If a large reply was added, the marked tail has become the first removed part.
         if mark.tail > 0
             && let Some(Part::Bytes(tail)) = removed.queue.pop_front()
         {
@@ -106,7 +104,7 @@ impl Output {
         removed
     }
 
-    /// Gives what is to be written next; nothing when nothing waits.
+    /// Returns the next bytes to write, or an empty slice if none are pending.
     pub(super) fn chunk(&mut self) -> &[u8] {
         while self.front.is_empty() && self.value.is_empty() {
             let Some(part) = self.queue.front_mut() else {
@@ -132,7 +130,7 @@ impl Output {
         if self.front.is_empty() { &self.value } else { &self.front }
     }
 
-    /// Forgets the first bytes of the last chunk.
+    /// Consumes `count` bytes of the current chunk.
     pub(super) fn advance(&mut self, count: usize) {
         if !self.front.is_empty() {
             self.front.advance(count);
@@ -147,7 +145,7 @@ impl Output {
         }
     }
 
-    /// Drops all that waits, step by step: a large reply has many values to free.
+    /// Drops the output incrementally, because a large reply has many values to free.
     pub(super) async fn discard(mut self, budget: &mut TimeSlice) {
         loop {
             let count = self.chunk().len();
@@ -169,8 +167,7 @@ impl Part {
     }
 }
 
-/// Drops the memory of an empty buffer that has become large. Its capacity alone does not tell: what was consumed at the
-/// front does not count in it.
+/// Frees an empty buffer that has grown large. `capacity` would miss the consumed prefix.
 pub(super) fn free_if_large(buffer: &mut BytesMut) {
     if buffer.try_reclaim(IDLE_BUFFER_MAX.saturating_add(1)) {
         *buffer = BytesMut::new();
@@ -181,7 +178,7 @@ pub(super) fn free_if_large(buffer: &mut BytesMut) {
 mod tests {
     use super::*;
 
-    /// Takes all that waits, by small steps; tells how large the largest chunk was.
+    /// Drains `out` in small steps. Returns the bytes and the size of the largest chunk.
     fn drain(out: &mut Output) -> (Vec<u8>, usize) {
         let (mut drained, mut largest) = (Vec::new(), 0);
         loop {

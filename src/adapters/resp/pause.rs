@@ -1,7 +1,6 @@
 //! CLIENT PAUSE: clients of this node wait before their next command runs.
 //!
-//! Records until when, and for which commands. `blocking.rs` does the waiting. Invariant: a pause
-//! ends by itself.
+//! Stores the deadline and scope; `blocking.rs` does the waiting. Invariant: every pause expires.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,13 +8,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The longest pause: in practice, for ever.
+/// Effectively forever, without overflowing `Instant`.
 const PAUSE_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// The pause of one port.
 #[derive(Debug, Default)]
 pub(super) struct Pause {
-    /// Whether there may be one, to be looked at with every command.
+    /// Fast path checked by every command. May still be set after the pause expires.
     is_on: AtomicBool,
     until: watch::Sender<Option<PauseDeadline>>,
 }
@@ -23,12 +21,11 @@ pub(super) struct Pause {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PauseDeadline {
     at: Instant,
-    /// Whether reads wait, too.
     blocks_reads: bool,
 }
 
 impl Pause {
-    /// Lets clients wait for so long. A pause that is there is never shortened, and goes on holding what it holds.
+    /// Pauses clients for `time`. Never shortens or narrows an active pause.
     pub(super) fn begin(&self, time: Duration, blocks_reads: bool) {
         let now = Instant::now();
         let at = now + time.min(PAUSE_MAX);
@@ -46,12 +43,11 @@ impl Pause {
         self.until.send_replace(None);
     }
 
-    /// What tells of changes from now on.
     pub(super) fn subscribe(&self) -> watch::Receiver<Option<PauseDeadline>> {
         self.until.subscribe()
     }
 
-    /// Until when a command waits, if it does.
+    /// Returns the end of the pause, if one applies to the command.
     pub(super) fn deadline(&self, writes: bool) -> Option<Instant> {
         if !self.is_on.load(Ordering::Acquire) {
             return None;

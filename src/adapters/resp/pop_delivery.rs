@@ -1,8 +1,8 @@
 //! Decides whether a client has received the element of its blocking pop.
 //!
-//! It has if the whole reply was written, and no TCP reset came back before its next request or
-//! within a short time. The system sends a reset for a client that is gone, or that ends without
-//! reading everything. Invariant: each connection has at most one such reply in flight.
+//! Delivery is confirmed if the whole reply was written and no TCP reset arrived before the next
+//! request or a short timeout. The peer's kernel sends a reset if the client is gone or closes with
+//! unread data. Invariant: each connection has at most one such reply in flight.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use super::wire::Wire;
 use crate::command::Reply;
 use crate::consensus::Receipt;
 
-/// How long a reset is waited for: longer than the way to a client and back.
+/// How long to wait for a TCP reset. Must exceed the round-trip time to a client.
 const RESET_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Elements that were sent to a client.
+/// Popped elements that were sent to a client but are not yet confirmed.
 #[derive(Debug)]
 pub(super) struct PendingPop {
     receipt: Receipt,
@@ -25,12 +25,12 @@ pub(super) struct PendingPop {
 }
 
 impl PendingPop {
-    /// When the client has them if it says nothing.
+    /// Returns when delivery is assumed if the client stays silent.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.written_at.checked_add(RESET_TIMEOUT)
     }
 
-    /// Confirms them at the end of the connection, unless the client has not read all that it was sent.
+    /// Confirms delivery on close, unless the client left data unread.
     async fn settle(self, reason: &CloseReason, wire: &Wire) {
         if matches!(reason, CloseReason::Reset | CloseReason::Stalled(_) | CloseReason::Io(_))
             || wire.is_reset()
@@ -38,7 +38,7 @@ impl PendingPop {
             return;
         }
         if matches!(reason, CloseReason::Disconnected) {
-            // It went before or after it read the reply; a reset tells.
+            // A reset reveals that the client closed before reading the reply.
             if let Some(deadline) = self.deadline() {
                 sleep_until(deadline).await;
             }
@@ -51,7 +51,7 @@ impl PendingPop {
 }
 
 impl Driver {
-    /// Sends a client the elements that it has popped. If it does not take them, they go back.
+    /// Sends popped elements to the client. Undelivered elements are put back.
     pub(super) async fn deliver_pop(
         &mut self,
         reply: Reply,
@@ -79,7 +79,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Confirms what the client was sent, once it asks for something that it had not sent before.
+    /// Confirms the pending pop if the client has sent data since the reply was written.
     pub(super) fn confirm_by_request(&mut self) -> Result<(), CloseReason> {
         let last_read = self.wire.last_read;
         let is_later =
@@ -87,7 +87,7 @@ impl Driver {
         if is_later { self.confirm_pop() } else { Ok(()) }
     }
 
-    /// Confirms what the client was sent, unless a reset has come back.
+    /// Confirms the pending pop unless a reset has arrived.
     pub(super) fn confirm_pop(&mut self) -> Result<(), CloseReason> {
         let Some(PendingPop { receipt, .. }) = self.pending_pop.take() else {
             return Ok(());
@@ -99,7 +99,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Ends all that the connection had, and settles what its client was sent; gives the socket back.
+    /// Drops the connection state, settles any pending pop, and returns the socket.
     pub(super) async fn finish(self, reason: &CloseReason) -> Wire {
         let Self { wire, connection, pending_pop, .. } = self;
         drop(connection);

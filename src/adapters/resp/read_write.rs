@@ -1,7 +1,6 @@
 //! Moves replies and pushes to a connection's socket, and requests from it.
 //!
-//! Limits how long a client may be silent or not read. Invariant: every wait here notices the end
-//! of the connection.
+//! Enforces the idle and write timeouts. Invariant: every wait here detects a closed connection.
 
 use std::sync::Arc;
 
@@ -11,11 +10,11 @@ use super::pop_delivery::PendingPop;
 use super::tracking::invalidated;
 use crate::time::until;
 
-/// From how many unread bytes on a blocked client is not read from; its end is then noticed late.
+/// Buffered input at which reading from a blocked client stops, which delays noticing a disconnect.
 const BLOCKED_INPUT_MAX: usize = 1024 * 1024;
 
 impl Driver {
-    /// Writes what the client takes now, up to a part.
+    /// Writes a bounded amount of output without waiting for the socket.
     pub(super) async fn write(&mut self) -> Result<(), CloseReason> {
         let count = self.wire.write(&mut self.connection.out)?;
         self.connection.shared.stats.count_write(count);
@@ -23,7 +22,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Writes until nothing waits any more.
+    /// Writes until the output is empty.
     pub(super) async fn drain(&mut self) -> Result<(), CloseReason> {
         loop {
             self.write().await?;
@@ -43,8 +42,7 @@ impl Driver {
         }
     }
 
-    /// Waits for one thing to happen on the connection, and lets it happen: bytes come or go, a message comes, or the
-    /// connection ends.
+    /// Waits for and handles one event: socket readiness, a push, a timeout or a disconnect.
     ///
     /// Cancel safety: safe.
     pub(super) async fn pump(&mut self, is_blocked: bool) -> Result<(), CloseReason> {

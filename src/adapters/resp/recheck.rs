@@ -1,8 +1,8 @@
 //! Executes requests for a connection's user, and repeats them if that user has changed meanwhile.
 //!
-//! The node refuses what was checked by an outdated copy of the user: see `keyspace/users.rs`. The
-//! port keeps the words of each request, checks them again, and sends again what is still allowed.
-//! Invariant: a request is sent again only if it surely had no effect.
+//! The node rejects requests that were checked against an outdated user (see `keyspace/users.rs`).
+//! The port then rechecks the raw requests and resends those still allowed. Invariant: a request is
+//! resent only if it certainly had no effect.
 
 use bytes::Bytes;
 
@@ -17,17 +17,17 @@ use crate::node;
 
 type Replies = Vec<Result<Reply, node::Error>>;
 
-/// From how many words on a request is freed in steps.
+/// Requests with more words than this are freed incrementally.
 const LARGE_REQUEST_WORDS: usize = 1024;
 
-/// A request as it came, and the version of the user by which it was admitted.
+/// An unparsed request, and the user version under which it was admitted.
 pub(super) struct RawRequest {
     pub(super) words: Vec<Bytes>,
     pub(super) version: u64,
 }
 
 impl Connection {
-    /// Has the node execute requests that were checked for the user as it is now.
+    /// Executes requests that were checked against the current user.
     pub(super) async fn execute_for_user(&mut self, requests: Vec<Request>) -> Replies {
         let replies = self.shared.backend.execute_for(self.login.caller(), requests).await;
         if matches!(replies.first(), Some(Ok(reply)) if !is_outdated(reply)) {
@@ -39,7 +39,8 @@ impl Connection {
         replies
     }
 
-    /// Tells whether a request was refused because the user has changed, and takes that change over. A script can reply the same text.
+    /// Returns `true` if the request was rejected because the user changed, and applies that
+    /// change. Compares versions, because a script can return the same error text.
     pub(super) fn must_retry(&mut self, reply: &Reply) -> bool {
         let version = self.login.version();
         if is_outdated(reply) {
@@ -48,7 +49,7 @@ impl Connection {
         self.login.version() != version
     }
 
-    /// Executes the requests of a pipeline. `admitted` has the words of each.
+    /// Executes a pipeline. `admitted` holds the raw form of each request.
     pub(super) async fn execute_admitted(
         &mut self,
         requests: Vec<Request>,
@@ -71,7 +72,8 @@ impl Connection {
         replies
     }
 
-    /// How many replies stand before the first request that must be repeated. Those behind it had no effect either.
+    /// Returns the index of the first request to retry, or `usize::MAX`. Later requests had no
+    /// effect either.
     fn first_retry_index(&mut self, replies: &Replies) -> usize {
         let mut all = replies.iter();
         let first = all.position(|reply| matches!(reply, Ok(reply) if self.must_retry(reply)));
@@ -109,7 +111,7 @@ impl Connection {
         admitted
     }
 
-    /// Gives the transaction as the user may run it now.
+    /// Rechecks a transaction against the user's current permissions.
     pub(super) fn recheck_transaction(&self, transaction: Transaction) -> Transaction {
         let is_exempt = self.is_authenticated && self.login.is_unrestricted();
         let is_allowed = |words: &Vec<Bytes>| self.proxy.is_none() && self.may_run(words);
@@ -119,7 +121,7 @@ impl Connection {
         self.requeue(transaction.words)
     }
 
-    /// Queues the commands of a transaction again, with an error in the place of each that the user may not run now.
+    /// Rebuilds a transaction, replacing each command that is now denied with an error.
     pub(super) fn requeue(&self, commands: Vec<Vec<Bytes>>) -> Transaction {
         let queued = |words: &Vec<Bytes>| match self
             .recheck_acl(words, true)

@@ -1,7 +1,7 @@
 //! The connected clients, for CLIENT LIST, CLIENT KILL and CLIENT UNBLOCK.
 //!
-//! Keeps a card for each connection, and limits their number. Invariant: a card exists exactly as
-//! long as its connection's task holds its [`Seat`].
+//! Enforces the client limit. Invariant: a client is listed exactly as long as its task holds the
+//! [`Registration`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ struct Inner {
     clients: BTreeMap<u64, Arc<ClientHandle>>,
 }
 
-/// One connection as the others see it.
+/// Lets other connections inspect, kill or unblock a client.
 #[derive(Debug)]
 pub(super) struct ClientHandle {
     pub(super) id: u64,
@@ -42,11 +42,11 @@ pub(super) struct ClientHandle {
     is_killed: AtomicBool,
     kill: Notify,
     unblock_tx: Mutex<Option<oneshot::Sender<Interrupt>>>,
-    /// What other connections redirect to this one.
+    /// Invalidations that other connections redirect to this one.
     pub(super) invalidations: Inbox,
 }
 
-/// What changes about a connection.
+/// The mutable fields of a CLIENT LIST entry.
 #[derive(Clone, Debug)]
 pub(super) struct ClientInfo {
     pub(super) name: String,
@@ -59,9 +59,9 @@ pub(super) struct ClientInfo {
     pub(super) channels: usize,
     pub(super) patterns: usize,
     pub(super) sharded: usize,
-    /// Its queue of messages, once it has subscribed.
+    /// Statistics of the message queue, once the client has subscribed.
     pub(super) meter: Option<Meter>,
-    /// How many commands are queued behind MULTI, if it is open.
+    /// Number of commands in the open transaction, if any.
     pub(super) queued: Option<usize>,
     pub(super) version: Version,
     pub(super) is_exempt_from_eviction: bool,
@@ -69,7 +69,7 @@ pub(super) struct ClientInfo {
     pub(super) redirect: Option<u64>,
 }
 
-/// A place in the registry; given back when dropped.
+/// A registry entry, removed on drop.
 #[derive(Debug)]
 pub(super) struct Registration {
     registry: Arc<Registry>,
@@ -81,7 +81,7 @@ impl Registry {
         Arc::new(Self { clients_max, inner: Mutex::default() })
     }
 
-    /// Takes a place for the client of that number, or nothing when all are taken.
+    /// Registers a client. Returns `None` if the client limit is reached.
     pub(super) fn register(
         self: &Arc<Self>,
         id: u64,
@@ -146,24 +146,21 @@ impl ClientInfo {
         }
     }
 
-    /// Tells whether it listens to anything.
     pub(super) const fn is_subscribed(&self) -> bool {
         self.channels > 0 || self.patterns > 0 || self.sharded > 0
     }
 }
 
 impl ClientHandle {
-    /// Changes what is shown.
     pub(super) fn update(&self, update: impl FnOnce(&mut ClientInfo)) {
         update(&mut self.info.lock());
     }
 
-    /// What is shown now.
     pub(super) fn info(&self) -> ClientInfo {
         self.info.lock().clone()
     }
 
-    /// Ends the connection as soon as its task looks.
+    /// Signals the connection's task to close.
     pub(super) fn kill(&self) {
         self.is_killed.store(true, Ordering::Release);
         self.kill.notify_one();
@@ -180,17 +177,16 @@ impl ClientHandle {
         self.is_killed.load(Ordering::Acquire)
     }
 
-    /// Says that the connection blocks from now on, and how it is woken.
+    /// Marks the client as blocked; `wake` interrupts the wait.
     pub(super) fn begin_wait(&self, wake: oneshot::Sender<Interrupt>) {
         *self.unblock_tx.lock() = Some(wake);
     }
 
-    /// Says that the connection blocks no more.
     pub(super) fn end_wait(&self) {
         *self.unblock_tx.lock() = None;
     }
 
-    /// Wakes the connection if it blocks; tells whether it did.
+    /// Unblocks the client. Returns `false` if it was not blocked.
     pub(super) fn unblock(&self, reason: Interrupt) -> bool {
         let wake = self.unblock_tx.lock().take();
         wake.is_some_and(|wake| wake.send(reason).is_ok())
@@ -200,8 +196,8 @@ impl ClientHandle {
         self.unblock_tx.lock().is_some()
     }
 
-    /// The line of CLIENT LIST, without its end. What this server does not have is told as zero; `oll` and `omem` are the
-    /// messages that wait for a subscriber, and `lost`, which Redis does not have, those that it lost.
+    /// Formats the CLIENT LIST line, without a newline. Unsupported fields are zero. `oll` and
+    /// `omem` describe a subscriber's queue; `lost`, an extension, counts its lost messages.
     pub(super) fn info_line(&self) -> String {
         let info = self.info();
         let mut flags = String::new();

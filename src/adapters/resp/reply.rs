@@ -8,14 +8,13 @@ use super::time_slice::TimeSlice;
 use crate::command::Reply;
 use crate::resp::{Encoder, Version};
 
-/// About how many bytes of a large reply are encoded at once.
+/// Approximate number of bytes of a large reply to encode at a time.
 pub(super) const CHUNK_BYTES: usize = 32 * 1024;
-/// A value from this size on in a large reply is written from where it lies.
+/// Values of at least this size in a large reply are written without copying.
 const ZERO_COPY_MIN: usize = 32 * 1024;
-/// How many elements of a reply are measured between two looks at the turn.
+/// Number of elements to measure between yield checks.
 const MEASURE_BATCH_LEN: usize = 2_048;
 
-/// Writes a reply.
 pub(super) fn write(reply: &Reply, to: &mut Encoder<'_>) {
     write_head(reply, to);
     let items = items(reply);
@@ -28,7 +27,7 @@ pub(super) fn write(reply: &Reply, to: &mut Encoder<'_>) {
     }
 }
 
-/// Writes a reply that holds no others, or what stands before those that it holds.
+/// Writes a scalar reply, or the header of an aggregate.
 fn write_head(reply: &Reply, to: &mut Encoder<'_>) {
     match reply {
         Reply::Ok => to.ok(),
@@ -43,9 +42,9 @@ fn write_head(reply: &Reply, to: &mut Encoder<'_>) {
         Reply::Boolean(value) if to.version() == Version::Resp2 => to.integer(i64::from(*value)),
         Reply::Boolean(value) => to.boolean(*value),
         Reply::Error(error) => to.error(&error.to_string()),
-        // The node answers a wait only when it is over.
+        // The node resolves blocked commands before it replies.
         Reply::Blocked(_) => to.error("ERR this command cannot wait here"),
-        // The node has sent the messages.
+        // The node has already published the messages.
         Reply::Published(_, reply) => write(reply, to),
         Reply::Array(items) => to.array(items.len()),
         Reply::Set(items) => to.set(items.len()),
@@ -58,7 +57,7 @@ fn write_head(reply: &Reply, to: &mut Encoder<'_>) {
     }
 }
 
-/// Tells whether each two of its elements are an array of their own.
+/// Returns `true` if the elements are encoded as nested two-element arrays.
 const fn is_paired(reply: &Reply, version: Version) -> bool {
     matches!(
         (reply, version),
@@ -89,7 +88,7 @@ fn items(reply: &Reply) -> &[Reply] {
     }
 }
 
-/// Gives [`Reply::size`], and lets others run while it looks at many elements.
+/// Computes [`Reply::size`], yielding periodically for large aggregates.
 pub(super) async fn size(reply: &Reply, budget: &mut TimeSlice) -> usize {
     let items = items(reply);
     if items.len() < MEASURE_BATCH_LEN {
@@ -103,12 +102,12 @@ pub(super) async fn size(reply: &Reply, budget: &mut TimeSlice) -> usize {
     size
 }
 
-/// A large reply on its way to the client. It gives up each element as it is encoded.
+/// Encodes a large reply incrementally, freeing each element as it goes.
 pub(super) struct ReplyEncoder {
     version: Version,
-    /// The elements that are still to come, of the innermost aggregate last.
+    /// The remaining elements of each open aggregate, innermost last.
     stack: Vec<Items>,
-    /// Whether the end of a value is to be written that was written from where it lies.
+    /// Whether a zero-copy value still needs its terminator.
     is_value_open: bool,
 }
 
@@ -123,7 +122,8 @@ impl ReplyEncoder {
         Self { version, stack: vec![all], is_value_open: false }
     }
 
-    /// Encodes about [`PART`] bytes more, or as much as stands before a large value, which is given back to be written next.
+    /// Encodes about [`CHUNK_BYTES`] more. Stops at a large value and returns it, to be written
+    /// next.
     pub(super) fn encode(&mut self, out: &mut BytesMut) -> Option<Bytes> {
         let version = self.version;
         out.reserve(CHUNK_BYTES);

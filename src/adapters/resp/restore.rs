@@ -7,12 +7,12 @@ use bytes::Bytes;
 use crate::command::key::busy_key;
 use crate::command::{Command, Error, KeyCommand, Reply};
 
-/// What the node is asked in its place.
+/// Returns the `EXISTS` command that runs instead of the invalid `RESTORE`.
 pub(super) fn probe(key: Bytes) -> Command {
     KeyCommand::Exists { keys: vec![key] }.into()
 }
 
-/// What the client gets, by the node's reply to [`question`].
+/// Returns the error for the client, given the reply to [`probe`].
 pub(super) fn refusal(exists: &Reply, error: Error) -> Reply {
     Reply::Error(if *exists == Reply::Integer(1) { busy_key() } else { error })
 }

@@ -42,66 +42,66 @@ use crate::resp::Limits;
 use crate::time::Clock;
 use crate::time::beat;
 
-/// The version that is claimed: what clients may rely on is that of Redis 7.4. redis-py refuses to cache below it.
+/// The Redis version reported to clients. redis-py disables client-side caching below 7.4.
 pub(super) const REDIS_VERSION: &str = "7.4.0";
 
 /// How long connections may take to end when the port closes.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
-/// How long accepting pauses when the system cannot let anyone in.
+/// Delay after a failed `accept`.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// Why the port cannot open. The operator must change the configuration.
+/// An error opening the Redis port. Requires a configuration change.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The address cannot be had: it is taken, or not of this machine.
+    /// The address is in use or not local.
     #[error("cannot open the resp port at {address}: {source}")]
     Bind {
-        /// The address.
+        /// The requested address.
         address: SocketAddr,
-        /// What the system says.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Other machines would reach it, and it asks for no password.
+    /// The port would be reachable from other machines without a password.
     #[error(
         "resp.listen of {address} can be reached by other machines and there is no password: set resp.password_file, or \
          listen on 127.0.0.1"
     )]
     Exposed {
-        /// The address.
+        /// The requested address.
         address: SocketAddr,
     },
-    /// The file of the password cannot be read.
+    /// The password file cannot be read.
     #[error("resp.password_file {}: {source}", path.display())]
     PasswordFile {
-        /// Its path.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The password is empty.
     #[error("resp.password is empty; leave it out, and listen on 127.0.0.1, to ask for none")]
     EmptyPassword,
-    /// A key of [`Access`] has a value or names a file that cannot be used.
+    /// An [`Access`] setting is invalid or names an unusable file.
     #[error("resp.{key}: {reason}")]
     Access {
-        /// The key.
+        /// The name of the setting.
         key: &'static str,
-        /// What is wrong.
+        /// A description of the problem.
         reason: String,
     },
 }
 
-/// What all connections of one port share.
+/// State shared by all connections of a port.
 pub(super) struct Shared {
     pub(super) backend: Arc<dyn Backend>,
     pub(super) bridge: Option<Bridge>,
-    /// Which keys are bound without being asked.
+    /// Patterns of keys that are bound automatically.
     pub(super) patterns: Patterns,
     pub(super) config: Config,
     pub(super) password: Option<Password>,
-    /// Whether it is for the clients inside this process alone.
+    /// Whether the port serves only in-process clients.
     pub(super) is_private: bool,
     pub(super) denials: Denials,
     pub(super) address: SocketAddr,
@@ -119,8 +119,8 @@ pub(super) struct Shared {
     handshakes: Option<Handshakes>,
 }
 
-/// Where clients come in. The unix socket closes first, so that the process that gets the TCP port
-/// next finds both free.
+/// The listening sockets. `unix` is dropped first, so that the next process to get the TCP port
+/// finds both free.
 struct Listeners {
     unix: Option<UnixPort>,
     tcp: TcpListener,
@@ -161,14 +161,15 @@ impl Server {
     /// Opens the port at `config.listen`.
     ///
     /// # Errors
-    /// When the address cannot be had, or is reached by other machines without a password; when the password's file
-    /// cannot be read.
+    /// Fails if the address cannot be bound, the port would be exposed without a password, or the
+    /// password file is unreadable.
     pub async fn bind(node: Node, config: Config) -> Result<Self, Error> {
         Self::bind_with(node, None, config).await
     }
 
-    /// The same for a node that may have a bridge. Commands on keys go to Redis while that takes the writes.
-    // A plain function, so that the port is compiled here once and not again in each program.
+    /// Like [`Self::bind`], with an optional bridge. Key commands go to Redis while it is the
+    /// primary.
+    // Not an `async fn`, so that the server is compiled once rather than in each dependent crate.
     #[must_use]
     pub fn bind_with(
         node: Node,
@@ -178,7 +179,7 @@ impl Server {
         Self::bind_with_access(node, bridge, config, Access::default())
     }
 
-    /// The same with TLS, a host name or a unix socket.
+    /// Like [`Self::bind_with`], with TLS, a host name or a unix socket.
     #[must_use]
     pub fn bind_with_access(
         node: Node,
@@ -206,7 +207,7 @@ impl Server {
             .map_err(to_error)
     }
 
-    /// Serves a port that is bound already, as a single Redis, and does not announce it to other nodes.
+    /// Serves `listener` as a standalone Redis, without announcing it to other nodes.
     pub(crate) fn private(
         listener: TcpListener,
         node: Node,
@@ -257,14 +258,14 @@ impl Server {
         Ok(Self { address, stop: Some(stop), task })
     }
 
-    /// Gives the address at which it is open.
+    /// Returns the bound address.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Closes the port: no new client is accepted, and connections end, with replies that are under way cut off after a
-    /// second.
+    /// Stops accepting clients and closes all connections. Replies in flight get one second to
+    /// finish.
     pub async fn shutdown(mut self) {
         drop(self.stop.take());
         if let Err(error) = (&mut self.task).await {
@@ -280,14 +281,14 @@ impl Drop for Server {
 }
 
 impl Config {
-    /// How many files a process must be allowed to open to let in `clients_max` clients and keep some for the node itself.
+    /// Returns the open-file limit needed for `clients_max` clients plus the node itself.
     #[must_use]
     pub const fn files_needed(&self) -> u64 {
         if self.enabled { fd_limit::required_fds(self.clients_max) } else { 0 }
     }
 
-    /// Checks what can be checked before the port opens: the password, and that there is one where other machines reach
-    /// the port.
+    /// Checks that the password is usable, and that one is set if other machines can reach the
+    /// port.
     ///
     /// # Errors
     /// [`Error::Exposed`], [`Error::PasswordFile`] or [`Error::EmptyPassword`].
@@ -296,7 +297,7 @@ impl Config {
     }
 }
 
-/// The password that clients must give.
+/// Loads the password. Fails if a non-loopback port has none.
 fn required_password(config: &Config) -> Result<Option<Password>, Error> {
     let address = config.listen;
     let password = password(config)?;
@@ -320,7 +321,7 @@ fn password(config: &Config) -> Result<Option<Password>, Error> {
     Ok(password)
 }
 
-/// Lets clients in until `stopped` resolves; then ends them all.
+/// Accepts clients until `stopped` resolves, then closes all connections.
 async fn serve(
     listeners: Listeners,
     shared: Arc<Shared>,
@@ -330,7 +331,7 @@ async fn serve(
     let mut connections = JoinSet::new();
     let mut reserve = SpareFd::new();
     let mut sample_timer = beat::every(Duration::from_secs(1));
-    // They end when this is dropped.
+    // Dropping the set aborts these tasks.
     let mut watchers = JoinSet::new();
     if is_announced {
         watchers.spawn(discovery::run(Arc::clone(&shared)));
@@ -387,14 +388,14 @@ async fn serve(
     }
 }
 
-/// Tells a client that there are too many.
+/// Rejects a client because the client limit is reached.
 fn refuse(stream: &TcpStream, shared: &Shared) {
     shared.stats.rejected.add(1);
     if shared.handshakes.is_some() {
         tracing::info!("resp: no TLS handshake: the process has no file descriptor left");
         return;
     }
-    // Fits the socket's buffer, which is empty; if not, the client sees the end all the same.
+    // Best effort: the send buffer is empty, and the client sees the close either way.
     let _written = stream.try_write(TOO_MANY_CLIENTS);
 }
 
@@ -449,7 +450,7 @@ fn admit_unix(stream: UnixStream, shared: &Arc<Shared>, connections: &mut JoinSe
     }
 }
 
-/// Takes a place for a client, if one is free.
+/// Registers a client. Returns `None` if the client limit is reached.
 fn register(
     shared: &Shared,
     address: Address,
@@ -488,6 +489,7 @@ async fn serve_client(
     } else {
         tracing::info!(client = %address, %end, "resp: connection ended");
     }
+    // Unregister first, so that a client that sees the close finds its slot free.
     drop(registration);
     drop(wire);
 }

@@ -18,16 +18,16 @@ use crate::node::{self, RedisEndpoint};
 
 pub(super) const SLOTS: usize = 16_384;
 
-/// For how long the further pages of a SCAN trust the last look at which nodes answer.
+/// How long later SCAN pages may reuse the last probe of the other nodes.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// The slots of the node at `place` among `count` nodes.
+/// Returns the slots of the node at `index` among `count` nodes.
 pub(super) fn range(index: usize, count: usize) -> Range<usize> {
     let first = |index: usize| SLOTS.saturating_mul(index).checked_div(count).unwrap_or(0);
     first(index)..first(index.saturating_add(1))
 }
 
-/// The slot of a key: that of what stands between its first braces, if anything does.
+/// Returns the slot of a key, hashing only its `{tag}` if it has a non-empty one.
 pub(super) fn slot(key: &[u8]) -> u16 {
     let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
         let rest = key.get(open.saturating_add(1)..)?;
@@ -46,10 +46,10 @@ pub(super) fn crc16(bytes: &[u8]) -> u16 {
     })
 }
 
-/// The part of the cluster for which this node answers.
+/// This node's share of the hash slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SlotShare {
-    /// The place of this node among those that serve. None if it is not one of them: then the others have all slots.
+    /// This node's index among the live nodes. If `None`, the other nodes have all slots.
     index: Option<usize>,
     count: usize,
 }
@@ -80,13 +80,13 @@ impl SlotShare {
         if shared.config.cluster { Self::from_endpoints(&shared.probes.last()) } else { Self::ALL }
     }
 
-    /// Tells whether the slot of a key or of a channel is one of this node's.
+    /// Returns `true` if the key or channel hashes to one of this node's slots.
     pub(super) fn contains(self, name: &[u8]) -> bool {
         self == Self::ALL
             || self.index.is_some_and(|index| range(index, self.count).contains(&slot(name).into()))
     }
 
-    /// This node's part of a count that has no slots. The parts of all nodes add up to `total`.
+    /// Returns this node's part of `total`, such that the parts of all nodes sum to `total`.
     pub(super) fn part(self, total: u64) -> u64 {
         let part = |index: usize| total.saturating_sub(index as u64).div_ceil(self.count as u64);
         self.index.map_or(0, part)
@@ -102,7 +102,7 @@ impl SlotShare {
     }
 }
 
-/// How the reply of a command is cut down to a share.
+/// How to restrict a reply to this node's slots.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SlotFilter {
     None,
@@ -110,11 +110,11 @@ enum SlotFilter {
     Page {
         is_first: bool,
     },
-    /// DBSIZE with no write behind it: the keys are counted in a snapshot, which copies none of them.
+    /// DBSIZE with no later write: the keys are counted in a snapshot, without copying.
     Size {
         database: u8,
     },
-    /// DBSIZE that was asked as `KEYS *`, because the state may be another one by the time of its reply.
+    /// DBSIZE rewritten as `KEYS *`, because the state may change before the reply is filtered.
     ListedSize,
 }
 
@@ -125,7 +125,7 @@ fn operations(request: &mut Request) -> &mut [Operation] {
     }
 }
 
-/// Gives a cut for each operation of the requests, in their order.
+/// Returns a filter for each operation, in order, rewriting DBSIZE where necessary.
 fn plan_filters(requests: &mut [Request]) -> Vec<SlotFilter> {
     let (mut filters, mut no_later_write) = (Vec::new(), true);
     for request in requests.iter_mut().rev() {
@@ -151,7 +151,7 @@ fn plan_filters(requests: &mut [Request]) -> Vec<SlotFilter> {
 }
 
 impl Connection {
-    /// Has the node execute a client's requests. With `resp.cluster`, the replies about all keys cover this node's slots.
+    /// Executes requests. With `resp.cluster`, KEYS, SCAN and DBSIZE cover only this node's slots.
     pub(super) async fn execute(
         &mut self,
         requests: Vec<Request>,

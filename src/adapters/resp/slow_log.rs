@@ -1,7 +1,7 @@
-//! SLOWLOG: the commands that took long on this node.
+//! SLOWLOG: the slow commands of this node.
 //!
 //! `driver.rs` measures the time, which includes consensus. Invariant: there are at most
-//! `slowlog-max-len` entries, and each holds only a short excerpt of its command.
+//! `slowlog-max-len` entries, each with only a short excerpt of its command.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -13,18 +13,19 @@ use parking_lot::Mutex;
 use super::registry::ClientHandle;
 use crate::time::Timestamp;
 
-/// How many arguments of a command are kept, and how many bytes of each. Source: Redis 7.2, `SLOWLOG_ENTRY_MAX_ARGC`.
+/// How many arguments of a command are kept, and how many bytes of each. Source: Redis 7.2,
+/// `SLOWLOG_ENTRY_MAX_ARGC`.
 const WORDS_MAX: usize = 32;
 const BYTES_MAX: usize = 128;
 
-/// The most entries that may be asked for: some 16 MiB.
+/// Upper bound for `slowlog-max-len`; about 16 MiB of entries.
 pub(super) const ENTRIES_MAX: usize = 4096;
 
 /// One command, or the first of several that were sent together.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) id: u64,
-    /// When it was done.
+    /// Completion time.
     pub(super) at: Timestamp,
     pub(super) duration: Duration,
     pub(super) words: Vec<Bytes>,
@@ -32,7 +33,7 @@ pub(super) struct Entry {
     pub(super) name: String,
 }
 
-/// The beginning of a command, kept until it is known how long it takes.
+/// The leading words of a command, kept until its duration is known.
 #[derive(Debug, Default)]
 pub(super) struct CommandExcerpt {
     words: Vec<Bytes>,
@@ -50,7 +51,7 @@ impl CommandExcerpt {
 /// The latest entries.
 #[derive(Debug)]
 pub(super) struct SlowLog {
-    /// From how many microseconds on a command is slow; none is if that is negative.
+    /// Threshold in microseconds. A negative value disables the log.
     slower_than: AtomicI64,
     recent: Mutex<RecentEntries>,
 }
@@ -64,7 +65,7 @@ struct RecentEntries {
 }
 
 impl Default for SlowLog {
-    /// As in Redis.
+    /// Uses the defaults of Redis.
     fn default() -> Self {
         let recent = RecentEntries { entries: VecDeque::new(), entries_max: 128, next_id: 0 };
         Self { slower_than: AtomicI64::new(10_000), recent: Mutex::new(recent) }
@@ -84,7 +85,6 @@ impl SlowLog {
         self.recent.lock().entries_max
     }
 
-    /// Keeps no more than so many entries from now on.
     pub(super) fn set_entries_max(&self, entries_max: usize) {
         let mut recent = self.recent.lock();
         recent.entries_max = entries_max.min(ENTRIES_MAX);
@@ -92,12 +92,11 @@ impl SlowLog {
         recent.entries.truncate(entries_max);
     }
 
-    /// Tells whether a command that took so long is to be noted.
     pub(super) fn is_slow(&self, duration: Duration) -> bool {
         u128::try_from(self.slower_than()).is_ok_and(|micros| duration.as_micros() >= micros)
     }
 
-    /// Notes a command; `more` came with it.
+    /// Records a batch: the command `first` and `more` further commands.
     pub(super) fn record(
         &self,
         at: Timestamp,
@@ -122,7 +121,7 @@ impl SlowLog {
         self.recent.lock().entries.len()
     }
 
-    /// The newest entries, that one first.
+    /// Returns up to `count` entries, newest first.
     pub(super) fn latest(&self, count: usize) -> Vec<Entry> {
         self.recent.lock().entries.iter().take(count).cloned().collect()
     }
@@ -132,7 +131,8 @@ impl SlowLog {
     }
 }
 
-/// Some words of a request of `count` words and some bytes of each, as copies, with what is left out. Source: Redis 7.2, `slowlogCreateEntry`.
+/// Copies a request of `count` words, truncated to the limits, with notes on what was omitted.
+/// Source: Redis 7.2, `slowlogCreateEntry`.
 pub(super) fn abbreviate(
     words: &[Bytes],
     count: usize,

@@ -1,6 +1,6 @@
-//! The three kinds of a client's socket: TCP, TLS and unix.
+//! A non-blocking interface over TCP, TLS and unix sockets.
 //!
-//! Gives them one set of calls that never block. Invariant: bytes count as written only once the kernel has them, also with TLS.
+//! Invariant: bytes count as written only once the kernel has them, even with TLS.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -55,7 +55,7 @@ impl Socket {
             Self::Unix(stream) => return stream.try_read_buf(&mut input.limit(space)),
         };
         let mut read = Err(ErrorKind::WouldBlock.into());
-        // A short read has emptied the socket. Telling the runtime so saves a read that finds nothing.
+        // A short read drained the socket. Clearing readiness saves a syscall that would block.
         let _emptied = stream.try_io(Interest::READABLE, || {
             read = stream.try_read_buf(&mut input.limit(space));
             let is_short = read.as_ref().is_ok_and(|count| (1..space).contains(count));
@@ -71,7 +71,7 @@ impl Socket {
         }
         match self {
             Self::Tls(_, records) if interest.is_readable() && records.has_input() => {
-                // A write that the socket does not take does no harm.
+                // Spurious write readiness is harmless.
                 Ok(Ready::READABLE | Ready::WRITABLE)
             }
             Self::Tcp(stream) | Self::Tls(stream, _) => stream.ready(interest).await,

@@ -1,6 +1,6 @@
 //! The counters of the Redis port, for INFO.
 //!
-//! Invariants: they only grow, until CONFIG RESETSTAT sets them to zero; no client can make them use more memory.
+//! Invariants: counters only grow until CONFIG RESETSTAT; their memory use is bounded.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::command::table;
 use crate::keyspace::KeyStats;
 
-/// How many kinds of errors are told apart, as in Redis, and how long the name of one may be. Scripts can invent them.
+/// Limits on the number (as in Redis) and length of error codes, which scripts can invent.
 const CODES_MAX: usize = 128;
 const CODE_BYTES_MAX: usize = 32;
 
@@ -32,7 +32,7 @@ impl Counter {
     }
 }
 
-/// A counter that also knows its growth within the last full second.
+/// A counter with its rate over the last full second.
 #[derive(Debug, Default)]
 pub(super) struct RateCounter {
     pub(super) total: Counter,
@@ -40,12 +40,11 @@ pub(super) struct RateCounter {
     pub(super) per_second: Counter,
 }
 
-/// The figures of one command.
 #[derive(Debug, Default)]
 pub(super) struct CommandStats {
     pub(super) calls: Counter,
     pub(super) nanos: Counter,
-    /// Refused before they ran; these are not among `calls`.
+    /// Calls rejected before execution; not included in `calls`.
     pub(super) rejected: Counter,
     /// Answered with an error.
     pub(super) failed: Counter,
@@ -57,14 +56,14 @@ impl CommandStats {
     }
 }
 
-/// What has happened since the start, or since CONFIG RESETSTAT.
+/// Counters since startup or the last CONFIG RESETSTAT.
 #[derive(Debug)]
 pub(super) struct Stats {
     pub(super) connections: Counter,
     /// Connections turned away because there were too many.
     pub(super) rejected: Counter,
     pub(super) commands: RateCounter,
-    /// Bytes of the protocol, without those of TLS.
+    /// RESP bytes, excluding TLS overhead.
     pub(super) input: RateCounter,
     pub(super) output: RateCounter,
     pub(super) reads: Counter,
@@ -111,7 +110,7 @@ impl Stats {
         }
     }
 
-    /// Changes the figures of a command, if there is one of that name.
+    /// Updates the counters of command `name`, if it exists.
     pub(super) fn count(&self, name: &str, count: impl FnOnce(&CommandStats)) {
         if let Some(calls) = self.by_command.get(name) {
             count(calls);
@@ -132,7 +131,7 @@ impl Stats {
         *codes.entry(code.unwrap_or("ERR").to_owned()).or_default() += 1;
     }
 
-    /// How many errors began with each word.
+    /// Returns the error counts by code.
     pub(super) fn error_codes(&self) -> BTreeMap<String, u64> {
         self.by_code.lock().clone()
     }
@@ -144,7 +143,7 @@ impl Stats {
         all.filter(|(_, it)| it.calls.get() > 0 || it.rejected.get() > 0)
     }
 
-    /// The part of the node's counts that came since the last reset.
+    /// Returns the growth of the node's counters since the last reset.
     pub(super) fn since_reset(&self, now: KeyStats) -> KeyStats {
         let before = *self.baseline.lock();
         KeyStats {
@@ -154,7 +153,7 @@ impl Stats {
         }
     }
 
-    /// Notes how much came since the last time; to be called each second.
+    /// Updates the rates. Call once per second.
     pub(super) fn sample(&self) {
         for flow in [&self.commands, &self.input, &self.output] {
             let total = flow.total.get();
@@ -162,7 +161,7 @@ impl Stats {
         }
     }
 
-    /// Starts anew. `tally` has the node's counts.
+    /// Zeroes all counters. `tally` holds the node's counts, which become the baseline.
     pub(super) fn reset(&self, tally: KeyStats) {
         let flows = [&self.commands, &self.input, &self.output];
         let flows = flows.into_iter().flat_map(|flow| [&flow.total, &flow.sampled]);

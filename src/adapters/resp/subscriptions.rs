@@ -9,7 +9,6 @@ use crate::pubsub::{
 };
 use crate::resp::{Encoder, Version};
 
-/// What the connection listens to.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     /// Opened with the first subscription.
@@ -20,14 +19,14 @@ pub(super) struct Subscriptions {
     pub(super) options: SubscriberOptions,
 }
 
-/// How the connection listens.
+/// The `QUORATE.SUBSCRIBER` settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SubscriberOptions {
-    /// With what it subscribes from now on.
+    /// The overflow policy for new subscriptions.
     pub(super) policy: Policy,
-    /// Whether losses are pushed to it, where it speaks RESP3.
+    /// Whether to push loss notices (RESP3 only).
     pub(super) reports_losses: bool,
-    /// Whether a message waits until this node has what its publisher had written.
+    /// Whether delivery waits until this node has applied the publisher's earlier writes.
     pub(super) is_causal: bool,
 }
 
@@ -38,7 +37,7 @@ impl Default for SubscriberOptions {
 }
 
 impl Subscriptions {
-    /// Opens the subscriber, unless it is open.
+    /// Returns the subscriber, creating it on first use.
     pub(super) fn open(&mut self, backend: &dyn Backend, limits: QueueLimits) -> &Subscriber {
         let is_causal = self.options.is_causal;
         self.subscriber.get_or_insert_with(|| {
@@ -48,7 +47,7 @@ impl Subscriptions {
         })
     }
 
-    /// Changes how it listens. The policy is for what is subscribed to from now on.
+    /// The new policy applies only to later subscriptions.
     pub(super) fn set_options(&mut self, options: SubscriberOptions) {
         self.options = options;
         if let Some(subscriber) = &self.subscriber {
@@ -56,12 +55,12 @@ impl Subscriptions {
         }
     }
 
-    /// Tells whether it listens to anything.
+    /// Returns `true` if there is at least one subscription.
     pub(super) const fn is_active(&self) -> bool {
         self.channels > 0 || self.patterns > 0 || self.sharded > 0
     }
 
-    /// The number in the answer to a subscription of that kind: sharded channels are counted by themselves.
+    /// Returns the count for a subscribe reply. Sharded channels are counted separately.
     pub(super) const fn reported_count(&self, kind: Kind) -> usize {
         match kind {
             Kind::Channel | Kind::Pattern => self.channels.saturating_add(self.patterns),
@@ -69,7 +68,6 @@ impl Subscriptions {
         }
     }
 
-    /// The count of one kind.
     pub(super) const fn count_mut(&mut self, kind: Kind) -> &mut usize {
         match kind {
             Kind::Channel => &mut self.channels,
@@ -78,12 +76,12 @@ impl Subscriptions {
         }
     }
 
-    /// Tells how full its queue is, and what was lost there.
+    /// Returns the queue's size and losses.
     pub(super) fn report(&self) -> QueueReport {
         self.subscriber.as_ref().map_or_else(QueueReport::default, |sub| sub.meter().read())
     }
 
-    /// Waits for a message; for ever when nothing is listened to.
+    /// Waits for a message. Never resolves without a subscriber.
     pub(super) async fn receive(&self) -> Result<Delivery, Error> {
         match &self.subscriber {
             Some(subscriber) => subscriber.receive().await,
@@ -91,8 +89,8 @@ impl Subscriptions {
         }
     }
 
-    /// Waits until the subscriber is cut off because too much waits for it. What a node that stops has left to say may still
-    /// be taken, so its end is not waited for here.
+    /// Resolves when the queue overflows. Ignores node shutdown, after which queued messages can
+    /// still be received.
     pub(super) async fn overflowed(&self) -> Error {
         if let Some(subscriber) = &self.subscriber
             && let overflow @ Error::Overflow { .. } = subscriber.ended().await

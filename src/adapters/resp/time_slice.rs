@@ -3,12 +3,10 @@
 //! Invariant: every loop whose length a client controls counts its work here, so no client delays
 //! others, or the node's heartbeats, by more than a few slices.
 
-/// How much work a turn has. A unit is about what a small command costs, so that a turn takes a fraction of a millisecond.
+/// Work units per slice. One unit is about one small command, so a slice lasts under a millisecond.
 const SLICE_UNITS: usize = 256;
-/// How many bytes that are read or written count as a unit.
 const BYTES_PER_UNIT: usize = 256;
 
-/// What is left of a connection's turn.
 #[derive(Debug)]
 pub(super) struct TimeSlice {
     remaining: usize,
@@ -21,7 +19,7 @@ impl Default for TimeSlice {
 }
 
 impl TimeSlice {
-    /// Counts work that was done; lets others run when the turn is over.
+    /// Charges `work` units, and yields if the slice is used up.
     ///
     /// Cancel safety: safe.
     pub(super) async fn spend(&mut self, work: usize) {
@@ -39,7 +37,7 @@ impl TimeSlice {
         self.spend(bytes / BYTES_PER_UNIT).await;
     }
 
-    /// Drops many values step by step: each may free memory.
+    /// Drops `values` incrementally, because each may free memory.
     pub(super) async fn discard<T>(&mut self, mut values: Vec<T>) {
         while values.len() > SLICE_UNITS {
             values.truncate(values.len().saturating_sub(SLICE_UNITS));

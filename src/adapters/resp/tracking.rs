@@ -1,9 +1,9 @@
 //! Client-side caching on one connection: which reads are tracked, and when invalidations are
 //! written.
 //!
-//! `commands/tracking.rs` has the commands, and `consensus/session/tracking.rs` the table.
+//! See `commands/tracking.rs` for the commands and `consensus/session/tracking.rs` for the table.
 //! Invariant: a key is tracked before it is read, and no invalidation is written between then and
-//! the reply. So a client never gets an old value behind its invalidation.
+//! the reply, so a stale value never follows its invalidation.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,46 +19,47 @@ use crate::command::{Request, table};
 use crate::consensus::{Inbox, Invalidations, Tracker};
 use crate::resp::{Encoder, Version};
 
-/// How long a command may hold up the message that the node has lost the leader. The connection is closed then, which tells the
-/// client the same.
+/// How long a command may delay the notice that the node has lost the leader. After that the
+/// connection is closed, which also makes the client drop its cache.
 const LEADER_LOSS_GRACE: Duration = Duration::from_millis(500);
 
-/// Which keys a connection is told of.
+/// Selects the keys for which a client receives invalidations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// Those that it reads.
+    /// All keys that the client reads.
     #[default]
     Reads,
-    /// Those that it reads behind `CLIENT CACHING YES`.
+    /// Keys read after `CLIENT CACHING YES`.
     OptIn,
-    /// Those that it reads, except behind `CLIENT CACHING NO`.
+    /// All keys read, except after `CLIENT CACHING NO`.
     OptOut,
-    /// All that have one of its prefixes.
+    /// All keys with a registered prefix.
     Broadcast,
 }
 
-/// What a client has chosen by `CLIENT TRACKING ON`.
+/// The options of `CLIENT TRACKING ON`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Options {
     pub(super) mode: Mode,
-    /// The connection that is told in its place.
+    /// The id of the client that receives the invalidations instead.
     pub(super) redirect: Option<u64>,
-    /// Whether it is not told of its own writes.
+    /// Whether to skip invalidations for the client's own writes.
     pub(super) is_no_loop: bool,
 }
 
-/// The tracking of one connection.
+/// The tracking state of one connection.
 #[derive(Debug)]
 pub(super) struct Tracking {
     pub(super) tracker: Tracker,
     pub(super) options: Options,
-    /// Whether `CLIENT CACHING` holds for the next command.
+    /// Whether `CLIENT CACHING` applies to the next command.
     pub(super) has_caching: bool,
-    /// Whether the connection that is told has ended.
+    /// Whether the redirect target has disconnected.
     pub(super) is_broken: bool,
     /// The keys of the commands that wait to be executed.
     keys: Vec<Bytes>,
-    /// The keys of a read that may block. Invalidations are written while it waits, so these are invalidated behind its reply.
+    /// The keys of a read that may block. Invalidations are written during the wait, so these keys
+    /// are invalidated after the reply instead of being tracked.
     untracked: Vec<Bytes>,
     registry: Arc<Registry>,
 }
@@ -77,10 +78,10 @@ impl Tracking {
         !self.untracked.is_empty()
     }
 
-    /// The keys of a command that are to be tracked. `CLIENT CACHING` holds for one command, or for one transaction.
+    /// Returns the keys to track. `CLIENT CACHING` applies to one command or one transaction.
     fn keys_of(&mut self, route: Route, words: &[Bytes], is_queued: bool) -> Vec<Bytes> {
         let (name, mode) = (route.name(), self.options.mode);
-        // The queued command itself runs behind the reads of its transaction.
+        // A queued `CLIENT CACHING` runs only after the transaction's reads, so apply it now.
         self.has_caching |= is_queued && name == "client|caching" && mode == Mode::OptIn;
         let is_wanted = match mode {
             Mode::Reads => true,
@@ -93,7 +94,7 @@ impl Tracking {
         if is_wanted && reads { table::keys_of(words) } else { Vec::new() }
     }
 
-    /// To be called right before requests are executed.
+    /// Call right before executing `requests`.
     pub(super) fn begin(&mut self, requests: &[Request]) {
         self.tracker.track(&std::mem::take(&mut self.keys));
         if self.options.is_no_loop {
@@ -101,7 +102,8 @@ impl Tracking {
         }
     }
 
-    /// To be called behind that. After a failure, another client's write may have been taken for this one's.
+    /// Call after execution. A failure invalidates everything under NOLOOP, because another
+    /// client's write may have been mistaken for this client's.
     pub(super) fn end(&self, has_failed: bool) {
         if self.options.is_no_loop {
             self.tracker.expect_own(&[]);
@@ -111,13 +113,15 @@ impl Tracking {
         }
     }
 
-    /// Makes the client keep nothing of what it reads now, because a Redis answers it, whose writes arrive here later or never.
+    /// Flushes the client's cache. Needed for reads served by Redis, whose writes arrive here late
+    /// or never.
     pub(super) fn invalidate_all(&mut self) {
         self.keys.clear();
         self.tracker.inbox.put_all();
     }
 
-    /// Passes invalidations on to the connection that is told. Gives its id if it has ended.
+    /// Forwards invalidations to the redirect target. Returns the target's id if it has
+    /// disconnected.
     fn redirect(&mut self) -> Option<u64> {
         let id = self.options.redirect?;
         let invalid = self.tracker.inbox.take()?;
@@ -139,7 +143,7 @@ impl Drop for Tracking {
     }
 }
 
-/// Writes one invalidation: of some keys, or without any of everything.
+/// Writes an invalidation of `keys`, or of everything if `keys` is empty.
 fn write(to: &mut Encoder<'_>, keys: &[Bytes]) {
     if to.version() == Version::Resp3 {
         to.push(2);
@@ -157,14 +161,16 @@ fn write(to: &mut Encoder<'_>, keys: &[Bytes]) {
 }
 
 impl Connection {
-    /// Writes the invalidations for this connection; no request is half answered now. Tells whether one was of everything.
+    /// Writes pending invalidations; call only between replies. Returns `true` if one covered all
+    /// keys.
     fn push_invalidations(&mut self) -> bool {
         if self.out.len() >= OUTPUT_HIGH_WATER {
             return false;
         }
         let direct = self.tracking.as_ref().filter(|it| it.options.redirect.is_none());
         let is_broadcast = direct.is_some_and(|it| it.options.mode == Mode::Broadcast);
-        // As in Redis, RESP2 has them only as messages of a subscriber, which another connection redirects to it.
+        // As in Redis, a RESP2 client gets only redirected invalidations, and only while
+        // subscribed.
         let direct = direct.and_then(|it| it.tracker.inbox.take());
         let direct = direct.filter(|_| self.version == Version::Resp3);
         let redirected = self.handle.invalidations.take();
@@ -183,7 +189,7 @@ impl Connection {
         invalidated_all
     }
 
-    /// Passes invalidations on to another connection. The replies before them were given to the socket.
+    /// Forwards invalidations to the redirect target. Call after writing the earlier replies.
     pub(super) fn redirect_invalidations(&mut self) {
         if let Some(id) = self.tracking.as_mut().and_then(|it| it.redirect())
             && self.version == Version::Resp3
@@ -197,7 +203,7 @@ impl Connection {
     }
 }
 
-/// Waits until there is something to write or to pass on.
+/// Waits until there is an invalidation to write or forward.
 pub(super) async fn invalidated(tracking: Option<&Tracking>, redirected: &Inbox) {
     let Some(tracking) = tracking else { return redirected.filled().await };
     tokio::select! {
@@ -208,14 +214,14 @@ pub(super) async fn invalidated(tracking: Option<&Tracking>, redirected: &Inbox)
 }
 
 impl Driver {
-    /// Notes the keys that a command is about to read.
+    /// Records the keys that a command is about to read.
     pub(super) async fn record_reads(
         &mut self,
         route: Route,
         words: &[Bytes],
     ) -> Result<(), CloseReason> {
         if !self.batch.drafts.is_empty() && matches!(route, Route::Keyspace(_)) {
-            // Else a script would do this behind the note, and before its own execution.
+            // Otherwise a script would flush between recording its keys and executing.
             self.flush().await?;
         }
         let is_queued = self.connection.should_queue(route);
@@ -241,25 +247,25 @@ impl Driver {
         Ok(())
     }
 
-    /// Writes the invalidations that are here; no request is half answered now.
+    /// Writes pending invalidations. Call only between replies.
     pub(super) fn push_invalidations(&mut self) -> Result<(), CloseReason> {
         let connection = &mut self.connection;
         if let Some(tracking) = &mut connection.tracking
             && connection.transaction.is_none()
             && self.batch.is_empty()
         {
-            // Those of commands that were never executed.
+            // Any remaining keys belong to commands that were never executed.
             tracking.keys.clear();
         }
         if connection.push_invalidations() {
-            // The next command may wait for a leader for long.
+            // Send now: the next command may wait a long time for a leader.
             let count = self.wire.write(&mut connection.out)?;
             connection.shared.stats.count_write(count);
         }
         Ok(())
     }
 
-    /// Runs all requests that are here, unless they keep the client from learning that the node has lost the leader.
+    /// Runs all buffered requests, but disconnects if they delay the notice of a lost leader.
     pub(super) async fn process_tracked(&mut self, inbox: Arc<Inbox>) -> Result<(), CloseReason> {
         let notice_overdue = async {
             loop {

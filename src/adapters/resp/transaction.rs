@@ -19,42 +19,39 @@ use crate::pubsub::{Draft, Kind};
 #[derive(Default)]
 pub(super) struct Transaction {
     queued: Vec<QueuedCommand>,
-    /// The words of each, for the case that the user changes before they run.
+    /// The raw form of each command, for rechecking if the user changes before EXEC.
     pub(super) words: Vec<Vec<Bytes>>,
     bytes: usize,
-    /// Whether a command was refused, so that EXEC must be.
+    /// Whether a command was refused, which makes EXEC fail.
     is_refused: bool,
 }
 
-/// One queued command.
 pub(super) enum QueuedCommand {
-    /// For the node, or for the Redis behind its bridge.
+    /// A keyspace command, for the node or the bridged Redis.
     Command(Command, Option<RawCommand>),
-    /// Its words do not fit, which EXEC tells in its place.
+    /// An invalid command, whose error is reported in EXEC's array.
     Refused(Error),
-    /// For the port.
+    /// A command that the port executes.
     Port(&'static PortCommand, Vec<Bytes>),
     /// A message for the transaction's log entry.
     Message(Draft),
-    /// A `RESTORE` of this key with a mistake; see `restore.rs`.
+    /// An invalid `RESTORE` of this key; see `restore.rs`.
     Restore(Bytes, Error, Option<RawCommand>),
 }
 
-/// What stands in one place of EXEC's array.
+/// The source of one element of EXEC's array.
 pub(super) enum Slot {
     /// The node's next reply.
     Node,
-    /// The count of the next message, in place of the node's next reply.
+    /// The receiver count of the next message, which replaces the node's next reply.
     Count,
-    /// The refusal of a `RESTORE` with this mistake, by the node's next reply.
+    /// An invalid `RESTORE`, whose error depends on the node's next reply.
     Restore(Error),
-    /// An error.
     Refused(Error),
-    /// What the port answers.
+    /// The reply of a port command.
     Port(&'static PortCommand, Vec<Bytes>),
 }
 
-/// The most that may be queued.
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     pub(super) requests_max: usize,
@@ -62,7 +59,7 @@ pub(super) struct Limits {
 }
 
 impl Transaction {
-    /// One whose commands were within the limits before.
+    /// Builds a transaction from commands that already passed the limits.
     pub(super) fn from_parts(queued: Vec<QueuedCommand>, words: Vec<Vec<Bytes>>) -> Self {
         Self { queued, words, ..Self::default() }
     }
@@ -71,7 +68,7 @@ impl Transaction {
         self.queued.len()
     }
 
-    /// Tells whether any of its commands writes or publishes.
+    /// Returns `true` if any command writes or publishes.
     pub(super) fn writes(&self) -> bool {
         self.queued.iter().any(|queued| match queued {
             QueuedCommand::Command(command, _) => command.is_write(),
@@ -81,8 +78,9 @@ impl Transaction {
         })
     }
 
-    /// Makes its messages part of its log entry, if it has one and the cluster can do that; gives them. A transaction that subscribes
-    /// or unsubscribes keeps its messages, because their order with those commands decides who gets them.
+    /// Moves published messages into the transaction's log entry, if it has one and the cluster
+    /// supports that, and returns them. Skipped if the transaction subscribes or unsubscribes,
+    /// because the order of those commands decides who receives the messages.
     pub(super) fn log_messages(&mut self, is_watched: bool, backend: &dyn Backend) -> Vec<Draft> {
         let (mut is_logged, mut publishes) = (is_watched, false);
         for queued in &self.queued {
@@ -126,7 +124,7 @@ impl Transaction {
         self.is_refused
     }
 
-    /// Notes that a command was refused; frees what was queued, as it can never run.
+    /// Marks the transaction as failed and frees its commands, which can never run.
     pub(super) fn refuse(&mut self) {
         *self = Self { is_refused: true, ..Self::default() };
     }
@@ -134,7 +132,7 @@ impl Transaction {
     /// Queues a command of `bytes` bytes.
     ///
     /// # Errors
-    /// With the text for the client when there is too much; EXEC is then refused.
+    /// Returns the error reply if a limit is exceeded. EXEC then fails.
     pub(super) fn push(
         &mut self,
         queued: QueuedCommand,
@@ -165,8 +163,8 @@ impl Transaction {
         Err(text)
     }
 
-    /// Splits it into what stands in EXEC's array and the one request for the node, if there is any; `database` is the one
-    /// selected when EXEC comes, `binder` has what binds the writes then.
+    /// Splits the transaction into reply slots, the node request (if needed) and the raw commands
+    /// for a bridge. `database` and `binder` are the connection's at the time of EXEC.
     pub(super) fn split(
         self,
         watched: Vec<Watched>,
@@ -202,7 +200,7 @@ impl Transaction {
                     Slot::Count
                 }
                 QueuedCommand::Port(row, words) => {
-                    // A SELECT or QUORATE.BIND in between counts for what follows it.
+                    // SELECT and QUORATE.BIND apply to the commands that follow them.
                     if row.name == "select" {
                         database = parse_database(&words).unwrap_or(database);
                     } else if row.name == "quorate.bind" {
@@ -218,7 +216,7 @@ impl Transaction {
     }
 }
 
-/// The database that a SELECT asks for, if there is one of that number.
+/// Parses the argument of SELECT. Returns `None` if it is not a valid database.
 pub(super) fn parse_database(words: &[Bytes]) -> Option<u8> {
     let number = parse_integer(words.get(1)?)?;
     u8::try_from(number).ok().filter(|database| *database < DATABASES)

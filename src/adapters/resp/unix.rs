@@ -19,7 +19,7 @@ mod present {
     use tokio::net::UnixListener;
     pub(crate) use tokio::net::UnixStream;
 
-    /// A listener. It removes its file when it is dropped.
+    /// A unix listener that removes its socket file on drop.
     pub(crate) struct UnixPort {
         listener: UnixListener,
         path: PathBuf,
@@ -40,7 +40,7 @@ mod present {
                     return Err(io::Error::other("a file that is no socket has this path"));
                 }
                 match socket()?.connect(&address) {
-                    // A process that was killed has left it.
+                    // A stale socket left by a killed process.
                     Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
                         fs::remove_file(path)?;
                     }
@@ -50,6 +50,7 @@ mod present {
             }
             let socket = socket()?;
             socket.bind(&address)?;
+            // Set the permissions before `listen`, so that no client can connect too early.
             fs::set_permissions(path, Permissions::from_mode(mode))?;
             socket.listen(1024)?;
             let inode = fs::metadata(path)?.ino();
@@ -65,8 +66,9 @@ mod present {
 
     impl Drop for UnixPort {
         fn drop(&mut self) {
+            // Another process may have replaced the file.
             if fs::metadata(&self.path).is_ok_and(|file| file.ino() == self.inode) {
-                // The next start replaces a file that stays.
+                // If this fails, the next start replaces the stale file.
                 let _removed = fs::remove_file(&self.path);
             }
         }

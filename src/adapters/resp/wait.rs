@@ -1,7 +1,7 @@
 //! WAIT: how many other nodes have a client's writes.
 //!
-//! The node counts them. Invariant: while a Redis behind a bridge takes the writes, no node of the cluster counts as a copy.
-//! Source: <https://redis.io/commands/wait>, Redis 7.2.
+//! Invariant: while a bridged Redis is the primary, no cluster node counts as a copy. Source:
+//! <https://redis.io/commands/wait>, Redis 7.2.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +21,7 @@ use crate::node::Interrupt;
 /// ```text
 /// WAIT copies milliseconds
 /// ```
-/// A time of 0 is no limit.
+/// A timeout of 0 waits forever.
 fn parse(words: &[Bytes]) -> Result<(usize, Option<Duration>), Error> {
     let number = |at: usize| words.get(at).and_then(|word| parse_integer(word));
     let wanted = number(1).ok_or(Error::NotInteger)?;
@@ -34,7 +34,7 @@ fn integer(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-/// Inside MULTI, WAIT gives the copies that there are, and waits for no more.
+/// WAIT inside MULTI: replies with the current number of copies without waiting for more.
 pub(super) async fn count(connection: &mut Connection, words: &[Bytes]) {
     if let Err(error) = parse(words) {
         return connection.error(&error.to_string());
@@ -47,8 +47,7 @@ pub(super) async fn count(connection: &mut Connection, words: &[Bytes]) {
 }
 
 impl Driver {
-    /// Blocks the client until enough nodes have its writes, its time is up, or another client
-    /// unblocks it.
+    /// Blocks the client until enough nodes have its writes, it times out, or it is unblocked.
     pub(super) async fn await_copies(
         &mut self,
         words: &[Bytes],
@@ -82,7 +81,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Has the Redis behind a bridge answer, if it takes the writes until then.
+    /// Forwards WAIT to the bridged Redis. Returns `None` if Redis is not, or no longer, the
+    /// primary.
     async fn await_replicas(&mut self, words: &[Bytes]) -> Result<Option<BytesMut>, CloseReason> {
         let permit = self.connection.permit().await.filter(RoutePermit::is_redis);
         let Some(command) = permit.as_ref().and_then(|_| self.connection.verbatim(words)) else {

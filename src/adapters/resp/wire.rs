@@ -1,7 +1,6 @@
 //! One connection's socket and read buffer.
 //!
-//! Reads, writes, and detects a client that is too slow. Invariant: it reads only on request, so a
-//! client that does not read its replies is not read from.
+//! Invariant: reads happen only on demand, so a client that ignores its replies gets back pressure.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -15,14 +14,14 @@ use super::output::{Output, free_if_large};
 use super::socket::Socket;
 use crate::resp::{Decoder, Limits, ProtocolError};
 
-/// How many bytes are read at least, if they are there.
+/// Default read size.
 const READ_MIN: usize = 4 * 1024;
-/// How many bytes are read at once when the last read filled its space.
+/// Read size after a read that filled the buffer.
 const READ_MAX: usize = 64 * 1024;
 /// How many bytes are written at once.
 const WRITE_MAX: usize = 64 * 1024;
 
-/// For how long a connection keeps buffers that have grown beyond [`READ_MIN`].
+/// How long to keep buffers that have grown beyond [`READ_MIN`].
 const SHRINK_DELAY: Duration = Duration::from_secs(1);
 
 /// A socket and its read buffer.
@@ -31,9 +30,8 @@ pub(super) struct Wire {
     decoder: Decoder,
     input: BytesMut,
     read_next: usize,
-    /// When something last came.
     pub(super) last_read: Instant,
-    /// Since when the client takes nothing of what waits for it.
+    /// When writes started to block, if they still do.
     pub(super) stalled_since: Option<Instant>,
     /// When the buffers are freed, if they have grown.
     pub(super) shrink_at: Option<Instant>,
@@ -52,22 +50,22 @@ impl Wire {
         }
     }
 
-    /// Says whether the client has authenticated; until then it may send less.
+    /// Unauthenticated clients have lower request limits.
     pub(super) const fn set_authenticated(&mut self, is_authenticated: bool) {
         self.decoder.set_authenticated(is_authenticated);
     }
 
-    /// Takes the next request off what has arrived.
+    /// Decodes the next request from the read buffer.
     pub(super) fn decode(&mut self) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         self.decoder.decode(&mut self.input)
     }
 
-    /// How many bytes have arrived and are no request yet.
+    /// Returns the number of bytes received but not yet decoded.
     pub(super) fn buffered_len(&self) -> usize {
         self.input.len()
     }
 
-    /// Writes what the client takes now of `out`, but no more than a part; gives how many bytes.
+    /// Writes a bounded amount of `out` without blocking. Returns the number of bytes written.
     pub(super) fn write(&mut self, out: &mut Output) -> Result<usize, CloseReason> {
         self.schedule_shrink(out.len());
         let mut written = 0usize;
@@ -100,7 +98,7 @@ impl Wire {
         }
     }
 
-    /// Frees the buffers of both directions, as far as nothing waits in them.
+    /// Frees the read and write buffers unless they are in use.
     pub(super) fn shrink(&mut self, out: &mut Output) {
         self.shrink_at = None;
         if self.input.len() < READ_MIN {
@@ -112,19 +110,19 @@ impl Wire {
         }
     }
 
-    /// Tells whether a reset has come back for what was written: the client has not read all of it.
+    /// Returns `true` if the peer reset the connection, meaning that it left data unread.
     pub(super) fn is_reset(&self) -> bool {
         !matches!(self.stream.take_error(), Ok(None))
     }
 
-    /// When a client that takes nothing is given up.
+    /// Returns when a client that is not reading times out.
     pub(super) fn stall_deadline(&self, timeout: Duration) -> Option<Instant> {
         self.stalled_since.and_then(|since| since.checked_add(timeout))
     }
 
-    /// Waits until there is something to read, if asked to, or until `out` can be written; then reads and writes what goes.
+    /// Waits until the socket is readable (if `reads`) or writable (if `writes`).
     ///
-    /// Cancel safety: safe; bytes are moved only when it returns.
+    /// Cancel safety: safe.
     pub(super) async fn ready(
         &self,
         reads: bool,
@@ -139,7 +137,8 @@ impl Wire {
         self.stream.ready(interest).await.map_err(close_reason)
     }
 
-    /// Makes space for the next read. The buffer of a large argument becomes the stored value, so it grows no further than that.
+    /// Reserves space for the next read. A large argument's buffer becomes the stored value, so it
+    /// must not grow beyond the argument's size.
     fn make_space(&mut self) {
         let buffered = self.input.len();
         match self.decoder.pending_bulk_len().filter(|total| *total > buffered) {
@@ -158,7 +157,7 @@ impl Wire {
         }
     }
 
-    /// Reads once; gives how many bytes came.
+    /// Reads once and returns the number of bytes read.
     pub(super) fn read(&mut self) -> Result<usize, CloseReason> {
         self.make_space();
         // A buffer that has held a large value has more space than may be read at once.

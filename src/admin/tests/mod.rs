@@ -1,6 +1,4 @@
-//! The commands against embedded nodes that have no HTTP port.
-//!
-//! Owns how they find a cluster and choose a node. Invariant: each test has a folder and ports of its own.
+//! Tests of the operator commands against embedded nodes that have no HTTP port.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -184,7 +182,7 @@ fn fleet_is_found_by_its_url_and_backed_up() {
 #[test]
 fn halted_fleet_shows_its_status_and_is_recovered() {
     let secret = Secret::generate([7; 32]);
-    // Each has a lock folder of its own, so nothing proves a death.
+    // Separate lock folders, so that no node can prove another's death by its lock.
     let start = |machine: &Machine, name: &str, seed: Option<&Node>| {
         let mut config = Config::default();
         config.cluster.secret = Some(secret.clone());
@@ -205,7 +203,7 @@ fn halted_fleet_shows_its_status_and_is_recovered() {
         recover::execute(&here.connect(&flags, NodePreference::Newest).unwrap()).unwrap_err();
     assert!(refused.text().contains("nothing is to be recovered"), "{refused:?}");
 
-    // This ends their runtimes.
+    // Drops the runtimes of the lost machines, which kills their nodes.
     let folders = lost.map(|machine| machine.folder);
     here.wait_until(|| survivor.status().node.state == State::Halted);
     assert_eq!(here.status(&flags)["node"]["state"], "halted");

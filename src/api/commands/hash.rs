@@ -1,6 +1,4 @@
-//! Typed calls on hashes.
-//!
-//! Owns their Rust form. Invariant: a missing key is an empty hash.
+//! Typed hash commands. A missing key behaves like an empty hash.
 
 use std::time::Duration;
 
@@ -9,27 +7,27 @@ use crate::api::{Arg, Args, Call, Db, FromValue};
 
 /// # Hashes
 impl Db {
-    /// Gives the value of a field.
+    /// Returns the value of a field.
     pub fn hget<T: FromValue>(&self, key: impl Arg, field: impl Arg) -> Call<Option<T>> {
         self.call(("HGET", key, field))
     }
 
-    /// Gives the values of several fields.
+    /// Returns the values of several fields.
     pub fn hmget<T: FromValue>(&self, key: impl Arg, fields: impl Args) -> Call<Vec<Option<T>>> {
         self.call(("HMGET", key, fields))
     }
 
-    /// Gives all fields and values, as a map or a `Vec` of pairs.
+    /// Returns all fields and values, as a map or a `Vec` of pairs.
     pub fn hgetall<C: FromValue>(&self, key: impl Arg) -> Call<C> {
         self.call(("HGETALL", key))
     }
 
-    /// Gives the names of all fields.
+    /// Returns the names of all fields.
     pub fn hkeys<T: FromValue>(&self, key: impl Arg) -> Call<Vec<T>> {
         self.call(("HKEYS", key))
     }
 
-    /// Gives the values of all fields.
+    /// Returns the values of all fields.
     pub fn hvals<T: FromValue>(&self, key: impl Arg) -> Call<Vec<T>> {
         self.call(("HVALS", key))
     }
@@ -39,22 +37,22 @@ impl Db {
         self.call(("HLEN", key))
     }
 
-    /// Tells whether a field exists.
+    /// Returns `true` if a field exists.
     pub fn hexists(&self, key: impl Arg, field: impl Arg) -> Call<bool> {
         self.call(("HEXISTS", key, field))
     }
 
-    /// Sets a field. Tells whether it is new.
+    /// Sets a field. Returns `true` if it is new.
     pub fn hset(&self, key: impl Arg, field: impl Arg, value: impl Arg) -> Call<bool> {
         self.call(("HSET", key, field, value))
     }
 
-    /// Sets several fields, from pairs of field and value. Gives how many are new.
+    /// Sets several fields from field-value pairs. Returns the number of new fields.
     pub fn hset_all(&self, key: impl Arg, pairs: impl Args) -> Call<u64> {
         self.call(("HSET", key, pairs))
     }
 
-    /// Sets a field if it does not exist. Tells whether it was set.
+    /// Sets a field if it does not exist. Returns `true` if it was set.
     pub fn hset_nx(&self, key: impl Arg, field: impl Arg, value: impl Arg) -> Call<bool> {
         self.call(("HSETNX", key, field, value))
     }
@@ -70,12 +68,12 @@ impl Db {
         self.call(("HSETEX", key, "PX", millis(ttl), "FIELDS", 1, field, value))
     }
 
-    /// Adds to the counter in a field. Gives the new value.
+    /// Adds to the counter in a field. Returns the new value.
     pub fn hincr_by(&self, key: impl Arg, field: impl Arg, amount: i64) -> Call<i64> {
         self.call(("HINCRBY", key, field, amount))
     }
 
-    /// Deletes fields. Gives how many there were.
+    /// Deletes fields. Returns the number of fields deleted.
     pub fn hdel(&self, key: impl Arg, fields: impl Args) -> Call<u64> {
         self.call(("HDEL", key, fields))
     }

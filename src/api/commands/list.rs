@@ -1,6 +1,4 @@
-//! Typed calls on lists.
-//!
-//! Owns their Rust form. Invariant: a timeout of zero does not wait for ever, as it would in Redis.
+//! Typed list commands. Unlike in Redis, a zero timeout does not mean "wait forever".
 
 use std::time::Duration;
 
@@ -9,42 +7,43 @@ use crate::api::{Arg, Args, Call, Db, FromValue};
 
 /// # Lists
 impl Db {
-    /// Adds elements at the head. Gives the new length.
+    /// Adds elements at the head. Returns the new length.
     pub fn lpush(&self, key: impl Arg, elements: impl Args) -> Call<u64> {
         self.call(("LPUSH", key, elements))
     }
 
-    /// Adds elements at the tail. Gives the new length.
+    /// Adds elements at the tail. Returns the new length.
     pub fn rpush(&self, key: impl Arg, elements: impl Args) -> Call<u64> {
         self.call(("RPUSH", key, elements))
     }
 
-    /// Takes the first element.
+    /// Removes and returns the first element.
     pub fn lpop<T: FromValue>(&self, key: impl Arg) -> Call<Option<T>> {
         self.call(("LPOP", key))
     }
 
-    /// Takes the last element.
+    /// Removes and returns the last element.
     pub fn rpop<T: FromValue>(&self, key: impl Arg) -> Call<Option<T>> {
         self.call(("RPOP", key))
     }
 
-    /// Takes the first element, or waits up to `timeout` for one. `Duration::MAX` waits for ever. See also [`Call::with_receipt`].
+    /// Removes and returns the first element, waiting up to `timeout` if the list is empty.
+    /// `Duration::MAX` waits forever. See also [`Call::with_receipt`].
     pub fn blpop<T: FromValue>(&self, key: impl Arg, timeout: Duration) -> Call<Option<T>> {
         self.blocking_pop("BLPOP", key, timeout)
     }
 
-    /// Takes the last element, and waits as [`Db::blpop`] does.
+    /// Removes and returns the last element, waiting like [`Db::blpop`].
     pub fn brpop<T: FromValue>(&self, key: impl Arg, timeout: Duration) -> Call<Option<T>> {
         self.blocking_pop("BRPOP", key, timeout)
     }
 
-    /// Gives the elements from `first` to `last`, both included. -1 is the tail.
+    /// Returns the elements from `first` to `last`, inclusive. Index -1 is the tail.
     pub fn lrange<T: FromValue>(&self, key: impl Arg, first: i64, last: i64) -> Call<Vec<T>> {
         self.call(("LRANGE", key, first, last))
     }
 
-    /// Gives the element at an index. -1 is the tail.
+    /// Returns the element at an index. -1 is the tail.
     pub fn lindex<T: FromValue>(&self, key: impl Arg, index: i64) -> Call<Option<T>> {
         self.call(("LINDEX", key, index))
     }
@@ -54,7 +53,8 @@ impl Db {
         self.call(("LLEN", key))
     }
 
-    /// Removes up to `count` equal elements: from the tail if it is negative, and all if it is 0. Gives how many it removed.
+    /// Removes up to `count` occurrences of `element` and returns the number removed. A negative
+    /// `count` searches from the tail, and 0 removes all occurrences.
     pub fn lrem(&self, key: impl Arg, count: i64, element: impl Arg) -> Call<u64> {
         self.call(("LREM", key, count, element))
     }

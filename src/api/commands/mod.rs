@@ -1,7 +1,6 @@
-//! One method of [`Db`](super::Db) for each common command; one file for each type of value.
+//! Typed [`Db`](super::Db) methods for the common commands, built on [`Db::call`](super::Db::call).
 //!
-//! Owns their names, arguments and result types. The words go through [`Db::call`](super::Db::call). Invariant: a method has the name and
-//! the meaning of its Redis command, and takes times as a `Duration`.
+//! Each method has the name and semantics of its Redis command, but takes times as a `Duration`.
 
 mod hash;
 mod key;
@@ -15,15 +14,15 @@ use std::time::Duration;
 
 pub use self::key::Ttl;
 
-/// A wait that is longer than this has no end.
+/// Longer timeouts are treated as infinite.
 const WAIT_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 
-/// Rounds up, so that a short time does not become zero.
+/// Converts to milliseconds, rounding up so that a short duration does not become zero.
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
-/// The timeout of a blocking command, for which Redis reads 0 as "for ever".
+/// Converts the timeout of a blocking command. Redis treats 0 as "wait forever".
 fn wait_millis(time: Duration) -> u64 {
     if time > WAIT_MAX { 0 } else { millis(time).max(1) }
 }

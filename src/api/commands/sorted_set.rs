@@ -1,37 +1,35 @@
-//! Typed calls on sorted sets.
-//!
-//! Owns their Rust form. Invariant: a member stands before its score, in arguments and in results.
+//! Typed sorted set commands. A member precedes its score in both arguments and results.
 
 use crate::api::{Arg, Args, Call, Db, FromValue};
 
 /// # Sorted sets
 impl Db {
-    /// Sets the score of a member. Tells whether the member is new.
+    /// Sets the score of a member. Returns `true` if the member is new.
     pub fn zadd(&self, key: impl Arg, member: impl Arg, score: f64) -> Call<bool> {
         self.call(("ZADD", key, score, member))
     }
 
-    /// Adds to the score of a member. Gives the new score.
+    /// Adds to the score of a member. Returns the new score.
     pub fn zincr_by(&self, key: impl Arg, member: impl Arg, amount: f64) -> Call<f64> {
         self.call(("ZINCRBY", key, amount, member))
     }
 
-    /// Removes members. Gives how many there were.
+    /// Removes members. Returns the number of members removed.
     pub fn zrem(&self, key: impl Arg, members: impl Args) -> Call<u64> {
         self.call(("ZREM", key, members))
     }
 
-    /// Gives the score of a member.
+    /// Returns the score of a member.
     pub fn zscore(&self, key: impl Arg, member: impl Arg) -> Call<Option<f64>> {
         self.call(("ZSCORE", key, member))
     }
 
-    /// Gives the rank of a member. The lowest score has rank 0.
+    /// Returns the rank of a member. The lowest score has rank 0.
     pub fn zrank(&self, key: impl Arg, member: impl Arg) -> Call<Option<u64>> {
         self.call(("ZRANK", key, member))
     }
 
-    /// Gives the rank of a member. The highest score has rank 0.
+    /// Returns the rank of a member. The highest score has rank 0.
     pub fn zrevrank(&self, key: impl Arg, member: impl Arg) -> Call<Option<u64>> {
         self.call(("ZREVRANK", key, member))
     }
@@ -41,17 +39,17 @@ impl Db {
         self.call(("ZCARD", key))
     }
 
-    /// Gives the members of the ranks `first` to `last`, lowest score first. -1 is the last rank.
+    /// Returns the members ranked `first` to `last`, lowest score first. -1 is the last rank.
     pub fn zrange<T: FromValue>(&self, key: impl Arg, first: i64, last: i64) -> Call<Vec<T>> {
         self.call(("ZRANGE", key, first, last))
     }
 
-    /// As [`Db::zrange`], highest score first.
+    /// Like [`Db::zrange`], but highest score first.
     pub fn zrevrange<T: FromValue>(&self, key: impl Arg, first: i64, last: i64) -> Call<Vec<T>> {
         self.call(("ZRANGE", key, first, last, "REV"))
     }
 
-    /// As [`Db::zrange`], with the scores. Whole scores can be read as integers.
+    /// Like [`Db::zrange`], but includes the scores. Whole scores can be read as integers.
     pub fn zrange_with_scores<T: FromValue, S: FromValue>(
         &self,
         key: impl Arg,
@@ -61,7 +59,7 @@ impl Db {
         self.call(("ZRANGE", key, first, last, "WITHSCORES"))
     }
 
-    /// As [`Db::zrange_with_scores`], highest score first.
+    /// Like [`Db::zrange_with_scores`], but highest score first.
     pub fn zrevrange_with_scores<T: FromValue, S: FromValue>(
         &self,
         key: impl Arg,
@@ -71,12 +69,12 @@ impl Db {
         self.call(("ZRANGE", key, first, last, "REV", "WITHSCORES"))
     }
 
-    /// Gives the members with a score from `min` to `max`, both included.
+    /// Returns the members with a score from `min` to `max`, inclusive.
     pub fn zrange_by_score<T: FromValue>(&self, key: impl Arg, min: f64, max: f64) -> Call<Vec<T>> {
         self.call(("ZRANGE", key, min, max, "BYSCORE"))
     }
 
-    /// Takes up to `count` members with the lowest scores.
+    /// Removes and returns up to `count` members with the lowest scores.
     pub fn zpopmin<T: FromValue, S: FromValue>(
         &self,
         key: impl Arg,
@@ -85,7 +83,7 @@ impl Db {
         self.call(("ZPOPMIN", key, count))
     }
 
-    /// Takes up to `count` members with the highest scores.
+    /// Removes and returns up to `count` members with the highest scores.
     pub fn zpopmax<T: FromValue, S: FromValue>(
         &self,
         key: impl Arg,

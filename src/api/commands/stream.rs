@@ -1,6 +1,4 @@
-//! Typed calls on streams.
-//!
-//! Owns their Rust form. Invariant: a read that finds nothing gives no entries, also after a wait.
+//! Typed stream commands. A read that finds nothing or times out returns an empty list.
 
 use std::time::Duration;
 
@@ -10,9 +8,9 @@ use crate::command::StreamId;
 
 /// # Streams
 ///
-/// An entry is its id with its fields. The fields are read as a map or a `Vec` of pairs.
+/// An entry consists of an id and fields. The fields are read as a map or a `Vec` of pairs.
 impl Db {
-    /// Appends an entry, from pairs of field and value. Gives its id.
+    /// Appends an entry made of field-value pairs and returns its id.
     pub fn xadd(&self, key: impl Arg, pairs: impl Args) -> Call<StreamId> {
         self.call(("XADD", key, "*", pairs))
     }
@@ -22,7 +20,7 @@ impl Db {
         self.call(("XLEN", key))
     }
 
-    /// Gives up to `count` entries from `first` to `last`, both included.
+    /// Returns up to `count` entries from `first` to `last`, inclusive.
     pub fn xrange<C: FromValue>(
         &self,
         key: impl Arg,
@@ -33,7 +31,7 @@ impl Db {
         self.call(("XRANGE", key, first, last, "COUNT", count))
     }
 
-    /// Gives up to `count` entries behind `after`. If there are none, it waits as [`Db::blpop`] does.
+    /// Returns up to `count` entries newer than `after`, waiting like [`Db::blpop`] if none exist.
     pub fn xread<C: FromValue>(
         &self,
         key: impl Arg,
@@ -53,22 +51,24 @@ impl Db {
         ))
     }
 
-    /// Keeps only the newest `length` entries. Gives how many it removed.
+    /// Trims the stream to its newest `length` entries. Returns the number of entries removed.
     pub fn xtrim(&self, key: impl Arg, length: u64) -> Call<u64> {
         self.call(("XTRIM", key, "MAXLEN", length))
     }
 
-    /// Deletes entries by their ids. Gives how many there were.
+    /// Deletes entries by id. Returns the number of entries deleted.
     pub fn xdel(&self, key: impl Arg, ids: impl Args) -> Call<u64> {
         self.call(("XDEL", key, ids))
     }
 
-    /// Creates a consumer group that reads the entries behind `after`, and the stream if it is missing. An existing group is the error `BUSYGROUP`.
+    /// Creates a consumer group that reads entries newer than `after`, creating the stream if
+    /// needed. Fails with `BUSYGROUP` if the group exists.
     pub fn xgroup_create(&self, key: impl Arg, group: impl Arg, after: StreamId) -> Call<()> {
         self.call(("XGROUP", "CREATE", key, group, after, "MKSTREAM"))
     }
 
-    /// Gives a consumer up to `count` entries that its group has not read. If there are none, it waits as [`Db::blpop`] does.
+    /// Delivers to `consumer` up to `count` entries that its group has not read yet, waiting like
+    /// [`Db::blpop`] if there are none.
     pub fn xreadgroup<C: FromValue>(
         &self,
         key: impl Arg,
@@ -81,7 +81,7 @@ impl Db {
         self.read_entries(("XREADGROUP", "GROUP", group, consumer, options, "STREAMS", key, ">"))
     }
 
-    /// Marks entries as done for a group. Gives how many were pending.
+    /// Acknowledges entries for a group. Returns how many of them were pending.
     pub fn xack(&self, key: impl Arg, group: impl Arg, ids: impl Args) -> Call<u64> {
         self.call(("XACK", key, group, ids))
     }

@@ -1,6 +1,4 @@
-//! Typed calls on strings and counters.
-//!
-//! Owns their Rust form. Invariant: a missing key is `None`.
+//! Typed string and counter commands. A missing key reads as `None`.
 
 use std::time::Duration;
 
@@ -9,12 +7,12 @@ use crate::api::{Arg, Args, Call, Db, FromValue};
 
 /// # Strings and counters
 impl Db {
-    /// Gives the value of a key.
+    /// Returns the value of a key.
     pub fn get<T: FromValue>(&self, key: impl Arg) -> Call<Option<T>> {
         self.call(("GET", key))
     }
 
-    /// Gives the values of several keys.
+    /// Returns the values of several keys.
     pub fn mget<T: FromValue>(&self, keys: impl Args) -> Call<Vec<Option<T>>> {
         self.call(("MGET", keys))
     }
@@ -29,57 +27,57 @@ impl Db {
         self.call(("SET", key, value, "PX", millis(ttl)))
     }
 
-    /// Sets a key if it does not exist. Tells whether it was set.
+    /// Sets a key if it does not exist. Returns `true` if it was set.
     pub fn set_nx(&self, key: impl Arg, value: impl Arg) -> Call<bool> {
         self.call(("SET", key, value, "NX"))
     }
 
-    /// Sets a key that expires, if it does not exist. Tells whether it was set.
+    /// Sets a key with an expiry unless the key exists. Returns `true` if it was set.
     pub fn set_nx_ex(&self, key: impl Arg, value: impl Arg, ttl: Duration) -> Call<bool> {
         self.call(("SET", key, value, "NX", "PX", millis(ttl)))
     }
 
-    /// Sets several keys in one step, from pairs of key and value.
+    /// Atomically sets several keys from key-value pairs.
     pub fn mset(&self, pairs: impl Args) -> Call<()> {
         self.call(("MSET", pairs))
     }
 
-    /// Deletes a key, and gives its value.
+    /// Deletes a key and returns its value.
     pub fn getdel<T: FromValue>(&self, key: impl Arg) -> Call<Option<T>> {
         self.call(("GETDEL", key))
     }
 
-    /// Appends to a string. Gives its new length.
+    /// Appends to a string. Returns its new length.
     pub fn append(&self, key: impl Arg, value: impl Arg) -> Call<u64> {
         self.call(("APPEND", key, value))
     }
 
-    /// Adds 1 to a counter. Gives the new value.
+    /// Adds 1 to a counter. Returns the new value.
     pub fn incr(&self, key: impl Arg) -> Call<i64> {
         self.call(("INCR", key))
     }
 
-    /// Subtracts 1 from a counter. Gives the new value.
+    /// Subtracts 1 from a counter. Returns the new value.
     pub fn decr(&self, key: impl Arg) -> Call<i64> {
         self.call(("DECR", key))
     }
 
-    /// Adds to a counter. Gives the new value.
+    /// Adds to a counter. Returns the new value.
     pub fn incr_by(&self, key: impl Arg, amount: i64) -> Call<i64> {
         self.call(("INCRBY", key, amount))
     }
 
-    /// Adds to a decimal number. Gives the new value.
+    /// Adds to a decimal number. Returns the new value.
     pub fn incr_by_float(&self, key: impl Arg, amount: f64) -> Call<f64> {
         self.call(("INCRBYFLOAT", key, amount))
     }
 
-    /// Gives one bit of a string.
+    /// Returns one bit of a string.
     pub fn getbit(&self, key: impl Arg, offset: u64) -> Call<bool> {
         self.call(("GETBIT", key, offset))
     }
 
-    /// Sets one bit of a string. Gives the bit that was there.
+    /// Sets one bit of a string. Returns the bit's previous value.
     pub fn setbit(&self, key: impl Arg, offset: u64, bit: bool) -> Call<bool> {
         self.call(("SETBIT", key, offset, bit))
     }

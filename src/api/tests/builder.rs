@@ -1,6 +1,4 @@
-//! Nodes that the builder starts, on real sockets.
-//!
-//! Owns the ways to find a cluster, the ports, and the mistakes. Invariant: each test has its own folder, and binds port 0.
+//! Tests of the builder on real sockets: cluster discovery, ports and configuration errors.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,7 +11,7 @@ use super::TIMEOUT;
 use crate::api::{ErrorKind, Result};
 use crate::node::{Config, Node};
 
-/// Gives the first bytes of the answer.
+/// Sends `request` and returns the first bytes of the response.
 async fn send_request(address: Option<SocketAddr>, request: &str) -> String {
     let mut stream = TcpStream::connect(address.unwrap()).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();

@@ -1,6 +1,4 @@
-//! Values, errors and their effects, transactions and scripts.
-//!
-//! Owns the cases in which a call fails. Invariant: each effect that an error claims is compared with the state.
+//! Tests of value conversion, errors and their effects, transactions and scripts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,5 @@
-//! Each typed command once, on a node.
-//!
-//! Owns the check of words and result types. What the commands do is tested in `keyspace`. Invariant: no method is left out.
+//! Calls every typed command once to check its arguments and result type. Command semantics are
+//! tested in `keyspace`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;

@@ -1,6 +1,4 @@
-//! Subscriptions as streams, and messages in transactions.
-//!
-//! Owns the cases of lost and unreadable messages. Invariant: every wait has a deadline.
+//! Tests of subscriptions, lost or unreadable messages, and publishing in transactions.
 
 use futures_util::StreamExt;
 use tokio::time::timeout;

@@ -1,6 +1,4 @@
-//! Tests of the typed API, through its public items alone.
-//!
-//! Owns the nodes that they run on. Invariant: every wait has a deadline, or runs under a paused clock.
+//! Tests of the typed API through its public items.
 
 mod builder;
 mod calls;

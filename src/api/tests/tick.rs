@@ -1,6 +1,4 @@
-//! The handle for a loop that is not async.
-//!
-//! Owns its order, its limit and its end. Invariant: the tests with a real node use no runtime of their own.
+//! Tests of `TickHandle`: call order, queue limit and shutdown.
 
 use std::time::Duration;
 

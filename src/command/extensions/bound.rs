@@ -6,42 +6,42 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A field that is to be written or removed, if it still holds what it held.
+/// A compare-and-swap on one hash field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exchange {
     /// The field.
     pub field: Bytes,
-    /// What it must hold.
+    /// The expected value.
     pub held: Bytes,
-    /// What it is to hold; none to remove it.
+    /// The new value, or `None` to remove the field.
     pub value: Option<Bytes>,
 }
 
 /// A command on bound state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum BoundCommand {
-    /// Removes all that is bound to one client of the session that submits it: its connection has ended.
+    /// Removes all state bound to a disconnected client of the submitting session.
     ///
-    /// Reply: how much was bound. Cost: O(B log N) with B bound of N.
+    /// Reply: the number of items released. Cost: O(B log N) to release B of N bound items.
     Release {
-        /// The client, as in [`Binding::Client`](crate::command::entry::Binding::Client); 0 for what is bound to the node itself.
+        /// The client, as in [`Binding::Client`](crate::command::entry::Binding::Client); 0 for the
+        /// node itself.
         client: u64,
     },
-    /// Sets a field of a hash, unless it is bound to the session of another node, which lives.
+    /// Sets a hash field, unless it is bound to the live session of another node.
     ///
-    /// Reply: 1 if the field is new, 0 if it was there, nil if it is another's. Cost: O(log N) with N bound.
+    /// Reply: 1 if new, 0 if updated, nil if another node owns it. Cost: O(log bound items).
     SetField {
         /// The key.
         key: Bytes,
         /// The field.
         field: Bytes,
-        /// Its value.
+        /// The value.
         value: Bytes,
     },
-    /// Writes or removes fields of a hash that hold what is expected; others stay. A field that is written stays bound to
-    /// whom it was bound.
+    /// Writes or removes each hash field that has its expected value. Bindings are preserved.
     ///
-    /// Reply: how many were written or removed. Cost: O(1) a field.
+    /// Reply: the number of fields written or removed. Cost: O(1) per field.
     Exchange {
         /// The key.
         key: Bytes,
@@ -51,7 +51,7 @@ pub enum BoundCommand {
 }
 
 impl BoundCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {

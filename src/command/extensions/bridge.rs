@@ -8,39 +8,40 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::NodeId;
 
-/// Who takes writes.
+/// The side of the bridge that accepts writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Primary {
     /// The cluster.
     Cluster,
-    /// A Redis. The cluster is its replica: it refuses writes, and its keys expire only when Redis says so.
+    /// A Redis. The cluster is its replica: it refuses writes, and its keys expire only when Redis
+    /// says so.
     Redis,
     /// Neither, while the cluster's last changes are on their way to Redis.
     Neither,
 }
 
-/// A place in the replication stream of a Redis.
+/// A position in a Redis replication stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamPlace {
     /// The replication ID.
     pub history: String,
-    /// How many bytes came before.
+    /// The replication offset, in bytes.
     pub offset: u64,
     /// The database of the next command.
     pub database: u8,
 }
 
-/// What the cluster remembers of its bridge.
+/// The replicated state of the bridge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BridgeMark {
     /// The node that runs the bridge.
     pub node: NodeId,
-    /// How many steps came before this one.
+    /// The number of preceding steps.
     pub step: u64,
-    /// Who takes writes.
+    /// The side of the bridge that accepts writes.
     pub primary: Primary,
-    /// How far the cluster has Redis' stream. None until it has a whole snapshot.
+    /// The position applied so far, or `None` until a full snapshot has been loaded.
     pub place: Option<StreamPlace>,
-    /// How many keys and commands of Redis the cluster has refused since that snapshot began.
+    /// The number of Redis keys and commands rejected since that snapshot began.
     pub refused: u64,
 }

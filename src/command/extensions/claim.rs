@@ -12,13 +12,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ClaimCommand {
-    /// Takes a name that has no owner.
+    /// Acquires a name that has no owner.
     ///
-    /// Reply: nil if it has one. Else the epoch, the saved state or nil, 1 if a state was given up, and the last owner's node or nil.
+    /// Reply: nil if the name is owned. Otherwise the epoch, the saved state or nil, 1 if a saved
+    /// state was discarded, and the last owner's node or nil.
     Take {
         /// The name.
         name: Bytes,
-        /// How long the saved state stays once the name has no owner.
+        /// The retention time of the saved state while the name has no owner.
         keep: Duration,
     },
     /// Replaces the saved state.
@@ -32,13 +33,13 @@ pub enum ClaimCommand {
         /// The new state.
         state: Bytes,
     },
-    /// Frees the name, and saves in the same step if a state is given.
+    /// Releases the name, atomically saving `state` if given.
     ///
     /// Reply: as for `Save`.
     Release {
         /// The name.
         name: Bytes,
-        /// The epoch of the claim. None stands for whichever the session has.
+        /// The epoch of the claim; `None` matches any epoch that the session holds.
         epoch: Option<u64>,
         /// The new state.
         state: Option<Bytes>,
@@ -52,11 +53,11 @@ pub enum ClaimCommand {
         /// The epoch of the claim.
         epoch: u64,
     },
-    /// Makes all later epochs higher than one that was given in a state that this log does not continue.
+    /// Raises future epochs above an epoch issued by a state that this log does not continue.
     ///
     /// Reply: OK.
     RaiseEpochs {
-        /// That epoch.
+        /// The epoch to exceed.
         above: u64,
     },
 }

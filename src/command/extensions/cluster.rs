@@ -1,4 +1,5 @@
-//! Commands and entries that change the cluster itself: its shared settings, users and feature level.
+//! Commands and entries that change the cluster itself: its shared settings, users and feature
+//! level.
 //!
 //! Their effect is in `keyspace/cluster.rs`. Invariant: none of them is logged below
 //! [`Level::V0_3`], except the agreement that raises the level.
@@ -18,15 +19,15 @@ use crate::command::{Command, Error, Level};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ClusterCommand {
-    /// Changes shared settings on all nodes: all of them, or none.
+    /// Atomically changes shared settings on all nodes.
     ///
     /// ```text
     /// QUORATE.SET name value [name value ...]
     /// ```
     ///
-    /// Reply: `OK`. Cost: one log entry. New heartbeat or election times also move the lead to another voter.
+    /// Reply: `OK`. Cost: one log entry. New heartbeat or election times also transfer leadership.
     Set(Vec<(Setting, u64)>),
-    /// Needs a level and does nothing else. So the cluster rises to that level now, or the error says why it cannot.
+    /// A no-op that requires a level: the cluster upgrades now, or the error says why it cannot.
     ///
     /// ```text
     /// QUORATE.UPGRADE
@@ -34,7 +35,7 @@ pub enum ClusterCommand {
     ///
     /// Reply: the feature level.
     Upgrade(Level),
-    /// Sets the bits of the flags of keyspace notifications on all nodes, for the entries behind this one.
+    /// Sets the keyspace notification flags on all nodes, from the next entry on.
     ///
     /// ```text
     /// CONFIG SET notify-keyspace-events letters
@@ -44,19 +45,19 @@ pub enum ClusterCommand {
     Notify(u16),
     /// Changes the users of the Redis port.
     Users(Box<UsersChange>),
-    /// Lets the next requests of its batch take effect only if their user has not changed. Only a node makes it.
+    /// Lets the next `count` requests of the batch apply only if their user is unchanged. Internal.
     Guard {
-        /// For whom the node has checked them.
+        /// The user for whom the node authorized the requests.
         caller: Caller,
-        /// How many they are.
+        /// The number of guarded requests.
         count: u64,
     },
-    /// Tells all nodes which keys were read at one of them, for the LRU and LFU policies. Only a node makes it.
+    /// Reports the keys read on one node to all nodes, for LRU and LFU eviction. Internal.
     Used(Vec<UsedKey>),
 }
 
 impl ClusterCommand {
-    /// The feature level that it needs.
+    /// Returns the feature level that the command requires.
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
@@ -70,28 +71,28 @@ impl ClusterCommand {
     }
 }
 
-/// What the leader has found all members to agree on.
+/// The feature level, settings and capacity common to all members, as determined by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Agreement {
     /// The feature level from this entry on.
     pub(crate) level: Level,
     /// The last configuration that all members had.
     pub(crate) configured: Settings,
-    /// What the smallest member can take.
+    /// The minimum capacity over all members.
     pub(crate) capacity: Capacity,
 }
 
-/// What a node can take, by settings of its own.
+/// The size limits of one node, derived from its local settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Capacity {
     /// The largest value that its frames carry, in bytes.
     pub(crate) value_max: u64,
-    /// The largest state that its memory holds, in bytes; `u64::MAX` if its system does not tell.
+    /// The largest state that fits in its memory, in bytes; `u64::MAX` if unknown.
     pub(crate) state_max: u64,
 }
 
 impl Capacity {
-    /// What both nodes can take.
+    /// Returns the lower of each limit.
     pub(crate) fn intersect(self, other: Self) -> Self {
         Self {
             value_max: self.value_max.min(other.value_max),
@@ -130,7 +131,7 @@ fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     Ok(Command::Cluster(ClusterCommand::Set(changes)))
 }
 
-/// Refuses times with which a cluster might not get the leader or the sessions to take them back.
+/// Rejects timeouts that could leave the cluster without the leader or sessions to undo the change.
 fn check_range(setting: Setting, value: u64) -> Result<u64, Mistake> {
     let time = Duration::from_nanos(value);
     let allowed = if setting == Setting::ElectionTimeoutMax && time > Duration::from_secs(60) {

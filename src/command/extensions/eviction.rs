@@ -8,7 +8,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Which keys are removed when the state is at its limit.
+/// The policy for evicting keys when the state is at its limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -21,13 +21,13 @@ pub enum EvictionPolicy {
     AllkeysLru,
     /// The least frequently used keys.
     AllkeysLfu,
-    /// Any keys.
+    /// Random keys.
     AllkeysRandom,
     /// The least recently used keys that have a deadline.
     VolatileLru,
     /// The least frequently used keys that have a deadline.
     VolatileLfu,
-    /// Any keys that have a deadline.
+    /// Random keys that have a deadline.
     VolatileRandom,
     /// The keys with the earliest deadlines.
     VolatileTtl,
@@ -45,7 +45,7 @@ const NAMES: [(EvictionPolicy, &str); 8] = [
     (EvictionPolicy::VolatileTtl, "volatile-ttl"),
 ];
 
-/// By what a policy chooses.
+/// The property by which a policy picks its victims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Criterion {
     Recency,
@@ -58,17 +58,17 @@ impl EvictionPolicy {
     /// All names, in the order of Redis' error.
     pub(crate) const ALLOWED: &str = "one of the following: volatile-lru, volatile-lfu, volatile-random, volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction";
 
-    /// Finds a policy by its name, in any case.
+    /// Finds a policy by name, ignoring case.
     pub(crate) fn find(name: &str) -> Option<Self> {
         NAMES.iter().find(|(_, known)| known.eq_ignore_ascii_case(name)).map(|(policy, _)| *policy)
     }
 
-    /// The policy that the value of the shared setting stands for.
+    /// Decodes the numeric value of the shared setting.
     pub(crate) fn from_number(number: u64) -> Option<Self> {
         NAMES.get(usize::try_from(number).ok()?).map(|(policy, _)| *policy)
     }
 
-    /// None if it evicts nothing.
+    /// Returns `None` for `noeviction`.
     pub(crate) const fn criterion(self) -> Option<Criterion> {
         match self {
             Self::NoEviction => None,
@@ -79,7 +79,7 @@ impl EvictionPolicy {
         }
     }
 
-    /// Tells whether it evicts only keys that have a deadline.
+    /// Returns `true` if the policy evicts only keys that have a deadline.
     pub(crate) const fn is_volatile(self) -> bool {
         matches!(
             self,
@@ -99,7 +99,7 @@ impl fmt::Display for EvictionPolicy {
 pub struct Victim {
     pub(crate) database: u8,
     pub(crate) key: Bytes,
-    /// The revision of the key at the choice. A key that has changed since then stays.
+    /// The key's revision when it was chosen. A key modified since then is not evicted.
     pub(crate) revision: u64,
 }
 
@@ -108,7 +108,7 @@ pub struct Victim {
 pub struct UsedKey {
     pub(crate) database: u8,
     pub(crate) key: Bytes,
-    /// Its logarithmic counter at that node.
+    /// The key's logarithmic LFU counter on that node.
     pub(crate) frequency: u8,
 }
 

@@ -17,29 +17,29 @@ use crate::time::duration_text;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Setting {
-    /// How many nodes vote.
+    /// The target number of voters.
     VotersTarget,
-    /// How long a voter may be silent until another node votes in its place.
+    /// The time after which an unresponsive voter is replaced.
     VoterReplaceAfter,
-    /// How often the leader shows that it lives.
+    /// The interval between the leader's heartbeats.
     HeartbeatInterval,
-    /// The shortest silence after which a voter stands for election.
+    /// The lower bound of the election timeout.
     ElectionTimeoutMin,
-    /// The longest such silence.
+    /// The upper bound of the election timeout.
     ElectionTimeoutMax,
-    /// How long a process may be silent until its session ends.
+    /// The time after which the session of an unresponsive process ends.
     SessionTimeout,
-    /// The longest key.
+    /// The maximum key size.
     KeyMax,
-    /// The largest value.
+    /// The maximum value size.
     ValueMax,
-    /// The largest size of the state; 0 for what the smallest member can hold.
+    /// The maximum state size; 0 uses the capacity of the smallest member.
     StateMax,
-    /// Which keys are evicted at that size.
+    /// The eviction policy at the maximum state size.
     EvictionPolicy,
 }
 
-/// What the number of a setting counts.
+/// The unit of a setting's value.
 #[derive(Clone, Copy)]
 enum Unit {
     Count,
@@ -80,34 +80,34 @@ const TABLE: [(Setting, &str, Unit, u64); 10] = [
 ];
 
 impl Setting {
-    /// All settings.
+    /// Returns all settings.
     pub fn all() -> impl Iterator<Item = Self> {
         TABLE.iter().map(|(setting, ..)| *setting)
     }
 
-    /// Its key in a configuration, such as `cluster.value_max`.
+    /// Returns the configuration key, such as `cluster.value_max`.
     #[must_use]
     pub const fn key(self) -> &'static str {
         TABLE[self as usize].1
     }
 
-    /// Its key without the table, such as `value_max`.
+    /// Returns the key without its table, such as `value_max`.
     #[must_use]
     pub fn name(self) -> &'static str {
         self.key().trim_start_matches("cluster.")
     }
 
-    /// Finds a setting by its key or its name, in any case.
+    /// Finds a setting by key or name, ignoring case.
     #[must_use]
     pub fn find(name: &str) -> Option<Self> {
         Self::all()
             .find(|it| [it.key(), it.name()].iter().any(|known| known.eq_ignore_ascii_case(name)))
     }
 
-    /// Reads a value as it stands in a configuration.
+    /// Parses a value in configuration syntax.
     ///
     /// # Errors
-    /// When the text is no value of this setting's unit.
+    /// Fails if `text` is not valid for this setting's unit.
     pub fn parse(self, text: &str) -> Result<u64, Mistake> {
         let (value, allowed) = match TABLE[self as usize].2 {
             Unit::Count => (text.parse().ok(), "a number"),
@@ -125,7 +125,7 @@ impl Setting {
         })
     }
 
-    /// Writes a value as text.
+    /// Formats a value as text.
     #[must_use]
     pub fn show(self, value: u64) -> String {
         match TABLE[self as usize].2 {
@@ -142,7 +142,7 @@ impl Setting {
     }
 }
 
-/// A duration as the value of a setting.
+/// Converts a duration to a setting value, saturating on overflow.
 pub(crate) fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -158,7 +158,7 @@ impl Default for Settings {
     }
 }
 
-/// Passes over settings of later releases. A setting that is missing has its default.
+/// Ignores settings of later releases, and uses the default for missing ones.
 impl From<BTreeMap<u8, u64>> for Settings {
     fn from(values: BTreeMap<u8, u64>) -> Self {
         Self(TABLE.map(|(it, .., default)| values.get(&(it as u8)).copied().unwrap_or(default)))
@@ -167,44 +167,45 @@ impl From<BTreeMap<u8, u64>> for Settings {
 
 impl From<Settings> for BTreeMap<u8, u64> {
     fn from(settings: Settings) -> Self {
-        // The policy is left out while it has its default, so that a cluster without eviction stores nothing for it.
+        // The policy is left out while it has its default, so that a cluster without eviction
+        // stores nothing for it.
         (0..).zip(settings.0).filter(|it| *it != (Setting::EvictionPolicy as u8, 0)).collect()
     }
 }
 
 impl Settings {
-    /// The value of a setting.
+    /// Returns the value of a setting.
     #[must_use]
     pub const fn get(&self, setting: Setting) -> u64 {
         self.0[setting as usize]
     }
 
-    /// The value of a setting that is a duration.
+    /// Returns the value of a setting that is a duration.
     #[must_use]
     pub const fn duration(&self, setting: Setting) -> Duration {
         Duration::from_nanos(self.get(setting))
     }
 
-    /// The value of a setting that is a count or a size.
+    /// Returns the value of a setting that is a count or a size.
     #[must_use]
     pub fn count(&self, setting: Setting) -> usize {
         usize::try_from(self.get(setting)).unwrap_or(usize::MAX)
     }
 
-    /// The value of a setting as text.
+    /// Returns the value of a setting as text.
     #[must_use]
     pub fn show(&self, setting: Setting) -> String {
         setting.show(self.get(setting))
     }
 
-    /// The same settings with some other values. They are not checked.
+    /// Returns the settings with `changes` applied, without validating them.
     #[must_use]
     pub fn with(mut self, changes: impl IntoIterator<Item = (Setting, u64)>) -> Self {
         changes.into_iter().for_each(|(setting, value)| self.0[setting as usize] = value);
         self
     }
 
-    /// The settings whose value differs in `other`.
+    /// Returns the settings whose value differs in `other`.
     pub fn differences(self, other: Self) -> impl Iterator<Item = Setting> {
         Setting::all().filter(move |setting| self.get(*setting) != other.get(*setting))
     }
@@ -212,7 +213,7 @@ impl Settings {
     /// Checks each value, and the relations between them.
     ///
     /// # Errors
-    /// The first rule that is broken.
+    /// Returns the first violated rule.
     pub fn check(&self) -> Result<(), Mistake> {
         use Setting::{
             ElectionTimeoutMax as Longest, ElectionTimeoutMin as Shortest,
@@ -247,7 +248,7 @@ impl Settings {
     }
 }
 
-/// Why shared settings cannot be used. Give up: choose other values.
+/// An invalid shared setting. Do not retry: choose other values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Mistake {
@@ -256,23 +257,23 @@ pub enum Mistake {
     Range {
         /// The key.
         key: &'static str,
-        /// Its value.
+        /// The rejected value.
         found: String,
-        /// What it may be.
+        /// A description of the allowed values.
         allowed: &'static str,
     },
-    /// Two values that do not fit each other.
+    /// Two values that conflict.
     #[error("{key} of {found} must be {rule} {other} of {other_found}")]
     Relation {
         /// The key that is too large or too small.
         key: &'static str,
-        /// Its value.
+        /// The rejected value.
         found: String,
-        /// How they must relate.
+        /// The required relation, such as "at most".
         rule: &'static str,
         /// The key that it is compared with.
         other: &'static str,
-        /// Its value.
+        /// The value of `other`.
         other_found: String,
     },
 }

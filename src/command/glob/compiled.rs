@@ -10,31 +10,29 @@ use super::{Element, STARS_MAX, class, next_element};
 
 /// Any byte.
 const ANY: u32 = 256;
-/// From here on: a class, by its place in the list of classes.
+/// Element codes from this value on are indexes into `Compiled::classes`.
 const CLASS_BASE: u32 = 257;
-/// How many places of the text one block of the search holds, and how many bytes of the pattern are held against a block
-/// before the bytes of the text are sorted anew.
+/// Start positions per search block, and pattern elements compared per rebuild of the byte index.
 const BLOCK: usize = 16 * 1024;
 const WORD_BITS: usize = 64;
-/// How many bytes are compared one by one in search of a piece before it is searched for by places.
+/// Number of naive comparisons after which the search switches to the bit-parallel algorithm.
 const STEPS_MAX: usize = 64 * 1024;
 
-/// A pattern taken apart at its stars.
+/// A pattern split at its stars.
 #[derive(Debug)]
 pub(super) struct Compiled {
-    /// What stands before, between and behind the stars: bytes, [`ANY`] and classes.
+    /// The segments around the stars, made of bytes, [`ANY`] and classes.
     pub(super) pieces: Vec<Vec<u32>>,
     classes: Vec<Class>,
-    /// How many bytes a text has at least.
+    /// Minimum length of a matching text.
     min_len: usize,
-    /// Whether it matches nothing.
     never_matches: bool,
 }
 
-/// The ranges of the bytes in a class, by their ranks.
+/// A character class, as ranges of byte ranks.
 type Class = Vec<Range<u16>>;
 
-/// Where a byte stands among all bytes: by its signed value.
+/// Returns the position of `byte` in signed order.
 const fn rank(byte: u8) -> u16 {
     (byte ^ 0x80) as u16
 }
@@ -61,7 +59,7 @@ impl Compiled {
         compiled
     }
 
-    /// Gives what stands for a class in a piece.
+    /// Compiles a class and returns its element code.
     fn add_class(&mut self, ranges: &[u8]) -> u32 {
         let mut is_in = [false; 256];
         let (is_negated, _) = class(ranges, |low, high| {
@@ -111,12 +109,11 @@ impl Compiled {
         true
     }
 
-    /// Tells whether a piece matches the beginning of a text.
     fn matches_prefix(&self, piece: &[u32], text: &[u8]) -> bool {
         piece.len() <= text.len() && self.matched_len(piece, text) == piece.len()
     }
 
-    /// Gives how many bytes match the beginning of a piece.
+    /// Returns the number of leading elements of `piece` that match `text`.
     fn matched_len(&self, piece: &[u32], text: &[u8]) -> usize {
         let fits = |(element, byte): (&u32, &u8)| {
             *element == ANY || self.ranges(*element).any(|range| range.contains(&rank(*byte)))
@@ -124,7 +121,7 @@ impl Compiled {
         piece.iter().zip(text).take_while(|pair| fits(*pair)).count()
     }
 
-    /// The ranges of a byte or class.
+    /// Returns the rank ranges that a byte or class matches.
     fn ranges(&self, element: u32) -> impl Iterator<Item = Range<u16>> {
         let byte = u8::try_from(element).ok().map(|byte| rank(byte)..rank(byte) + 1);
         let number =
@@ -133,7 +130,7 @@ impl Compiled {
         byte.into_iter().chain(class.into_iter().flatten().cloned())
     }
 
-    /// Finds the first place of a text where a piece matches.
+    /// Returns the first offset in `text` at which `piece` matches.
     pub(super) fn find(&self, piece: &[u32], text: &[u8]) -> Option<usize> {
         let last = text.len().checked_sub(piece.len())?;
         let mut steps = 0_usize;
@@ -150,7 +147,7 @@ impl Compiled {
         None
     }
 
-    /// The same, many places at once. The piece is not longer than the text.
+    /// Like `find`, but tests 64 offsets per step.
     pub(super) fn find_bit_parallel(&self, piece: &[u32], text: &[u8]) -> Option<usize> {
         let count = text.len().checked_sub(piece.len())? + 1;
         let mut index = ByteIndex::default();
@@ -176,18 +173,18 @@ impl Compiled {
     }
 }
 
-/// The places of a part of a text where each byte stands, a bit for each.
+/// Bitmaps of the positions at which each byte value occurs in a window of the text.
 #[derive(Default)]
 struct ByteIndex {
-    /// A row for each rank and one more: the places of the bytes of lower ranks.
+    /// 257 cumulative bitmaps: row `r` marks the positions of all bytes with a rank below `r`.
     rows: Vec<u64>,
-    /// How many words one row has.
+    /// Words per row.
     width: usize,
 }
 
 impl ByteIndex {
     fn rebuild(&mut self, text: &[u8]) {
-        // One word more, for what is shifted in.
+        // One word of padding, because a shifted read also touches the next word.
         self.width = text.len().div_ceil(WORD_BITS) + 1;
         self.rows.clear();
         self.rows.resize(self.width * 257, 0);
@@ -197,6 +194,7 @@ impl ByteIndex {
                 *word |= 1 << (at % WORD_BITS);
             }
         }
+        // Accumulate the rows, so that any range of ranks is the difference of two rows.
         for at in self.width..self.rows.len() {
             let lower = self.rows.get(at - self.width).copied().unwrap_or(0);
             if let Some(word) = self.rows.get_mut(at) {
@@ -205,17 +203,17 @@ impl ByteIndex {
         }
     }
 
-    /// The row of the bytes below that rank, from that word on.
+    /// Returns the bitmap of the bytes below `rank`, starting at word `from`.
     fn row(&self, rank: u16, from: usize) -> &[u64] {
         let row = usize::from(rank) * self.width;
         self.rows.get(row + from..row + self.width).unwrap_or_default()
     }
 }
 
-/// The places where a piece may still begin.
+/// A bitmap of the offsets at which a piece may still start.
 struct Candidates {
     words: Vec<u64>,
-    /// Those of them where one byte of the piece matches.
+    /// Scratch bitmap of the offsets at which the current element matches.
     matching: Vec<u64>,
 }
 
@@ -228,7 +226,8 @@ impl Candidates {
         Self { matching: vec![0; words.len()], words }
     }
 
-    /// Keeps the places behind which, `shift` bytes later, a byte of these ranges stands; tells whether any is left.
+    /// Keeps each offset whose byte at `offset + shift` is in `ranges`. Returns `true` if any
+    /// remain.
     fn retain(
         &mut self,
         index: &ByteIndex,
@@ -244,6 +243,7 @@ impl Candidates {
             {
                 let [here, next] =
                     [0, 1].map(|at| high.get(at).unwrap_or(&0) & !low.get(at).unwrap_or(&0));
+                // Shift in two steps: a single shift by 64 would overflow when `bit` is 0.
                 *matching |= (here >> bit) | (next << 1 << (WORD_BITS - 1 - bit));
             }
         }

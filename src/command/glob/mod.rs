@@ -13,15 +13,14 @@ use std::sync::OnceLock;
 
 use self::compiled::Compiled;
 
-/// A pattern with more stars that something follows matches nothing. Source: Redis 7.2.6, `stringmatchlen`.
+/// Patterns with more non-trailing stars match nothing. Source: Redis 7.2.6, `stringmatchlen`.
 const STARS_MAX: usize = 1000;
 
-/// How many bytes of the pattern are looked at for each byte of the text before the pattern is compiled, and how many at
-/// least: more than any pattern takes that is not made to be slow.
+/// Backtracking budget before a pattern is compiled. Only pathological patterns exceed it.
 const STEPS_PER_BYTE: usize = 16;
 const STEPS_MIN: usize = 4096;
 
-/// Tells whether `pattern` matches all of `text`.
+/// Returns `true` if `pattern` matches all of `text`.
 ///
 /// ```text
 /// *      any bytes, none included        [abc]    one of these
@@ -29,38 +28,38 @@ const STEPS_MIN: usize = 4096;
 /// \x     x itself, in a class too        [^…]     one that is not in the class
 /// ```
 ///
-/// A class that is not closed ends with the pattern; a `\` at the very end stands for itself; `[]` never matches. The
-/// bytes of a range are signed, as Redis has them on x86: `[\x01-\xff]` is from -1 to 1. An empty text is matched by
-/// the empty pattern alone, so that `*` does not match it. Source: Redis 7.2, `stringmatchlen`.
+/// An unclosed class ends with the pattern, a trailing `\` is literal, and `[]` never matches.
+/// Ranges compare signed bytes, as Redis does on x86: `[\x01-\xff]` is -1 to 1. Only the empty
+/// pattern matches an empty text; `*` does not. Source: Redis 7.2, `stringmatchlen`.
 #[must_use]
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     Glob::new(pattern).matches(text)
 }
 
-/// A pattern that is held against many texts.
+/// A pattern for matching against many texts.
 #[derive(Debug)]
 pub struct Glob<'a> {
     pattern: &'a [u8],
-    /// Whether it is a star that matches the empty text, too.
+    /// Whether the pattern is a lone `*` that also matches the empty text.
     matches_all: bool,
-    /// Made when a match has taken too long.
+    /// Built once a match exceeds the backtracking budget.
     compiled: OnceLock<Compiled>,
 }
 
 impl<'a> Glob<'a> {
-    /// Takes a pattern as [`matches()`] does.
+    /// Creates a pattern with the semantics of [`matches()`].
     #[must_use]
     pub const fn new(pattern: &'a [u8]) -> Self {
         Self { pattern, matches_all: false, compiled: OnceLock::new() }
     }
 
-    /// Takes a pattern as KEYS and SCAN do: a lone `*` means all, what is empty included.
+    /// Creates a pattern as `KEYS` and `SCAN` use it: a lone `*` also matches the empty name.
     #[must_use]
     pub const fn of_names(pattern: &'a [u8]) -> Self {
         Self { pattern, matches_all: matches!(pattern, b"*"), compiled: OnceLock::new() }
     }
 
-    /// Tells whether the pattern matches all of `text`.
+    /// Returns `true` if the pattern matches all of `text`.
     #[must_use]
     pub fn matches(&self, text: &[u8]) -> bool {
         if text.is_empty() || self.matches_all {
@@ -76,8 +75,7 @@ impl<'a> Glob<'a> {
     }
 }
 
-/// Gives where the bytes of a pattern stand that match themselves and nothing else, neighbours in one range. Bytes behind a
-/// `\` are left out.
+/// Returns the ranges of consecutive literal bytes in `pattern`, excluding escaped bytes.
 #[must_use]
 pub fn literals(pattern: &[u8]) -> Vec<Range<usize>> {
     let mut ranges: Vec<Range<usize>> = Vec::new();
@@ -96,19 +94,19 @@ pub fn literals(pattern: &[u8]) -> Vec<Range<usize>> {
     ranges
 }
 
-/// What stands at the front of a pattern.
+/// One token of a pattern.
 enum Element<'a> {
     /// One star or more.
     Stars,
-    /// This byte.
+    /// A literal byte.
     Byte(u8),
     /// Any byte.
     Any,
-    /// A byte in this class, whose opening bracket is taken off, and which may go on behind its end.
+    /// A character class. Holds the rest of the pattern after the opening bracket.
     Class(&'a [u8]),
 }
 
-/// Gives the front of a pattern, and what follows it.
+/// Splits off the first element of `pattern`.
 fn next_element(pattern: &[u8]) -> Option<(Element<'_>, &[u8])> {
     Some(match pattern {
         [] => return None,
@@ -122,7 +120,7 @@ fn next_element(pattern: &[u8]) -> Option<(Element<'_>, &[u8])> {
     })
 }
 
-/// Shows the ranges of a class, a single byte as a range of its own; gives whether it is negated, and what follows it.
+/// Calls `visit` for each range or byte of a class. Returns `(is_negated, rest of the pattern)`.
 fn class(class: &[u8], mut visit: impl FnMut(u8, u8)) -> (bool, &[u8]) {
     let (is_negated, mut class) = match class {
         [b'^', rest @ ..] => (true, rest),
@@ -152,10 +150,10 @@ fn class(class: &[u8], mut visit: impl FnMut(u8, u8)) -> (bool, &[u8]) {
     }
 }
 
-/// Matches without memory, as long as that takes no more than `steps`. The text is not empty.
+/// Matches a non-empty `text` without allocating. Returns `None` if `steps` runs out.
 fn backtrack(mut pattern: &[u8], mut text: &[u8], mut steps: usize) -> Option<bool> {
-    // Where to go on if what follows the last star does not match: behind that star, one byte later in the text. An
-    // earlier star need not be tried again: whatever it could give up, the later one can skip.
+    // On a mismatch, resume after the last star, one byte further into the text. Earlier stars need
+    // no retry: the last star can skip anything that they could.
     let mut retry: Option<(&[u8], &[u8])> = None;
     let mut stars = 0_usize;
     loop {

@@ -13,21 +13,22 @@ use crate::command::string::{Condition, Lifetime};
 use crate::command::table::{Rows, Spec};
 use crate::command::{Command, HashCommand};
 
-/// The latest instant at which a field can expire: in the year 4199. Source: Redis 8.0, `HFE_MAX_ABS_TIME_MSEC`.
+/// The latest instant at which a field can expire: in the year 4199. Source: Redis 8.0,
+/// `HFE_MAX_ABS_TIME_MSEC`.
 const EXPIRY_MILLIS_MAX: i64 = (1 << 46) - 1;
 
 /// A command on fields that expire.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum FieldCommand {
-    /// Gives fields a deadline; one that has passed removes them.
+    /// Sets the deadline of fields. A deadline in the past deletes them.
     ///
     /// ```text
     /// HEXPIRE key seconds [NX | XX | GT | LT] FIELDS count field …    HPEXPIRE key ms …
     /// HEXPIREAT key unix-seconds …                                    HPEXPIREAT key unix-ms …
     /// ```
     ///
-    /// Reply: for each field 1 if it was set, 2 if the field went, 0 if the condition did not hold, -2 without the field.
-    /// Cost: O(log fields) a field. Source: <https://redis.io/commands/hexpire>, Redis 8.0.
+    /// Reply: per field, 1 if set, 2 if deleted, 0 if the condition failed, -2 if missing. Cost:
+    /// O(log fields) per field. Source: <https://redis.io/commands/hexpire>, Redis 8.0.
     Expire {
         /// The key.
         key: Bytes,
@@ -35,31 +36,31 @@ pub enum FieldCommand {
         fields: Vec<Bytes>,
         /// The deadline.
         expiry: Expiry,
-        /// Which deadlines it replaces.
+        /// The condition on the current deadline.
         replace: Replace,
     },
-    /// Takes the deadlines of fields away.
+    /// Removes the deadlines of fields.
     ///
     /// ```text
     /// HPERSIST key FIELDS count field …
     /// ```
     ///
-    /// Reply: for each field 1, or -1 if it had none, -2 without the field. Cost: O(log fields) a field.
-    /// Source: <https://redis.io/commands/hpersist>, Redis 8.0.
+    /// Reply: per field, 1 if removed, -1 if it had no deadline, -2 if missing. Cost: O(log fields)
+    /// per field. Source: <https://redis.io/commands/hpersist>, Redis 8.0.
     Persist {
         /// The key.
         key: Bytes,
         /// The fields.
         fields: Vec<Bytes>,
     },
-    /// Tells how long fields have left.
+    /// Returns the remaining time to live of fields.
     ///
     /// ```text
     /// HTTL key FIELDS count field …    HPTTL key FIELDS count field …
     /// ```
     ///
-    /// Reply: for each field the time, rounded up to seconds by HTTL; -1 without a deadline, -2 without the field.
-    /// Cost: O(1) a field. Source: <https://redis.io/commands/httl>, Redis 8.0.
+    /// Reply: per field, the time (`HTTL` rounds up), -1 without a deadline, -2 if missing. Cost:
+    /// O(1) per field. Source: <https://redis.io/commands/httl>, Redis 8.0.
     Left {
         /// The key.
         key: Bytes,
@@ -68,14 +69,14 @@ pub enum FieldCommand {
         /// The unit of the reply.
         unit: Unit,
     },
-    /// Tells when fields expire.
+    /// Returns the expiry times of fields.
     ///
     /// ```text
     /// HEXPIRETIME key FIELDS count field …    HPEXPIRETIME key FIELDS count field …
     /// ```
     ///
-    /// Reply: for each field the instant since the Unix epoch; -1 without a deadline, -2 without the field.
-    /// Cost: O(1) a field. Source: <https://redis.io/commands/hexpiretime>, Redis 8.0.
+    /// Reply: per field, the Unix time, -1 without a deadline, -2 if missing. Cost: O(1) per field.
+    /// Source: <https://redis.io/commands/hexpiretime>, Redis 8.0.
     Instant {
         /// The key.
         key: Bytes,
@@ -84,20 +85,20 @@ pub enum FieldCommand {
         /// The unit of the reply.
         unit: Unit,
     },
-    /// Gives values and sets the deadlines of their fields.
+    /// Returns values and sets the deadlines of their fields.
     ///
     /// ```text
     /// HGETEX key [EX seconds | PX ms | EXAT unix-seconds | PXAT unix-ms | PERSIST] FIELDS count field …
     /// ```
     ///
-    /// Reply: an array of values or nil. Without an option it is HMGET. Cost: O(log fields) a field.
-    /// Source: <https://redis.io/commands/hgetex>, Redis 8.0.
+    /// Reply: an array of values or nil. Without an option it is HMGET. Cost: O(log fields) per
+    /// field. Source: <https://redis.io/commands/hgetex>, Redis 8.0.
     GetAndExpire {
         /// The key.
         key: Bytes,
         /// The fields.
         fields: Vec<Bytes>,
-        /// The deadline; none takes it away.
+        /// The new deadline; `None` removes it.
         expiry: Option<Expiry>,
     },
     /// Sets fields with a deadline.
@@ -107,25 +108,26 @@ pub enum FieldCommand {
     ///     FIELDS count field value …
     /// ```
     ///
-    /// Reply: 1, or 0 if some field is there (FNX) or is not (FXX). Cost: O(log fields) a field.
-    /// Source: <https://redis.io/commands/hsetex>, Redis 8.0.
+    /// Reply: 1, or 0 if any field exists (`FNX`) or is missing (`FXX`). Cost: O(log fields) per
+    /// field. Source: <https://redis.io/commands/hsetex>, Redis 8.0.
     Set {
         /// The key.
         key: Bytes,
         /// Fields with their values.
         pairs: Vec<(Bytes, Bytes)>,
-        /// Whether they are set at all.
+        /// The `FNX` or `FXX` condition.
         condition: Condition,
-        /// What becomes of their deadlines.
+        /// The expiry of the fields.
         lifetime: Lifetime,
     },
-    /// Gives values and removes their fields.
+    /// Returns values and removes their fields.
     ///
     /// ```text
     /// HGETDEL key FIELDS count field …
     /// ```
     ///
-    /// Reply: an array of values or nil. Cost: O(1) a field. Source: <https://redis.io/commands/hgetdel>, Redis 8.0.
+    /// Reply: an array of values or nil. Cost: O(1) per field. Source:
+    /// <https://redis.io/commands/hgetdel>, Redis 8.0.
     Take {
         /// The key.
         key: Bytes,
@@ -135,7 +137,7 @@ pub enum FieldCommand {
 }
 
 impl FieldCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {
@@ -172,7 +174,7 @@ const fn wrap(command: FieldCommand) -> Result<Command, Error> {
     Ok(Command::Hash(HashCommand::Timed(command)))
 }
 
-/// Checks a time as all these commands do; `name` is for the error.
+/// Parses and validates an expiry time. `name` is the command name for errors.
 fn expiry(name: &str, amount: &[u8], unit: Unit, is_absolute: bool) -> Result<Expiry, Error> {
     let amount = parse_integer(amount).ok_or(Error::NotInteger)?;
     if amount < 0 {
@@ -212,7 +214,7 @@ fn expire(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
             return Err(unknown_argument(&arguments.take()?));
         };
         if replace.is_some_and(|previous| previous != condition) {
-            // Redis looks at what else is wrong first.
+            // Mark the conflict with an otherwise unused value: Redis reports other errors first.
             replace = Some(Replace::PresentLater);
         } else {
             replace = Some(condition);
@@ -230,7 +232,7 @@ fn unknown_argument(argument: &[u8]) -> Error {
     Error::Text(format!("ERR unknown argument: {}", String::from_utf8_lossy(argument)).into())
 }
 
-/// Takes a number of fields, or of fields with their values, and then so many; something may follow.
+/// Parses a count, followed by that many groups of `words_each` arguments.
 fn counted_fields(
     arguments: &mut Arguments<'_>,
     words_each: usize,
@@ -264,7 +266,7 @@ fn fields(arguments: &mut Arguments<'_>) -> Result<Vec<Bytes>, Error> {
     Ok(fields)
 }
 
-/// One key and fields, nothing else.
+/// Parses the commands that take only a key and fields.
 fn key_fields(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, fields) = (arguments.take()?, fields(arguments)?);
     let (seconds, millis) = (Unit::Seconds, Unit::Milliseconds);
@@ -278,7 +280,7 @@ fn key_fields(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     })
 }
 
-/// Takes a word that tells a time and what it means: its unit, and whether it is Unix time.
+/// Consumes `EX`, `PX`, `EXAT` or `PXAT`. Returns the unit and whether the time is absolute.
 fn expiry_keyword(arguments: &mut Arguments<'_>) -> Option<(Unit, bool)> {
     let words = [
         ("ex", (Unit::Seconds, false)),
@@ -289,10 +291,10 @@ fn expiry_keyword(arguments: &mut Arguments<'_>) -> Option<(Unit, bool)> {
     words.into_iter().find(|(word, _)| arguments.keyword(word)).map(|(_, meaning)| meaning)
 }
 
-/// What stands behind the key of HGETEX and HSETEX, in any order.
+/// The options of `HGETEX` and `HSETEX`, which may come in any order.
 #[derive(Default)]
 struct Options {
-    /// The fields; behind each its value for HSETEX.
+    /// The fields, each followed by its value for `HSETEX`.
     words: Vec<Bytes>,
     time: Option<TtlOption>,
     condition: Option<Condition>,

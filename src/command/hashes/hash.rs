@@ -18,24 +18,24 @@ use crate::command::table::{Rows, Spec};
 /// A command on one hash.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum HashCommand {
-    /// Sets fields, whatever they held before.
+    /// Sets fields, overwriting existing values.
     ///
     /// ```text
     /// HSET key field value [field value …]
     /// HMSET key field value [field value …]
     /// ```
     ///
-    /// Reply: how many fields are new; `OK` for HMSET. Cost: O(1) a field.
-    /// Source: <https://redis.io/commands/hset>, Redis 7.2.
+    /// Reply: the number of new fields; `OK` for `HMSET`. Cost: O(1) per field. Source:
+    /// <https://redis.io/commands/hset>, Redis 7.2.
     Set {
         /// The key.
         key: Bytes,
         /// Fields with their values.
         pairs: Vec<(Bytes, Bytes)>,
-        /// Whether it was HMSET, which replies `OK`.
+        /// Whether to reply `OK`, as `HMSET` does.
         reply_ok: bool,
     },
-    /// Sets a field that is not there yet.
+    /// Sets a field if it does not exist.
     ///
     /// ```text
     /// HSETNX key field value
@@ -48,10 +48,10 @@ pub enum HashCommand {
         key: Bytes,
         /// The field.
         field: Bytes,
-        /// Its value.
+        /// The value.
         value: Bytes,
     },
-    /// Gives the value of a field.
+    /// Returns the value of a field.
     ///
     /// ```text
     /// HGET key field
@@ -65,21 +65,21 @@ pub enum HashCommand {
         /// The field.
         field: Bytes,
     },
-    /// Gives the values of fields.
+    /// Returns the values of fields.
     ///
     /// ```text
     /// HMGET key field [field …]
     /// ```
     ///
-    /// Reply: an array of values or nil. Cost: O(1) a field.
-    /// Source: <https://redis.io/commands/hmget>, Redis 7.2.
+    /// Reply: an array of values or nil. Cost: O(1) per field. Source:
+    /// <https://redis.io/commands/hmget>, Redis 7.2.
     GetEach {
         /// The key.
         key: Bytes,
         /// The fields.
         fields: Vec<Bytes>,
     },
-    /// Gives all fields with their values.
+    /// Returns all fields with their values.
     ///
     /// ```text
     /// HGETALL key
@@ -91,21 +91,21 @@ pub enum HashCommand {
         /// The key.
         key: Bytes,
     },
-    /// Removes fields; a hash without fields is gone. The last field takes the place of a removed one.
+    /// Removes fields, and the key once empty. The last field moves into each freed position.
     ///
     /// ```text
     /// HDEL key field [field …]
     /// ```
     ///
-    /// Reply: how many were there. Cost: O(1) a field.
-    /// Source: <https://redis.io/commands/hdel>, Redis 7.2.
+    /// Reply: the number of fields removed. Cost: O(1) per field. Source:
+    /// <https://redis.io/commands/hdel>, Redis 7.2.
     Delete {
         /// The key.
         key: Bytes,
         /// The fields.
         fields: Vec<Bytes>,
     },
-    /// Tells whether a field is there.
+    /// Checks whether a field exists.
     ///
     /// ```text
     /// HEXISTS key field
@@ -125,13 +125,12 @@ pub enum HashCommand {
     /// HLEN key
     /// ```
     ///
-    /// Reply: how many. Cost: O(1).
-    /// Source: <https://redis.io/commands/hlen>, Redis 7.2.
+    /// Reply: the count. Cost: O(1). Source: <https://redis.io/commands/hlen>, Redis 7.2.
     Length {
         /// The key.
         key: Bytes,
     },
-    /// Gives all fields.
+    /// Returns all fields.
     ///
     /// ```text
     /// HKEYS key
@@ -143,7 +142,7 @@ pub enum HashCommand {
         /// The key.
         key: Bytes,
     },
-    /// Gives all values.
+    /// Returns all values.
     ///
     /// ```text
     /// HVALS key
@@ -155,7 +154,7 @@ pub enum HashCommand {
         /// The key.
         key: Bytes,
     },
-    /// Adds to the integer in a field, which is 0 if it is not there.
+    /// Increments the integer in a field. A missing field counts as 0.
     ///
     /// ```text
     /// HINCRBY key field increment
@@ -168,10 +167,10 @@ pub enum HashCommand {
         key: Bytes,
         /// The field.
         field: Bytes,
-        /// What to add.
+        /// The amount to add.
         increment: i64,
     },
-    /// Adds to the number in a field, which is 0 if it is not there.
+    /// Increments the float in a field. A missing field counts as 0.
     ///
     /// ```text
     /// HINCRBYFLOAT key field increment
@@ -184,73 +183,74 @@ pub enum HashCommand {
         key: Bytes,
         /// The field.
         field: Bytes,
-        /// What to add, as text that is a finite number.
+        /// The amount to add: a finite number, as text.
         increment: Bytes,
     },
-    /// Gives the length of the value of a field.
+    /// Returns the length of the value of a field.
     ///
     /// ```text
     /// HSTRLEN key field
     /// ```
     ///
-    /// Reply: its bytes, 0 if it is not there. Cost: O(1).
-    /// Source: <https://redis.io/commands/hstrlen>, Redis 7.2.
+    /// Reply: the length in bytes, or 0 if the field is missing. Cost: O(1). Source:
+    /// <https://redis.io/commands/hstrlen>, Redis 7.2.
     ValueLength {
         /// The key.
         key: Bytes,
         /// The field.
         field: Bytes,
     },
-    /// Walks the fields, page by page. A field that is there all the while is shown at least once.
+    /// Iterates over the fields in pages. A field present throughout is returned at least once.
     ///
     /// ```text
     /// HSCAN key cursor [MATCH pattern] [COUNT count]
     /// ```
     ///
-    /// Reply: the next cursor, 0 at the end, and an array of fields and values in turn. A hash of up to
-    /// 128 fields comes in one page. Cost: O(count).
-    /// Source: <https://redis.io/commands/hscan>, Redis 7.2.
+    /// Reply: the next cursor, 0 at the end, and an array of alternating fields and values. A hash
+    /// of up to 128 fields comes in one page. Cost: O(count). Source:
+    /// <https://redis.io/commands/hscan>, Redis 7.2.
     Scan {
         /// The key.
         key: Bytes,
-        /// Which page.
+        /// The cursor, pattern and count.
         page: Page,
     },
-    /// Gives fields at random and leaves them.
+    /// Returns random fields without removing them.
     ///
     /// ```text
     /// HRANDFIELD key [count [WITHVALUES]]
     /// ```
     ///
-    /// Reply: the field, or nil; with a count an array, with values pairs. Cost: O(count log count).
-    /// Source: <https://redis.io/commands/hrandfield>, Redis 7.2.
+    /// Reply: a field or nil; an array with a count; pairs with `WITHVALUES`. Cost: O(count log
+    /// count). Source: <https://redis.io/commands/hrandfield>, Redis 7.2.
     Random {
         /// The key.
         key: Bytes,
-        /// How many; a negative count lets a field come twice.
+        /// The number of fields; a negative count allows repeats.
         count: Option<i64>,
-        /// Whether to give the values too.
+        /// Whether to include the values.
         with_values: bool,
     },
-    /// What concerns fields that expire.
+    /// Field expiry commands.
     Timed(FieldCommand),
-    /// Gives one page of the fields, without their values.
+    /// Returns one page of the fields, without their values.
     ///
     /// ```text
     /// HSCAN key cursor [MATCH pattern] [COUNT count] NOVALUES
     /// ```
     ///
-    /// Reply: the next cursor and an array of fields. Cost: O(count). Source: <https://redis.io/commands/hscan>, Redis 7.4.
+    /// Reply: the next cursor and an array of fields. Cost: O(count). Source:
+    /// <https://redis.io/commands/hscan>, Redis 7.4.
     ScanFields {
         /// The key.
         key: Bytes,
-        /// Which page.
+        /// The cursor, pattern and count.
         page: Page,
     },
 }
 
 impl HashCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {
@@ -274,7 +274,7 @@ impl HashCommand {
         }
     }
 
-    /// The key, and the fields that it names one by one.
+    /// Returns the key and the fields that the command names explicitly.
     #[must_use]
     pub fn named(&self) -> (&Bytes, Vec<&Bytes>) {
         match self {
@@ -350,7 +350,7 @@ fn set_if_absent(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     wrap(HashCommand::SetIfAbsent { key, field, value: arguments.take()? })
 }
 
-/// One key, one field.
+/// Parses the commands that take a key and one field.
 fn get(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, field) = (arguments.take()?, arguments.take()?);
     wrap(match arguments.name() {
@@ -365,7 +365,6 @@ fn get_each(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     wrap(HashCommand::GetEach { key, fields })
 }
 
-/// One key, nothing else.
 fn key_only(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let key = arguments.take()?;
     wrap(match arguments.name() {

@@ -22,32 +22,34 @@ pub enum DatabaseCommand {
     /// KEYS pattern
     /// ```
     ///
-    /// Reply: an array, in no promised order. Cost: O(all keys). Source: <https://redis.io/commands/keys>, Redis 7.2.
+    /// Reply: an array, in unspecified order. Cost: O(all keys). Source:
+    /// <https://redis.io/commands/keys>, Redis 7.2.
     Keys {
         /// The pattern; see [`crate::command::glob`].
         pattern: Bytes,
     },
-    /// Walks the keys page by page. A key that is there from the first page to the last is given at least once.
+    /// Iterates over the keys in pages. A key present throughout is returned at least once.
     ///
     /// ```text
     /// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
     /// ```
     ///
-    /// Reply: the cursor of the next page, 0 after the last one, and an array of keys, which may be empty.
-    /// Cost: O(count). Source: <https://redis.io/commands/scan>, Redis 7.2.
+    /// Reply: the cursor of the next page, 0 after the last one, and an array of keys, which may be
+    /// empty. Cost: O(count). Source: <https://redis.io/commands/scan>, Redis 7.2.
     Scan {
-        /// Where to go on, what to show, how many keys to look at.
+        /// The cursor, pattern and count.
         page: Page,
-        /// Only keys of the type with this name.
+        /// The `TYPE` filter.
         kind: Option<Bytes>,
     },
-    /// Gives any key.
+    /// Returns a random key.
     ///
     /// ```text
     /// RANDOMKEY
     /// ```
     ///
-    /// Reply: a key, or nil. Cost: O(shards). Source: <https://redis.io/commands/randomkey>, Redis 7.2.
+    /// Reply: a key, or nil. Cost: O(shards). Source: <https://redis.io/commands/randomkey>, Redis
+    /// 7.2.
     Random,
     /// Counts the keys.
     ///
@@ -55,18 +57,19 @@ pub enum DatabaseCommand {
     /// DBSIZE
     /// ```
     ///
-    /// Reply: how many. Cost: O(keys that are due but not yet removed).
-    /// Source: <https://redis.io/commands/dbsize>, Redis 7.2.
+    /// Reply: the count. Cost: O(expired keys not yet removed). Source:
+    /// <https://redis.io/commands/dbsize>, Redis 7.2.
     Size,
-    /// Takes all keys away.
+    /// Deletes all keys.
     ///
     /// ```text
     /// FLUSHDB [ASYNC | SYNC]    FLUSHALL [ASYNC | SYNC]
     /// ```
     ///
-    /// Reply: `OK`. Cost: O(keys), at once either way. Source: <https://redis.io/commands/flushdb>, Redis 7.2.
+    /// Reply: `OK`. Cost: O(keys), even with `ASYNC`. Source: <https://redis.io/commands/flushdb>,
+    /// Redis 7.2.
     Flush {
-        /// Of all databases (FLUSHALL).
+        /// Whether to flush all databases (`FLUSHALL`).
         all: bool,
     },
     /// Exchanges the keys of two databases.
@@ -78,15 +81,15 @@ pub enum DatabaseCommand {
     /// Reply: `OK`. Cost: O(1), and O(16,384) at most for the keys' watchers.
     /// Source: <https://redis.io/commands/swapdb>, Redis 7.2.
     Swap {
-        /// One of them.
+        /// The first database.
         one: u8,
-        /// The other, which may be the same.
+        /// The second database, which may equal the first.
         other: u8,
     },
 }
 
 impl DatabaseCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {

@@ -14,7 +14,7 @@ use crate::command::reply::Error;
 use crate::command::table::{Rows, Spec};
 use crate::time::Timestamp;
 
-/// The unit in which a client counts time.
+/// The unit of a time argument or reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unit {
     /// Seconds.
@@ -23,24 +23,24 @@ pub enum Unit {
     Milliseconds,
 }
 
-/// When a key is to expire, in milliseconds.
+/// An expiry time, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expiry {
-    /// So long after the replicated clock of the entry that sets it; at once if not positive.
+    /// Relative to the replicated clock when the entry is applied. Immediate if not positive.
     After(i64),
-    /// At this instant since the Unix epoch.
+    /// An absolute Unix time.
     At(i64),
 }
 
 impl Expiry {
-    /// Redis adds its clock to a relative time and refuses a sum beyond 63 bits. A parser has no clock, so it takes one
-    /// of the year 2039; a client sees no difference if it asks for less than 290 million years.
+    /// Redis rejects a relative time that overflows 63 bits when added to its clock. The parser has
+    /// no clock and assumes the year 2039, which matters only for times above 290 million years.
     const CLOCK_MAX: i64 = 1 << 41;
 
-    /// Checks an amount of time as the EXPIRE family does; `name` is for the error.
+    /// Validates a time as the `EXPIRE` family does. `name` is the command name for errors.
     ///
     /// # Errors
-    /// [`Error::InvalidExpire`] when it leaves 64 bits.
+    /// Returns [`Error::InvalidExpire`] on overflow.
     pub fn new(name: &str, amount: i64, unit: Unit, is_absolute: bool) -> Result<Self, Error> {
         let factor = if unit == Unit::Seconds { 1000 } else { 1 };
         let max = if is_absolute { i64::MAX } else { i64::MAX - Self::CLOCK_MAX };
@@ -52,10 +52,10 @@ impl Expiry {
         }
     }
 
-    /// The same as the SET family does it: an amount that is not positive is refused too.
+    /// Like [`Self::new`], but requires a positive amount, as the `SET` family does.
     ///
     /// # Errors
-    /// [`Error::InvalidExpire`].
+    /// Returns [`Error::InvalidExpire`] on overflow, or if `amount` is not positive.
     pub fn positive(name: &str, amount: i64, unit: Unit, is_absolute: bool) -> Result<Self, Error> {
         if amount <= 0 {
             return Err(Error::InvalidExpire(name.to_owned()));
@@ -63,7 +63,7 @@ impl Expiry {
         Self::new(name, amount, unit, is_absolute)
     }
 
-    /// The deadline it means for an entry that is applied at `now`.
+    /// Returns the deadline for an entry applied at `now`.
     #[must_use]
     pub fn deadline(self, now: Timestamp) -> Timestamp {
         match self {
@@ -76,20 +76,20 @@ impl Expiry {
     }
 }
 
-/// Which deadlines an EXPIRE replaces.
+/// The condition under which `EXPIRE` sets a deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Replace {
-    /// Any, and none.
+    /// Unconditionally.
     Always,
-    /// Only none (`NX`).
+    /// Only if there is no deadline (`NX`).
     Absent,
-    /// Only one (`XX`).
+    /// Only if there is a deadline (`XX`).
     Present,
-    /// Only an earlier one; none counts as infinitely late (`GT`, `XX GT`).
+    /// Only if the current deadline exists and is earlier (`GT`, `XX GT`).
     Earlier,
-    /// Only a later one; none counts as infinitely late (`LT`).
+    /// Only if the current deadline is later or absent (`LT`).
     Later,
-    /// Only a later one that there is (`XX LT`).
+    /// Only if the current deadline exists and is later (`XX LT`).
     PresentLater,
 }
 
@@ -103,50 +103,50 @@ pub enum ExpireCommand {
     /// EXPIREAT key unix-seconds …                    PEXPIREAT key unix-ms …
     /// ```
     ///
-    /// Reply: 1 if it was set (or the key went, because the deadline has passed), else 0.
-    /// Cost: O(log keys with a deadline). Source: <https://redis.io/commands/expire>, Redis 7.2.
+    /// Reply: 1 if the deadline was set, or was in the past and deleted the key; otherwise 0. Cost:
+    /// O(log keys with a deadline). Source: <https://redis.io/commands/expire>, Redis 7.2.
     Set {
         /// The key.
         key: Bytes,
         /// The deadline.
         expiry: Expiry,
-        /// Which deadlines it replaces.
+        /// The condition on the current deadline.
         replace: Replace,
     },
-    /// Takes the deadline away.
+    /// Removes the deadline.
     ///
     /// ```text
     /// PERSIST key
     /// ```
     ///
-    /// Reply: 1 if there was one, else 0. Cost: O(log keys with a deadline).
-    /// Source: <https://redis.io/commands/persist>, Redis 7.2.
+    /// Reply: 1 if the key had a deadline, otherwise 0. Cost: O(log keys with a deadline). Source:
+    /// <https://redis.io/commands/persist>, Redis 7.2.
     Clear {
         /// The key.
         key: Bytes,
     },
-    /// Tells how long a key has left.
+    /// Returns the remaining time to live of a key.
     ///
     /// ```text
     /// TTL key    PTTL key
     /// ```
     ///
-    /// Reply: the time, rounded to the nearest second by TTL; -1 without a deadline, -2 without a key. Cost: O(1).
-    /// Source: <https://redis.io/commands/ttl>, Redis 7.2.
+    /// Reply: the time, rounded to the nearest second by TTL; -1 without a deadline, -2 without a
+    /// key. Cost: O(1). Source: <https://redis.io/commands/ttl>, Redis 7.2.
     Left {
         /// The key.
         key: Bytes,
         /// The unit of the reply.
         unit: Unit,
     },
-    /// Tells when a key expires.
+    /// Returns the expiry time of a key.
     ///
     /// ```text
     /// EXPIRETIME key    PEXPIRETIME key
     /// ```
     ///
-    /// Reply: the instant since the Unix epoch; -1 without a deadline, -2 without a key. Cost: O(1).
-    /// Source: <https://redis.io/commands/expiretime>, Redis 7.2.
+    /// Reply: the Unix time; -1 without a deadline, -2 if the key is missing. Cost: O(1). Source:
+    /// <https://redis.io/commands/expiretime>, Redis 7.2.
     Instant {
         /// The key.
         key: Bytes,
@@ -156,7 +156,7 @@ pub enum ExpireCommand {
 }
 
 impl ExpireCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {
@@ -192,7 +192,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     ),
 ];
 
-/// Milliseconds for a name that begins with `p`.
+/// Returns the time unit of a command: milliseconds if its name starts with `p`.
 fn unit_of(name: &str) -> Unit {
     if name.starts_with('p') { Unit::Milliseconds } else { Unit::Seconds }
 }

@@ -10,17 +10,18 @@ use crate::command::arguments::Arguments;
 use crate::command::reply::Error;
 use crate::command::table::{Parse, Spec};
 
-/// A question about what is behind a key.
+/// A command that inspects the value of a key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum InspectCommand {
-    /// Names how Redis would keep the value: clients and tools read sizes out of it.
+    /// Returns the encoding that Redis would use. Clients and tools infer sizes from it.
     ///
     /// ```text
     /// OBJECT ENCODING key
     /// ```
     ///
-    /// Reply: `int`, `embstr`, `raw`, `listpack`, `quicklist`, `intset`, `hashtable`; nil without a key.
-    /// Cost: O(1), or O(128) for a small collection. Source: <https://redis.io/commands/object-encoding>, Redis 7.2.
+    /// Reply: `int`, `embstr`, `raw`, `listpack`, `quicklist`, `intset`, `hashtable`; nil without a
+    /// key. Cost: O(1), or O(128) for a small collection. Source:
+    /// <https://redis.io/commands/object-encoding>, Redis 7.2.
     Encoding {
         /// The key.
         key: Bytes,
@@ -31,24 +32,25 @@ pub enum InspectCommand {
     /// OBJECT REFCOUNT key
     /// ```
     ///
-    /// Reply: 1, or 2147483647 for a small integer as Redis shares them; nil without a key. Cost: O(1).
-    /// Source: <https://redis.io/commands/object-refcount>, Redis 7.2.
+    /// Reply: 1, or 2147483647 for a small integer as Redis shares them; nil without a key. Cost:
+    /// O(1). Source: <https://redis.io/commands/object-refcount>, Redis 7.2.
     References {
         /// The key.
         key: Bytes,
     },
-    /// Tells how long the key was not used. That is recorded only under an LRU policy.
+    /// Returns the time since the last access. Tracked only under an LRU policy.
     ///
     /// ```text
     /// OBJECT IDLETIME key
     /// ```
     ///
-    /// Reply: seconds, or an error; nil without a key. Cost: O(1). Source: <https://redis.io/commands/object-idletime>, Redis 7.2.
+    /// Reply: seconds, or an error; nil without a key. Cost: O(1). Source:
+    /// <https://redis.io/commands/object-idletime>, Redis 7.2.
     Idle {
         /// The key.
         key: Bytes,
     },
-    /// Tells how often the key was used, which is recorded only under an LFU policy.
+    /// Returns the access frequency. Tracked only under an LFU policy.
     ///
     /// ```text
     /// OBJECT FREQ key
@@ -71,23 +73,24 @@ pub enum InspectCommand {
     Memory {
         /// The key.
         key: Bytes,
-        /// How many elements to measure; the others count as the average of these. 0 is all.
+        /// The number of elements to sample; 0 measures all.
         samples: u64,
     },
-    /// Explains a container of subcommands.
+    /// Returns the help text for the subcommands.
     ///
     /// ```text
     /// OBJECT HELP    MEMORY HELP
     /// ```
     ///
-    /// Reply: an array of lines. Cost: O(1). Source: <https://redis.io/commands/object-help>, Redis 7.2.
+    /// Reply: an array of lines. Cost: O(1). Source: <https://redis.io/commands/object-help>, Redis
+    /// 7.2.
     Help {
-        /// Whether it is about MEMORY, not OBJECT.
+        /// `true` for `MEMORY HELP`, `false` for `OBJECT HELP`.
         memory: bool,
     },
 }
 
-/// What OBJECT HELP replies, line by line.
+/// The lines of the `OBJECT HELP` reply.
 pub const OBJECT_HELP: &[&str] = &[
     "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "ENCODING <key>",
@@ -102,13 +105,14 @@ pub const OBJECT_HELP: &[&str] = &[
     "    Print this help.",
 ];
 
-/// The lines of [`OBJECT_HELP`] that are others below feature level 3, by their positions. Replies in the log are part of the state.
+/// Overrides for lines of [`OBJECT_HELP`] below level 3. Replies are replicated state, so they must
+/// match release 0.2.0.
 pub(crate) const OBJECT_HELP_V0_2: [(usize, &str); 2] = [
     (4, "    Always an error: how often keys are used is not recorded."),
     (6, "    Always 0: when keys were used last is not recorded."),
 ];
 
-/// What MEMORY HELP replies, line by line.
+/// The lines of the `MEMORY HELP` reply.
 pub const MEMORY_HELP: &[&str] = &[
     "MEMORY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "USAGE <key> [SAMPLES <count>]",

@@ -18,52 +18,53 @@ use crate::rdb;
 /// A command on keys of any type.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum KeyCommand {
-    /// Takes keys away.
+    /// Deletes keys.
     ///
     /// ```text
     /// DEL key [key …]    UNLINK key [key …]
     /// ```
     ///
-    /// Reply: how many there were. Cost: O(keys + elements). Source: <https://redis.io/commands/del>, Redis 7.2.
+    /// Reply: the number of keys deleted. Cost: O(keys + elements). Source:
+    /// <https://redis.io/commands/del>, Redis 7.2.
     Delete {
         /// The keys.
         keys: Vec<Bytes>,
     },
-    /// Counts which keys exist; one that stands twice counts twice.
+    /// Counts the keys that exist. A repeated key counts each time.
     ///
     /// ```text
     /// EXISTS key [key …]    TOUCH key [key …]
     /// ```
     ///
-    /// Reply: how many. Cost: O(keys). Source: <https://redis.io/commands/exists>, Redis 7.2.
+    /// Reply: the count. Cost: O(keys). Source: <https://redis.io/commands/exists>, Redis 7.2.
     Exists {
         /// The keys.
         keys: Vec<Bytes>,
     },
-    /// Names the type of a key.
+    /// Returns the type of a key.
     ///
     /// ```text
     /// TYPE key
     /// ```
     ///
-    /// Reply: `string`, `list`, `set`, `hash` or `none`. Cost: O(1).
-    /// Source: <https://redis.io/commands/type>, Redis 7.2.
+    /// Reply: `string`, `list`, `set`, `zset`, `hash`, `stream` or `none`. Cost: O(1). Source:
+    /// <https://redis.io/commands/type>, Redis 7.2.
     Type {
         /// The key.
         key: Bytes,
     },
-    /// Gives a key, with its deadline, another name.
+    /// Renames a key, keeping its deadline.
     ///
     /// ```text
     /// RENAME key new-key    RENAMENX key new-key
     /// ```
     ///
-    /// Reply: `OK`, or for RENAMENX 1, or 0 if the new name is taken; an error if there is no such key. Cost: O(1).
-    /// Source: <https://redis.io/commands/rename>, Redis 7.2.
+    /// Reply: `OK`, or for RENAMENX 1, or 0 if the new name is taken; an error if there is no such
+    /// key. Cost: O(1). Source: <https://redis.io/commands/rename>, Redis 7.2.
     Rename {
         /// The key.
         from: Bytes,
-        /// Its new name.
+        /// The new name.
         to: Bytes,
         /// Whether the new name must be free (RENAMENX).
         only_new: bool,
@@ -74,16 +75,17 @@ pub enum KeyCommand {
     /// COPY key new-key [DB number] [REPLACE]
     /// ```
     ///
-    /// Reply: 1 if it was copied, 0 if there is no such key or the other name is taken. Cost: O(1); elements are shared
-    /// until either is written. Source: <https://redis.io/commands/copy>, Redis 7.2.
+    /// Reply: 1 if copied, 0 if the source is missing or the destination exists. Cost: O(1);
+    /// elements are shared until either is written. Source: <https://redis.io/commands/copy>, Redis
+    /// 7.2.
     Copy {
         /// The key.
         from: Bytes,
         /// The name of the copy.
         to: Bytes,
-        /// The database of the copy, if another one.
+        /// The destination database; `None` for the current one.
         database: Option<u8>,
-        /// Whether the other name may be taken.
+        /// Whether to overwrite an existing key.
         replace: bool,
     },
     /// Moves a key with its deadline to another database.
@@ -92,48 +94,48 @@ pub enum KeyCommand {
     /// MOVE key number
     /// ```
     ///
-    /// Reply: 1 if it was moved, 0 if there is no such key or one of that name is there. Cost: O(1).
-    /// Source: <https://redis.io/commands/move>, Redis 7.2.
+    /// Reply: 1 if moved, 0 if the key is missing or exists in the destination. Cost: O(1). Source:
+    /// <https://redis.io/commands/move>, Redis 7.2.
     Move {
         /// The key.
         key: Bytes,
-        /// The other database.
+        /// The destination database.
         database: u8,
     },
-    /// Gives a value in Redis' own format.
+    /// Serializes a value in Redis' RDB format.
     ///
     /// ```text
     /// DUMP key
     /// ```
     ///
-    /// Reply: the bytes that RESTORE takes, here and in Redis; nil without a key. Cost: O(elements).
-    /// Source: <https://redis.io/commands/dump>, Redis 7.2.
+    /// Reply: a payload for `RESTORE`, here or in Redis; nil if the key is missing. Cost:
+    /// O(elements). Source: <https://redis.io/commands/dump>, Redis 7.2.
     Dump {
         /// The key.
         key: Bytes,
     },
-    /// Puts a value that DUMP gave, here or in Redis.
+    /// Creates a key from a `DUMP` payload of quorate or Redis.
     ///
     /// ```text
     /// RESTORE key ms payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]
     /// ```
     ///
-    /// Reply: `OK`. How often and when a key was used is not kept. Cost: O(elements); the log holds them uncompressed.
-    /// Source: <https://redis.io/commands/restore>, Redis 7.2.
+    /// Reply: `OK`. `IDLETIME` and `FREQ` are ignored. Cost: O(elements); the log holds them
+    /// uncompressed. Source: <https://redis.io/commands/restore>, Redis 7.2.
     Restore {
         /// The key.
         key: Bytes,
-        /// What it is to hold.
+        /// The decoded value.
         value: Box<rdb::Value>,
-        /// When it expires, if ever.
+        /// The expiry time, if any.
         expiry: Option<Expiry>,
-        /// Whether the key may exist.
+        /// Whether to overwrite an existing key.
         replace: bool,
     },
 }
 
 impl KeyCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {
@@ -215,12 +217,12 @@ fn dump(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     Ok(Command::Key(KeyCommand::Dump { key: arguments.take()? }))
 }
 
-/// What one payload may become: a few compressed bytes can stand for many.
+/// Limits on a decoded payload, since a few compressed bytes can expand to many.
 const RESTORE_LIMITS: rdb::Limits =
     rdb::Limits { bytes: 64 * 1024 * 1024, elements: 4 * 1024 * 1024 };
 
-/// The key of a `RESTORE` that does not parse, if Redis says `BUSYKEY` instead when that key exists: it looks at the key after the
-/// options, and before the time and the payload.
+/// Returns the key of an invalid `RESTORE` for which `BUSYKEY` would take precedence. Redis checks
+/// the key after the options, but before the TTL and the payload.
 pub(crate) fn key_before_payload(words: &[Bytes]) -> Option<Bytes> {
     let [name, key, _, _, options @ ..] = words else { return None };
     let is_restore = name.eq_ignore_ascii_case(b"restore");
@@ -229,12 +231,12 @@ pub(crate) fn key_before_payload(words: &[Bytes]) -> Option<Bytes> {
     keeps_key.then(|| key.clone())
 }
 
-/// The refusal of a `RESTORE` whose key exists.
+/// Returns the error for a `RESTORE` whose key exists.
 pub(crate) const fn busy_key() -> Error {
     Error::text("BUSYKEY Target key name already exists.")
 }
 
-/// Whether `RESTORE` may replace its key, and whether its time is absolute.
+/// Parses the options of `RESTORE` into `(replace, is_absolute)`.
 fn restore_options(arguments: &mut Arguments<'_>) -> Result<(bool, bool), Error> {
     let (mut replace, mut is_absolute, mut has_access_hint) = (false, false, false);
     while !arguments.is_empty() {
@@ -285,10 +287,10 @@ fn restore(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     Ok(Command::Key(KeyCommand::Restore { key, value: Box::new(value), expiry, replace }))
 }
 
-/// Checks the number of a database, as `SELECT` does too.
+/// Validates a database number, as `SELECT` does.
 ///
 /// # Errors
-/// [`Error::DatabaseOutOfRange`] unless it is below [`DATABASES`].
+/// Returns [`Error::DatabaseOutOfRange`] unless `number` is non-negative and below [`DATABASES`].
 pub fn database_number(number: i64) -> Result<u8, Error> {
     let number = u8::try_from(number).ok().filter(|number| *number < DATABASES);
     number.ok_or(Error::DatabaseOutOfRange)

@@ -11,58 +11,60 @@ use crate::command::arguments::Arguments;
 use crate::command::reply::Error;
 use crate::command::table::{Rows, Spec};
 
-/// Which elements are wanted, in which order, and what is shown of them.
+/// The arguments of `SORT`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SortQuery {
     /// The list, set or sorted set.
     pub key: Bytes,
-    /// The key whose value an element is sorted by, with `*` in the place of the element; without `*`, nothing is sorted.
+    /// The `BY` key pattern, in which `*` is the element. Without `*`, nothing is sorted.
     pub by: Option<Bytes>,
-    /// How many elements are left out at the start.
+    /// The number of elements to skip.
     pub offset: i64,
-    /// How many are given; a negative number is all.
+    /// The maximum number of elements to return; negative for all.
     pub count: i64,
-    /// The keys whose values are given for an element, with `*` in its place; `#` is the element itself, as is no key at all.
+    /// The `GET` key patterns, in which `*` is the element. `#`, or no pattern, returns the
+    /// element.
     pub gets: Vec<Bytes>,
-    /// Whether the last one comes first.
+    /// Whether to sort in descending order.
     pub is_descending: bool,
-    /// Whether texts are compared, and not numbers.
+    /// Whether to compare as strings instead of numbers.
     pub is_alphabetic: bool,
 }
 
 /// A command that sorts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SortCommand {
-    /// Gives elements in order.
+    /// Returns the sorted elements.
     ///
     /// ```text
     /// SORT key [BY pattern] [LIMIT offset count] [GET pattern …] [ASC | DESC] [ALPHA]    SORT_RO key …
     /// ```
     ///
-    /// A pattern is `prefix*suffix` or, for a field of a hash, `prefix*suffix->field`.
-    /// Reply: an array. Cost: O(elements + given log elements). Source: <https://redis.io/commands/sort>, Redis 7.2.
+    /// A pattern is `prefix*suffix` or, for a field of a hash, `prefix*suffix->field`. Reply: an
+    /// array. Cost: O(N + M log N) to return M of N elements. Source:
+    /// <https://redis.io/commands/sort>, Redis 7.2.
     Give {
-        /// What is wanted.
+        /// The source key and sort options.
         query: Box<SortQuery>,
     },
-    /// Keeps elements in order as a list.
+    /// Stores the sorted elements as a list.
     ///
     /// ```text
     /// SORT key … STORE destination
     /// ```
     ///
-    /// Reply: how many; if none, there is no destination afterwards. Cost: as without STORE.
+    /// Reply: the number of elements; if 0, the destination is deleted. Cost: as without STORE.
     /// Source: <https://redis.io/commands/sort>, Redis 7.2.
     Store {
-        /// What is wanted.
+        /// The source key and sort options.
         query: Box<SortQuery>,
-        /// Where the list goes.
+        /// The destination key.
         destination: Bytes,
     },
 }
 
 impl SortCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         matches!(self, Self::Store { .. })
@@ -76,7 +78,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("sort_ro", -2, "readonly", "Gives elements in order.", sort),
 ];
 
-/// The key behind the last `STORE` among the words of a `SORT`.
+/// Returns the key after the last `STORE` in a `SORT` request.
 pub(in crate::command) fn destination(words: &[Bytes]) -> Option<&Bytes> {
     let (mut words, mut destination) = (words.iter().skip(2), None);
     while let Some(word) = words.next() {

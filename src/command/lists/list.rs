@@ -26,7 +26,7 @@ pub enum End {
 /// A command on lists. Indexes count from 0 at the left, or from -1 at the right.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ListCommand {
-    /// Puts elements on one end, one after the other.
+    /// Pushes elements onto one end, in order.
     ///
     /// ```text
     /// LPUSH key element [element …]
@@ -35,52 +35,52 @@ pub enum ListCommand {
     /// RPUSHX key element [element …]
     /// ```
     ///
-    /// Reply: the length of the list; 0 if it is not there and must be. Cost: O(1) an element.
+    /// Reply: the new length; 0 if `LPUSHX` or `RPUSHX` finds no list. Cost: O(1) per element.
     /// Source: <https://redis.io/commands/lpush>, Redis 7.2.
     Push {
         /// The key.
         key: Bytes,
-        /// What to put.
+        /// The elements to push.
         elements: Vec<Bytes>,
-        /// At which end.
+        /// The end to push onto.
         end: End,
-        /// Whether the list must be there (`LPUSHX`, `RPUSHX`).
+        /// Whether the list must exist (`LPUSHX`, `RPUSHX`).
         only_existing: bool,
     },
-    /// Takes elements off one end; a list without elements is gone.
+    /// Pops elements from one end, and deletes the key once empty.
     ///
     /// ```text
     /// LPOP key [count]
     /// RPOP key [count]
     /// ```
     ///
-    /// Reply: the element, or nil; with a count an array, or a nil array. Cost: O(1) an element.
+    /// Reply: the element, or nil; with a count an array, or a nil array. Cost: O(1) per element.
     /// Source: <https://redis.io/commands/lpop>, Redis 7.2.
     Pop {
         /// The key.
         key: Bytes,
-        /// At which end.
+        /// The end to pop from.
         end: End,
-        /// The most to take.
+        /// The maximum number of elements.
         count: Option<u64>,
     },
-    /// Takes elements off one end of the first list that has any.
+    /// Pops elements from the first non-empty list.
     ///
     /// ```text
     /// LMPOP numkeys key [key …] <LEFT | RIGHT> [COUNT count]
     /// ```
     ///
-    /// Reply: an array of the key and an array of elements, or a nil array. Cost: O(1) an element and key.
-    /// Source: <https://redis.io/commands/lmpop>, Redis 7.2.
+    /// Reply: an array of the key and an array of elements, or a nil array. Cost: O(1) per element
+    /// and key. Source: <https://redis.io/commands/lmpop>, Redis 7.2.
     PopFirst {
         /// The lists, in order.
         keys: Vec<Bytes>,
-        /// At which end.
+        /// The end to pop from.
         end: End,
-        /// The most to take, at least 1.
+        /// The maximum number of elements, at least 1.
         count: u64,
     },
-    /// Moves an element from an end of a list to an end of the same or another.
+    /// Pops an element from one list and pushes it onto the same or another list.
     ///
     /// ```text
     /// LMOVE source destination <LEFT | RIGHT> <LEFT | RIGHT>
@@ -90,13 +90,13 @@ pub enum ListCommand {
     /// Reply: the element, or nil. Cost: O(1).
     /// Source: <https://redis.io/commands/lmove>, Redis 7.2.
     Move {
-        /// Where it is taken.
+        /// The list to pop from.
         source: Bytes,
-        /// Where it is put.
+        /// The list to push onto.
         destination: Bytes,
-        /// At which end it is taken.
+        /// The end to pop from.
         from: End,
-        /// At which end it is put.
+        /// The end to push onto.
         to: End,
     },
     /// Counts the elements.
@@ -105,20 +105,19 @@ pub enum ListCommand {
     /// LLEN key
     /// ```
     ///
-    /// Reply: how many. Cost: O(1).
-    /// Source: <https://redis.io/commands/llen>, Redis 7.2.
+    /// Reply: the count. Cost: O(1). Source: <https://redis.io/commands/llen>, Redis 7.2.
     Length {
         /// The key.
         key: Bytes,
     },
-    /// Gives the elements from one index to another, both included.
+    /// Returns the elements in an inclusive index range.
     ///
     /// ```text
     /// LRANGE key start stop
     /// ```
     ///
-    /// Reply: an array. Cost: O(elements given).
-    /// Source: <https://redis.io/commands/lrange>, Redis 7.2.
+    /// Reply: an array. Cost: O(elements returned). Source: <https://redis.io/commands/lrange>,
+    /// Redis 7.2.
     Range {
         /// The key.
         key: Bytes,
@@ -127,7 +126,7 @@ pub enum ListCommand {
         /// The last index.
         stop: i64,
     },
-    /// Gives the element at an index.
+    /// Returns the element at an index.
     ///
     /// ```text
     /// LINDEX key index
@@ -138,7 +137,7 @@ pub enum ListCommand {
     Index {
         /// The key.
         key: Bytes,
-        /// The index; `None` is no integer, which is refused only behind the key's type, as in Redis.
+        /// The index, or `None` if not an integer. As in Redis, the key is checked first.
         index: Option<i64>,
     },
     /// Replaces the element at an index.
@@ -152,27 +151,27 @@ pub enum ListCommand {
     Set {
         /// The key.
         key: Bytes,
-        /// The index; `None` is no integer, which is refused only behind the key's type, as in Redis.
+        /// The index, or `None` if not an integer. As in Redis, the key is checked first.
         index: Option<i64>,
-        /// What stands there then.
+        /// The new element.
         element: Bytes,
     },
-    /// Puts an element beside the first one that equals the pivot.
+    /// Inserts an element before or after the first occurrence of `pivot`.
     ///
     /// ```text
     /// LINSERT key <BEFORE | AFTER> pivot element
     /// ```
     ///
-    /// Reply: the length of the list; -1 if the pivot is not in it, 0 if there is no list. Cost: O(elements).
-    /// Source: <https://redis.io/commands/linsert>, Redis 7.2.
+    /// Reply: the length of the list; -1 if the pivot is not in it, 0 if there is no list. Cost:
+    /// O(elements). Source: <https://redis.io/commands/linsert>, Redis 7.2.
     Insert {
         /// The key.
         key: Bytes,
-        /// Whether behind the pivot, not before it.
+        /// Whether to insert after the pivot.
         after: bool,
         /// The element to look for.
         pivot: Bytes,
-        /// What to put.
+        /// The element to insert.
         element: Bytes,
     },
     /// Removes elements that equal the given one.
@@ -181,17 +180,17 @@ pub enum ListCommand {
     /// LREM key count element
     /// ```
     ///
-    /// Reply: how many were removed. Cost: O(elements).
-    /// Source: <https://redis.io/commands/lrem>, Redis 7.2.
+    /// Reply: the number of elements removed. Cost: O(elements). Source:
+    /// <https://redis.io/commands/lrem>, Redis 7.2.
     Remove {
         /// The key.
         key: Bytes,
-        /// The most to remove; from the right if negative, all if 0.
+        /// The maximum number to remove; from the right if negative, all if 0.
         count: i64,
-        /// What to remove.
+        /// The element to remove.
         element: Bytes,
     },
-    /// Removes all elements but those from one index to another, both included.
+    /// Trims the list to an inclusive index range.
     ///
     /// ```text
     /// LTRIM key start stop
@@ -202,12 +201,12 @@ pub enum ListCommand {
     Trim {
         /// The key.
         key: Bytes,
-        /// The first index that stays.
+        /// The first index to keep.
         start: i64,
-        /// The last index that stays.
+        /// The last index to keep.
         stop: i64,
     },
-    /// Gives the index of an element, or of several that are equal.
+    /// Returns the indexes of matching elements.
     ///
     /// ```text
     /// LPOS key element [RANK rank] [COUNT count] [MAXLEN length]
@@ -218,47 +217,48 @@ pub enum ListCommand {
     Position {
         /// The key.
         key: Bytes,
-        /// What to look for.
+        /// The element to search for.
         element: Bytes,
-        /// Which match to begin with, counted from 1; from the right if negative; never 0.
+        /// The first match to return, counted from 1; from the right if negative; never 0.
         rank: i64,
-        /// The most to give; 0 for all.
+        /// The maximum number of matches; 0 for all.
         count: Option<u64>,
-        /// The most elements to compare; 0 for all.
+        /// The maximum number of elements to compare; 0 for all.
         compared_max: u64,
     },
-    /// A command that waits if there is nothing to take.
+    /// A command that blocks until data is available.
     Blocking(BlockingCommand),
-    /// Ends the waiting of a client, by its own node: its time has run out, it has gone, or `CLIENT UNBLOCK` said so. No
-    /// client can send it.
+    /// Ends a wait after a timeout, a disconnect or `CLIENT UNBLOCK`. Sent only by the client's
+    /// node.
     ///
-    /// Reply: 1 if the client still waited; it is then served nil, or the error of `CLIENT UNBLOCK`. 0 if it did not.
+    /// Reply: 1 if the client was still blocked, otherwise 0. The client receives nil, or the error
+    /// of `CLIENT UNBLOCK`.
     EndWait {
         /// The waiting client.
         wait: WaitId,
         /// Whether `CLIENT UNBLOCK … ERROR` was the reason.
         unblocked: bool,
     },
-    /// A blocking command whose client confirms what it gets. Elements that it takes off a list are held until then, and go
-    /// back to the list if the client ends first; an element that it moves is safe in its destination. The node makes it of
-    /// [`ListCommand::Blocking`], which holds nothing. No client can send it.
+    /// A blocking command whose client confirms receipt. Popped elements are held until then, and
+    /// requeued if the client ends first; a moved element is already safe in its destination.
+    /// Created only by the node, from a [`ListCommand::Blocking`], which holds nothing.
     ///
-    /// Reply: that the client waits, even if it is served by the same entry; an error; in a transaction, that of the
-    /// blocking command.
+    /// Reply: `Blocked`, even if the same entry serves the client, or an error. In a transaction,
+    /// the reply of the blocking command.
     Claim(BlockingCommand),
-    /// Tells what became of clients that had a [`ListCommand::Claim`], by their own node. No client can send it.
+    /// Reports the outcomes of [`ListCommand::Claim`] commands. Sent only by the clients' node.
     ///
-    /// Reply: how many elements went back to their lists. Cost: O(waits + elements that go back).
+    /// Reply: the number of elements requeued. Cost: O(waits + elements requeued).
     Settle {
-        /// Their clients have what they were served.
+        /// The waits whose clients received their elements.
         confirmed: Vec<WaitId>,
-        /// Their clients have gone: they wait no more, and what they were served goes back.
+        /// The waits of disconnected clients. They end, and their elements are requeued.
         abandoned: Vec<WaitId>,
     },
 }
 
 impl ListCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {
@@ -281,14 +281,14 @@ impl ListCommand {
         }
     }
 
-    /// Tells whether it may wait for an element, outside a transaction.
+    /// Returns `true` if the command may block outside a transaction.
     #[must_use]
     pub const fn is_blocking(&self) -> bool {
         matches!(self, Self::Blocking(_) | Self::Claim(_))
     }
 
-    /// How long a client is ready to wait; `None` is for ever, and for a command that does not wait. The keyspace does not
-    /// look at it: the code that serves the client measures the time and sends [`ListCommand::EndWait`].
+    /// Returns the blocking timeout, or `None` if the command blocks forever or not at all. The
+    /// code that serves the client enforces it by sending [`ListCommand::EndWait`].
     #[must_use]
     pub const fn timeout(&self) -> Option<Duration> {
         if let Self::Blocking(command) | Self::Claim(command) = self {

@@ -15,7 +15,7 @@ const fn wrap(command: ListCommand) -> Result<Command, Error> {
     Ok(Command::List(command))
 }
 
-/// The end that the name of a command says.
+/// Returns the list end selected by the first letter of the command name.
 fn named_end(arguments: &Arguments<'_>) -> End {
     if arguments.name().starts_with('l') { End::Left } else { End::Right }
 }
@@ -40,7 +40,7 @@ pub(crate) fn mpop_arguments(
     Ok((keys, end, pop_count(arguments)?))
 }
 
-/// Reads `[COUNT count]` to the end; 1 without it.
+/// Parses a trailing `[COUNT count]`, which defaults to 1.
 pub(crate) fn pop_count(arguments: &mut Arguments<'_>) -> Result<u64, Error> {
     let mut count = 1;
     if !arguments.is_empty() {
@@ -91,7 +91,7 @@ pub(crate) fn length(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     wrap(ListCommand::Length { key: arguments.take()? })
 }
 
-/// LRANGE and LTRIM.
+/// Parses `LRANGE` and `LTRIM`.
 pub(crate) fn range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, start, stop) = (arguments.take()?, arguments.integer()?, arguments.integer()?);
     wrap(match arguments.name() {

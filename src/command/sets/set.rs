@@ -23,41 +23,41 @@ pub enum SetCommand {
     /// SADD key member [member …]
     /// ```
     ///
-    /// Reply: how many are new. Cost: O(1) a member.
-    /// Source: <https://redis.io/commands/sadd>, Redis 7.2.
+    /// Reply: the number of new members. Cost: O(1) per member. Source:
+    /// <https://redis.io/commands/sadd>, Redis 7.2.
     Add {
         /// The key.
         key: Bytes,
-        /// What to add.
+        /// The members to add.
         members: Vec<Bytes>,
     },
-    /// Removes members; a set without members is gone. The last member takes the place of a removed one.
+    /// Removes members, and the key once empty. The last member moves into each freed position.
     ///
     /// ```text
     /// SREM key member [member …]
     /// ```
     ///
-    /// Reply: how many were there. Cost: O(1) a member.
-    /// Source: <https://redis.io/commands/srem>, Redis 7.2.
+    /// Reply: the number of members removed. Cost: O(1) per member. Source:
+    /// <https://redis.io/commands/srem>, Redis 7.2.
     Remove {
         /// The key.
         key: Bytes,
-        /// What to remove.
+        /// The members to remove.
         members: Vec<Bytes>,
     },
-    /// Gives all members.
+    /// Returns all members.
     ///
     /// ```text
     /// SMEMBERS key
     /// ```
     ///
-    /// Reply: a set, in the order in which they were added; up to 512 integers ascending. Cost: O(members).
+    /// Reply: a set in insertion order, or ascending for up to 512 integers. Cost: O(members).
     /// Source: <https://redis.io/commands/smembers>, Redis 7.2.
     Members {
         /// The key.
         key: Bytes,
     },
-    /// Tells whether a member is there.
+    /// Checks whether a member exists.
     ///
     /// ```text
     /// SISMEMBER key member
@@ -68,21 +68,21 @@ pub enum SetCommand {
     Contains {
         /// The key.
         key: Bytes,
-        /// What to look for.
+        /// The member to look up.
         member: Bytes,
     },
-    /// Tells of each of several members whether it is there.
+    /// Checks whether each of several members exists.
     ///
     /// ```text
     /// SMISMEMBER key member [member …]
     /// ```
     ///
-    /// Reply: an array of 1 or 0. Cost: O(1) a member.
-    /// Source: <https://redis.io/commands/smismember>, Redis 7.2.
+    /// Reply: an array of 1 or 0. Cost: O(1) per member. Source:
+    /// <https://redis.io/commands/smismember>, Redis 7.2.
     ContainsEach {
         /// The key.
         key: Bytes,
-        /// What to look for.
+        /// The members to look up.
         members: Vec<Bytes>,
     },
     /// Counts the members.
@@ -91,27 +91,26 @@ pub enum SetCommand {
     /// SCARD key
     /// ```
     ///
-    /// Reply: how many. Cost: O(1).
-    /// Source: <https://redis.io/commands/scard>, Redis 7.2.
+    /// Reply: the count. Cost: O(1). Source: <https://redis.io/commands/scard>, Redis 7.2.
     Length {
         /// The key.
         key: Bytes,
     },
-    /// Takes members out at random.
+    /// Removes and returns random members.
     ///
     /// ```text
     /// SPOP key [count]
     /// ```
     ///
-    /// Reply: the member, or nil; with a count a set, which may be empty. Cost: O(1) a member.
+    /// Reply: the member, or nil; with a count a set, which may be empty. Cost: O(1) per member.
     /// Source: <https://redis.io/commands/spop>, Redis 7.2.
     Pop {
         /// The key.
         key: Bytes,
-        /// The most to take.
+        /// The maximum number of members.
         count: Option<u64>,
     },
-    /// Gives members at random and leaves them.
+    /// Returns random members without removing them.
     ///
     /// ```text
     /// SRANDMEMBER key [count]
@@ -122,7 +121,7 @@ pub enum SetCommand {
     Random {
         /// The key.
         key: Bytes,
-        /// How many; a negative count lets a member come twice.
+        /// The number of members; a negative count allows repeats.
         count: Option<i64>,
     },
     /// Moves a member from one set to another.
@@ -131,29 +130,29 @@ pub enum SetCommand {
     /// SMOVE source destination member
     /// ```
     ///
-    /// Reply: 1 if it was there, else 0. Cost: O(1).
-    /// Source: <https://redis.io/commands/smove>, Redis 7.2.
+    /// Reply: 1 if the member was in the source, otherwise 0. Cost: O(1). Source:
+    /// <https://redis.io/commands/smove>, Redis 7.2.
     Move {
-        /// Where it is taken.
+        /// The source key.
         source: Bytes,
-        /// Where it is put.
+        /// The destination key.
         destination: Bytes,
         /// The member.
         member: Bytes,
     },
-    /// Walks the members, page by page. A member that is there all the while is shown at least once.
+    /// Iterates over the members in pages. A member present throughout is returned at least once.
     ///
     /// ```text
     /// SSCAN key cursor [MATCH pattern] [COUNT count]
     /// ```
     ///
-    /// Reply: the next cursor, 0 at the end, and an array of members. A set of up to 128 members or of integers comes
-    /// in one page. Cost: O(count).
-    /// Source: <https://redis.io/commands/sscan>, Redis 7.2.
+    /// Reply: the next cursor, 0 at the end, and an array of members. A set of up to 128 members or
+    /// of integers comes in one page. Cost: O(count). Source: <https://redis.io/commands/sscan>,
+    /// Redis 7.2.
     Scan {
         /// The key.
         key: Bytes,
-        /// Which page.
+        /// The cursor, pattern and count.
         page: Page,
     },
     /// A command over several sets.
@@ -161,7 +160,7 @@ pub enum SetCommand {
 }
 
 impl SetCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {

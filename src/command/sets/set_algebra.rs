@@ -11,21 +11,22 @@ use crate::command::reply::Error;
 use crate::command::table::{Rows, Spec};
 use crate::command::{Command, SetCommand};
 
-/// How several sets become one.
+/// A set operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Combination {
-    /// What is in all of them.
+    /// The members of every set.
     Intersection,
-    /// What is in any of them.
+    /// The members of any set.
     Union,
-    /// What is in the first and in no other.
+    /// The members of the first set that are in no other.
     Difference,
 }
 
-/// A command over several sets. Each key must hold a set or be missing, even where the result is already decided.
+/// A command over several sets. Each key must hold a set or be missing, even where the result is
+/// already decided.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum AlgebraCommand {
-    /// Gives the combination of sets.
+    /// Returns the intersection, union or difference of sets.
     ///
     /// ```text
     /// SINTER key [key …]
@@ -33,15 +34,16 @@ pub enum AlgebraCommand {
     /// SDIFF key [key …]
     /// ```
     ///
-    /// Reply: a set. Cost: O(members) of the smallest set times the sets for SINTER, else O(members) of all.
-    /// Source: <https://redis.io/commands/sinter>, Redis 7.2.
+    /// Reply: a set. Cost: O(smallest set × sets) for `SINTER`, otherwise O(all members). Source:
+    /// <https://redis.io/commands/sinter>, Redis 7.2.
     Combine {
-        /// How.
+        /// The set operation.
         how: Combination,
         /// The sets.
         keys: Vec<Bytes>,
     },
-    /// Puts the combination of sets behind a key, whatever it held, without a deadline; removes the key if it is empty.
+    /// Overwrites `destination` with the result and clears its deadline. An empty result deletes
+    /// it.
     ///
     /// ```text
     /// SINTERSTORE destination key [key …]
@@ -49,12 +51,12 @@ pub enum AlgebraCommand {
     /// SDIFFSTORE destination key [key …]
     /// ```
     ///
-    /// Reply: how many members the result has. Cost: as [`AlgebraCommand::Combine`].
-    /// Source: <https://redis.io/commands/sinterstore>, Redis 7.2.
+    /// Reply: the number of members stored. Cost: as [`AlgebraCommand::Combine`]. Source:
+    /// <https://redis.io/commands/sinterstore>, Redis 7.2.
     Store {
-        /// How.
+        /// The set operation.
         how: Combination,
-        /// Where the result goes.
+        /// The destination key.
         destination: Bytes,
         /// The sets.
         keys: Vec<Bytes>,
@@ -65,18 +67,18 @@ pub enum AlgebraCommand {
     /// SINTERCARD numkeys key [key …] [LIMIT limit]
     /// ```
     ///
-    /// Reply: how many, at most `limit`. Cost: as SINTER, but it stops at the limit.
-    /// Source: <https://redis.io/commands/sintercard>, Redis 7.2.
+    /// Reply: the count, at most `limit`. Cost: as SINTER, but it stops at the limit. Source:
+    /// <https://redis.io/commands/sintercard>, Redis 7.2.
     CountIntersection {
         /// The sets.
         keys: Vec<Bytes>,
-        /// Where to stop; none counts all.
+        /// The count at which to stop, if any.
         limit: Option<u64>,
     },
 }
 
 impl AlgebraCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {
@@ -87,7 +89,6 @@ impl AlgebraCommand {
 }
 
 const ROWS: Rows = Rows("set");
-/// Every argument is a key.
 const ALL_KEYS: (i8, i8, i8) = (1, -1, 1);
 
 pub(in crate::command) const SPECS: &[Spec] = &[

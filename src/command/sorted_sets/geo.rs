@@ -28,7 +28,7 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// How many meters it has in Redis, whose mile is 4 mm short.
+    /// Returns the unit's length in meters, as in Redis, whose mile is 4 mm short.
     #[must_use]
     pub const fn meters(self) -> f64 {
         match self {
@@ -40,7 +40,7 @@ impl Unit {
     }
 }
 
-/// Where a search begins.
+/// The center of the search area.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Center {
     /// At a position.
@@ -58,26 +58,26 @@ pub enum Shape {
     Box(f64, f64),
 }
 
-/// Which members a search finds, and in which order.
+/// The parameters of a geo search.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Search {
     /// The key.
     pub key: Bytes,
-    /// Where it begins.
+    /// The center of the search area.
     pub center: Center,
-    /// How far it reaches.
+    /// The shape and size of the area.
     pub shape: Shape,
     /// The unit of the shape and of the distances.
     pub unit: Unit,
-    /// Whether the farthest comes first, or the nearest; none for the order in which they are found.
+    /// Whether to sort farthest first or nearest first; `None` leaves the results unsorted.
     pub is_descending: Option<bool>,
-    /// The most to give.
+    /// The maximum number of results.
     pub count: Option<u64>,
-    /// Whether it ends once it has found so many (`ANY`).
+    /// Whether to stop after the first `count` matches (`ANY`).
     pub is_any: bool,
 }
 
-/// What a search gives beside each member.
+/// The extra fields to return with each member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Details {
     /// `WITHDIST`.
@@ -91,29 +91,30 @@ pub struct Details {
 /// A command on a sorted set whose scores are positions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum GeoCommand {
-    /// Gives the positions of members.
+    /// Returns the positions of members.
     ///
     /// ```text
     /// GEOPOS key [member …]    GEOHASH key [member …]
     /// ```
     ///
-    /// Reply: for each its longitude and latitude, or its geohash; or nil. Cost: O(members).
+    /// Reply: per member, its longitude and latitude, its geohash, or nil. Cost: O(members).
     /// Source: <https://redis.io/commands/geopos>, Redis 7.2.
     Positions {
         /// The key.
         key: Bytes,
         /// The members.
         members: Vec<Bytes>,
-        /// Whether to give geohashes.
+        /// Whether to return geohashes.
         as_geohash: bool,
     },
-    /// Gives the distance between two members.
+    /// Returns the distance between two members.
     ///
     /// ```text
     /// GEODIST key member member [M | KM | FT | MI]
     /// ```
     ///
-    /// Reply: text with four decimals, or nil. Cost: O(1). Source: <https://redis.io/commands/geodist>, Redis 7.2.
+    /// Reply: text with four decimals, or nil. Cost: O(1). Source:
+    /// <https://redis.io/commands/geodist>, Redis 7.2.
     Distance {
         /// The key.
         key: Bytes,
@@ -122,7 +123,7 @@ pub enum GeoCommand {
         /// The unit of the reply.
         unit: Unit,
     },
-    /// Gives the members in an area.
+    /// Returns the members in an area.
     ///
     /// ```text
     /// GEOSEARCH key <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius unit | BYBOX width height unit> options
@@ -131,36 +132,37 @@ pub enum GeoCommand {
     /// options: [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]
     /// ```
     ///
-    /// Reply: the members, each in an array with its details if there are any. Cost: O(members of the cells around the area).
-    /// Source: <https://redis.io/commands/geosearch>, Redis 7.2.
+    /// Reply: the members, each in an array with its details if there are any. Cost: O(members of
+    /// the cells around the area). Source: <https://redis.io/commands/geosearch>, Redis 7.2.
     Search {
-        /// What is looked for.
+        /// The search parameters.
         search: Search,
-        /// What is given beside each member.
+        /// The extra fields to return with each member.
         details: Details,
     },
-    /// Puts the members in an area behind another key.
+    /// Stores the members in an area at another key.
     ///
     /// ```text
     /// GEOSEARCHSTORE destination key … [STOREDIST]
     /// GEORADIUS[BYMEMBER] key … <STORE destination | STOREDIST destination>
     /// ```
     ///
-    /// Reply: how many. Cost: as for a search. Source: <https://redis.io/commands/geosearchstore>, Redis 7.2.
+    /// Reply: the number of members stored. Cost: as for a search. Source:
+    /// <https://redis.io/commands/geosearchstore>, Redis 7.2.
     Store {
-        /// What is looked for.
+        /// The search parameters.
         search: Search,
-        /// The key that gets them.
+        /// The destination key.
         destination: Bytes,
-        /// Whether their scores are their distances, and not their positions.
+        /// Whether to store distances instead of positions as the scores.
         as_distance: bool,
-        /// Whether the notification is that of GEORADIUS.
+        /// Whether to emit the keyspace event of `GEORADIUS`.
         is_radius: bool,
     },
 }
 
 impl GeoCommand {
-    /// The key that it may change.
+    /// Returns the key that the command writes, if any.
     #[must_use]
     pub const fn written(&self) -> Option<&Bytes> {
         if let Self::Store { destination, .. } = self { Some(destination) } else { None }
@@ -191,7 +193,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("georadiusbymember_ro", -5, "readonly", "Gives the members near one.", search),
 ];
 
-/// The keys among the words of GEORADIUS and GEORADIUSBYMEMBER, which have `fixed` words before their options.
+/// Returns the keys of a `GEORADIUS[BYMEMBER]` request whose options start at index `fixed`.
 pub(in crate::command) fn keys_of_radius(words: &[Bytes], fixed: usize) -> Vec<Bytes> {
     let mut keys: Vec<Bytes> = words.get(1).into_iter().cloned().collect();
     let mut options = words.iter().skip(fixed);
@@ -282,7 +284,7 @@ fn distance(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     Ok(GeoCommand::Distance { key, members, unit }.into())
 }
 
-/// What the words of a search have said so far.
+/// The search options parsed so far.
 #[derive(Default)]
 struct Options {
     center: Option<Center>,
@@ -296,7 +298,7 @@ struct Options {
 }
 
 impl Options {
-    /// Takes the next option if every search has it.
+    /// Consumes an option common to all searches. Returns `false` if the next argument is not one.
     fn take_common(&mut self, arguments: &mut Arguments<'_>) -> Result<bool, Error> {
         if arguments.keyword("withdist") {
             self.details.distance = true;
@@ -319,7 +321,7 @@ impl Options {
         Ok(true)
     }
 
-    /// Takes an option that only GEORADIUS and GEORADIUSBYMEMBER have.
+    /// Consumes an option specific to `GEORADIUS` and `GEORADIUSBYMEMBER`.
     fn take_radius_option(&mut self, arguments: &mut Arguments<'_>) -> Result<(), Error> {
         if arguments.name().ends_with("_ro") || arguments.len() < 2 {
             return Err(Error::Syntax);
@@ -332,7 +334,7 @@ impl Options {
         Ok(())
     }
 
-    /// Takes an option that only GEOSEARCH and GEOSEARCHSTORE have. An option may stand twice, but not beside its alternative.
+    /// Consumes a `GEOSEARCH[STORE]` option. Repeats are allowed, but alternatives conflict.
     fn take_search_option(&mut self, arguments: &mut Arguments<'_>) -> Result<(), Error> {
         let remaining = arguments.len().saturating_sub(1);
         let is_point = self.center.as_ref().map(|center| matches!(center, Center::Point(_)));
@@ -391,7 +393,7 @@ fn search(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     if is_any && count.is_none() {
         return Err(Error::text("ERR the ANY argument requires COUNT argument"));
     }
-    // A count without ANY means the nearest ones.
+    // `COUNT` without `ANY` implies `ASC`.
     let is_descending = is_descending.or((count.is_some() && !is_any).then_some(false));
     let search = Search { key, center, shape, unit, is_descending, count, is_any };
     Ok(Command::from(match destination {

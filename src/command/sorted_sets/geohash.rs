@@ -1,4 +1,4 @@
-//! Positions on the earth as scores of a sorted set, and the grid of cells behind them.
+//! Conversion between geographic positions, grid cells and sorted set scores.
 //!
 //! A score interleaves 26 bits of longitude with 26 bits of latitude, so each cell of a coarser
 //! grid is one range of scores. Invariant: only IEEE arithmetic is used, so every machine gets the
@@ -11,7 +11,7 @@ const LONGITUDE_MAX: f64 = 180.0;
 /// The largest latitude, north or south: the edge of the Web Mercator projection.
 const LATITUDE_MAX: f64 = 85.051_128_78;
 
-/// How many bits of each coordinate a score has.
+/// Bits per coordinate in a score.
 pub(crate) const DEPTH_MAX: u32 = 26;
 
 /// A position in degrees.
@@ -24,7 +24,7 @@ pub struct Point {
 }
 
 impl Point {
-    /// Tells whether a score can hold it.
+    /// Returns `true` if the point can be encoded as a score.
     pub(crate) fn is_valid(self) -> bool {
         self.longitude.abs() <= LONGITUDE_MAX && self.latitude.abs() <= LATITUDE_MAX
     }
@@ -33,7 +33,7 @@ impl Point {
         Cell::containing(self, DEPTH_MAX).scores().0
     }
 
-    /// The middle of the cell that a score names. Any score gives a valid point.
+    /// Returns the center of the cell that `score` encodes. Every score yields a valid point.
     #[expect(clippy::cast_possible_truncation, reason = "the fraction of a score means nothing")]
     pub(crate) fn from_score(score: f64) -> Self {
         let bits = if score < 0.0 { (score as i64).cast_unsigned() } else { score as u64 };
@@ -46,7 +46,7 @@ impl Point {
         }
     }
 
-    /// Its standard geohash, which reaches to the poles. A score fills ten of the eleven characters.
+    /// Returns the standard 11-character geohash (latitudes to ±90°). The last character is `0`.
     pub(crate) fn geohash(self) -> Vec<u8> {
         const DIGITS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
         let row = index(self.latitude, 90.0, DEPTH_MAX);
@@ -68,13 +68,13 @@ pub(crate) struct Cell {
 }
 
 impl Cell {
-    /// The cell that has a point. As in Redis, a point on the eastern or northern edge lies one cell beyond the grid.
+    /// Returns the cell of `point`. As in Redis, the east and north edges map to outside the grid.
     pub(crate) fn containing(point: Point, depth: u32) -> Self {
         let column = index(point.longitude, LONGITUDE_MAX, depth);
         Self { column, row: index(point.latitude, LATITUDE_MAX, depth), depth }
     }
 
-    /// The cell so many steps to the east and to the north. The grid wraps at its edges.
+    /// Returns the cell at the given offset. The grid wraps at its edges.
     pub(crate) const fn offset_by(self, east: i32, north: i32) -> Self {
         const fn step(index: u32, by: i32, depth: u32) -> u32 {
             if by == 0 { index } else { index.wrapping_add_signed(by) & ((1 << depth) - 1) }
@@ -83,7 +83,7 @@ impl Cell {
         Self { column: step(column, east, depth), row: step(row, north, depth), depth }
     }
 
-    /// Its corners in the south-west and in the north-east.
+    /// Returns the south-west and north-east corners.
     pub(crate) fn corners(self) -> (Point, Point) {
         let edge = |index: u32, max: f64| {
             f64::from(index) / f64::from(1_u32 << self.depth) * (2.0 * max) - max
@@ -95,7 +95,7 @@ impl Cell {
         (corner(0), corner(1))
     }
 
-    /// Its first score, and the first one behind it.
+    /// Returns the cell's half-open range of scores.
     pub(crate) fn scores(self) -> (f64, f64) {
         let score = |bits: u64| (bits << (2 * (DEPTH_MAX - self.depth))) as f64;
         (score(self.bits()), score(self.bits().wrapping_add(1)))
@@ -120,14 +120,14 @@ const MASKS: [u64; 6] = [
     0x5555_5555_5555_5555,
 ];
 
-/// Every second bit, from the lowest on.
+/// Packs the bits at even positions into a `u32`.
 fn even_bits(bits: u64) -> u32 {
     let step = |bits: u64, (shift, mask): (u32, u64)| (bits | (bits >> shift)) & mask;
     let steps = [1, 2, 4, 8, 16].into_iter().zip(MASKS.into_iter().rev().skip(1));
     u32::try_from(steps.fold(bits & MASKS[5], step)).expect("the last mask has 32 bits")
 }
 
-/// In which of 2^`depth` equal parts of the range from `-most` to `most` a coordinate lies.
+/// Returns which of 2^`depth` equal intervals of `-max..max` contains `degrees`.
 #[expect(clippy::cast_possible_truncation, reason = "it rounds down on purpose")]
 fn index(degrees: f64, max: f64, depth: u32) -> u32 {
     ((degrees + max) / (2.0 * max) * f64::from(1_u32 << depth)) as u32

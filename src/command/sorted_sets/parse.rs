@@ -20,7 +20,7 @@ const fn wrap(command: SortedSetCommand) -> Result<Command, Error> {
     Ok(Command::SortedSet(command))
 }
 
-/// ZADD and ZINCRBY.
+/// Parses `ZADD` and `ZINCRBY`.
 pub(crate) fn add(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let key = arguments.take()?;
     let mut is_increment = arguments.name() == "zincrby";
@@ -75,7 +75,7 @@ pub(crate) fn remove(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     wrap(SortedSetCommand::Remove { key, members })
 }
 
-/// ZCOUNT, ZLEXCOUNT and ZREMRANGEBY…
+/// Parses `ZCOUNT`, `ZLEXCOUNT` and `ZREMRANGEBY*`.
 pub(crate) fn span(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, min, max) = (arguments.take()?, arguments.take()?, arguments.take()?);
     wrap(match arguments.name() {
@@ -109,7 +109,7 @@ fn members(min: &Bytes, max: &Bytes) -> Result<Span, Error> {
         _ => Err(Error::text("ERR min or max not valid string range item")),
     };
     let (first, last) = (end(min)?, end(max)?);
-    // Nothing stands behind the greatest member, or before the least.
+    // A range that starts at `+` or ends at `-` is empty.
     let is_empty = min == "+" || max == "-";
     Ok(if is_empty { Span::Ranks(1, 0) } else { Span::Members(first, last) })
 }
@@ -142,7 +142,7 @@ pub(crate) fn pop_first(arguments: &mut Arguments<'_>) -> Result<Command, Error>
     wrap(SortedSetCommand::PopFirst { keys, side, count })
 }
 
-/// BZPOPMIN and BZPOPMAX.
+/// Parses `BZPOPMIN` and `BZPOPMAX`.
 pub(crate) fn bzpop(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let side = side(arguments.name() == "bzpopmin");
     let mut keys = arguments.remaining();
@@ -152,7 +152,6 @@ pub(crate) fn bzpop(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     Ok(Command::List(ListCommand::Blocking(command)))
 }
 
-/// BZMPOP.
 pub(crate) fn bzmpop(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let timeout = arguments.take()?;
     let (keys, side, count) = mpop_arguments(arguments)?;
@@ -173,7 +172,7 @@ pub(crate) fn range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     wrap(SortedSetCommand::Range { key, query, with_scores })
 }
 
-/// What ranges are measured by.
+/// The kind of a range's bounds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RangeBy {
     Rank,
@@ -181,8 +180,8 @@ enum RangeBy {
     Member,
 }
 
-/// Reads `min max` and the options behind them; tells whether scores are wanted too. The older names of ZRANGE say what their
-/// ends are, and which comes first.
+/// Parses `min max [options]` into the query and the `WITHSCORES` flag. In the legacy forms of
+/// `ZRANGE`, the command name fixes the kind of bounds and the direction.
 fn query(arguments: &mut Arguments<'_>) -> Result<(Box<Query>, bool), Error> {
     let (first, second) = (arguments.take()?, arguments.take()?);
     let name = arguments.name();
@@ -228,7 +227,7 @@ fn query(arguments: &mut Arguments<'_>) -> Result<(Box<Query>, bool), Error> {
     let limit = match (by, u64::try_from(offset)) {
         (RangeBy::Rank, _) => None,
         (_, Ok(_)) => u64::try_from(limit).ok(),
-        // As in Redis, nothing stands behind a negative offset.
+        // As in Redis, a negative offset yields an empty result.
         (_, Err(_)) => Some(0),
     };
     let offset = u64::try_from(offset).ok().filter(|_| by != RangeBy::Rank).unwrap_or(0);

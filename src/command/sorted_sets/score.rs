@@ -3,29 +3,28 @@
 //! `codec/double.rs` prints them. Decimal sums (`INCRBYFLOAT`) are in `syntax/number.rs`.
 //! Invariant: a parsed score is never NaN.
 
-/// A score that has gone through all checks, so that it equals itself.
+/// A score that is never NaN, and so can implement `Eq`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Score(f64);
 
-/// It is never NaN.
 impl Eq for Score {}
 
 impl Score {
-    /// Makes it of a number; `None` for NaN.
+    /// Creates a score, or returns `None` for NaN.
     #[must_use]
     pub const fn new(score: f64) -> Option<Self> {
         if score.is_nan() { None } else { Some(Self(score)) }
     }
 
-    /// The number.
+    /// Returns the score as an `f64`.
     #[must_use]
     pub const fn get(self) -> f64 {
         self.0
     }
 }
 
-/// Reads a score: decimal digits with an optional sign, point and exponent, or `inf`. `None` for anything else, for NaN, and
-/// for what leaves the range of a double. (Redis also takes hexadecimal text.)
+/// Parses a decimal score with an optional sign, point and exponent, or `inf`. Returns `None` for
+/// other text, NaN, overflow and underflow. Unlike Redis, rejects hexadecimal floats.
 #[must_use]
 pub fn parse_score(text: &[u8]) -> Option<f64> {
     let score = parse_f64(text)?;
@@ -38,12 +37,12 @@ pub fn parse_score(text: &[u8]) -> Option<f64> {
     (!is_out_of_range).then_some(score)
 }
 
-/// Reads the end of a range of scores, where a number that is too large is infinite and no text at all is 0, as in Redis.
+/// Parses a score range bound. As in Redis, overflow yields infinity and an empty string is 0.
 pub(in crate::command) fn parse_bound(text: &[u8]) -> Option<f64> {
     if text.is_empty() { Some(0.0) } else { parse_f64(text.trim_ascii_start()) }
 }
 
-/// Reads the number that SORT compares an element by: as a score, but no text at all is 0, and spaces before it are passed over.
+/// Parses a `SORT` weight like a score, but skips leading spaces and reads an empty string as 0.
 #[must_use]
 pub fn parse_weight(text: &[u8]) -> Option<f64> {
     if text.is_empty() { Some(0.0) } else { parse_score(text.trim_ascii_start()) }

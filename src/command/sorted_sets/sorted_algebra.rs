@@ -14,35 +14,35 @@ use crate::command::reply::Error;
 use crate::command::set_algebra::Combination;
 use crate::command::table::Spec;
 
-/// What becomes of the scores of a member that several sets have.
+/// The function that combines the scores of a member found in several sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Aggregate {
-    /// Their sum.
+    /// The sum of the scores.
     #[default]
     Sum,
-    /// The lowest.
+    /// The lowest score.
     Lowest,
-    /// The highest.
+    /// The highest score.
     Highest,
 }
 
-/// Several sets as one.
+/// The input sets and how to combine them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Combined {
-    /// How.
+    /// The set operation.
     pub how: Combination,
     /// The sorted sets. A member of a plain set has the score 1.
     pub keys: Vec<Bytes>,
-    /// What the scores of each are multiplied with; none for 1.
+    /// The score multiplier of each set. If empty, all are 1.
     pub weights: Vec<f64>,
-    /// What becomes of several scores.
+    /// The function that combines the scores of a member found in several sets.
     pub aggregate: Aggregate,
 }
 
 /// A command over several sorted sets. Each key must hold a sorted or plain set, or be missing.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum SortedAlgebraCommand {
-    /// Gives the combination of sorted sets in its order.
+    /// Returns the union, intersection or difference of sorted sets, in score order.
     ///
     /// ```text
     /// ZUNION numkeys key [key …] [WEIGHTS weight [weight …]] [AGGREGATE <SUM | MIN | MAX>] [WITHSCORES]
@@ -50,16 +50,17 @@ pub enum SortedAlgebraCommand {
     /// ZDIFF numkeys key [key …] [WITHSCORES]
     /// ```
     ///
-    /// Reply: an array of members, or pairs of members and scores. Cost: O(log n) a member that is looked at: those of the
-    /// smallest set for ZINTER, of the first for ZDIFF, of all for ZUNION.
+    /// Reply: an array of members, or pairs of members and scores. Cost: O(log n) per member
+    /// visited: those of the smallest set for ZINTER, of the first for ZDIFF, of all for ZUNION.
     /// Source: <https://redis.io/commands/zunion>, Redis 7.2.
     Combine {
-        /// What is combined.
+        /// The input sets and how to combine them.
         combined: Combined,
-        /// Whether to give the scores too.
+        /// Whether to include the scores.
         with_scores: bool,
     },
-    /// Puts the combination behind a key, whatever it held, without a deadline; removes the key if it is empty.
+    /// Overwrites `destination` with the result and clears its deadline. An empty result deletes
+    /// it.
     ///
     /// ```text
     /// ZUNIONSTORE destination numkeys key [key …] [WEIGHTS weight [weight …]] [AGGREGATE <SUM | MIN | MAX>]
@@ -67,12 +68,12 @@ pub enum SortedAlgebraCommand {
     /// ZDIFFSTORE destination numkeys key [key …]
     /// ```
     ///
-    /// Reply: how many members the result has. Cost: as [`SortedAlgebraCommand::Combine`].
-    /// Source: <https://redis.io/commands/zunionstore>, Redis 7.2.
+    /// Reply: the number of members stored. Cost: as [`SortedAlgebraCommand::Combine`]. Source:
+    /// <https://redis.io/commands/zunionstore>, Redis 7.2.
     Store {
-        /// Where the result goes.
+        /// The destination key.
         destination: Bytes,
-        /// What is combined.
+        /// The input sets and how to combine them.
         combined: Combined,
     },
     /// Counts the intersection.
@@ -81,18 +82,18 @@ pub enum SortedAlgebraCommand {
     /// ZINTERCARD numkeys key [key …] [LIMIT limit]
     /// ```
     ///
-    /// Reply: how many, at most `limit`. Cost: O(members) of the smallest set times the sets.
-    /// Source: <https://redis.io/commands/zintercard>, Redis 7.2.
+    /// Reply: the count, at most `limit`. Cost: O(smallest set × sets). Source:
+    /// <https://redis.io/commands/zintercard>, Redis 7.2.
     CountIntersection {
         /// The sorted sets.
         keys: Vec<Bytes>,
-        /// Where to stop; none counts all.
+        /// The count at which to stop, if any.
         limit: Option<u64>,
     },
 }
 
 impl SortedAlgebraCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {
@@ -130,7 +131,7 @@ fn keys(arguments: &mut Arguments<'_>) -> Result<Vec<Bytes>, Error> {
     arguments.counted_keys(Error::Syntax)
 }
 
-/// Reads the sets and the options to the end; tells whether scores are wanted too.
+/// Parses the keys and all options. Also returns the `WITHSCORES` flag.
 fn combined(arguments: &mut Arguments<'_>) -> Result<(Combined, bool), Error> {
     let name = arguments.name();
     let how = match name {

@@ -17,67 +17,67 @@ use crate::command::table::{Rows, Spec};
 /// One of the two ends of a sorted set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Side {
-    /// Where the lowest scores are.
+    /// The end with the lowest scores.
     Lowest,
-    /// Where the highest scores are.
+    /// The end with the highest scores.
     Highest,
 }
 
-/// When a score is written.
+/// The condition for writing a score.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
-    /// Whether the member must be there (`XX`) or must not (`NX`).
+    /// Whether the member must exist (`XX`) or must not (`NX`).
     pub is_there: Option<bool>,
-    /// Whether the score of a member that is there must become greater (`GT`) or less (`LT`).
+    /// Whether an existing score must increase (`GT`) or decrease (`LT`).
     pub is_greater: Option<bool>,
 }
 
-/// Which members, by their place in the order.
+/// A contiguous range of members.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Span {
-    /// From one rank to another, both included; from -1 they count from the other end.
+    /// An inclusive range of ranks. Negative ranks count from the end.
     Ranks(i64, i64),
-    /// From one score to another.
+    /// A range of scores.
     Scores(Bound<f64>, Bound<f64>),
-    /// From one member to another. All must have the same score.
+    /// A lexicographical range. All members must have the same score.
     Members(Bound<Bytes>, Bound<Bytes>),
 }
 
-/// A part of a sorted set in one of the two directions.
+/// A range query on a sorted set.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Query {
-    /// Which members.
+    /// The range of members.
     pub span: Span,
-    /// Whether the highest comes first; ranks count from there then.
+    /// Whether to order and rank from the highest score.
     pub is_reversed: bool,
-    /// How many are passed over.
+    /// The number of members to skip.
     pub offset: u64,
-    /// The most to give behind them; none for all.
+    /// The maximum number of members to return, if limited.
     pub limit: Option<u64>,
 }
 
 /// A command on sorted sets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum SortedSetCommand {
-    /// Sets the scores of members, and adds those that are not there.
+    /// Adds members, or updates their scores.
     ///
     /// ```text
     /// ZADD key [NX | XX] [GT | LT] [CH] score member [score member …]
     /// ```
     ///
-    /// Reply: how many are new; with `CH` how many are new or have another score. Cost: O(log n) a member.
-    /// Source: <https://redis.io/commands/zadd>, Redis 7.2.
+    /// Reply: the number of new members; with `CH`, of new or updated members. Cost: O(log n) per
+    /// member. Source: <https://redis.io/commands/zadd>, Redis 7.2.
     Add {
         /// The key.
         key: Bytes,
         /// Scores with their members.
         members: Vec<(f64, Bytes)>,
-        /// When a score is written.
+        /// The condition for writing a score.
         condition: Condition,
         /// Whether changed scores count too.
         count_changed: bool,
     },
-    /// Adds to the score of a member, which is 0 if it is not there.
+    /// Increments the score of a member. A missing member counts as 0.
     ///
     /// ```text
     /// ZINCRBY key increment member
@@ -91,23 +91,23 @@ pub enum SortedSetCommand {
         key: Bytes,
         /// The member.
         member: Bytes,
-        /// What to add.
+        /// The amount to add.
         increment: f64,
-        /// When the sum is written.
+        /// The condition for writing a score.
         condition: Condition,
     },
-    /// Removes members; a sorted set without members is gone.
+    /// Removes members, and the key once empty.
     ///
     /// ```text
     /// ZREM key member [member …]
     /// ```
     ///
-    /// Reply: how many were there. Cost: O(log n) a member.
-    /// Source: <https://redis.io/commands/zrem>, Redis 7.2.
+    /// Reply: the number of members removed. Cost: O(log n) per member. Source:
+    /// <https://redis.io/commands/zrem>, Redis 7.2.
     Remove {
         /// The key.
         key: Bytes,
-        /// What to remove.
+        /// The members to remove.
         members: Vec<Bytes>,
     },
     /// Removes all members between two ranks, scores or members.
@@ -118,67 +118,67 @@ pub enum SortedSetCommand {
     /// ZREMRANGEBYLEX key min max
     /// ```
     ///
-    /// Reply: how many there were. Cost: O(log n) a member removed.
-    /// Source: <https://redis.io/commands/zremrangebyscore>, Redis 7.2.
+    /// Reply: the number of members removed. Cost: O(log n) per member removed. Source:
+    /// <https://redis.io/commands/zremrangebyscore>, Redis 7.2.
     RemoveSpan {
         /// The key.
         key: Bytes,
-        /// Which members.
+        /// The range of members.
         span: Span,
     },
-    /// Takes the members with the lowest or the highest scores out.
+    /// Pops the members with the lowest or highest scores.
     ///
     /// ```text
     /// ZPOPMIN key [count]
     /// ZPOPMAX key [count]
     /// ```
     ///
-    /// Reply: members with their scores in turn; with a count pairs. Cost: O(log n) a member.
-    /// Source: <https://redis.io/commands/zpopmin>, Redis 7.2.
+    /// Reply: the member and its score; with a count, member-score pairs. Cost: O(log n) per
+    /// member. Source: <https://redis.io/commands/zpopmin>, Redis 7.2.
     Pop {
         /// The key.
         key: Bytes,
-        /// At which end.
+        /// The end to pop from.
         side: Side,
-        /// The most to take.
+        /// The maximum number of members.
         count: Option<u64>,
     },
-    /// Takes members out of the first sorted set that has any.
+    /// Pops members from the first non-empty sorted set.
     ///
     /// ```text
     /// ZMPOP numkeys key [key …] <MIN | MAX> [COUNT count]
     /// ```
     ///
-    /// Reply: an array of the key and an array of members, each with its score; or a nil array. Cost: O(keys), and O(log n) a
-    /// member.
-    /// Source: <https://redis.io/commands/zmpop>, Redis 7.2.
+    /// Reply: an array of the key and an array of members, each with its score; or a nil array.
+    /// Cost: O(keys), and O(log n) per member. Source: <https://redis.io/commands/zmpop>, Redis
+    /// 7.2.
     PopFirst {
         /// The sorted sets, in order.
         keys: Vec<Bytes>,
-        /// At which end.
+        /// The end to pop from.
         side: Side,
-        /// The most to take, at least 1.
+        /// The maximum number of members, at least 1.
         count: u64,
     },
-    /// Puts a part of a sorted set behind a key, whatever it held, without a deadline; removes the key if the part is empty.
+    /// Overwrites `destination` with a range and clears its deadline. An empty range deletes it.
     ///
     /// ```text
     /// ZRANGESTORE destination source min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]
     /// ```
     ///
-    /// Reply: how many members the part has. Cost: O(log n) a member.
-    /// Source: <https://redis.io/commands/zrangestore>, Redis 7.2.
+    /// Reply: the number of members stored. Cost: O(log n) per member. Source:
+    /// <https://redis.io/commands/zrangestore>, Redis 7.2.
     StoreRange {
-        /// Where the part goes.
+        /// The destination key.
         destination: Bytes,
         /// The sorted set.
         source: Bytes,
-        /// Which part.
+        /// The range to select.
         query: Box<Query>,
     },
     /// A command over several sorted sets.
     Algebra(SortedAlgebraCommand),
-    /// Gives the score of a member.
+    /// Returns the score of a member.
     ///
     /// ```text
     /// ZSCORE key member
@@ -192,14 +192,14 @@ pub enum SortedSetCommand {
         /// The member.
         member: Bytes,
     },
-    /// Gives the scores of members.
+    /// Returns the scores of members.
     ///
     /// ```text
     /// ZMSCORE key member [member …]
     /// ```
     ///
-    /// Reply: an array of scores or nil. Cost: O(1) a member.
-    /// Source: <https://redis.io/commands/zmscore>, Redis 7.2.
+    /// Reply: an array of scores or nil. Cost: O(1) per member. Source:
+    /// <https://redis.io/commands/zmscore>, Redis 7.2.
     ScoreEach {
         /// The key.
         key: Bytes,
@@ -212,8 +212,7 @@ pub enum SortedSetCommand {
     /// ZCARD key
     /// ```
     ///
-    /// Reply: how many. Cost: O(1).
-    /// Source: <https://redis.io/commands/zcard>, Redis 7.2.
+    /// Reply: the count. Cost: O(1). Source: <https://redis.io/commands/zcard>, Redis 7.2.
     Length {
         /// The key.
         key: Bytes,
@@ -225,35 +224,33 @@ pub enum SortedSetCommand {
     /// ZLEXCOUNT key min max
     /// ```
     ///
-    /// Reply: how many. Cost: O(log n).
-    /// Source: <https://redis.io/commands/zcount>, Redis 7.2.
+    /// Reply: the count. Cost: O(log n). Source: <https://redis.io/commands/zcount>, Redis 7.2.
     Count {
         /// The key.
         key: Bytes,
-        /// Which members.
+        /// The range of members.
         span: Span,
     },
-    /// Tells how many members stand before one.
+    /// Returns the zero-based rank of a member.
     ///
     /// ```text
     /// ZRANK key member [WITHSCORE]
     /// ZREVRANK key member [WITHSCORE]
     /// ```
     ///
-    /// Reply: how many, or nil if it is not there; with `WITHSCORE` an array of that and the score, or a nil array.
-    /// Cost: O(log n).
+    /// Reply: the rank or nil; with `WITHSCORE`, `[rank, score]` or a nil array. Cost: O(log n).
     /// Source: <https://redis.io/commands/zrank>, Redis 7.2.
     Rank {
         /// The key.
         key: Bytes,
         /// The member.
         member: Bytes,
-        /// Whether the highest comes first.
+        /// Whether to rank from the highest score.
         is_reversed: bool,
-        /// Whether to give the score too.
+        /// Whether to include the score.
         with_score: bool,
     },
-    /// Gives a part of a sorted set in its order.
+    /// Returns a range of members, in order.
     ///
     /// ```text
     /// ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]
@@ -264,54 +261,54 @@ pub enum SortedSetCommand {
     /// ZREVRANGEBYLEX key max min [LIMIT offset count]
     /// ```
     ///
-    /// Reply: an array of members, or pairs of members and scores. Cost: O(log n + members given).
-    /// Source: <https://redis.io/commands/zrange>, Redis 7.2.
+    /// Reply: an array of members, or pairs of members and scores. Cost: O(log n + members
+    /// returned). Source: <https://redis.io/commands/zrange>, Redis 7.2.
     Range {
         /// The key.
         key: Bytes,
-        /// Which part.
+        /// The range to select.
         query: Box<Query>,
-        /// Whether to give the scores too.
+        /// Whether to include the scores.
         with_scores: bool,
     },
-    /// Gives members at random and leaves them.
+    /// Returns random members without removing them.
     ///
     /// ```text
     /// ZRANDMEMBER key [count [WITHSCORES]]
     /// ```
     ///
-    /// Reply: the member, or nil; with a count an array, with scores pairs. Cost: O(count log count).
-    /// Source: <https://redis.io/commands/zrandmember>, Redis 7.2.
+    /// Reply: a member or nil; an array with a count; pairs with `WITHSCORES`. Cost: O(count log
+    /// count). Source: <https://redis.io/commands/zrandmember>, Redis 7.2.
     Random {
         /// The key.
         key: Bytes,
-        /// How many; a negative count lets a member come twice.
+        /// The number of members; a negative count allows repeats.
         count: Option<i64>,
-        /// Whether to give the scores too.
+        /// Whether to include the scores.
         with_scores: bool,
     },
-    /// Walks the members, page by page. A member that is there all the while is shown at least once, whatever becomes of its
-    /// score.
+    /// Iterates over the members in pages. A member present throughout is returned at least once,
+    /// even if its score changes.
     ///
     /// ```text
     /// ZSCAN key cursor [MATCH pattern] [COUNT count]
     /// ```
     ///
-    /// Reply: the next cursor, 0 at the end, and an array of members and scores in turn. A sorted set of up to 128 members comes
-    /// in one page. Cost: O(count).
-    /// Source: <https://redis.io/commands/zscan>, Redis 7.2.
+    /// Reply: the next cursor, 0 at the end, and an array of alternating members and scores. A
+    /// sorted set of up to 128 members comes in one page. Cost: O(count). Source:
+    /// <https://redis.io/commands/zscan>, Redis 7.2.
     Scan {
         /// The key.
         key: Bytes,
-        /// Which page.
+        /// The cursor, pattern and count.
         page: Page,
     },
-    /// What concerns scores that are positions on the earth.
+    /// Geospatial commands.
     Geo(Box<GeoCommand>),
 }
 
 impl SortedSetCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {

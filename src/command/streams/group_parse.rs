@@ -70,12 +70,12 @@ pub(crate) fn pending(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     group(GroupCommand::Pending { key, group: name, query })
 }
 
-/// A time in milliseconds; a negative one is none.
+/// Converts milliseconds to a duration, clamping negative values to zero.
 fn duration(millis: i64) -> Duration {
     Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }
 
-/// Reads an integer whose error names what it is for.
+/// Parses an integer, or fails with the text `error`.
 fn number(text: &[u8], error: &'static str) -> Result<i64, Error> {
     parse_integer(text).ok_or(Error::text(error))
 }
@@ -157,7 +157,7 @@ pub(crate) fn claim_next(arguments: &mut Arguments<'_>) -> Result<Command, Error
     group(GroupCommand::ClaimNext { key, group: name, consumer, idle_min, start, count, only_ids })
 }
 
-/// The refusal of options that a subcommand does not have.
+/// Returns the error for an unknown option of a subcommand.
 fn unknown_option(name: &str) -> Error {
     let (container, name) = name.split_once('|').unwrap_or_default();
     let (container, name) = (container.to_ascii_uppercase(), name.to_ascii_uppercase());
@@ -167,7 +167,7 @@ fn unknown_option(name: &str) -> Error {
     Error::Text(text.into())
 }
 
-/// Reads where a group begins, and the options behind it.
+/// Parses a group's start ID and the `MKSTREAM` and `ENTRIESREAD` options.
 fn start_position(arguments: &mut Arguments<'_>) -> Result<(After, bool, Option<u64>), Error> {
     let id = arguments.take()?;
     let (mut make_stream, mut read) = (false, None);
@@ -205,7 +205,7 @@ pub(crate) fn set_id(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     group(GroupCommand::SetId { key, group: name, after, read })
 }
 
-/// XGROUP DESTROY and XINFO CONSUMERS.
+/// Parses `XGROUP DESTROY` and `XINFO CONSUMERS`.
 pub(crate) fn key_group(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, name) = (arguments.take()?, arguments.take()?);
     group(match arguments.name() {
@@ -214,7 +214,7 @@ pub(crate) fn key_group(arguments: &mut Arguments<'_>) -> Result<Command, Error>
     })
 }
 
-/// XGROUP CREATECONSUMER and XGROUP DELCONSUMER.
+/// Parses `XGROUP CREATECONSUMER` and `XGROUP DELCONSUMER`.
 pub(crate) fn consumer(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, name, consumer) = (arguments.take()?, arguments.take()?, arguments.take()?);
     group(match arguments.name() {
@@ -224,7 +224,6 @@ pub(crate) fn consumer(arguments: &mut Arguments<'_>) -> Result<Command, Error> 
 }
 
 pub(crate) fn stream(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    /// How many entries are shown if the client says nothing.
     const COUNT_DEFAULT: u64 = 10;
     let key = arguments.take()?;
     let mut full = None;

@@ -12,7 +12,7 @@ use crate::command::Command;
 use crate::command::arguments::{Arguments, parse_integer};
 use crate::command::reply::Error;
 
-/// The most that a rough trim removes if the client says nothing. Source: Redis 7.2, `100 * stream-node-max-entries`.
+/// Default `LIMIT` of an approximate trim. Source: Redis 7.2, `100 * stream-node-max-entries`.
 const TRIM_LIMIT_DEFAULT: u64 = 10_000;
 
 pub(crate) const fn wrap(command: StreamCommand) -> Result<Command, Error> {
@@ -67,7 +67,7 @@ pub(crate) fn trim(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     wrap(StreamCommand::Trim { key, trim })
 }
 
-/// What XADD and XTRIM have in common.
+/// The trimming options of `XADD` and `XTRIM`.
 #[derive(Default)]
 struct TrimOptions {
     kept: Option<TrimRule>,
@@ -76,7 +76,7 @@ struct TrimOptions {
 }
 
 impl TrimOptions {
-    /// Takes the next option, if it is one.
+    /// Consumes a trimming option. Returns `false` if the next argument is not one.
     fn take(&mut self, arguments: &mut Arguments<'_>) -> Result<bool, Error> {
         if arguments.len() < 2 {
             return Ok(false);
@@ -169,7 +169,7 @@ pub(crate) fn range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     wrap(StreamCommand::Range { key, start, end, is_reversed, count })
 }
 
-/// What XREAD and XREADGROUP have in common.
+/// The arguments of `XREAD` and `XREADGROUP`.
 #[derive(Default)]
 pub(crate) struct ReadArgs {
     pub(crate) count: u64,
@@ -177,7 +177,7 @@ pub(crate) struct ReadArgs {
     /// The group and the consumer.
     pub(crate) group: Option<(Bytes, Bytes)>,
     pub(crate) no_ack: bool,
-    /// The keys, each with what stands for an ID.
+    /// The keys, each with its unparsed ID.
     pub(crate) streams: Vec<(Bytes, Bytes)>,
 }
 
@@ -228,7 +228,7 @@ fn only_for_groups(option: &str) -> Error {
     Error::Text(text.into())
 }
 
-/// Reads a time-out in milliseconds; 0 is for ever.
+/// Parses a timeout in milliseconds. Zero (forever) becomes `None`.
 fn parse_timeout(text: &[u8]) -> Result<Option<Duration>, Error> {
     let millis = parse_integer(text);
     let millis = millis.ok_or(Error::text("ERR timeout is not an integer or out of range"))?;

@@ -12,33 +12,33 @@ use crate::command::arguments::{Arguments, parse_integer};
 use crate::command::reply::Error;
 use crate::command::table::{Rows, Spec};
 
-/// What a removal does about the groups that still need an entry.
+/// The treatment of consumer groups that still reference a removed entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum References {
-    /// Its ID stays pending for them (`KEEPREF`).
+    /// The ID stays in the groups' pending lists (`KEEPREF`).
     Keep,
-    /// Its ID is no longer pending for any group (`DELREF`).
+    /// The ID is removed from all pending lists (`DELREF`).
     Delete,
     /// The entry stays until every group has read and acknowledged it (`ACKED`).
     Respect,
 }
 
-/// Removes entries of a stream, with regard to its groups.
+/// Removes stream entries, with control over consumer group references.
 ///
 /// ```text
 /// XDELEX key [KEEPREF | DELREF | ACKED] IDS numids id [id …]
 /// XACKDEL key group [KEEPREF | DELREF | ACKED] IDS numids id [id …]
 /// ```
 ///
-/// Reply: for each ID 1 if it was removed, 2 if a group still needs it, and -1 if it is not there or, for XACKDEL, not pending.
-/// Cost: O(groups × log n) an entry. Source: <https://redis.io/commands/xackdel>, Redis 8.2.
+/// Reply: per ID, 1 if removed, 2 if still referenced, -1 if missing or (`XACKDEL`) not pending.
+/// Cost: O(groups × log n) per entry. Source: <https://redis.io/commands/xackdel>, Redis 8.2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Removal {
     /// The key.
     pub key: Bytes,
     /// The group that acknowledges the entries first.
     pub group: Option<Bytes>,
-    /// What is done about the groups.
+    /// The treatment of consumer groups that still reference a removed entry.
     pub references: References,
     /// The IDs.
     pub ids: Vec<StreamId>,
@@ -76,7 +76,7 @@ fn parse(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     Ok(Command::Stream(StreamCommand::Remove(Box::new(removal))))
 }
 
-/// Takes a number, and then so many arguments.
+/// Parses a count, followed by that many IDs.
 fn counted_ids(arguments: &mut Arguments<'_>) -> Result<Vec<Bytes>, Error> {
     let count = parse_integer(&arguments.take()?).filter(|count| *count > 0);
     let count = count.ok_or(Error::text("ERR Number of IDs must be a positive integer"))?;

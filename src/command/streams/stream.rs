@@ -14,71 +14,71 @@ use super::stream_group::GroupCommand;
 use super::stream_id::{NewId, StreamId};
 use crate::command::table::{Rows, Spec};
 
-/// What stays when the oldest entries are removed.
+/// The entries to keep when trimming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TrimRule {
-    /// The newest ones, so many (`MAXLEN`).
+    /// At most this many of the newest entries (`MAXLEN`).
     Newest(u64),
-    /// This one and all behind it (`MINID`).
+    /// The entries with this ID or a greater one (`MINID`).
     From(StreamId),
 }
 
 /// The earlier name of [`TrimRule`].
 pub use self::TrimRule as Kept;
 
-/// How the oldest entries are removed.
+/// The trimming options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trim {
-    /// What stays.
+    /// The entries to keep when trimming.
     pub kept: TrimRule,
-    /// Whether some more may stay (`~`): only whole blocks of entries go.
+    /// Whether the trim is approximate (`~`) and removes only whole blocks.
     pub is_rough: bool,
-    /// The most to remove; 0 for no limit.
+    /// The maximum number of entries to remove; 0 for no limit.
     pub limit: u64,
 }
 
-/// Behind which entry to read.
+/// The position after which to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum After {
-    /// This one.
+    /// After the given ID.
     Id(StreamId),
-    /// The last one that there is (`$`).
+    /// After the last entry (`$`).
     Last,
-    /// All but the newest one that there is (`+`), for XREAD. Source: Redis 7.4.
+    /// Just before the last entry (`+`), for `XREAD`. Source: Redis 7.4.
     AllButNewest,
 }
 
 /// A command on streams.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum StreamCommand {
-    /// Adds an entry behind all others.
+    /// Appends an entry.
     ///
     /// ```text
     /// XADD key [NOMKSTREAM] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value …]
     /// ```
     ///
-    /// Reply: its ID; nil without a key that was not to be made. Cost: O(1), and O(entries removed).
-    /// Source: <https://redis.io/commands/xadd>, Redis 7.2.
+    /// Reply: the entry's ID; nil if the key is missing and `NOMKSTREAM` is set. Cost: O(1), and
+    /// O(entries removed). Source: <https://redis.io/commands/xadd>, Redis 7.2.
     Add {
         /// The key.
         key: Bytes,
-        /// Its ID.
+        /// The ID of the new entry.
         id: NewId,
-        /// Its fields with their values.
+        /// The field-value pairs.
         fields: Vec<(Bytes, Bytes)>,
-        /// What is removed then.
+        /// The trim to apply afterwards.
         trim: Option<Trim>,
-        /// Whether the stream must be there.
+        /// Whether the stream must exist (`NOMKSTREAM`).
         only_existing: bool,
     },
-    /// Removes entries by their IDs. The stream stays, even without any.
+    /// Removes entries by ID. An empty stream is not deleted.
     ///
     /// ```text
     /// XDEL key id [id …]
     /// ```
     ///
-    /// Reply: how many were there. Cost: O(log n) an entry.
-    /// Source: <https://redis.io/commands/xdel>, Redis 7.2.
+    /// Reply: the number of entries removed. Cost: O(log n) per entry. Source:
+    /// <https://redis.io/commands/xdel>, Redis 7.2.
     Delete {
         /// The key.
         key: Bytes,
@@ -91,15 +91,15 @@ pub enum StreamCommand {
     /// XTRIM key <MAXLEN | MINID> [= | ~] threshold [LIMIT count]
     /// ```
     ///
-    /// Reply: how many. Cost: O(entries removed).
-    /// Source: <https://redis.io/commands/xtrim>, Redis 7.2.
+    /// Reply: the number of entries removed. Cost: O(entries removed). Source:
+    /// <https://redis.io/commands/xtrim>, Redis 7.2.
     Trim {
         /// The key.
         key: Bytes,
-        /// What stays.
+        /// The trimming options.
         trim: Trim,
     },
-    /// Sets what a stream remembers of entries that it does not have.
+    /// Sets the last ID and the counters of a stream.
     ///
     /// ```text
     /// XSETID key last-id [ENTRIESADDED count] [MAXDELETEDID id]
@@ -109,9 +109,9 @@ pub enum StreamCommand {
     SetId {
         /// The key.
         key: Bytes,
-        /// The ID behind which the next entry comes.
+        /// The last generated ID.
         last: StreamId,
-        /// How many entries it has ever had.
+        /// The number of entries ever added.
         added: Option<u64>,
         /// The greatest ID that was removed.
         deleted: Option<StreamId>,
@@ -122,57 +122,57 @@ pub enum StreamCommand {
     /// XLEN key
     /// ```
     ///
-    /// Reply: how many. Cost: O(1). Source: <https://redis.io/commands/xlen>, Redis 7.2.
+    /// Reply: the count. Cost: O(1). Source: <https://redis.io/commands/xlen>, Redis 7.2.
     Length {
         /// The key.
         key: Bytes,
     },
-    /// Gives the entries between two IDs.
+    /// Returns the entries between two IDs.
     ///
     /// ```text
     /// XRANGE key start end [COUNT count]
     /// XREVRANGE key end start [COUNT count]
     /// ```
     ///
-    /// Reply: an array of entries, each an array of its ID and its fields with their values. Cost: O(log n + entries).
-    /// Source: <https://redis.io/commands/xrange>, Redis 7.2.
+    /// Reply: an array of entries, each an array of its ID and its fields with their values. Cost:
+    /// O(log n + entries). Source: <https://redis.io/commands/xrange>, Redis 7.2.
     Range {
         /// The key.
         key: Bytes,
-        /// The first one.
+        /// The lowest ID, inclusive.
         start: StreamId,
-        /// The last one.
+        /// The highest ID, inclusive.
         end: StreamId,
-        /// Whether the last one comes first.
+        /// Whether to return the newest entry first.
         is_reversed: bool,
-        /// The most to give; none for all.
+        /// The maximum number of entries, if limited.
         count: Option<u64>,
     },
-    /// Gives what came behind some IDs. With `BLOCK`, it waits if there is nothing, outside a transaction; all who wait get what
-    /// comes.
+    /// Returns the entries after the given IDs. With `BLOCK`, waits for entries, except in a
+    /// transaction. Every blocked reader receives them.
     ///
     /// ```text
     /// XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key …] id [id …]
     /// ```
     ///
-    /// Reply: the streams that have any, each with its entries; or a nil array. Cost: O(log n + entries) a stream.
-    /// Source: <https://redis.io/commands/xread>, Redis 7.2.
+    /// Reply: each stream that has results, with its entries; or a nil array. Cost: O(log n +
+    /// entries) per stream. Source: <https://redis.io/commands/xread>, Redis 7.2.
     Read {
-        /// The streams, each with the ID behind which to read.
+        /// The stream keys, each with the position after which to read.
         streams: Vec<(Bytes, After)>,
-        /// The most to give of each; 0 for all.
+        /// The maximum number of entries per stream; 0 for all.
         count: u64,
-        /// How long to wait: not at all, or for some time, which may be for ever.
+        /// The `BLOCK` timeout: `None` does not block, and `Some(None)` blocks forever.
         timeout: Option<Option<Duration>>,
     },
-    /// What concerns consumer groups.
+    /// Consumer group commands.
     Group(Box<GroupCommand>),
-    /// Removes entries with regard to the groups.
+    /// Removes stream entries, with control over consumer group references.
     Remove(Box<Removal>),
 }
 
 impl StreamCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {

@@ -13,45 +13,44 @@ use super::stream::After;
 use super::stream_id::StreamId;
 use crate::command::table::{Parse, Rows, Spec};
 
-/// What a consumer asks for.
+/// The arguments of `XREADGROUP`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct GroupRead {
     /// The group.
     pub group: Bytes,
-    /// Who reads; made if it is not there.
+    /// The consumer, which is created if missing.
     pub consumer: Bytes,
     /// The keys of the streams.
     pub keys: Vec<Bytes>,
-    /// For each of them: none for what no consumer has got yet (`>`), else the ID behind which the consumer's own pending entries
-    /// are given again.
+    /// Per key: `None` (`>`) for new entries, or the ID after which to reread pending entries.
     pub after: Vec<Option<StreamId>>,
-    /// The most to give of each; 0 for all.
+    /// The maximum number of entries per stream; 0 for all.
     pub count: u64,
-    /// Whether what is given needs not be acknowledged.
+    /// Whether delivered entries need no acknowledgement (`NOACK`).
     pub no_ack: bool,
 }
 
-/// Which pending entries are told.
+/// A filter on pending entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingQuery {
-    /// How long ago they were given at least.
+    /// The minimum time since the last delivery.
     pub idle_min: Duration,
     /// The first ID.
     pub start: StreamId,
     /// The last ID.
     pub end: StreamId,
-    /// The most to tell.
+    /// The maximum number of entries.
     pub count: u64,
-    /// Whose; none for all.
+    /// The consumer to filter by, if any.
     pub consumer: Option<Bytes>,
 }
 
-/// When an entry counts as given.
+/// The delivery time to record for a claimed entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Given {
     /// Now.
     Now,
-    /// So many milliseconds ago (`IDLE`).
+    /// This many milliseconds ago (`IDLE`).
     Ago(i64),
     /// At this instant of Unix time, in milliseconds (`TIME`).
     At(i64),
@@ -60,23 +59,23 @@ pub enum Given {
 /// A command on consumer groups.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum GroupCommand {
-    /// Gives a consumer entries that no other one of its group has got, or its own pending ones again.
+    /// Delivers new entries to a consumer, or redelivers its pending entries.
     ///
     /// ```text
     /// XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key …] id [id …]
     /// ```
     ///
-    /// Reply: the streams that have any, each with its entries; or a nil array. Cost: O(log n) an entry.
-    /// Source: <https://redis.io/commands/xreadgroup>, Redis 7.2.
+    /// Reply: each stream that has results, with its entries; or a nil array. Cost: O(log n) per
+    /// entry. Source: <https://redis.io/commands/xreadgroup>, Redis 7.2.
     Read(GroupRead),
-    /// Says that entries are done with.
+    /// Acknowledges pending entries.
     ///
     /// ```text
     /// XACK key group id [id …]
     /// ```
     ///
-    /// Reply: how many were pending. Cost: O(log n) an entry.
-    /// Source: <https://redis.io/commands/xack>, Redis 7.2.
+    /// Reply: the number of entries acknowledged. Cost: O(log n) per entry. Source:
+    /// <https://redis.io/commands/xack>, Redis 7.2.
     Acknowledge {
         /// The key.
         key: Bytes,
@@ -85,80 +84,80 @@ pub enum GroupCommand {
         /// The IDs.
         ids: Vec<StreamId>,
     },
-    /// Tells which entries were given and not acknowledged.
+    /// Lists the entries that were delivered but not acknowledged.
     ///
     /// ```text
     /// XPENDING key group [[IDLE min-idle-time] start end count [consumer]]
     /// ```
     ///
-    /// Reply: how many, their first and last ID, and how many each consumer has; or for each its ID, its consumer, the milliseconds
-    /// since it was given, and how often it was. Cost: O(log n + entries).
+    /// Reply: a summary (count, first ID, last ID, count per consumer) or, with a filter, each
+    /// entry's ID, consumer, idle milliseconds and delivery count. Cost: O(log n + entries).
     /// Source: <https://redis.io/commands/xpending>, Redis 7.2.
     Pending {
         /// The key.
         key: Bytes,
         /// The group.
         group: Bytes,
-        /// Which ones; none for a summary.
+        /// The filter, or `None` for a summary.
         query: Option<PendingQuery>,
     },
-    /// Gives pending entries to another consumer.
+    /// Transfers pending entries to another consumer.
     ///
     /// ```text
     /// XCLAIM key group consumer min-idle-time id [id …] [IDLE ms] [TIME unix-time-ms] [RETRYCOUNT count] [FORCE] [JUSTID]
     ///        [LASTID id]
     /// ```
     ///
-    /// Reply: the entries that it got, or their IDs. Cost: O(log n) an entry.
-    /// Source: <https://redis.io/commands/xclaim>, Redis 7.2.
+    /// Reply: the claimed entries, or their IDs. Cost: O(log n) per entry. Source:
+    /// <https://redis.io/commands/xclaim>, Redis 7.2.
     Claim {
         /// The key.
         key: Bytes,
         /// The group.
         group: Bytes,
-        /// Who gets them; made if it is not there.
+        /// The consumer, which is created if missing.
         consumer: Bytes,
-        /// How long ago they were given at least.
+        /// The minimum time since the last delivery.
         idle_min: Duration,
         /// The IDs.
         ids: Vec<StreamId>,
-        /// When they count as given.
+        /// The delivery time to record for a claimed entry.
         given: Given,
-        /// How often they count as given; none for once more.
+        /// The delivery count to set (`RETRYCOUNT`), if given.
         deliveries: Option<u64>,
-        /// Whether entries that are not pending are given too.
+        /// Whether to also claim entries that are not pending.
         is_forced: bool,
-        /// Whether only IDs are replied.
+        /// Whether to return only IDs (`JUSTID`).
         only_ids: bool,
-        /// What the group has read at least.
+        /// A lower bound for the group's last delivered ID (`LASTID`).
         last: StreamId,
     },
-    /// Gives a consumer the next entries that have been pending for some time.
+    /// Scans for idle pending entries and transfers them to a consumer.
     ///
     /// ```text
     /// XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]
     /// ```
     ///
-    /// Reply: the ID with which to go on, the entries or their IDs, and the IDs of those that were removed from the stream. Cost:
-    /// O(log n) an entry that is looked at, ten times the count at most.
-    /// Source: <https://redis.io/commands/xautoclaim>, Redis 7.2.
+    /// Reply: the next cursor, the claimed entries or their IDs, and the IDs of deleted entries.
+    /// Cost: O(log n) per entry scanned, at most 10 × `count`. Source:
+    /// <https://redis.io/commands/xautoclaim>, Redis 7.2.
     ClaimNext {
         /// The key.
         key: Bytes,
         /// The group.
         group: Bytes,
-        /// Who gets them; made if it is not there.
+        /// The consumer, which is created if missing.
         consumer: Bytes,
-        /// How long ago they were given at least.
+        /// The minimum time since the last delivery.
         idle_min: Duration,
         /// The first ID.
         start: StreamId,
-        /// The most to give.
+        /// The maximum number of entries.
         count: u64,
-        /// Whether only IDs are replied.
+        /// Whether to return only IDs (`JUSTID`).
         only_ids: bool,
     },
-    /// Makes a group.
+    /// Creates a group.
     ///
     /// ```text
     /// XGROUP CREATE key group <id | $> [MKSTREAM] [ENTRIESREAD count]
@@ -170,14 +169,14 @@ pub enum GroupCommand {
         key: Bytes,
         /// The group.
         group: Bytes,
-        /// Behind which entry it begins.
+        /// The position after which the group reads.
         after: After,
-        /// Whether the stream is made if it is not there.
+        /// Whether to create the stream if missing.
         make_stream: bool,
-        /// How many entries came until then; none if that is not known.
+        /// The number of entries read up to that position, if known.
         read: Option<u64>,
     },
-    /// Lets a group go on behind another entry.
+    /// Sets the last delivered ID of a group.
     ///
     /// ```text
     /// XGROUP SETID key group <id | $> [ENTRIESREAD count]
@@ -189,31 +188,33 @@ pub enum GroupCommand {
         key: Bytes,
         /// The group.
         group: Bytes,
-        /// Behind which entry it goes on.
+        /// The position after which the group reads.
         after: After,
-        /// How many entries came until then; none if that is not known.
+        /// The number of entries read up to that position, if known.
         read: Option<u64>,
     },
-    /// Removes a group with all that is pending.
+    /// Removes a group and its pending list.
     ///
     /// ```text
     /// XGROUP DESTROY key group
     /// ```
     ///
-    /// Reply: 1, or 0 if it was not there. Cost: O(1). Source: <https://redis.io/commands/xgroup-destroy>, Redis 7.2.
+    /// Reply: 1, or 0 if the group did not exist. Cost: O(1). Source:
+    /// <https://redis.io/commands/xgroup-destroy>, Redis 7.2.
     Destroy {
         /// The key.
         key: Bytes,
         /// The group.
         group: Bytes,
     },
-    /// Makes a consumer.
+    /// Creates a consumer.
     ///
     /// ```text
     /// XGROUP CREATECONSUMER key group consumer
     /// ```
     ///
-    /// Reply: 1, or 0 if it was there. Cost: O(1). Source: <https://redis.io/commands/xgroup-createconsumer>, Redis 7.2.
+    /// Reply: 1, or 0 if the consumer already existed. Cost: O(1). Source:
+    /// <https://redis.io/commands/xgroup-createconsumer>, Redis 7.2.
     CreateConsumer {
         /// The key.
         key: Bytes,
@@ -222,14 +223,14 @@ pub enum GroupCommand {
         /// The consumer.
         consumer: Bytes,
     },
-    /// Removes a consumer with all that is pending for it.
+    /// Removes a consumer and its pending list.
     ///
     /// ```text
     /// XGROUP DELCONSUMER key group consumer
     /// ```
     ///
-    /// Reply: how many entries were pending. Cost: O(log n) an entry.
-    /// Source: <https://redis.io/commands/xgroup-delconsumer>, Redis 7.2.
+    /// Reply: how many entries were pending. Cost: O(log n) per entry. Source:
+    /// <https://redis.io/commands/xgroup-delconsumer>, Redis 7.2.
     DeleteConsumer {
         /// The key.
         key: Bytes,
@@ -238,21 +239,21 @@ pub enum GroupCommand {
         /// The consumer.
         consumer: Bytes,
     },
-    /// Tells about a stream.
+    /// Describes a stream.
     ///
     /// ```text
     /// XINFO STREAM key [FULL [COUNT count]]
     /// ```
     ///
-    /// Reply: names and values in turn. Cost: O(1), or O(entries) with `FULL`.
-    /// Source: <https://redis.io/commands/xinfo-stream>, Redis 7.2.
+    /// Reply: alternating names and values. Cost: O(1), or O(entries) with `FULL`. Source:
+    /// <https://redis.io/commands/xinfo-stream>, Redis 7.2.
     Stream {
         /// The key.
         key: Bytes,
-        /// The most entries to give with all groups and consumers, 0 for all; none for an overview.
+        /// The entry limit of the `FULL` form, 0 for all; `None` for a summary.
         full: Option<u64>,
     },
-    /// Tells about the groups of a stream.
+    /// Describes the groups of a stream.
     ///
     /// ```text
     /// XINFO GROUPS key
@@ -264,7 +265,7 @@ pub enum GroupCommand {
         /// The key.
         key: Bytes,
     },
-    /// Tells about the consumers of a group.
+    /// Describes the consumers of a group.
     ///
     /// ```text
     /// XINFO CONSUMERS key group
@@ -278,21 +279,22 @@ pub enum GroupCommand {
         /// The group.
         group: Bytes,
     },
-    /// Explains a container of subcommands.
+    /// Returns the help text for the subcommands.
     ///
     /// ```text
     /// XGROUP HELP    XINFO HELP
     /// ```
     ///
-    /// Reply: an array of lines. Cost: O(1). Source: <https://redis.io/commands/xgroup-help>, Redis 7.2.
+    /// Reply: an array of lines. Cost: O(1). Source: <https://redis.io/commands/xgroup-help>, Redis
+    /// 7.2.
     Help {
-        /// Whether it is about XINFO, not XGROUP.
+        /// `true` for `XINFO HELP`, `false` for `XGROUP HELP`.
         is_info: bool,
     },
 }
 
 impl GroupCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {
@@ -314,7 +316,7 @@ impl GroupCommand {
     }
 }
 
-/// What XGROUP HELP replies, line by line.
+/// The lines of the `XGROUP HELP` reply.
 pub const GROUP_HELP: &[&str] = &[
     "XGROUP <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "CREATE <key> <groupname> <id|$> [option]",
@@ -335,7 +337,7 @@ pub const GROUP_HELP: &[&str] = &[
     "    Print this help.",
 ];
 
-/// What XINFO HELP replies, line by line.
+/// The lines of the `XINFO HELP` reply.
 pub const INFO_HELP: &[&str] = &[
     "XINFO <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "CONSUMERS <key> <groupname>",
@@ -355,7 +357,7 @@ const fn container(name: &'static str, summary: &'static str) -> Spec {
     Spec { name, arity: -2, flags, keys, group, summary, parse: None }
 }
 
-/// A subcommand, whose key is its first argument.
+/// Builds the row of a subcommand whose first argument is its key.
 const fn sub(
     name: &'static str,
     arity: i8,

@@ -19,18 +19,18 @@ const TEXT_MAX: usize = 127;
 pub struct StreamId {
     /// Unix time in milliseconds, unless a client chose another number.
     pub millis: u64,
-    /// Grows within a millisecond.
+    /// The sequence number within the millisecond.
     pub number: u64,
 }
 
 impl StreamId {
-    /// The least one, which no entry has.
+    /// The smallest ID, `0-0`, which no entry can have.
     pub const MIN: Self = Self { millis: 0, number: 0 };
 
-    /// The greatest one.
+    /// The largest ID.
     pub const MAX: Self = Self { millis: u64::MAX, number: u64::MAX };
 
-    /// The one behind this one; none behind the greatest.
+    /// Returns the next ID, or `None` for [`Self::MAX`].
     #[must_use]
     pub const fn next(self) -> Option<Self> {
         match (self.number.checked_add(1), self.millis.checked_add(1)) {
@@ -40,7 +40,7 @@ impl StreamId {
         }
     }
 
-    /// The one before this one; none before the least.
+    /// Returns the previous ID, or `None` for [`Self::MIN`].
     #[must_use]
     pub const fn previous(self) -> Option<Self> {
         match (self.number.checked_sub(1), self.millis.checked_sub(1)) {
@@ -50,10 +50,10 @@ impl StreamId {
         }
     }
 
-    /// Reads `<millis>` or `<millis>-<number>`. Where the number is missing, it is `missing`.
+    /// Parses `<millis>-<number>`, or `<millis>` with `default_seq` as the sequence number.
     ///
     /// # Errors
-    /// With Redis' text when it is something else.
+    /// Returns Redis' error if `text` is not a valid ID.
     pub fn parse(text: &[u8], default_seq: u64) -> Result<Self, Error> {
         let (millis, number) = split_id(text)?;
         let number =
@@ -61,7 +61,7 @@ impl StreamId {
         Ok(Self { millis, number })
     }
 
-    /// Reads the ID of an entry that is to be added.
+    /// Parses the ID argument of `XADD`.
     ///
     /// # Errors
     /// As [`StreamId::parse`].
@@ -72,10 +72,10 @@ impl StreamId {
         }
     }
 
-    /// Reads the first ID of a range, which is the one behind it if it has a `(` before it.
+    /// Parses the start of a range into an inclusive ID. A leading `(` excludes the given ID.
     ///
     /// # Errors
-    /// With Redis' text when it is no ID, or when none is behind it.
+    /// Fails if the ID is invalid, or is excluded and has no successor.
     pub(in crate::command) fn parse_start(text: &[u8]) -> Result<Self, Error> {
         match parse_bound(text, 0)? {
             (id, false) => Ok(id),
@@ -83,10 +83,10 @@ impl StreamId {
         }
     }
 
-    /// Reads the last ID of a range, which is the one before it if it has a `(` before it.
+    /// Parses the end of a range into an inclusive ID. A leading `(` excludes the given ID.
     ///
     /// # Errors
-    /// With Redis' text when it is no ID, or when none is before it.
+    /// Fails if the ID is invalid, or is excluded and has no predecessor.
     pub(in crate::command) fn parse_stop(text: &[u8]) -> Result<Self, Error> {
         match parse_bound(text, u64::MAX)? {
             (id, false) => Ok(id),
@@ -95,21 +95,20 @@ impl StreamId {
     }
 }
 
-/// The ID of an entry that is to be added.
+/// The ID argument of `XADD`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NewId {
-    /// The time of the cluster, or behind the last ID (`*`).
+    /// Generated from the cluster's time, and always above the last ID (`*`).
     Next,
-    /// This time, with the next number in it (`<millis>-*`).
+    /// The next sequence number within the given millisecond (`<millis>-*`).
     Within(u64),
-    /// This one.
+    /// An explicit ID.
     Exactly(StreamId),
 }
 
-/// What is no ID.
 const INVALID_ID: Error = Error::text("ERR Invalid stream ID specified as stream command argument");
 
-/// The time, and the text of the number if there is one.
+/// Splits an ID into its milliseconds and its unparsed sequence number, if any.
 fn split_id(text: &[u8]) -> Result<(u64, Option<&[u8]>), Error> {
     if text.len() > TEXT_MAX {
         return Err(INVALID_ID);
@@ -122,13 +121,13 @@ fn split_id(text: &[u8]) -> Result<(u64, Option<&[u8]>), Error> {
     Ok((parse_number(millis).ok_or(INVALID_ID)?, number))
 }
 
-/// Reads a number of 64 bits without a sign. Source: Redis 7.2, `string2ull`.
+/// Parses an unsigned 64-bit integer. Source: Redis 7.2, `string2ull`.
 fn parse_number(text: &[u8]) -> Option<u64> {
     let is_digits = !text.is_empty() && text.iter().all(u8::is_ascii_digit);
     std::str::from_utf8(text).ok().filter(|_| is_digits)?.parse().ok()
 }
 
-/// Reads one end of a range; tells whether it does not belong to it.
+/// Parses a range bound into `(id, is_exclusive)`.
 fn parse_bound(text: &[u8], default_seq: u64) -> Result<(StreamId, bool), Error> {
     match text {
         b"-" => Ok((StreamId::MIN, false)),

@@ -11,50 +11,50 @@ use crate::command::arguments::{Arguments, parse_integer};
 use crate::command::reply::Error;
 use crate::command::table::{Rows, Spec};
 
-/// The most bytes of a string whose bits can be named. Source: Redis 7.2, `proto-max-bulk-len`.
+/// The largest string that bit offsets can address. Source: Redis 7.2, `proto-max-bulk-len`.
 const BYTES_MAX: i64 = 512 * 1024 * 1024;
 
-/// Part of a string, both ends included; negative ones count from its end.
+/// An inclusive range of a string. Negative offsets count from the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
     /// The first byte or bit.
     pub start: i64,
-    /// The last one; none is the end of the string.
+    /// The last byte or bit; `None` for the end of the string.
     pub end: Option<i64>,
-    /// Whether they are bits.
+    /// Whether the offsets count bits instead of bytes.
     pub in_bits: bool,
 }
 
-/// How BITOP combines strings. Shorter ones are as if filled with zeros.
+/// The operation of `BITOP`. Shorter strings are padded with zeros.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BitOperation {
-    /// Bits that all have.
+    /// Bitwise AND.
     And,
-    /// Bits that any has.
+    /// Bitwise OR.
     Or,
-    /// Bits that an odd number of them has.
+    /// Bitwise XOR.
     Xor,
-    /// Bits that the only one does not have.
+    /// Bitwise NOT of a single string.
     Not,
 }
 
-/// A number in some bits of a string.
+/// An integer field within a string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BitField {
-    /// Whether the first bit is a sign.
+    /// Whether the integer is signed.
     pub is_signed: bool,
-    /// How many bits it has: 1 to 64, without a sign to 63.
+    /// The width in bits: 1 to 64 if signed, 1 to 63 if unsigned.
     pub width: u8,
-    /// The first of them.
+    /// The offset of the first bit.
     pub offset: u64,
 }
 
-/// What becomes of a number that its bits cannot hold.
+/// The overflow behavior of a `BITFIELD` write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Overflow {
-    /// Its last bits stay.
+    /// Wraps around.
     Wrap,
-    /// The nearest number that fits is taken.
+    /// Clamps to the minimum or maximum value.
     Saturate,
     /// Nothing is written, and the reply is nil.
     Fail,
@@ -63,11 +63,11 @@ pub enum Overflow {
 /// One step of BITFIELD.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FieldStep {
-    /// Gives a number.
+    /// Returns a field.
     Get(BitField),
-    /// Sets a number and gives the old one.
+    /// Sets a field and returns its old value.
     Set(BitField, i64, Overflow),
-    /// Adds to a number and gives the sum.
+    /// Increments a field and returns its new value.
     Add(BitField, i64, Overflow),
 }
 
@@ -80,17 +80,17 @@ pub enum BitCommand {
     /// SETBIT key offset 0 | 1
     /// ```
     ///
-    /// Reply: what it was. Cost: O(1), O(length) if the string grows or is shared with a read.
+    /// Reply: the previous bit. Cost: O(1), O(length) if the string grows or is shared with a read.
     /// Source: <https://redis.io/commands/setbit>, Redis 7.2.
     Set {
         /// The key.
         key: Bytes,
-        /// Which bit, counted from the left.
+        /// The bit offset, counted from the left.
         offset: u64,
-        /// What it becomes.
+        /// The new value.
         bit: bool,
     },
-    /// Gives a bit; behind the end all are 0.
+    /// Returns a bit. Bits past the end are 0.
     ///
     /// ```text
     /// GETBIT key offset
@@ -100,7 +100,7 @@ pub enum BitCommand {
     Get {
         /// The key.
         key: Bytes,
-        /// Which bit, counted from the left.
+        /// The bit offset, counted from the left.
         offset: u64,
     },
     /// Counts the bits that are set.
@@ -109,11 +109,11 @@ pub enum BitCommand {
     /// BITCOUNT key [start end [BYTE | BIT]]
     /// ```
     ///
-    /// Reply: how many. Cost: O(length). Source: <https://redis.io/commands/bitcount>, Redis 7.2.
+    /// Reply: the count. Cost: O(length). Source: <https://redis.io/commands/bitcount>, Redis 7.2.
     Count {
         /// The key.
         key: Bytes,
-        /// Where; none is everywhere.
+        /// The range to scan; `None` for the whole string.
         part: Option<Part>,
     },
     /// Finds the first bit that is set or clear.
@@ -122,28 +122,28 @@ pub enum BitCommand {
     /// BITPOS key 0 | 1 [start [end [BYTE | BIT]]]
     /// ```
     ///
-    /// Reply: its place in the string, or -1. Without an end, the string is as if followed by zeros. Cost: O(length).
-    /// Source: <https://redis.io/commands/bitpos>, Redis 7.2.
+    /// Reply: the bit offset, or -1. Without `end`, the string counts as padded with zeros. Cost:
+    /// O(length). Source: <https://redis.io/commands/bitpos>, Redis 7.2.
     Find {
         /// The key.
         key: Bytes,
-        /// What is looked for.
+        /// The bit value to find.
         bit: bool,
-        /// Where; none is everywhere.
+        /// The range to scan; `None` for the whole string.
         part: Option<Part>,
     },
-    /// Combines strings bit by bit and keeps the result.
+    /// Combines strings bitwise and stores the result.
     ///
     /// ```text
     /// BITOP AND | OR | XOR destination key [key …]    BITOP NOT destination key
     /// ```
     ///
-    /// Reply: the length of the result; if that is 0, there is no destination afterwards. Cost: O(length of all).
+    /// Reply: the length of the result; if 0, the destination is deleted. Cost: O(length of all).
     /// Source: <https://redis.io/commands/bitop>, Redis 7.2.
     Combine {
-        /// How.
+        /// The bitwise operation.
         how: BitOperation,
-        /// Where the result goes.
+        /// The destination key.
         destination: Bytes,
         /// The strings; one for [`BitOperation::Not`].
         keys: Vec<Bytes>,
@@ -154,12 +154,13 @@ pub enum BitCommand {
     /// BITFIELD key [GET type offset …]    BITFIELD_RO key [GET type offset …]
     /// ```
     ///
-    /// A type is `i` or `u` and a width; an offset behind `#` counts numbers of that width.
-    /// Reply: the numbers. Cost: O(numbers). Source: <https://redis.io/commands/bitfield_ro>, Redis 7.2.
+    /// A type is `i` or `u` and a width; an offset prefixed with `#` is multiplied by the width.
+    /// Reply: the numbers. Cost: O(numbers). Source: <https://redis.io/commands/bitfield_ro>, Redis
+    /// 7.2.
     GetFields {
         /// The key.
         key: Bytes,
-        /// Where they are.
+        /// The fields to read.
         fields: Vec<BitField>,
     },
     /// Reads and writes numbers of any width in one step.
@@ -169,18 +170,18 @@ pub enum BitCommand {
     ///     SET type offset value | INCRBY type offset increment …]
     /// ```
     ///
-    /// Reply: one for each GET, SET and INCRBY; nil where FAIL held. Cost: O(numbers), and as SETBIT.
-    /// Source: <https://redis.io/commands/bitfield>, Redis 7.2.
+    /// Reply: one value per `GET`, `SET` and `INCRBY`; nil for an overflow under `FAIL`. Cost:
+    /// O(numbers), and as SETBIT. Source: <https://redis.io/commands/bitfield>, Redis 7.2.
     Fields {
         /// The key.
         key: Bytes,
-        /// What is done, one after the other.
+        /// The operations, in order.
         steps: Vec<FieldStep>,
     },
 }
 
 impl BitCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {
@@ -208,7 +209,7 @@ const fn wrap(command: BitCommand) -> Result<Command, Error> {
     Ok(Command::Bits(command))
 }
 
-/// Reads the place of a bit. Behind `#` it counts numbers of `width` bits.
+/// Parses a bit offset. With a `#` prefix, it is multiplied by `width`.
 fn offset(text: &[u8], width: Option<u8>) -> Result<u64, Error> {
     let (text, factor) = match (text.strip_prefix(b"#"), width) {
         (Some(number), Some(width)) => (number, i64::from(width)),
@@ -238,7 +239,7 @@ fn get(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 fn count(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let key = arguments.take()?;
     let part = part(arguments)?;
-    // An end must stand behind a start.
+    // `BITCOUNT` does not accept a start without an end.
     if part.is_some_and(|part| part.end.is_none()) {
         return Err(Error::Syntax);
     }

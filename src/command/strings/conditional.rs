@@ -12,7 +12,7 @@ use crate::command::reply::Error;
 use crate::command::table::{Rows, Spec};
 use crate::command::{Command, KeyCommand};
 
-/// What a string is compared with: `IFEQ value`, `IFNE value`, `IFDEQ digest` or `IFDNE digest`.
+/// A condition on a string: `IFEQ value`, `IFNE value`, `IFDEQ digest` or `IFDNE digest`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Comparison {
     /// The value or the digest.
@@ -24,7 +24,7 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Takes a comparison if the next two arguments are one.
+    /// Consumes the next two arguments if they form a comparison.
     pub(in crate::command) fn take(arguments: &mut Arguments<'_>) -> Option<Self> {
         if arguments.len() < 2 {
             return None;
@@ -41,7 +41,7 @@ impl Comparison {
     }
 }
 
-/// A command on strings that depends on what is there.
+/// A conditional string command, or `DIGEST`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ConditionalCommand {
     /// Sets a key if its string passes a comparison. A missing key differs from everything.
@@ -56,9 +56,9 @@ pub enum ConditionalCommand {
         key: Bytes,
         /// The value.
         value: Bytes,
-        /// What the old value must pass.
+        /// The condition on the current value.
         comparison: Comparison,
-        /// What becomes of the deadline.
+        /// The expiry of the key.
         lifetime: Lifetime,
         /// Whether the reply is the old value.
         reply_old: bool,
@@ -69,23 +69,25 @@ pub enum ConditionalCommand {
     /// DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]    DELIFEQ key value
     /// ```
     ///
-    /// Reply: 1 if it was removed, else 0. Cost: O(length).
-    /// Source: <https://redis.io/commands/delex>, Redis 8.4; <https://valkey.io/commands/delifeq>, Valkey 9.
+    /// Reply: 1 if it was removed, else 0. Cost: O(length). Source:
+    /// <https://redis.io/commands/delex>, Redis 8.4; <https://valkey.io/commands/delifeq>,
+    /// Valkey 9.
     Delete {
         /// The key.
         key: Bytes,
-        /// What the value must pass.
+        /// The condition on the current value.
         comparison: Comparison,
-        /// Whether another type gives `WRONGTYPE`, as for DELIFEQ. DELEX has its own text.
+        /// Whether a non-string fails with `WRONGTYPE` (`DELIFEQ`) instead of `DELEX`'s own error.
         reply_wrong_type: bool,
     },
-    /// Gives the XXH3 hash of a string.
+    /// Returns the XXH3 hash of a string.
     ///
     /// ```text
     /// DIGEST key
     /// ```
     ///
-    /// Reply: 16 hexadecimal digits, or nil. Cost: O(length). Source: <https://redis.io/commands/digest>, Redis 8.4.
+    /// Reply: 16 hexadecimal digits, or nil. Cost: O(length). Source:
+    /// <https://redis.io/commands/digest>, Redis 8.4.
     Digest {
         /// The key.
         key: Bytes,
@@ -96,19 +98,20 @@ pub enum ConditionalCommand {
     /// MSETEX numkeys key value [key value …] [NX | XX] [EX seconds | … | KEEPTTL]
     /// ```
     ///
-    /// Reply: 1 if all were set, 0 if none was. Cost: O(keys). Source: <https://redis.io/commands/msetex>, Redis 8.4.
+    /// Reply: 1 if all were set, 0 if none was. Cost: O(keys). Source:
+    /// <https://redis.io/commands/msetex>, Redis 8.4.
     SetMany {
         /// Keys with their values.
         pairs: Vec<(Bytes, Bytes)>,
-        /// What must hold for each key.
+        /// The condition that every key must meet.
         condition: Condition,
-        /// What becomes of the deadlines.
+        /// The expiry of the keys.
         lifetime: Lifetime,
     },
 }
 
 impl ConditionalCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         !matches!(self, Self::Digest { .. })
@@ -164,7 +167,7 @@ fn pair_count(text: &[u8]) -> Option<usize> {
     usize::try_from(count).ok().filter(|count| *count > 0)
 }
 
-/// The keys among the words of MSETEX; none if their number is wrong.
+/// Returns the keys of an `MSETEX` request, or none if `numkeys` is invalid.
 pub(in crate::command) fn keys_of_msetex(words: &[Bytes]) -> Vec<Bytes> {
     let count = words.get(1).and_then(|count| pair_count(count));
     let pairs = count.and_then(|count| words.get(2..)?.get(..count.checked_mul(2)?));

@@ -23,7 +23,7 @@ pub enum CounterCommand {
     Add {
         /// The key.
         key: Bytes,
-        /// What is added.
+        /// The amount to add.
         amount: i64,
     },
     /// Adds to a decimal fraction; a missing key is 0. The key keeps its deadline.
@@ -37,13 +37,13 @@ pub enum CounterCommand {
     AddFloat {
         /// The key.
         key: Bytes,
-        /// What is added, as [`crate::command::number::Float::parse`] reads it.
+        /// The amount to add, as text for [`crate::command::number::Float::parse`].
         amount: Bytes,
     },
 }
 
 impl CounterCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {
@@ -84,7 +84,7 @@ fn decrby(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     Ok(Command::Counter(CounterCommand::Add { key, amount }))
 }
 
-/// Leaves a text that is no float to `apply`, because Redis looks at the key's type first.
+/// Leaves validation of the amount to `apply`, because Redis checks the key's type first.
 fn incrbyfloat(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, amount) = (arguments.take()?, arguments.take()?);
     Ok(Command::Counter(CounterCommand::AddFloat { key, amount }))

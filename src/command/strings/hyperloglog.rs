@@ -12,23 +12,24 @@ use crate::command::arguments::Arguments;
 use crate::command::reply::Error;
 use crate::command::table::{Rows, Spec};
 
-/// A command on strings that estimate how many distinct elements they have seen.
+/// A command on HyperLogLogs, which estimate the number of distinct elements.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum HyperLogLogCommand {
-    /// Adds elements, and makes the key if it is missing.
+    /// Adds elements, and creates the key if it is missing.
     ///
     /// ```text
     /// PFADD key [element …]
     /// ```
     ///
-    /// Reply: 1 if the string has changed, else 0. Cost: O(elements). Source: <https://redis.io/commands/pfadd>, Redis 7.2.
+    /// Reply: 1 if the string has changed, else 0. Cost: O(elements). Source:
+    /// <https://redis.io/commands/pfadd>, Redis 7.2.
     Add {
         /// The key.
         key: Bytes,
         /// The elements.
         elements: Vec<Bytes>,
     },
-    /// Estimates how many distinct elements some keys have seen together.
+    /// Estimates the cardinality of the union of the keys.
     ///
     /// ```text
     /// PFCOUNT key [key …]
@@ -39,7 +40,7 @@ pub enum HyperLogLogCommand {
         /// The keys.
         keys: Vec<Bytes>,
     },
-    /// Adds to one key all that others have seen.
+    /// Merges the sources into the destination.
     ///
     /// ```text
     /// PFMERGE destination [source …]
@@ -47,15 +48,15 @@ pub enum HyperLogLogCommand {
     ///
     /// Reply: `OK`. Cost: O(keys). Source: <https://redis.io/commands/pfmerge>, Redis 7.2.
     Merge {
-        /// The key that changes.
+        /// The destination key.
         destination: Bytes,
-        /// The others.
+        /// The source keys.
         sources: Vec<Bytes>,
     },
 }
 
 impl HyperLogLogCommand {
-    /// The key that it may change.
+    /// Returns the key that the command writes, if any.
     #[must_use]
     pub const fn written(&self) -> Option<&Bytes> {
         match self {

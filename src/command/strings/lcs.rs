@@ -10,18 +10,18 @@ use crate::command::reply::Error;
 use crate::command::table::{Rows, Spec};
 use crate::command::{Command, StringCommand};
 
-/// What is told of the text that two strings have in common.
+/// The output format of `LCS`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LcsOutput {
-    /// The text.
+    /// The subsequence itself.
     Text,
-    /// Its length (`LEN`).
+    /// The length of the subsequence (`LEN`).
     Length,
-    /// Where its parts stand in both strings, the last one first, and its length (`IDX`).
+    /// The matching ranges in both strings, last match first, and the total length (`IDX`).
     Places {
-        /// The shortest part that is told; 0 is any.
+        /// The minimum length of a reported match.
         least: u64,
-        /// Whether the length of each part is told, too.
+        /// Whether to include the length of each match.
         with_lengths: bool,
     },
 }
@@ -29,19 +29,19 @@ pub enum LcsOutput {
 /// The earlier name of [`LcsOutput`].
 pub use self::LcsOutput as Told;
 
-/// The longest text that two strings have in common, with gaps.
+/// Finds the longest common subsequence of two strings.
 ///
 /// ```text
 /// LCS key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]
 /// ```
 ///
-/// Reply: a string, a number, or a map. Cost: O(length × length); their product has a limit of 2^27.
-/// Source: <https://redis.io/commands/lcs>, Redis 7.2.
+/// Reply: a string, a number, or a map. Cost: O(length × length); their product has a limit of
+/// 2^27. Source: <https://redis.io/commands/lcs>, Redis 7.2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Common {
     /// The keys of the strings.
     pub keys: [Bytes; 2],
-    /// What is told.
+    /// The output format of `LCS`.
     pub told: LcsOutput,
 }
 

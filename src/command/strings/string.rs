@@ -15,21 +15,21 @@ use crate::command::expire::{Expiry, Unit};
 use crate::command::reply::Error;
 use crate::command::table::{Rows, Spec};
 
-/// What becomes of a key's deadline when its value is set.
+/// The effect of a write on the key's deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lifetime {
-    /// The key has none afterwards.
+    /// Removes any deadline.
     Endless,
-    /// It stays what it was.
+    /// Keeps the current deadline.
     Keep,
-    /// It gets this one.
+    /// Sets a new deadline.
     Until(Expiry),
 }
 
-/// Whether a value is set at all.
+/// The condition for setting a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
-    /// In any case.
+    /// Unconditionally.
     Always,
     /// Only if the key does not exist (`NX`).
     Missing,
@@ -40,23 +40,24 @@ pub enum Condition {
 /// A command on strings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum StringCommand {
-    /// Sets `key` to `value`, whatever it held before.
+    /// Sets `key` to `value`, overwriting a value of any type.
     ///
     /// ```text
     /// SET key value [NX | XX] [GET] [EX seconds | PX ms | EXAT unix-seconds | PXAT unix-ms | KEEPTTL]
     /// SETEX key seconds value    PSETEX key ms value    GETSET key value
     /// ```
     ///
-    /// Reply: `OK`, or nil when `NX`/`XX` did not hold; with `GET` (and for GETSET) the old value or nil, and nothing is
-    /// set if that is no string. Cost: O(1). Source: <https://redis.io/commands/set>, Redis 7.2.
+    /// Reply: `OK`, or nil if `NX` or `XX` fails. With `GET` (and for `GETSET`), the old value or
+    /// nil; nothing is set if the old value is not a string. Cost: O(1). Source:
+    /// <https://redis.io/commands/set>, Redis 7.2.
     Set {
         /// The key.
         key: Bytes,
         /// The value.
         value: Bytes,
-        /// Whether it is set at all.
+        /// The condition for setting a value.
         condition: Condition,
-        /// What becomes of the deadline.
+        /// The expiry of the key.
         lifetime: Lifetime,
         /// Whether the reply is the old value.
         reply_old: bool,
@@ -67,14 +68,15 @@ pub enum StringCommand {
     /// SETNX key value
     /// ```
     ///
-    /// Reply: 1 if it was set, else 0. Cost: O(1). Source: <https://redis.io/commands/setnx>, Redis 7.2.
+    /// Reply: 1 if it was set, else 0. Cost: O(1). Source: <https://redis.io/commands/setnx>, Redis
+    /// 7.2.
     SetNew {
         /// The key.
         key: Bytes,
         /// The value.
         value: Bytes,
     },
-    /// Gives the value of `key`.
+    /// Returns the value of `key`.
     ///
     /// ```text
     /// GET key    GETEX key
@@ -85,7 +87,7 @@ pub enum StringCommand {
         /// The key.
         key: Bytes,
     },
-    /// Gives the value of `key` and takes the key away.
+    /// Returns the value of `key` and deletes the key.
     ///
     /// ```text
     /// GETDEL key
@@ -96,27 +98,28 @@ pub enum StringCommand {
         /// The key.
         key: Bytes,
     },
-    /// Gives the value of `key` and sets its deadline.
+    /// Returns the value of `key` and sets its deadline.
     ///
     /// ```text
     /// GETEX key [EX seconds | PX ms | EXAT unix-seconds | PXAT unix-ms | PERSIST]
     /// ```
     ///
-    /// Reply: the value, or nil. Cost: O(log keys with a deadline). Source: <https://redis.io/commands/getex>, Redis 7.2.
+    /// Reply: the value, or nil. Cost: O(log keys with a deadline). Source:
+    /// <https://redis.io/commands/getex>, Redis 7.2.
     GetAndExpire {
         /// The key.
         key: Bytes,
-        /// The deadline it gets, or none.
+        /// The new deadline; `None` removes it.
         expiry: Option<Expiry>,
     },
-    /// Gives the values of several keys.
+    /// Returns the values of several keys.
     ///
     /// ```text
     /// MGET key [key …]
     /// ```
     ///
-    /// Reply: an array; nil for a key that is missing or no string. Cost: O(keys).
-    /// Source: <https://redis.io/commands/mget>, Redis 7.2.
+    /// Reply: an array; nil for a key that is missing or not a string. Cost: O(keys). Source:
+    /// <https://redis.io/commands/mget>, Redis 7.2.
     GetMany {
         /// The keys.
         keys: Vec<Bytes>,
@@ -129,7 +132,7 @@ pub enum StringCommand {
     ///
     /// Reply: `OK`. Cost: O(keys). Source: <https://redis.io/commands/mset>, Redis 7.2.
     SetMany {
-        /// Keys with their values; of a key that stands twice the last one holds.
+        /// The key-value pairs. For a repeated key, the last value wins.
         pairs: Vec<(Bytes, Bytes)>,
     },
     /// Sets several keys in one step if none of them exists.
@@ -138,12 +141,13 @@ pub enum StringCommand {
     /// MSETNX key value [key value …]
     /// ```
     ///
-    /// Reply: 1 if all were set, else 0. Cost: O(keys). Source: <https://redis.io/commands/msetnx>, Redis 7.2.
+    /// Reply: 1 if all were set, else 0. Cost: O(keys). Source: <https://redis.io/commands/msetnx>,
+    /// Redis 7.2.
     SetManyNew {
         /// Keys with their values.
         pairs: Vec<(Bytes, Bytes)>,
     },
-    /// Puts bytes behind a value; a missing key is empty.
+    /// Appends to a value. A missing key counts as empty.
     ///
     /// ```text
     /// APPEND key value
@@ -154,21 +158,22 @@ pub enum StringCommand {
     Append {
         /// The key.
         key: Bytes,
-        /// What is put behind.
+        /// The bytes to append.
         value: Bytes,
     },
-    /// Gives the length of a value.
+    /// Returns the length of a value.
     ///
     /// ```text
     /// STRLEN key
     /// ```
     ///
-    /// Reply: bytes; 0 for a missing key. Cost: O(1). Source: <https://redis.io/commands/strlen>, Redis 7.2.
+    /// Reply: bytes; 0 for a missing key. Cost: O(1). Source: <https://redis.io/commands/strlen>,
+    /// Redis 7.2.
     Length {
         /// The key.
         key: Bytes,
     },
-    /// Gives part of a value; both ends are included and count from the end if negative.
+    /// Returns a substring. Both offsets are inclusive, and count from the end if negative.
     ///
     /// ```text
     /// GETRANGE key start end    SUBSTR key start end
@@ -195,21 +200,21 @@ pub enum StringCommand {
     SetRange {
         /// The key.
         key: Bytes,
-        /// Where the bytes go.
+        /// The byte offset to write at.
         offset: u64,
         /// The bytes.
         value: Bytes,
     },
-    /// Finds what two strings have in common.
+    /// Finds the longest common subsequence of two strings.
     Common(Common),
-    /// What depends on the value that is there.
+    /// Commands conditional on the current value.
     Conditional(Box<ConditionalCommand>),
-    /// What concerns a string that counts distinct elements.
+    /// HyperLogLog commands.
     HyperLogLog(HyperLogLogCommand),
 }
 
 impl StringCommand {
-    /// Tells whether it may change the state.
+    /// Returns `true` if the command may change the state.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {
@@ -268,7 +273,7 @@ fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     })
 }
 
-/// The options of SET. MSETEX has them too, but for `GET` and the comparison.
+/// The options of `SET`. `MSETEX` accepts all but `GET` and the comparison.
 pub(super) struct SetOptions {
     pub(super) condition: Condition,
     pub(super) comparison: Option<Comparison>,
@@ -316,7 +321,7 @@ fn merge(have: Condition, want: Condition) -> Result<Condition, Error> {
     if have == Condition::Always || have == want { Ok(want) } else { Err(Error::Syntax) }
 }
 
-/// An option about the deadline: its keyword, and either what it means or the number still to be checked.
+/// An expiry option: its keyword, and its value before validation.
 type TtlOption = (&'static str, TtlValue);
 
 #[derive(Clone)]
@@ -325,7 +330,7 @@ enum TtlValue {
     Amount(Bytes, Unit, bool),
 }
 
-/// Notes an option; the same keyword may stand twice, two different ones may not.
+/// Records an expiry option without an argument. A keyword may repeat; different ones conflict.
 fn record_flag(
     ttl: &mut Option<TtlOption>,
     keyword: &'static str,
@@ -357,7 +362,7 @@ fn expiry_option(arguments: &mut Arguments<'_>, ttl: &mut Option<TtlOption>) -> 
     Err(Error::Syntax)
 }
 
-/// Reads the number of the option that was chosen, which Redis does only once all options are understood.
+/// Validates the expiry time. Redis does so only after it has parsed all options.
 fn resolve_ttl(name: &'static str, ttl: Option<TtlOption>) -> Result<Lifetime, Error> {
     match ttl {
         None => Ok(Lifetime::Endless),

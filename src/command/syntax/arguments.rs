@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::command::reply::Error;
 
-/// The arguments of a request, read from the front. The command's name is already taken off.
+/// A cursor over the arguments of a request, excluding the command name.
 #[derive(Clone, Debug)]
 pub struct Arguments<'a> {
     name: &'static str,
@@ -15,31 +15,31 @@ pub struct Arguments<'a> {
 }
 
 impl<'a> Arguments<'a> {
-    /// Starts at the first argument behind the name. `name` is the command's name in lower case, for error texts.
+    /// Creates a cursor over `rest`. `name` is the lowercase command name, used in errors.
     #[must_use]
     pub const fn new(name: &'static str, rest: &'a [Bytes]) -> Self {
         Self { name, rest }
     }
 
-    /// The command's name in lower case.
+    /// Returns the command's name in lower case.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         self.name
     }
 
-    /// How many are left.
+    /// Returns the number of remaining arguments.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.rest.len()
     }
 
-    /// Tells whether none is left.
+    /// Returns `true` if no arguments remain.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
-    /// The error of a wrong number of arguments to this command.
+    /// Returns the "wrong number of arguments" error for this command.
     #[must_use]
     pub fn wrong_arity(&self) -> Error {
         Error::WrongArity(self.name.to_owned())
@@ -48,7 +48,7 @@ impl<'a> Arguments<'a> {
     /// Takes the next argument.
     ///
     /// # Errors
-    /// [`Error::WrongArity`] when none is left.
+    /// Returns [`Error::WrongArity`] if no arguments remain.
     pub fn take(&mut self) -> Result<Bytes, Error> {
         let (first, rest) = self.rest.split_first().ok_or_else(|| self.wrong_arity())?;
         self.rest = rest;
@@ -58,12 +58,12 @@ impl<'a> Arguments<'a> {
     /// Takes the next argument as an integer.
     ///
     /// # Errors
-    /// [`Error::NotInteger`], or [`Error::WrongArity`] when none is left.
+    /// Returns [`Error::NotInteger`], or [`Error::WrongArity`] if no arguments remain.
     pub fn integer(&mut self) -> Result<i64, Error> {
         parse_integer(&self.take()?).ok_or(Error::NotInteger)
     }
 
-    /// Takes the next argument if it is `keyword`, whatever its case.
+    /// Consumes the next argument and returns `true` if it equals `keyword`, ignoring case.
     pub fn keyword(&mut self, keyword: &str) -> bool {
         match self.rest.split_first() {
             Some((first, rest)) if first.eq_ignore_ascii_case(keyword.as_bytes()) => {
@@ -74,16 +74,16 @@ impl<'a> Arguments<'a> {
         }
     }
 
-    /// Takes all that are left.
+    /// Takes all remaining arguments.
     #[must_use]
     pub fn remaining(&mut self) -> Vec<Bytes> {
         std::mem::take(&mut self.rest).to_vec()
     }
 
-    /// Takes a number of keys and then so many keys.
+    /// Takes a `numkeys` argument, followed by that many keys.
     ///
     /// # Errors
-    /// Redis' text when the number is no integer above zero; `too_many` when fewer keys are left.
+    /// Fails if `numkeys` is not a positive integer, or with `too_many` if fewer keys remain.
     pub fn counted_keys(&mut self, too_many: Error) -> Result<Vec<Bytes>, Error> {
         let count = parse_integer(&self.take()?).filter(|count| *count > 0);
         let count = count.ok_or(Error::text("ERR numkeys should be greater than 0"))?;
@@ -93,10 +93,10 @@ impl<'a> Arguments<'a> {
         Ok(keys.to_vec())
     }
 
-    /// Takes all that are left as pairs.
+    /// Takes all remaining arguments as pairs.
     ///
     /// # Errors
-    /// [`Error::WrongArity`] when their count is odd or zero.
+    /// Returns [`Error::WrongArity`] if the number of remaining arguments is odd or zero.
     pub fn pairs(&mut self) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let (pairs, odd) = std::mem::take(&mut self.rest).as_chunks::<2>();
         if !odd.is_empty() || pairs.is_empty() {
@@ -105,10 +105,10 @@ impl<'a> Arguments<'a> {
         Ok(pairs.iter().map(|[key, value]| (key.clone(), value.clone())).collect())
     }
 
-    /// Checks that none is left over.
+    /// Checks that all arguments were consumed.
     ///
     /// # Errors
-    /// [`Error::Syntax`] when one is.
+    /// Returns [`Error::Syntax`] if any argument remains.
     pub const fn end(&self) -> Result<(), Error> {
         if self.rest.is_empty() { Ok(()) } else { Err(Error::Syntax) }
     }

@@ -11,7 +11,7 @@ use rust_decimal::prelude::ToPrimitive;
 /// The longest text that is read as a float. Source: Redis 7.2, `MAX_LONG_DOUBLE_CHARS`.
 const TEXT_MAX: usize = 5 * 1024;
 
-/// How many digits behind the point are printed. Source: Redis 7.2, `%.17Lf`.
+/// Maximum number of fractional digits printed. Source: Redis 7.2, `%.17Lf`.
 const FRACTION_DIGITS: u32 = 17;
 
 /// A number with a fraction, never NaN.
@@ -20,16 +20,16 @@ pub struct Float(Repr);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Repr {
-    /// Exact.
+    /// An exact decimal value.
     Decimal(Decimal),
     /// Too large or too long for a decimal, or infinite.
     Double(f64),
 }
 
 impl Float {
-    /// Reads a float: decimal digits with an optional sign, point and exponent, or `inf`. `None` for anything else, for
-    /// NaN, and for what leaves the range of a double. (Redis also takes hexadecimal floats and, where `long double` is
-    /// wider, exponents up to 4932.)
+    /// Parses a decimal float with an optional sign, point and exponent, or `inf`. Returns `None`
+    /// for other text, NaN, and overflow of a double. (Redis also accepts hexadecimal floats and,
+    /// where `long double` is wider, exponents up to 4932.)
     #[must_use]
     pub fn parse(text: &[u8]) -> Option<Self> {
         if text.len() > TEXT_MAX {
@@ -54,7 +54,7 @@ impl Float {
         Some(Self(exact.map_or(Repr::Double(double), Repr::Decimal)))
     }
 
-    /// Tells whether it is one of the two infinities.
+    /// Returns `true` for positive or negative infinity.
     #[must_use]
     pub const fn is_infinite(self) -> bool {
         matches!(self.0, Repr::Double(double) if double.is_infinite())
@@ -72,7 +72,7 @@ impl Float {
         sum.is_finite().then_some(Self(Repr::Double(sum)))
     }
 
-    /// Prints it without an exponent, with at most 17 digits behind the point and no zeros at the end.
+    /// Formats the number with up to 17 fractional digits, and no exponent or trailing zeros.
     #[must_use]
     pub fn to_text(self) -> Bytes {
         let digits = FRACTION_DIGITS as usize;

@@ -6,15 +6,14 @@
 use super::arguments::{Arguments, parse_integer};
 use crate::command::reply::Error;
 
-/// The most draws with repetition that one command may ask for (a negative count). Redis has no such limit and works
-/// on a larger count until it runs out of memory.
+/// The maximum number of draws with repetition (a negative count). Redis has no such limit, and can
+/// run out of memory.
 pub const REPEATS_MAX: u64 = 1_048_576;
 
-/// Reads a count whose sign says whether an element may come twice.
+/// Parses a count, where a negative value allows repeats.
 ///
 /// # Errors
-/// [`Error::NotInteger`], Redis' text for the one integer without a counterpart, or ours for a count below
-/// -[`REPEATS_MAX`].
+/// Fails if the count is not an integer, or is below -[`REPEATS_MAX`].
 pub(in crate::command) fn signed_count(arguments: &mut Arguments<'_>) -> Result<i64, Error> {
     let count = arguments.integer()?;
     if count == i64::MIN {
@@ -28,7 +27,7 @@ pub(in crate::command) fn signed_count(arguments: &mut Arguments<'_>) -> Result<
     Ok(count)
 }
 
-/// Redis' text for the smallest integer, which cannot be negated.
+/// Returns Redis' error for `i64::MIN`, which cannot be negated.
 pub(in crate::command) const fn negation_overflow() -> Error {
     Error::text(
         "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
@@ -38,7 +37,7 @@ pub(in crate::command) const fn negation_overflow() -> Error {
 /// Reads a count that must not be negative.
 ///
 /// # Errors
-/// [`Error::NotPositive`] when it is, or is no integer.
+/// Returns [`Error::NotPositive`] if the count is negative or not an integer.
 pub(in crate::command) fn positive_count(arguments: &mut Arguments<'_>) -> Result<u64, Error> {
     let count = parse_integer(&arguments.take()?);
     count.and_then(|count| u64::try_from(count).ok()).ok_or(Error::NotPositive)

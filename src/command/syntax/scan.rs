@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::arguments::{Arguments, parse_integer};
 use crate::command::reply::Error;
 
-/// How many elements a page has if the client does not say. Source: Redis 7.2, `scanGenericCommand`.
+/// The default page size. Source: Redis 7.2, `scanGenericCommand`.
 const COUNT_DEFAULT: u64 = 10;
 
-/// One page of a walk.
+/// A request for one page of a scan.
 ///
 /// ```text
 /// cursor [MATCH pattern] [COUNT count]
@@ -20,16 +20,16 @@ const COUNT_DEFAULT: u64 = 10;
 /// Source: <https://redis.io/commands/scan>, Redis 7.2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// Where to go on; 0 to begin.
+    /// The position to resume from; 0 starts a new scan.
     pub cursor: u64,
-    /// Shows only what matches; applied after the count.
+    /// A glob filter, applied after `count`.
     pub pattern: Option<Bytes>,
-    /// About how many elements to look at.
+    /// The approximate number of elements to visit.
     pub count: u64,
 }
 
 impl Page {
-    /// A page from `cursor` on, with everything else as it is if the client does not say.
+    /// Creates a page request at `cursor` with default options.
     #[must_use]
     pub const fn new(cursor: u64) -> Self {
         Self { cursor, pattern: None, count: COUNT_DEFAULT }
@@ -38,7 +38,7 @@ impl Page {
     /// Reads the cursor, which may have leading zeros as Redis allows.
     ///
     /// # Errors
-    /// `ERR invalid cursor` when it is no unsigned 64-bit number.
+    /// Returns `ERR invalid cursor` if the argument is not an unsigned 64-bit integer.
     pub fn cursor(arguments: &mut Arguments<'_>) -> Result<u64, Error> {
         let text = arguments.take()?;
         let number = std::str::from_utf8(&text).ok().filter(|text| !text.starts_with('+'));
@@ -46,7 +46,7 @@ impl Page {
         number.ok_or(Error::text("ERR invalid cursor"))
     }
 
-    /// Reads the cursor and the options to the end.
+    /// Parses the cursor and all options.
     ///
     /// # Errors
     /// `ERR invalid cursor`, [`Error::Syntax`] or [`Error::NotInteger`].
@@ -61,10 +61,10 @@ impl Page {
         Ok(page)
     }
 
-    /// Reads one option if the next is `MATCH` or `COUNT`; tells whether it was.
+    /// Consumes a `MATCH` or `COUNT` option. Returns `false` if the next argument is neither.
     ///
     /// # Errors
-    /// [`Error::Syntax`] when its value is missing or the count is below one, [`Error::NotInteger`] when it is none.
+    /// [`Error::Syntax`] for a missing value or a count below one, or [`Error::NotInteger`].
     pub fn option(&mut self, arguments: &mut Arguments<'_>) -> Result<bool, Error> {
         let missing = |_| Error::Syntax;
         if arguments.keyword("match") {

@@ -26,10 +26,10 @@ use crate::ids::{NodeId, Placement, SessionId, WaitId};
 use crate::rdb::{self, Stream, StreamId};
 use crate::time::{Timestamp, UnixOffset};
 
-/// What a line begins with that is no request: a value made by [`values`].
+/// Prefix of lines that name a value built in this file (see [`values`]) instead of a request.
 const VALUE_PREFIX: char = '@';
 
-/// Those of them that are commands: the Redis port or the node makes them.
+/// The named values that are commands, rather than entries or replies.
 const COMMANDS: &[&str] = &[
     "@bridge",
     "@claim",
@@ -95,7 +95,6 @@ fn bridge() -> Command {
     }))
 }
 
-/// The opening of a session.
 fn open_session() -> Action {
     let placement = Placement {
         name: "game-1".to_owned(),
@@ -216,7 +215,7 @@ fn ran() -> Command {
     Command::Script(ScriptCommand::Ran(Box::new(ran)))
 }
 
-/// A value of each type, as RESTORE brings them.
+/// Returns a `RESTORE` command for each value type.
 fn restore() -> Vec<KeyCommand> {
     let (id, text) = (StreamId { millis: 5, sequence: 6 }, || Bytes::from("a"));
     let field = rdb::Field { name: text(), value: text(), deadline: Some(7) };
@@ -241,7 +240,7 @@ fn restore() -> Vec<KeyCommand> {
     values.map(restore).to_vec()
 }
 
-/// What only scripts reply with.
+/// Returns a reply with the variants that only scripts produce.
 fn script_reply() -> Reply {
     let (channel, payload) = (Bytes::from("c"), Bytes::from("p"));
     let message = Message { is_sharded: true, channel, payload };
@@ -277,7 +276,7 @@ fn errors() -> Vec<Reply> {
     errors.map(Reply::Error).to_vec()
 }
 
-/// Values that no request of a client becomes, with their encoding.
+/// Returns the encodings of values that cannot be parsed from a client request.
 fn values() -> BTreeMap<&'static str, Bytes> {
     let operation = |request| Operation::new(3, command(request));
     let entry =
@@ -378,7 +377,7 @@ fn every_golden_line_holds() {
     }
     assert_eq!(values.keys().collect::<Vec<_>>(), Vec::<&&str>::new(), "without a golden line");
     let nested = |request| variants(&codec::encode(&command(request))[1..3]);
-    // A step of the bridge has no variants.
+    // `Command::Bridge` holds a struct, which has no variants.
     let kinds = variants(&[]).into_iter().filter(|kind| *kind != codec::encode(&bridge())[1..2]);
     let all = kinds.flat_map(|kind| variants(&kind));
     let all = all.chain(nested("BLPOP k 0")).chain(nested("XGROUP HELP"));
@@ -386,8 +385,8 @@ fn every_golden_line_holds() {
     assert!(missing.is_empty(), "commands without a golden line, as bytes: {missing:?}");
 }
 
-/// The bytes of all variants of the enum that stands behind `prefix` in a command. How many it has, the error of a number
-/// that is too large tells.
+/// Returns the encoded prefix of each variant of the enum after `prefix`. The variant count comes
+/// from the decoder's error for an out-of-range index.
 fn variants(prefix: &[u8]) -> Vec<Vec<u8>> {
     const TOO_LARGE: u8 = 250;
     let bytes = [&[codec::VERSION][..], prefix, &[TOO_LARGE]].concat();

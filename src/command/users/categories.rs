@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
-/// The number of a category is its place here. It is in the log, so add new names at the end.
+/// Category names. The log stores their indexes, so only append to this list.
 const NAMES: [&str; 21] = [
     "keyspace",
     "read",
@@ -38,24 +38,24 @@ const NAMES: [&str; 21] = [
 pub struct Category(u8);
 
 impl Category {
-    /// All categories, in Redis' order.
+    /// Returns all categories, in Redis' order.
     pub fn all() -> impl Iterator<Item = Self> {
         (0..).zip(NAMES).map(|(number, _)| Self(number))
     }
 
-    /// Finds a category by its name, whatever its case.
+    /// Finds a category by name, ignoring case.
     #[must_use]
     pub fn find(name: &[u8]) -> Option<Self> {
         Self::all().find(|category| name.eq_ignore_ascii_case(category.name().as_bytes()))
     }
 
-    /// Its name, without the `@`.
+    /// Returns the name, without the `@`.
     #[must_use]
     pub fn name(self) -> &'static str {
         NAMES.get(usize::from(self.0)).copied().unwrap_or_default()
     }
 
-    /// Tells whether a command is in it. A subcommand is named as in `config|get`.
+    /// Returns `true` if `command` is in this category. Subcommands are named like `config|get`.
     #[must_use]
     pub fn has(self, command: &str) -> bool {
         acl_spec(command).is_some_and(|acl| acl.is_in(self))
@@ -66,18 +66,18 @@ impl Category {
     }
 }
 
-/// Rights to a key, as bits.
+/// Key permission bits.
 pub(super) const READ: u8 = 1;
 pub(super) const WRITE: u8 = 2;
 pub(super) const BOTH: u8 = READ | WRITE;
-/// Either right will do: the command tells only of the key's size, type or members.
+/// Either permission suffices: the command reveals only size, type or membership.
 const ANY: u8 = 0;
 
-/// What rules need to know of a command.
+/// The ACL metadata of a command.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AclSpec {
     categories: u32,
-    /// What it needs of its first key, and of the others.
+    /// The permissions required on the first key, and on the other keys.
     pub(super) keys: (u8, u8),
 }
 
@@ -91,14 +91,14 @@ const NO_KEYS: (u8, u8) = (BOTH, BOTH);
 const METADATA: (u8, u8) = (ANY, ANY);
 const READS: (u8, u8) = (READ, READ);
 const WRITES: (u8, u8) = (WRITE, WRITE);
-/// Writes, and replies with what was there.
+/// Writes, and returns existing data.
 const UPDATES: (u8, u8) = (BOTH, BOTH);
 const MOVES: (u8, u8) = (BOTH, WRITE);
 const COPIES: (u8, u8) = (READ, WRITE);
-/// The destination stands first.
+/// The first key is the destination.
 const STORES: (u8, u8) = (WRITE, READ);
 
-/// Categories, keys, commands. `check.rs` has the commands whose options change what they need.
+/// Rows of (categories, key permissions, commands). `check.rs` handles option-dependent cases.
 const ROWS: &[(&str, (u8, u8), &str)] = &[
     ("admin fast dangerous", NO_KEYS, "lastsave role"),
     (
@@ -282,7 +282,7 @@ pub(super) fn acl_spec(command: &str) -> Option<AclSpec> {
     BY_NAME.get(command).copied()
 }
 
-/// Tells whether a command has subcommands.
+/// Returns `true` if a command has subcommands.
 pub(super) fn is_container(command: &str) -> bool {
     let mut names = ROWS.iter().flat_map(|row| row.2.split(' '));
     names.any(|name| name.split_once('|').is_some_and(|(container, _)| container == command))

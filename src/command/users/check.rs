@@ -1,7 +1,7 @@
 //! Decides whether a user may run a request, for the Redis port and for scripts.
 //!
-//! `table::keys_of` finds the keys. Invariant: what is not known of a command counts against it.
-//! Source: Redis 7.2, `ACLCheckAllUserCommandPerm`.
+//! `table::keys_of` finds the keys. Invariant: a command without ACL metadata gets the strictest
+//! treatment. Source: Redis 7.2, `ACLCheckAllUserCommandPerm`.
 
 use bytes::Bytes;
 
@@ -11,21 +11,21 @@ use super::user::{Selector, User, covers};
 use crate::command::table::{self, Spec};
 use crate::command::{Command, SortCommand, glob};
 
-/// The right that a user lacks.
+/// The permission that a user lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Denial {
-    /// To run this command.
+    /// Permission to run this command.
     Command(&'static str),
-    /// To use this key.
+    /// Permission to use this key.
     Key(Bytes),
-    /// To use this channel or pattern.
+    /// Permission to use this channel or pattern.
     Channel(Bytes),
-    /// To read every key, which this option of `SORT` needs.
+    /// Permission to read every key, which this option of `SORT` needs.
     Sort(&'static str),
 }
 
 impl Denial {
-    /// Redis' sentence, without a code. It does not repeat a key or a channel.
+    /// Returns Redis' message without its error code. Omits the key or channel name.
     fn message(&self, user: &[u8]) -> String {
         match self {
             Self::Command(name) => {
@@ -39,14 +39,14 @@ impl Denial {
         }
     }
 
-    /// The error for a client.
+    /// Returns the error for a client.
     #[must_use]
     pub fn error(&self, user: &[u8]) -> String {
         let code = if matches!(self, Self::Sort(_)) { "ERR" } else { "NOPERM" };
         format!("{code} {}", self.message(user))
     }
 
-    /// The error for a script.
+    /// Returns the error for a script.
     #[must_use]
     pub fn error_in_script(&self, user: &[u8]) -> String {
         let prefix =
@@ -54,7 +54,7 @@ impl Denial {
         format!("{prefix} {}", self.message(user))
     }
 
-    /// The error in the reply to `EXEC`, for a command that was queued.
+    /// Returns the error in the reply to `EXEC`, for a command that was queued.
     #[must_use]
     pub fn error_in_exec(&self, user: &[u8]) -> String {
         let reason = match self {
@@ -68,7 +68,7 @@ impl Denial {
         )
     }
 
-    /// The reply to `ACL DRYRUN`.
+    /// Returns the reply to `ACL DRYRUN`.
     #[must_use]
     pub fn explanation(&self, user: &[u8]) -> String {
         let (name, kind) = match self {
@@ -80,7 +80,7 @@ impl Denial {
     }
 }
 
-/// What a request needs.
+/// The request being authorized.
 struct AclRequest<'a> {
     spec: &'static Spec,
     acl: Option<AclSpec>,
@@ -89,7 +89,7 @@ struct AclRequest<'a> {
 }
 
 impl User {
-    /// Tells whether it may do everything, so that nothing needs a check.
+    /// Returns `true` if the user has every permission, so that checks can be skipped.
     #[must_use]
     pub const fn is_unrestricted(&self) -> bool {
         let root = &self.root;
@@ -102,12 +102,12 @@ impl User {
     /// Checks a request for the command `spec`. Cost: O(rules + keys × patterns).
     ///
     /// # Errors
-    /// With what the selector lacks that came closest.
+    /// Returns the denial of the selector that passed the most checks.
     pub fn check(&self, spec: &'static Spec, words: &[Bytes]) -> Result<(), Denial> {
         if self.is_unrestricted() || spec.has("no_auth") {
             return Ok(());
         }
-        // A shard channel has a slot, but is no key.
+        // Shard channels occupy key positions in the table, but are not keys.
         let keys = if spec.group == "pubsub" { Vec::new() } else { table::keys_of(words) };
         let request = AclRequest { spec, acl: acl_spec(spec.name), words, keys };
         let mut closest = (0, Denial::Command(spec.name));
@@ -121,7 +121,7 @@ impl User {
         Err(closest.1)
     }
 
-    /// Tells whether it may keep a subscription to a channel or a pattern.
+    /// Returns `true` if the user may stay subscribed to a channel or pattern.
     #[must_use]
     pub fn may_listen(&self, name: &[u8], is_pattern: bool) -> bool {
         self.all_selectors().any(|selector| selector.has_channel(name, is_pattern))
@@ -133,7 +133,7 @@ impl User {
 }
 
 impl Selector {
-    /// An error tells how many checks have passed.
+    /// On denial, also returns the number of checks that passed.
     fn check(&self, request: &AclRequest<'_>) -> Result<(), (usize, Denial)> {
         if !self.has_command(request) {
             return Err((0, Denial::Command(request.spec.name)));
@@ -159,6 +159,8 @@ impl Selector {
     fn has_command(&self, request: &AclRequest<'_>) -> bool {
         let name = request.spec.name;
         let applies = |(is_allowed, commands): &&(bool, Commands)| match commands {
+            // Fail closed: a command without metadata is in every denied category and no allowed
+            // one.
             Commands::Category(it) => request.acl.map_or(!*is_allowed, |acl| acl.is_in(*it)),
             Commands::Named(command) => covers(command, name),
             Commands::WithArgument(command, argument) => {
@@ -190,7 +192,7 @@ impl Selector {
 }
 
 impl AclRequest<'_> {
-    /// What it needs of its first key, and of the others.
+    /// Returns the permissions required on the first key, and on the other keys.
     fn access(&self) -> (u8, u8) {
         let has = |from: usize, options: &[&str]| {
             let is_option =
@@ -214,7 +216,7 @@ impl AclRequest<'_> {
         channels.unwrap_or_default()
     }
 
-    /// The option by which a `SORT` reads keys that the request does not name.
+    /// Returns the `SORT` option, if any, that reads keys not named in the request.
     fn sort_pattern(&self) -> Option<&'static str> {
         if !matches!(self.spec.name, "sort" | "sort_ro") {
             return None;

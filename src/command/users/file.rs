@@ -17,16 +17,17 @@ use crate::command::Error;
 /// The users that a file defines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsersFile {
-    /// Equal for files that define the same users.
+    /// A hash of `users`, equal for equivalent files.
     pub(crate) digest: u64,
     pub(crate) users: BTreeMap<Bytes, User>,
 }
 
 impl UsersFile {
-    /// Parses lines of the form `user name [rule …]`. Empty lines and those that begin with `#` are skipped.
+    /// Parses lines of the form `user name [rule …]`. Empty lines and those that begin with `#` are
+    /// skipped.
     ///
     /// # Errors
-    /// With the first line that is wrong, and the reason.
+    /// Returns the number of the first invalid line, and the reason.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut users = BTreeMap::new();
         for (number, line) in (1_u64..).zip(text.lines()) {

@@ -1,7 +1,7 @@
 //! Users of the Redis port and their rights, as data: Redis' access control lists.
 //!
-//! `rules.rs` parses rules, `user.rs` applies and shows them, and `check.rs` judges a request.
-//! `keyspace/users.rs` stores the users. Invariant: no type here holds a password, only its hash.
+//! `rules.rs` parses rules, `user.rs` applies and formats them, and `check.rs` authorizes requests.
+//! `keyspace/users.rs` stores the users. Invariant: these types hold only hashes, never passwords.
 
 mod categories;
 mod check;
@@ -22,10 +22,10 @@ pub(crate) use self::rules::{check_name, printable};
 pub use self::user::{Selector, User};
 use super::{ClusterCommand, Command, Error, Operation, Reply, Request};
 
-/// The user that always exists, and that a connection begins as.
+/// The user that always exists, and the initial user of every connection.
 pub const DEFAULT: Bytes = Bytes::from_static(b"default");
 
-/// How many users a cluster may have.
+/// The maximum number of users in a cluster.
 pub const USERS_MAX: usize = 4096;
 
 /// A change of the users.
@@ -46,9 +46,10 @@ pub enum UsersChange {
     /// ACL DELUSER name [name …]
     /// ```
     ///
-    /// Reply: how many there were. Source: <https://redis.io/commands/acl-deluser>, Redis 7.2.
+    /// Reply: the number of users removed. Source: <https://redis.io/commands/acl-deluser>, Redis
+    /// 7.2.
     Delete(Vec<Bytes>),
-    /// Puts a node's file in the place of the file before, unless the cluster has had it.
+    /// Replaces the previous users file with a node's file, unless the cluster has already seen it.
     Configure(UsersFile),
     /// Replaces all users by those of a file.
     ///
@@ -66,7 +67,7 @@ impl From<UsersChange> for Request {
     }
 }
 
-/// The user for whom a node has checked requests, and which version of that user it had.
+/// The name and version of the user for whom a node authorized requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     /// None for `default`, which keeps most entries short.
@@ -83,7 +84,7 @@ impl Caller {
         self.name.as_deref().unwrap_or(b"default")
     }
 
-    /// The request that stands in the log before `count` requests of this caller.
+    /// Returns the guard request that precedes `count` requests of this caller in the log.
     pub(crate) fn guard(&self, count: usize) -> Request {
         let guard = ClusterCommand::Guard { caller: self.clone(), count: count as u64 };
         Request::One(Operation::new(0, Command::Cluster(guard)))
@@ -92,12 +93,12 @@ impl Caller {
 
 const OUTDATED: &str = "TRYAGAIN the user has changed meanwhile; the command had no effect";
 
-/// The reply to a request that was checked for an earlier version of its user.
+/// Returns the reply to a request that was authorized for an earlier version of its user.
 pub(crate) fn outdated() -> Reply {
     Error::text(OUTDATED).into()
 }
 
-/// Tells whether a reply is [`outdated`].
+/// Returns `true` if a reply is [`outdated`].
 pub(crate) fn is_outdated(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(Error::Text(text)) if text == OUTDATED)
 }

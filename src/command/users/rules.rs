@@ -13,13 +13,13 @@ use super::categories::{BOTH, Category, READ, WRITE, acl_spec, is_container};
 use super::user::{Selector, USER_BYTES_MAX};
 use crate::command::Error;
 
-/// The longest name of a user.
+/// Maximum length of a user name.
 const NAME_MAX: usize = 256;
 
 const SYNTAX: &str = "Syntax error";
 const UNKNOWN: &str = "Unknown command or category name in ACL";
 
-/// The SHA-256 of a password, as Redis keeps it. Two are compared in constant time.
+/// The SHA-256 of a password, as in Redis. Compared in constant time.
 #[derive(Clone, Copy, Eq, Serialize, Deserialize)]
 pub struct PasswordHash(pub(super) [u8; 32]);
 
@@ -81,7 +81,7 @@ pub(super) enum Rule {
     Right(Permission),
 }
 
-/// A rule that may also stand in a selector.
+/// A rule that is also valid inside a selector.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Permission {
     AllKeys(bool),
@@ -102,12 +102,12 @@ pub(super) enum Commands {
     WithArgument(String, Bytes),
 }
 
-/// What is wrong with rules.
+/// An error in a list of ACL rules.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RuleError {
-    /// The rule as it may be shown, and the reason.
+    /// The redacted rule, and the reason.
     Rule(String, &'static str),
-    /// The first word of a selector that does not end.
+    /// The first word of an unclosed selector.
     Unmatched(String),
     TooLarge(usize),
 }
@@ -130,10 +130,10 @@ impl From<RuleError> for Error {
 }
 
 impl Rules {
-    /// Parses the words behind a user's name. A selector is one word, or several from `(` to `)`.
+    /// Parses the words after a user's name. A selector is one word, or several from `(` to `)`.
     ///
     /// # Errors
-    /// With Redis' text for the first rule that is wrong.
+    /// Returns Redis' error for the first invalid rule.
     pub fn parse(words: &[Bytes]) -> Result<Self, Error> {
         Ok(Self::read(words)?)
     }
@@ -258,12 +258,12 @@ pub(crate) fn check_name(name: &[u8]) -> Result<(), Error> {
     Ok(())
 }
 
-/// The beginning of a client's word, for one line of text.
+/// Truncates a client's argument and replaces line breaks, for use in a message.
 pub(crate) fn printable(word: &[u8]) -> String {
     String::from_utf8_lossy(word.get(..NAME_MAX).unwrap_or(word)).replace(['\r', '\n'], " ")
 }
 
-/// A rule up to where a password may begin. One behind `#` or `!` is a password given in place of its hash.
+/// Cuts a rule off where a password may start. An invalid `#` or `!` hash may be a password too.
 fn redacted(rule: &[u8]) -> String {
     let rule = printable(rule);
     let begin = rule.find(['>', '<']).or_else(|| rule.starts_with(['#', '!']).then_some(0));

@@ -1,7 +1,7 @@
-//! One user: its passwords and its selectors, how rules change them, and how they are shown.
+//! An ACL user: passwords and selectors, applying rules to them, and formatting them.
 //!
-//! `check.rs` judges requests. Invariants: applying a rule does not depend on the table of commands,
-//! so it gives the same result in every release; a description parses to the same rights.
+//! `check.rs` authorizes requests. Invariants: applying a rule does not depend on the table of
+//! commands, so it gives the same result in every release; a description parses to the same rights.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -11,24 +11,24 @@ use super::rules::{Commands, PasswordHash, Permission, Rule, RuleError, Rules, p
 use crate::codec;
 use crate::command::Error;
 
-/// The most bytes that the rules of one user may have.
+/// Maximum size of one user's rules, in bytes.
 pub(super) const USER_BYTES_MAX: usize = 32 * 1024;
 
-/// A user. The default is a new one: disabled, and without any password or right.
+/// An ACL user. The `Default` value is disabled and has no passwords or permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// Tells it apart from an earlier user of the same name.
+    /// Distinguishes this user from an earlier one with the same name.
     pub(crate) id: u64,
-    /// Differs after each change.
+    /// Changes on every modification.
     pub(crate) version: u64,
-    /// Whether a users file has defined it.
+    /// Whether the user was defined by a users file.
     pub(crate) is_configured: bool,
     is_enabled: bool,
     needs_no_password: bool,
-    /// Whether the password of a node's port is valid too. It matters for `default` alone.
+    /// Whether the Redis port's password is also accepted. Applies only to `default`.
     takes_port_password: bool,
     passwords: Vec<PasswordHash>,
-    /// Only shown: `RESTORE` checks every payload.
+    /// For display only: `RESTORE` always validates its payload.
     skips_sanitizing: bool,
     pub(super) root: Selector,
     pub(super) selectors: Vec<Selector>,
@@ -41,14 +41,14 @@ pub struct Selector {
     pub(super) keys: Vec<(Bytes, u8)>,
     pub(super) has_all_channels: bool,
     pub(super) channels: Vec<Bytes>,
-    /// What holds for a command that no rule names.
+    /// The default for commands that no rule matches.
     pub(super) has_all_commands: bool,
     /// The last rule that names a command decides.
     pub(super) commands: Vec<(bool, Commands)>,
 }
 
 impl User {
-    /// The user `default` until it is changed: it may do everything.
+    /// Returns the initial `default` user, which has every permission.
     #[must_use]
     pub fn unrestricted() -> Self {
         let root = Selector {
@@ -66,10 +66,10 @@ impl User {
         }
     }
 
-    /// Gives the user as these rules leave it.
+    /// Returns a copy of the user with `rules` applied.
     ///
     /// # Errors
-    /// With Redis' text when a rule does not fit those before it, and when the user gets too large.
+    /// Fails if a rule conflicts with earlier rules, or if the user exceeds the size limit.
     pub fn with(&self, rules: &Rules) -> Result<Self, Error> {
         Ok(self.with_rules(rules)?)
     }
@@ -117,29 +117,30 @@ impl User {
         Ok(())
     }
 
-    /// Tells whether a client may log in with this password, or without one. `port` is the password of the port, for `default`;
-    /// with one, `nopass` does not open the port.
+    /// Returns `true` if a client may log in with `password`. `port` is the port's password, which
+    /// applies to `default`; if it is set, `nopass` does not allow a login without a password.
     #[must_use]
     pub fn accepts(&self, password: Option<PasswordHash>, port: Option<PasswordHash>) -> bool {
         let all = self.passwords(port);
+        // Compare every hash without short-circuiting, so that timing reveals nothing.
         let matching = all.iter().filter(|stored| Some(**stored) == password).count();
         self.is_enabled && (matching > 0 || self.is_open(port))
     }
 
-    /// Tells whether it needs no password.
+    /// Returns `true` if the user needs no password.
     #[must_use]
     pub const fn is_open(&self, port: Option<PasswordHash>) -> bool {
         self.needs_no_password && port.is_none()
     }
 
-    /// The hashes of its passwords; `port` as for [`User::accepts`].
+    /// Returns the accepted password hashes. See [`User::accepts`] for `port`.
     #[must_use]
     pub fn passwords(&self, port: Option<PasswordHash>) -> Vec<PasswordHash> {
         let port = port.filter(|port| self.takes_port_password && !self.passwords.contains(port));
         port.into_iter().chain(self.passwords.iter().copied()).collect()
     }
 
-    /// Its flags, as `ACL GETUSER` shows them.
+    /// Returns the flags shown by `ACL GETUSER`.
     #[must_use]
     pub fn flags(&self, port: Option<PasswordHash>) -> Vec<&'static str> {
         let mut flags = vec![if self.is_enabled { "on" } else { "off" }];
@@ -152,13 +153,13 @@ impl User {
         flags
     }
 
-    /// The rights that stand outside of parentheses, and the selectors.
+    /// Returns the root permissions and the additional selectors.
     #[must_use]
     pub fn rights(&self) -> (&Selector, &[Selector]) {
         (&self.root, &self.selectors)
     }
 
-    /// Its rules, as `ACL LIST` shows them behind the name.
+    /// Formats the user's rules as in `ACL LIST`, without the name.
     #[must_use]
     pub fn describe(&self, port: Option<PasswordHash>) -> Vec<u8> {
         let mut words: Vec<Vec<u8>> = self.flags(port).into_iter().map(Vec::from).collect();
@@ -205,7 +206,7 @@ impl Selector {
         Ok(())
     }
 
-    /// Its rules for commands, keys and channels, as `ACL GETUSER` shows them.
+    /// Returns the command, key and channel rules, as shown by `ACL GETUSER`.
     #[must_use]
     pub fn texts(&self) -> [Vec<u8>; 3] {
         let joined = |first: Option<Permission>, rest: Vec<Permission>| {
@@ -235,7 +236,7 @@ impl Selector {
 }
 
 impl Commands {
-    /// Tells whether an earlier rule has no effect any more behind this one.
+    /// Returns `true` if this rule fully overrides `earlier`.
     fn replaces(&self, earlier: &Self) -> bool {
         match (self, earlier) {
             (Self::Named(command), Self::Named(name) | Self::WithArgument(name, _)) => {
@@ -246,7 +247,7 @@ impl Commands {
     }
 }
 
-/// Tells whether `name` is the command `own`, or one of its subcommands.
+/// Returns `true` if `name` is `command` or one of its subcommands.
 pub(super) fn covers(command: &str, name: &str) -> bool {
     name.strip_prefix(command).is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
 }
@@ -259,7 +260,7 @@ impl Permission {
             Self::AllKeys(false) => ("resetkeys".to_owned(), &[]),
             Self::Keys(pattern, READ) => ("%R~".to_owned(), pattern),
             Self::Keys(pattern, WRITE) => ("%W~".to_owned(), pattern),
-            // `~*` would forbid the patterns behind it.
+            // `~*` would parse back as `allkeys`, which rejects further patterns.
             Self::Keys(pattern, _) if **pattern == *b"*" => ("%RW~".to_owned(), pattern),
             Self::Keys(pattern, _) => ("~".to_owned(), pattern),
             Self::AllChannels(true) => ("&*".to_owned(), &[]),

@@ -1,8 +1,8 @@
 //! Log compaction: decides on every node when to take a snapshot and how much of the log to purge.
 //!
-//! Invariant: entries that another node still needs are kept, until the log grows to twice its
-//! limit, or to [`kept_max`] for a node with a link. Other entries covered by a snapshot are purged
-//! at the next check, so the log is bounded however fast it grows.
+//! Entries that another node still needs are kept until the log reaches twice its limit, or
+//! [`retained_max`] for a connected node. Other entries covered by a snapshot are purged at the
+//! next check, so the log is bounded however fast it grows.
 
 use std::time::Duration;
 
@@ -12,20 +12,19 @@ use super::shared::Observers;
 use crate::consensus::replica::shared::Replica;
 use crate::ids::NodeId;
 
-/// However low the limit is, a node with a link may lag by so many bytes: that much can be in flight.
+/// Bytes by which a connected node may always lag, because that much can be in flight.
 const RETAINED_BYTES_MIN: usize = 8 << 20;
-/// Small values take so many times as much in memory as on the disk, by which a durable log counts them.
+/// Ratio of memory size to disk size for small values. A durable log counts disk size.
 const MEMORY_PER_DISK: usize = 4;
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What the checks remember.
 #[derive(Debug, Default)]
 pub(crate) struct Compaction {
     last_warning: Option<Instant>,
 }
 
-/// How large the log may grow for a node with a link. A large snapshot takes long to send. Without the entries that were
-/// written meanwhile, its receiver needs the next one, and so on.
+/// Returns how large the log may grow for a connected node. This scales with the state: if the
+/// entries written during a long snapshot transfer were purged, it would repeat forever.
 fn retained_max(replica: &Replica) -> usize {
     let state = replica.state.with(|keyspace| keyspace.usage().used);
     let state = usize::try_from(state).unwrap_or(usize::MAX);
@@ -33,8 +32,8 @@ fn retained_max(replica: &Replica) -> usize {
 }
 
 impl Compaction {
-    /// When the log has grown large, takes a snapshot, then forgets all of the log but the last quarter for followers that
-    /// lag a little. A snapshot that stays in memory costs but a moment, and is taken at a third of that size.
+    /// Snapshots and purges a large log, keeping a quarter of the limit for lagging followers.
+    /// In-memory snapshots are cheap, so they start at a third of the limit.
     pub(crate) async fn trim_log(&mut self, shared: &Observers) {
         let replica = &*shared.replica;
         let limit =
@@ -53,7 +52,7 @@ impl Compaction {
         let observers =
             shared.followers.next_indexes().into_iter().map(|next| (None, next.saturating_sub(1)));
         let needs: Vec<_> = members.map(|(id, index)| (Some(id), index)).chain(observers).collect();
-        // A full log gives up the nodes that need more than half of it.
+        // Once the log is full, stop retaining entries for nodes that need more than half of it.
         let retained = twice.max(retained_max(replica));
         let cutoff =
             if size > retained { replica.log.index_before_last(retained / 2) } else { None };
@@ -64,9 +63,10 @@ impl Compaction {
                 self.warn(node, size);
             }
         }
-        // A stopped engine is reported where it stops.
+        // `tasks::failed` reports a stopped engine.
         let _stopped = replica.raft().trigger().purge_log(purge_to.min(snapshot_index)).await;
         replica.links.announce_purge(purge_to.min(snapshot_index));
+        // Only entries in a snapshot can be purged. A later check purges the rest.
         if snapshot_index < purge_to {
             let _stopped = replica.raft().trigger().snapshot().await;
         }

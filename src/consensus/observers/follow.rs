@@ -1,8 +1,7 @@
 //! The receiving side of following: an observer gets committed entries from one source at a time.
 //!
-//! Chooses the source, decides when to switch, and keeps a partly received snapshot. Invariants:
-//! there are never two sources at once; the engine gets only what a correct source could have sent,
-//! because it stops on anything else.
+//! Chooses the source, decides when to switch, and keeps a partly received snapshot. Input is
+//! validated first, because the engine stops on anything that a leader could not have sent.
 //!
 //! Why this is sound: each received entry is committed, under the vote of an elected leader whose
 //! log contains it. To the engine, the source looks like that leader, slow but truthful. An
@@ -33,15 +32,15 @@ use crate::ids::{FormationId, NodeId};
 use crate::time::beat;
 use crate::transport::{Class, FrameReceiver, Peer};
 
-/// How long it may take to open a stream to a source.
+/// Timeout for opening a stream to a source.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to wait when no source takes this node on.
+/// Delay before the next round when no source accepts this node.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How many heartbeats may pass without a byte from the source.
 const SILENT_HEARTBEATS: u32 = 10;
-/// After how long a source in another region is left for a close one.
+/// How long to follow a source in another region before switching to a closer one.
 const FAR_SOURCE_GRACE: Duration = Duration::from_secs(20);
-/// Frames above this may take a while over a slow link, in bytes.
+/// Frames above this size get a longer timeout, for slow links.
 const LARGE_FRAME_BYTES: usize = 64 * 1024;
 
 impl Observers {
@@ -55,9 +54,8 @@ impl Observers {
         })
     }
 
-    /// Has the leader step into a later term than one that a removed node has voted in: that node
-    /// refuses whatever comes under an earlier vote, and only its own old group would ever have
-    /// told the leader.
+    /// Advances the term by a leadership transfer, because a removed node has a later vote. That
+    /// node rejects entries under earlier votes, and Raft no longer contacts it to find out.
     pub(crate) async fn advance_term(&self, node: NodeId, vote: Vote) -> Answer {
         let own_vote = self.replica.raft().server_metrics().borrow_watched().vote;
         if !self.replica.is_leader()
@@ -72,12 +70,12 @@ impl Observers {
             return Answer::Refused { reason: "no other voter to lead in a later term".to_owned() };
         };
         tracing::warn!(%node, %vote, %successor, "handing over, for a removed node has voted in a later term");
-        // A stopped engine is reported where it stops.
+        // `tasks::failed` reports a stopped engine.
         let _is_running = self.replica.transfer_to(successor).await;
         Answer::Done
     }
 
-    /// Asks the leader that a source tells of to outrun this node's vote, if that is in its way.
+    /// Asks the source's leader to advance its term if this node's vote is ahead of it.
     async fn request_later_term(&self, alive: SourceStatus) {
         let own_vote = self.replica.raft().server_metrics().borrow_watched().vote;
         let is_ahead = !own_vote.committed && own_vote.leader_id > alive.vote.leader_id;
@@ -110,18 +108,18 @@ impl Observers {
     }
 }
 
-/// How following one source ended.
+/// The outcome of following one source.
 #[derive(Debug)]
 enum FollowEnd {
-    /// It does not take this node on; whether it told of nodes that were not known.
+    /// The source refused this node, and may have named sources that were unknown so far.
     Refused { has_new_sources: bool, reason: String },
-    /// It could not be reached, or sent nothing.
+    /// The source was unreachable or sent nothing.
     Failed(String),
-    /// It has fed this node, and that is over.
+    /// The source relayed the log for a while, then the stream ended.
     Closed(String),
 }
 
-/// Follows whenever this node has to. Runs until the node is dropped.
+/// Follows a source whenever this node needs one, until the node is dropped.
 pub(crate) async fn run(shared: Arc<Observers>) {
     let mut partial = None;
     let (mut lost, mut formation) = (None, shared.replica.links.formation());
@@ -130,6 +128,7 @@ pub(crate) async fn run(shared: Arc<Observers>) {
             (shared.replica.timing(), shared.has_live_leader() && !shared.must_follow());
         beat::next(if is_idle { idle_timer::period(&timing) } else { timing.heartbeat }).await;
         if std::mem::replace(&mut formation, shared.replica.links.formation()) != formation {
+            // A partial snapshot cannot be resumed in another formation.
             partial = None;
         }
         if shared.must_follow() {
@@ -138,7 +137,7 @@ pub(crate) async fn run(shared: Arc<Observers>) {
     }
 }
 
-/// Asks one source after the other until one has fed this node. Gives the source that is lost then.
+/// Tries sources in turn and follows the first that accepts. Returns it once it is lost.
 async fn try_sources(
     shared: &Observers,
     partial: &mut Option<PartialSnapshot>,
@@ -159,6 +158,7 @@ async fn try_sources(
             FollowEnd::Refused { has_new_sources, reason } => {
                 tracing::debug!(source, reason, "a source refuses");
                 if has_new_sources {
+                    // Start over, so that the newly named sources are ranked too.
                     return lost;
                 }
             }
@@ -176,7 +176,7 @@ async fn try_sources(
     None
 }
 
-/// Follows one source until that ends.
+/// Follows one source until the stream ends.
 async fn follow(
     shared: &Observers,
     peer: &Peer,
@@ -190,6 +190,7 @@ async fn follow(
         Ok(Err(error)) => return FollowEnd::Failed(error.to_string()),
         Err(_) => return FollowEnd::Failed("it does not answer".to_owned()),
     };
+    // A resume point with zero chunks requests a snapshot at `index` or later.
     let wanted = |index| ResumePoint { last: foreign_id(shared.replica.node, index), chunks: 0 };
     let request = FollowRequest {
         node: shared.replica.node,
@@ -217,9 +218,10 @@ async fn follow(
     shared.upstream.set_source(attempt.source);
     let end = tokio::select! {
         end = stream.run() => end,
-        // What it sends belongs to an incarnation that this node has left.
+        // The stream's data belongs to a formation that this node has left.
         () = shared.replica.links.wait_left(purpose.formation) => FollowEnd::Closed("another formation".to_owned()),
     };
+    // Drain the queued entries before releasing the guard that pins the formation.
     stream.intake.close().await;
     drop(stream.formation_guard.take());
     let last_status = shared.upstream.clear_source();
@@ -233,15 +235,15 @@ async fn follow(
     }
 }
 
-/// The stream from one source.
 struct SourceStream<'a> {
     shared: &'a Observers,
     source: NodeId,
     formation: FormationId,
-    /// Held from the first frame on, so that a dead source does not keep this node from another cluster.
+    /// Pins the formation. Taken at the first frame, so that a dead source cannot keep this node
+    /// from joining another cluster.
     formation_guard: Option<RwLockReadGuard<'a, ()>>,
     receiver: FrameReceiver,
-    /// How many bytes of a frame had arrived when it was last looked.
+    /// Bytes of the current frame that had arrived at the last tick.
     partial_len: usize,
     intake: Intake<'a>,
     is_accepted: bool,
@@ -287,7 +289,8 @@ impl SourceStream<'_> {
                     if arrived != self.partial_len {
                         (self.partial_len, last_data) = (arrived, Instant::now());
                     }
-                    // In the midst of one, a lost datagram holds up all behind it for as long as the link's queue is.
+                    // Within a large frame, one lost datagram stalls the stream until its
+                    // retransmission has passed the link's queue.
                     let is_large = self.receiver.awaited() > LARGE_FRAME_BYTES;
                     if last_data.elapsed() > if is_large { stale_after } else { silence_max } {
                         return FollowEnd::Closed(format!("silent for {:?}", last_data.elapsed()));
@@ -315,8 +318,8 @@ impl SourceStream<'_> {
                 self.handle_status(alive);
                 Ok(())
             }
-            // This node has been elected meanwhile: what comes under its own vote it has sent itself, and to an engine that
-            // leads it is a broken invariant.
+            // This node has been elected meanwhile. Receiving data under its own vote would violate
+            // an invariant of the engine.
             RelayFrame::Entries(AppendEntriesRequest { vote, .. })
             | RelayFrame::Snapshot { vote, .. }
                 if vote.leader_id.node_id == self.shared.replica.node =>
@@ -355,8 +358,8 @@ impl SourceStream<'_> {
         self.shared.upstream.record_status(formation, alive, clock, applied);
     }
 
-    /// Why this source is to be left, if it is. `silent` is how long nothing has come from it, not even a part of a frame: on a slow
-    /// link its next word of the leader waits behind a large frame, and so would that of any other source.
+    /// Returns a reason to leave this source, if any. `silent` is the time since the last byte, not
+    /// the last status: on a slow link, any source's status queues behind large frames.
     fn reason_to_leave(&self, silent: Duration) -> Option<&'static str> {
         let shared = self.shared;
         if !shared.must_follow() {
@@ -364,7 +367,7 @@ impl SourceStream<'_> {
         }
         let (since, alive) = shared.upstream.source_status()?;
         let stale_after = sources::stale_after(shared.replica.timing().election_max);
-        // A source that was taken as the last resort is left only after a while.
+        // Keep even a last-resort source for a while, to avoid constant switching.
         if since <= stale_after {
             return None;
         }

@@ -1,4 +1,4 @@
-//! The followers that this node feeds, and the data kept ready for them.
+//! The followers that this node relays the log to, and the data cached for them.
 //!
 //! Holds their slots, the latest frames, and the snapshot from which a broken stream can resume.
 //! `relay.rs` does the sending. Invariant: a node has one slot, however often it connects.
@@ -15,18 +15,17 @@ use crate::consensus::replica::raft::SnapshotMeta;
 use crate::consensus::replica::snapshots::SnapshotData;
 use crate::ids::NodeId;
 
-/// How long a snapshot that no follower is fetching is kept for one that comes back.
+/// How long an unused snapshot is cached, so that a follower can resume its transfer.
 pub(crate) const SNAPSHOT_TTL: Duration = Duration::from_secs(30);
 
-/// One follower.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Follower {
     pub(crate) node: NodeId,
-    /// The next entry that it needs.
+    /// Index of the next entry to send.
     pub(crate) next: u64,
 }
 
-/// A snapshot in use.
+/// A snapshot shared by all current transfers.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotInUse {
     pub(crate) meta: SnapshotMeta,
@@ -34,19 +33,18 @@ pub(crate) struct SnapshotInUse {
     pub(crate) last_used: Instant,
 }
 
-/// What this node does for its followers.
 #[derive(Debug, Default)]
 pub(crate) struct Followers {
     pub(crate) ring: Mutex<Ring>,
-    /// The index behind which there is a frame; moves with each.
+    /// Index of the last entry in the ring. Changes with each new frame.
     pub(crate) head: watch::Sender<u64>,
-    /// By the number of their stream.
+    /// The followers by slot number.
     slots: Mutex<BTreeMap<u64, Follower>>,
     pub(crate) count: watch::Sender<usize>,
     pub(crate) snapshot: Mutex<Option<SnapshotInUse>>,
 }
 
-/// A follower's place; gives it up when dropped.
+/// A follower's registration, removed on drop.
 pub(crate) struct FollowerSlot<'a> {
     followers: &'a Followers,
     pub(crate) number: u64,
@@ -61,17 +59,14 @@ impl Drop for FollowerSlot<'_> {
 }
 
 impl Followers {
-    /// The followers.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
         self.slots.lock().values().map(|follower| follower.node).collect()
     }
 
-    /// The follower that has this place.
     pub(crate) fn node(&self, number: u64) -> Option<NodeId> {
         self.slots.lock().get(&number).map(|follower| follower.node)
     }
 
-    /// How many followers there are.
     pub(crate) fn active_count(&self) -> usize {
         self.slots.lock().len()
     }
@@ -81,7 +76,7 @@ impl Followers {
         self.slots.lock().values().map(|follower| follower.next).collect()
     }
 
-    /// Gives a follower its place, if `admit` agrees to that many.
+    /// Registers a follower if `admit`, given the number of other followers, accepts it.
     pub(crate) fn register<E>(
         &self,
         follower: Follower,
@@ -89,10 +84,11 @@ impl Followers {
         admit: impl FnOnce(usize) -> Result<(), E>,
     ) -> Result<FollowerSlot<'_>, E> {
         let mut slots = self.slots.lock();
-        // A node that comes again has lost its earlier stream, whether or not this side has seen that.
+        // A node that reconnects has lost its previous stream, even if that still looks open.
         slots.retain(|_, other| other.node != follower.node);
         admit(slots.len())?;
         if slots.is_empty() {
+            // The ring is not filled while there are no followers, so its head is stale.
             self.ring.lock().reset(Some(applied));
         }
         let number = slots.last_key_value().map_or(0, |(last, _)| last.saturating_add(1));
@@ -108,7 +104,7 @@ impl Followers {
         slot.map(|follower| follower.next = next).is_some()
     }
 
-    /// Forgets what was made of a state that this node no longer goes on from.
+    /// Drops the cached snapshot and frames after the state has been replaced.
     pub(crate) fn clear_cache(&self, applied: u64) {
         *self.snapshot.lock() = None;
         self.ring.lock().reset(Some(applied));

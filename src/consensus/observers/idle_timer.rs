@@ -1,4 +1,4 @@
-//! Pauses the engine's timer while a leader is heard, and sends the heartbeats of an idle cluster.
+//! Pauses the engine's timer while the leader is healthy, and sends idle heartbeats.
 //!
 //! openraft checks its timers five times per heartbeat interval, which would be most of an idle
 //! node's work. Invariant: the timer resumes after one missed heartbeat, long before a follower may
@@ -10,25 +10,25 @@ use std::time::Duration;
 use super::shared::Observers;
 use crate::consensus::config::Timing;
 
-/// The time between two heartbeats while a majority answers each.
+/// Returns the heartbeat interval used while a majority replies in time.
 pub(super) fn period(timing: &Timing) -> Duration {
     timing.heartbeat.saturating_mul(2).min(timing.election_min / 2).max(timing.heartbeat)
 }
 
-/// Runs until the node is dropped.
+/// Toggles the engine's timer and triggers heartbeats, until the node is dropped.
 pub(crate) async fn run(shared: Arc<Observers>) {
     let mut beats = shared.replica.ticker(period);
     loop {
         beats.tick().await;
         let period = period(&shared.replica.timing());
         let is_leader = shared.replica.is_leader();
-        // An observer hears of beats late, and has no timer that could be due.
+        // Observers learn of heartbeats late, and have no election timer to resume.
         let is_missed =
             (is_leader || shared.replica.votes()) && shared.freshness().0 > period * 3 / 2;
         let raft = shared.replica.raft();
         raft.runtime_config().tick(is_missed || !shared.has_live_leader());
         if is_leader {
-            // A stopped engine is reported where it stops.
+            // `tasks::failed` reports a stopped engine.
             let _stopped = raft.trigger().heartbeat().await;
         }
     }

@@ -25,12 +25,12 @@ use crate::ids::FormationId;
 use crate::keyspace::Restore;
 use crate::time::Timestamp;
 
-/// How many frames of entries wait for the engine.
+/// Maximum number of entry frames queued for the engine.
 const QUEUE_MAX: usize = 16;
-/// How long the engine may take for what it has when a stream ends.
+/// How long the engine may take to drain its queue when a stream ends.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The beginning of a snapshot.
+/// A snapshot that is being received.
 #[derive(Debug)]
 pub(crate) struct PartialSnapshot {
     vote: Vote,
@@ -41,18 +41,18 @@ pub(crate) struct PartialSnapshot {
 }
 
 impl PartialSnapshot {
-    /// What a source must know to go on with it.
+    /// Returns the point from which a source can resume the transfer.
     pub(crate) fn resume_point(&self) -> Option<ResumePoint> {
         Some(ResumePoint { last: self.meta.last_log_id?, chunks: self.chunks })
     }
 }
 
-/// The way of entries into the engine. Ends with the first that the engine refuses.
+/// A queue of entries for the engine. Closes at the first request that is rejected.
 #[derive(Debug)]
 struct EngineInput {
     formation: FormationId,
     outbox: Option<mpsc::Sender<AppendEntriesRequest<Types>>>,
-    /// Gives why it ended.
+    /// Consumes the engine's replies, and returns the reason why they ended.
     drain: JoinHandle<String>,
 }
 
@@ -62,7 +62,7 @@ impl Drop for EngineInput {
     }
 }
 
-/// What takes the frames of one stream.
+/// Validates the frames of one stream and passes them to the engine.
 pub(crate) struct Intake<'a> {
     shared: &'a Replica,
     partial: &'a mut Option<PartialSnapshot>,
@@ -74,7 +74,7 @@ impl<'a> Intake<'a> {
         Self { shared, partial, input: None }
     }
 
-    /// The last index of a frame, and the leader's stamp on that entry.
+    /// Returns the index and timestamp of the request's last entry.
     pub(crate) fn last_entry(
         request: &AppendEntriesRequest<Types>,
     ) -> Option<(u64, Option<Timestamp>)> {
@@ -86,10 +86,10 @@ impl<'a> Intake<'a> {
         Some((last.index(), at))
     }
 
-    /// Waits until the engine has refused entries; gives why.
+    /// Waits until the engine rejects entries, and returns the reason.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// Cancel safe.
     pub(crate) async fn failed(&mut self) -> String {
         match &mut self.input {
             Some(input) => {
@@ -101,7 +101,7 @@ impl<'a> Intake<'a> {
         }
     }
 
-    /// Hands entries to the engine.
+    /// Validates entries and queues them for the engine.
     pub(crate) async fn append(
         &mut self,
         request: AppendEntriesRequest<Types>,
@@ -126,7 +126,7 @@ impl<'a> Intake<'a> {
         Ok(())
     }
 
-    /// Begins a snapshot, or goes on with the one that was begun.
+    /// Starts receiving a snapshot, or resumes the partial one at chunk `from`.
     pub(crate) fn begin_snapshot(
         &mut self,
         vote: Vote,
@@ -161,7 +161,6 @@ impl<'a> Intake<'a> {
         Ok(())
     }
 
-    /// Takes one chunk.
     pub(crate) fn add_chunk(&mut self, add_chunk: &[u8]) -> Result<(), String> {
         let partial = self.partial.as_mut().ok_or("it sent a chunk of no snapshot")?;
         partial.chunks = partial.chunks.saturating_add(1);
@@ -175,7 +174,7 @@ impl<'a> Intake<'a> {
         result
     }
 
-    /// Puts the snapshot into the engine, behind all entries that came before it.
+    /// Installs the received snapshot, after all entries queued before it.
     pub(crate) async fn install(&mut self) -> Result<(), String> {
         self.close().await;
         let partial = self.partial.take().ok_or("it ended no snapshot")?;
@@ -187,7 +186,7 @@ impl<'a> Intake<'a> {
         let committed = raft.metrics().borrow_watched().local_committed;
         let is_older = committed.is_some_and(|local| last.index() <= local.index());
         if is_older || self.shared.log.id_at(last.index()) == Some(last) {
-            // As a snapshot it would take the engine back from what is in the log behind it.
+            // Installing the snapshot would roll the engine back behind later entries in its log.
             sync_log(self.shared, vote, last).await?;
             let index = last.index();
             tracing::info!(index, chunks, "a snapshot holds nothing that is not in the log");
@@ -206,11 +205,12 @@ impl<'a> Intake<'a> {
         Ok(())
     }
 
-    /// Waits until the engine has taken all entries that came.
+    /// Waits until the engine has processed all queued entries.
     pub(crate) async fn close(&mut self) {
         if let Some(mut input) = self.input.take() {
             input.outbox = None;
-            // An input that does not end in time is ended. But a node whose disk holds up its first entries must not count as empty.
+            // Abort on timeout, unless the node still looks empty: a slow disk may be writing its
+            // first entries, and it must not switch formations meanwhile.
             while timeout(DRAIN_TIMEOUT, &mut input.drain).await.is_err()
                 && !self.shared.has_entries()
                 && self.shared.links.is_formation(input.formation)
@@ -239,7 +239,7 @@ fn open_input(shared: &Replica) -> EngineInput {
     EngineInput { formation: shared.links.formation(), outbox: Some(outbox), drain }
 }
 
-/// Waits until the log is as durable as a snapshot that ends with its entry `last` would be: who has sent it counts on it.
+/// Waits until the log is durable up to `last`, as the sender of a skipped snapshot assumes.
 async fn sync_log(shared: &Replica, vote: Vote, last: LogId) -> Result<(), String> {
     match append_empty(shared, vote, last, Some(last)).await? {
         AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => Ok(()),
@@ -249,20 +249,21 @@ async fn sync_log(shared: &Replica, vote: Vote, last: LogId) -> Result<(), Strin
     }
 }
 
-/// Takes out of the log what stands where a snapshot ends, and all behind it, if that is not the snapshot's last entry: it is
-/// not committed, and never will be.
+/// Truncates the log from the snapshot's last index if it has a different entry there. Such entries
+/// can never be committed.
 ///
-/// openraft 0.10.0-alpha.37 would by itself take out all that it does not know to be committed, and store the snapshot then.
-/// Without power in between, entries would be gone with which this node counts for the majority that has committed them.
+/// openraft 0.10.0-alpha.37 would remove every entry not known to be committed, and only then store
+/// the snapshot. A power loss in between would lose entries that this node has acknowledged as part
+/// of a majority.
 async fn truncate_conflict(shared: &Replica, vote: Vote, last: LogId) -> Result<(), String> {
     if shared.log.id_at(last.index()).is_some_and(|local| local != last) {
-        // That the entry before is another one is what makes it go.
+        // The mismatch of `prev_log_id` makes the engine truncate.
         append_empty(shared, vote, last, None).await?;
     }
     Ok(())
 }
 
-/// Hands the engine a frame without entries behind `last`.
+/// Sends the engine an empty AppendEntries that follows `last`.
 async fn append_empty(
     shared: &Replica,
     vote: Vote,
@@ -280,8 +281,8 @@ async fn append_empty(
     }
 }
 
-/// Tells whether entries are such as a leader sends: consecutive, none newer than the vote, the vote that of an elected leader,
-/// and nothing said to be committed that is not among them.
+/// Returns `true` if a leader could have sent `request`: its vote is committed, its entries are
+/// consecutive and no newer than the vote, and the commit index does not exceed them.
 fn is_valid(request: &AppendEntriesRequest<Types>) -> bool {
     let mut prev = request.prev_log_id;
     let follows = |entry: &LogEntry| {

@@ -11,22 +11,22 @@ use tokio::time::Instant;
 
 use crate::time::Timestamp;
 
-/// How many announcements wait to be applied; beyond it the later ones are told together.
+/// Maximum number of pending announcements. Further ones are merged into the last.
 const MARKS_MAX: usize = 1024;
-/// How many delays are kept.
+/// Maximum number of delay samples.
 const DELAYS_MAX: usize = 1024;
 
 /// How far a node is behind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lag {
-    /// How many committed entries, as far as the source has told, it has not applied.
+    /// Number of entries that the source reports as committed but the node has not applied.
     pub entries: u64,
-    /// For how long it has known of the first of them.
+    /// Time since the first unapplied entry was announced.
     pub time: Duration,
-    /// From a leader's stamp on an entry to its application here, in the middle of the last 1024 frames that were applied, by
-    /// the clocks of both machines.
+    /// Median time from the leader stamping an entry to this node applying it, over the last 1024
+    /// frames. Depends on the clocks of both machines.
     pub delay_median: Duration,
-    /// The same, for the slowest of a hundred.
+    /// The 99th percentile of the time from stamping to applying.
     pub delay_p99: Duration,
 }
 
@@ -34,20 +34,20 @@ pub struct Lag {
 struct CommitMark {
     index: u64,
     announced_at: Instant,
-    /// The leader's stamp on the last entry, if it came with this.
+    /// The entry's timestamp, if the entry itself was received.
     at: Option<Timestamp>,
 }
 
-/// What was told and is not applied yet.
+/// Tracks the announced entries until they are applied.
 #[derive(Debug, Default)]
 pub(crate) struct LagTracker {
-    /// With growing indexes.
+    /// Unapplied announcements, in index order.
     pending: VecDeque<CommitMark>,
     delays: VecDeque<Duration>,
 }
 
 impl LagTracker {
-    /// Notes that the source has committed `index`, and the stamp of that entry if it came too.
+    /// Records that the source has committed `index`, with that entry's timestamp if known.
     pub(crate) fn announce(&mut self, now: Instant, index: u64, at: Option<Timestamp>) {
         let is_full = self.pending.len() >= MARKS_MAX;
         match self.pending.back_mut() {
@@ -58,7 +58,7 @@ impl LagTracker {
         }
     }
 
-    /// Notes that all up to `applied` is applied.
+    /// Removes the announcements up to `applied` and samples their delays.
     pub(crate) fn set_applied(&mut self, clock: Timestamp, applied: u64) {
         while let Some(mark) = self.pending.pop_front_if(|mark| mark.index <= applied) {
             if let Some(at) = mark.at {
@@ -70,12 +70,11 @@ impl LagTracker {
         }
     }
 
-    /// Forgets what an earlier source has told.
+    /// Drops the announcements of the previous source.
     pub(crate) fn clear_pending(&mut self) {
         self.pending.clear();
     }
 
-    /// Tells how far behind a node is that has applied `applied`.
     pub(crate) fn lag(&self, now: Instant, applied: u64) -> Lag {
         let mut delays: Vec<_> = self.delays.iter().copied().collect();
         delays.sort_unstable();

@@ -1,8 +1,7 @@
-//! Observers: nodes that follow the log without a vote. Has the choice of sources and both ends of
-//! the stream.
+//! Observers: nodes that follow the log without a vote.
 //!
-//! Tracks this node's source, the nodes that it feeds, and when it last heard of a leader. Does not
-//! decide who votes. Invariant: a node follows at most one source at a time.
+//! Covers the choice of a source and both ends of the relay stream. A node follows at most one
+//! source at a time.
 
 pub(super) mod compaction;
 pub(super) mod contact;

@@ -1,8 +1,8 @@
 //! The sending side of following: committed entries, encoded once, and snapshots in chunks.
 //!
-//! `sources.rs` decides which nodes are fed. Invariants: this node relays only what it has applied,
-//! under the vote of an elected leader whose log has all of it; a follower costs no memory here
-//! except its stream's buffer.
+//! `sources.rs` decides which followers are accepted. Only applied entries are relayed, under the
+//! vote of an elected leader that has them all. A follower costs no memory except its stream's
+//! buffer.
 //!
 //! ```text
 //!   applied ─► run: read the log, encode once ─► ring ─► Feed of each follower ─► stream
@@ -34,18 +34,19 @@ use crate::ids::{NodeId, Placement};
 use crate::time::beat;
 use crate::transport::{Error, FrameSender, Inbound};
 
-/// About how many bytes of entries go into one frame, unless one entry alone is larger.
+/// Approximate maximum size of a frame, unless a single entry is larger.
 const FRAME_BYTES: usize = 1024 * 1024;
-/// How long a follower may take until it has said what it wants, and a snapshot until it is taken.
+/// Timeout for a follower's initial request, and for building a snapshot.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many frames, each follower's counted, go without a pause: one follower that waits for each of its writes needs no more.
+/// Frames sent, over all followers, before batching starts. A single follower that awaits each
+/// write stays below this.
 const BURST_FRAMES: usize = 16;
-/// The most other sources that a refusal names.
+/// Maximum number of other sources listed in a refusal.
 const REFERRALS_MAX: usize = 32;
 
 impl Observers {
-    /// The vote to relay entries up to `last` under: the one of a leader that was elected and has them all. The leader of the
-    /// last one did; one that this node follows now does too, since a leader's log has all that was committed before.
+    /// Returns the vote of an elected leader that has all entries up to `last`. That holds for the
+    /// leader that wrote `last`, and for any later one, because the entries are committed.
     fn vote_for(&self, last: LogId) -> Vote {
         let current = self.replica.raft().server_metrics().borrow_watched().vote;
         let entry_vote = Vote { leader_id: *last.committed_leader_id(), committed: true };
@@ -56,7 +57,6 @@ impl Observers {
         }
     }
 
-    /// How this node is as a source.
     fn source_status(&self) -> SourceStatus {
         let (age, depth) = self.freshness();
         let vote = self.replica.raft().server_metrics().borrow_watched().vote;
@@ -83,7 +83,7 @@ impl Observers {
         sources::admit(&load, urgency)
     }
 
-    /// The voters and this node's own followers, for one that is refused.
+    /// Returns the voters and this node's followers, as alternatives for a refused node.
     fn other_sources(&self) -> Vec<(NodeId, Placement)> {
         let membership = self.replica.membership();
         let voters = self.replica.voters();
@@ -97,8 +97,8 @@ impl Observers {
     }
 }
 
-/// Encodes entries of the log, from `from` to `to` or as many as one frame takes. Gives the frame and its last index; none
-/// when the log does not have them any more.
+/// Encodes as much of `from..=to` as fits into a frame. Returns the frame and its last index, or
+/// `None` if the entries were purged.
 fn encode(shared: &Observers, from: u64, to: u64) -> Option<(Bytes, u64)> {
     let slice = shared.replica.log.read(from, to, FRAME_BYTES)?;
     let last = slice.entries.last()?.log_id();
@@ -111,7 +111,7 @@ fn encode(shared: &Observers, from: u64, to: u64) -> Option<(Bytes, u64)> {
     Some((codec::encode(&RelayFrame::Entries(request)), last.index()))
 }
 
-/// Makes frames of what is applied, while this node has a follower. Runs until the node is dropped.
+/// Encodes applied entries into the ring while there are followers, until the node is dropped.
 pub(crate) async fn run(shared: Arc<Observers>) {
     let followers = &shared.followers;
     let mut applied = shared.replica.state.applied();
@@ -138,14 +138,14 @@ pub(crate) async fn run(shared: Arc<Observers>) {
         }
         fill_ring(&shared);
         sent = sent.saturating_add(followers.active_count());
-        // What comes meanwhile goes into one frame; what comes after a quiet time, or for a few followers, goes at once.
+        // Under load, pause so that the next entries share a frame. Otherwise add no latency.
         if sent >= BURST_FRAMES {
             tokio::time::sleep_until(window_start + pause).await;
         }
     }
 }
 
-/// Adds frames up to what is applied now.
+/// Encodes frames up to the applied index.
 fn fill_ring(shared: &Observers) {
     let bytes_max =
         usize::try_from(shared.replica.config.relay_bytes.as_u64()).unwrap_or(usize::MAX);
@@ -159,12 +159,13 @@ fn fill_ring(shared: &Observers) {
         };
         let encoded = encode(shared, head.saturating_add(1), applied);
         let mut ring = shared.followers.ring.lock();
+        // The ring was unlocked during encoding, and may have been reset.
         if ring.head() != Some(head) {
             return;
         }
         match encoded {
             Some((bytes, last)) => ring.push(last, bytes, bytes_max),
-            // Applied by a snapshot: the followers need that too.
+            // The entries arrived as a snapshot, so the followers need a snapshot too.
             None => ring.reset(Some(applied)),
         }
         let head = ring.head().unwrap_or(applied);
@@ -173,7 +174,7 @@ fn fill_ring(shared: &Observers) {
     }
 }
 
-/// Serves a follower, until it goes or is too slow.
+/// Serves a follower until it disconnects or stalls.
 pub(crate) async fn serve(shared: &Observers, inbound: Inbound) -> Result<(), Error> {
     let Inbound { mut sender, mut receiver, .. } = inbound;
     let Ok(first) = timeout(SETUP_TIMEOUT, receiver.receive()).await else {
@@ -223,7 +224,7 @@ pub(crate) async fn serve(shared: &Observers, inbound: Inbound) -> Result<(), Er
     }
 }
 
-/// Tells whether the follower's last entry is the one that stands at its place here.
+/// Fails if the follower has applied an entry that conflicts with this node's committed log.
 fn check_log_matches(shared: &Observers, request: &FollowRequest) -> Result<(), &'static str> {
     let differs = |id: LogId| shared.replica.log.id_at(id.index()).is_some_and(|local| local != id);
     let is_committed = |id: &LogId| id.index() <= shared.replica.state.applied_index();
@@ -245,7 +246,7 @@ struct Feed<'a> {
     slot: u64,
     next: u64,
     resume: Option<ResumePoint>,
-    /// When it was last told how this node is.
+    /// When the last status was sent.
     last_status: Option<Instant>,
     head: watch::Receiver<u64>,
 }
@@ -258,6 +259,7 @@ impl Feed<'_> {
         }
         loop {
             self.send_status().await?;
+            // Reset before the lookup, so that a frame pushed after it still wakes this task.
             self.head.mark_unchanged();
             let lookup = self.shared.followers.ring.lock().find(self.next);
             match lookup {
@@ -273,7 +275,7 @@ impl Feed<'_> {
                     None => self.send_snapshot().await?,
                 },
                 Lookup::UpToDate => {
-                    // On the beat, so that one wake-up serves all followers.
+                    // Aligned ticks let one wake-up serve all followers.
                     let due = beat::next(self.status_interval());
                     tokio::select! {
                         biased;
@@ -297,7 +299,7 @@ impl Feed<'_> {
         Err(closed_error("the follower has another stream"))
     }
 
-    /// Tells how this node is, as often as an idle leader sends a heartbeat.
+    /// Sends this node's status, at most once per idle heartbeat interval.
     async fn send_status(&mut self) -> Result<(), Error> {
         if self.last_status.is_some_and(|at| at.elapsed() < self.status_interval()) {
             return Ok(());
@@ -312,7 +314,7 @@ impl Feed<'_> {
         self.sender.send_moving(frames, self.shared.replica.config.snapshot_idle_timeout).await
     }
 
-    /// Sends the newest snapshot, or goes on with the one that the follower has begun.
+    /// Sends a snapshot, resuming the follower's partial transfer if possible.
     async fn send_snapshot(&mut self) -> Result<(), Error> {
         let SnapshotInUse { meta, snapshot, .. } = self.take_snapshot().await?;
         let Some(last) = meta.last_log_id else {
@@ -322,6 +324,7 @@ impl Feed<'_> {
         let from = resume.map_or(0, |resume| resume.chunks);
         let node = self.shared.followers.node(self.slot);
         tracing::info!(?node, index = last.index(), from, "sending a snapshot to a follower");
+        // Advance first, so that compaction keeps the entries that follow the snapshot.
         self.advance(last.index().saturating_add(1))?;
         let vote = self.shared.vote_for(last);
         let start = codec::encode(&RelayFrame::Snapshot { vote, meta, from });
@@ -341,7 +344,7 @@ impl Feed<'_> {
         self.send_all(&mut vec![codec::encode(&RelayFrame::SnapshotEnd)]).await
     }
 
-    /// The snapshot that others are taking, if entries follow it in the log; else the newest, or a new one.
+    /// Returns a snapshot that the log continues from: the cached one, the latest, or a new one.
     async fn take_snapshot(&mut self) -> Result<SnapshotInUse, Error> {
         let deadline = Instant::now() + SETUP_TIMEOUT;
         while Instant::now() < deadline {
@@ -364,7 +367,7 @@ impl Feed<'_> {
                 *self.shared.followers.snapshot.lock() = Some(cached);
                 continue;
             }
-            // A stopped engine is reported where it stops.
+            // `tasks::failed` reports a stopped engine.
             let _stopped = self.shared.replica.raft().trigger().snapshot().await;
             tokio::time::sleep(self.status_interval()).await;
             self.send_status().await?;

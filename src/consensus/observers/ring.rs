@@ -9,12 +9,12 @@ use bytes::Bytes;
 
 use crate::ids::NodeId;
 
-/// The most frames that are sent in one go.
+/// Maximum number of frames in one write.
 const BATCH_FRAMES_MAX: usize = 16;
-/// The most bytes of them, unless one frame alone is larger.
+/// Maximum size of one write, unless a single frame is larger.
 const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// Entries from one index to another, encoded.
+/// The encoded entries `first..=last`.
 #[derive(Clone, Debug)]
 struct Frame {
     first: u64,
@@ -22,36 +22,39 @@ struct Frame {
     bytes: Bytes,
 }
 
-/// The last frames.
 #[derive(Debug, Default)]
 pub(crate) struct Ring {
     frames: VecDeque<Frame>,
     bytes: usize,
-    /// The index of the last entry that there ever was a frame for; none while no follower is fed.
+    /// Index after which the next frame starts. `None` before the first reset.
     head: Option<u64>,
-    /// The term and the leader whose vote the frames bear.
+    /// The term and leader under which the frames were encoded.
     leader: Option<(u64, NodeId)>,
 }
 
-/// What a ring has for a follower.
+/// The result of [`Ring::find`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Lookup {
-    /// Frames that begin where the follower stands, and where it stands behind them.
-    Frames { frames: Vec<Bytes>, next: u64 },
-    /// The follower has everything.
+    /// Frames that start at the requested index, and the index that follows them.
+    Frames {
+        frames: Vec<Bytes>,
+        next: u64,
+    },
     UpToDate,
-    /// Not in the ring: the log has it, at least up to this index, at which frames of the ring follow.
-    Log { until: u64 },
+    /// No frame starts at the requested index. Read the log up to `until`, then retry.
+    Log {
+        until: u64,
+    },
 }
 
 impl Ring {
-    /// Begins anew behind `head`.
+    /// Empties the ring. The next frame starts after `head`.
     pub(crate) fn reset(&mut self, head: Option<u64>) {
         *self = Self { head, leader: self.leader, ..Self::default() };
     }
 
-    /// Forgets the frames that were made under another leader's vote: a follower that has heard of the later one refuses
-    /// them, so that the log must be read for it, under the vote of now.
+    /// Drops all frames if the leader has changed. A follower that knows the new vote would reject
+    /// them, so they must be encoded again from the log.
     pub(crate) fn set_leader(&mut self, leader: (u64, NodeId)) {
         if self.leader.replace(leader) != Some(leader) {
             self.frames.clear();
@@ -63,7 +66,7 @@ impl Ring {
         self.head
     }
 
-    /// Takes the frame of the entries up to `last`; forgets the oldest ones beyond `bytes_max`.
+    /// Appends a frame that ends at `last`, and evicts the oldest frames beyond `bytes_max`.
     pub(crate) fn push(&mut self, last: u64, bytes: Bytes, bytes_max: usize) {
         let first = self.head.map_or(last, |head| head.saturating_add(1));
         self.head = Some(last);
@@ -76,7 +79,7 @@ impl Ring {
         }
     }
 
-    /// What comes for a follower whose next entry is `next`.
+    /// Looks up the frames for a follower whose next entry is `next`.
     pub(crate) fn find(&self, next: u64) -> Lookup {
         let Some(head) = self.head.filter(|head| next <= *head) else {
             return Lookup::UpToDate;
@@ -151,8 +154,7 @@ mod tests {
         }
         assert_eq!(ring.find(5), Lookup::Log { until: 7 });
         assert!(matches!(ring.find(8), Lookup::Frames { next: 11, .. }));
-        // One that is larger than the bound is not kept at all; a follower that needs it reads the
-        // log.
+        // A frame above the limit is not cached, so followers read it from the log.
         ring.push(11, Bytes::from(vec![0; 100]), 35);
         assert_eq!(ring.find(11), Lookup::Log { until: 11 });
         assert_eq!(ring.head(), Some(11));

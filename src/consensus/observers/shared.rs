@@ -1,8 +1,7 @@
 //! The shared state of the observer tasks: this node's source, its followers, and its contact with
 //! a leader.
 //!
-//! Also says which node leads; an observer learns that from its source. Invariant: of two leaders,
-//! the one with the later term counts.
+//! An observer learns the leader from its source. If the engine disagrees, the later term wins.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +17,10 @@ use crate::consensus::replica::raft::Vote;
 use crate::consensus::replica::shared::Replica;
 use crate::ids::{NodeId, Placement};
 
-/// How often a task looks for a leader when no event announces one.
+/// Interval for polling the leader, since a source's report triggers no event.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The state that the tasks of this module share, and that of each lower layer.
+/// State shared by the observer tasks.
 pub(crate) struct Observers {
     pub(crate) replica: Arc<Replica>,
     pub(crate) contact: LeaderContact,
@@ -46,7 +45,7 @@ impl Observers {
         Some((leader, metrics.membership_config.get_node(&leader)?.clone()))
     }
 
-    /// The index up to which each member has the log. Empty unless this node leads.
+    /// Returns each member's last replicated index. Empty unless this node leads.
     pub(crate) fn match_indexes(&self) -> Vec<(NodeId, u64)> {
         let metrics = self.replica.raft().metrics();
         let metrics = metrics.borrow_watched();
@@ -54,25 +53,26 @@ impl Observers {
         members.map(|(id, last)| (*id, last.map_or(0, |last| last.index()))).collect()
     }
 
-    /// Waits until this node knows of another leader than `known`.
+    /// Waits for a leader other than `known`.
     pub(crate) async fn leader_changed(&self, known: NodeId) {
         let mut metrics = self.replica.raft().server_metrics();
         while self.leader().is_none_or(|(id, _)| id == known) {
-            // What tells of a change may be the engine, or a member that this node follows.
+            // Poll as well: the change may come from the source instead of the engine.
             if let Ok(Err(_)) = timeout(POLL_INTERVAL, metrics.changed()).await {
+                // The engine has stopped. Subscribe to its replacement.
                 sleep(POLL_INTERVAL).await;
                 metrics = self.replica.raft().server_metrics();
             }
         }
     }
 
-    /// The leader that this node's source knows of, if that is newer than what the engine knows.
+    /// Returns the source's leader if its vote is newer, or `Some(None)` during that election.
     fn newer_leader(&self, own_vote: Vote) -> Option<Option<NodeId>> {
         let vote = self.upstream.vote().filter(|vote| vote.leader_id > own_vote.leader_id)?;
         Some(vote.committed.then_some(vote.leader_id.node_id))
     }
 
-    /// Tells whether this node has a leader that a quorum answers, as far as it can know.
+    /// Returns `true` if a leader with a quorum was seen recently.
     pub(crate) fn has_live_leader(&self) -> bool {
         let max_age = self.replica.timing().election_max;
         if self.replica.is_leader() {
@@ -82,11 +82,11 @@ impl Observers {
         self.contact.last_quorum().is_some_and(|at| at.elapsed() <= max_age)
     }
 
-    /// How long ago this node, or the voter at the beginning of the chain that feeds it, heard of a leader; and how many nodes
-    /// stand between this one and that voter.
+    /// Returns the time since the voter at the start of this node's relay chain heard from a
+    /// leader, and the number of hops to that voter (zero if it is this node).
     pub(crate) fn freshness(&self) -> (Duration, u8) {
         if self.replica.is_leader() {
-            // A sole voter needs no other node's answer; else the last one of a majority counts.
+            // A sole voter is its own quorum.
             let alone = self.replica.voters().len() <= 1;
             let age = if alone { Some(Duration::ZERO) } else { self.replica.quorum_age() };
             return (age.unwrap_or(Duration::MAX), 0);
@@ -97,7 +97,7 @@ impl Observers {
         best.unwrap_or((Duration::MAX, u8::MAX))
     }
 
-    /// Where a node is reached, as far as this one knows.
+    /// Looks up a node in the membership, then the sessions, then the known sources.
     pub(crate) fn placement_of(&self, node: NodeId) -> Option<Placement> {
         if let Some(placement) = self.replica.membership().get_node(&node) {
             return Some(placement.clone());

@@ -9,43 +9,42 @@ use std::time::Duration;
 use crate::consensus::replica::wire::Urgency;
 use crate::ids::NodeId;
 
-/// How many observers of other observers there may be in a row.
+/// Maximum length of a chain of observers.
 pub(crate) const DEPTH_MAX: u8 = 8;
-/// How many observers are asked in one round.
+/// Maximum number of observers tried in one round.
 const FALLBACKS_MAX: usize = 16;
-/// How many times the longest election may pass without a word of a leader before a source counts as stale: a change of leader
-/// takes about two of them.
+/// Election timeouts without leader contact until a source is stale. A failover takes about two.
 const STALE_ELECTIONS: u32 = 6;
-/// How many times the longest election a voter is without a leader before it follows others.
+/// Election timeouts without leader contact until a voter follows a source.
 const LEADERLESS_ELECTIONS: u32 = 3;
 
-/// One source to ask.
+/// A source to try, and the urgency to request it with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Attempt {
     pub(crate) source: NodeId,
     pub(crate) urgency: Urgency,
 }
 
-/// What an observer knows of possible sources.
+/// An observer's view of its possible sources.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Candidates {
     pub(crate) me: NodeId,
     pub(crate) leader: Option<NodeId>,
     pub(crate) voters: BTreeSet<NodeId>,
-    /// Nodes that do not vote, or of which it is not known.
+    /// Other known nodes, whatever their role.
     pub(crate) others: BTreeSet<NodeId>,
-    /// The source that it has just lost.
+    /// The source that was just lost.
     pub(crate) lost: Option<NodeId>,
-    /// Those that are known to be in another region.
+    /// Nodes known to be in another region.
     pub(crate) far: BTreeSet<NodeId>,
-    /// Those with a session that are known to be in this one.
+    /// Nodes with a session that are known to be in this region.
     pub(crate) close: BTreeSet<NodeId>,
-    /// Those to which a link is up. Each other one may be dead, and cost a second.
+    /// Connected nodes. Any other node may be dead, and cost a one-second timeout.
     pub(crate) linked: BTreeSet<NodeId>,
 }
 
-/// The sources in this region that are better than a far one: voters that do not lead, or else the observer with the lowest id. That one
-/// follows a far voter, so that the log crosses the distance once.
+/// Returns the preferred sources in this region: non-leading voters, or else the observers with the
+/// lowest ids. The lowest follows a remote voter, so the log crosses regions only once.
 pub(crate) fn regional(view: &Candidates) -> Vec<NodeId> {
     let is_eligible = |id: &&NodeId| view.leader != Some(**id) && view.lost != Some(**id);
     let voters: Vec<_> =
@@ -56,7 +55,7 @@ pub(crate) fn regional(view: &Candidates) -> Vec<NodeId> {
     view.close.iter().filter(is_eligible).filter(|id| **id < view.me).take(2).copied().collect()
 }
 
-/// Gives whom to ask, in this order, until one takes this node on.
+/// Returns the sources to try, in order of preference.
 pub(crate) fn attempts(view: &Candidates) -> Vec<Attempt> {
     let is_sole = |id: &NodeId| view.voters.len() == 1 && view.voters.contains(id);
     let leads = |id: &NodeId| view.leader == Some(*id) && !is_sole(id);
@@ -97,7 +96,8 @@ pub(crate) fn attempts(view: &Candidates) -> Vec<Attempt> {
     .concat()
 }
 
-/// Rendezvous hashing: each follower has an order of its own, and the end of one source spreads its followers over all others.
+/// Rendezvous hashing: each follower ranks the sources differently, so the followers of a failed
+/// source spread over all others.
 fn rank(me: NodeId, source: NodeId) -> u64 {
     // The finalizer of splitmix64, twice.
     let mix = |value: u64| {
@@ -108,26 +108,24 @@ fn rank(me: NodeId, source: NodeId) -> u64 {
     mix(mix(me.as_u64()) ^ source.as_u64())
 }
 
-/// A source as it is when a node asks it.
+/// A source's role and load, which decide whether it accepts a follower.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SourceLoad {
     pub(crate) leads: bool,
     pub(crate) votes: bool,
-    /// How many vote.
     pub(crate) voters: usize,
-    /// How many nodes with a session do not vote.
+    /// Number of non-voters with a session.
     pub(crate) observers: usize,
-    /// How many it feeds.
     pub(crate) followers: usize,
     pub(crate) followers_max: usize,
     pub(crate) leader_followers_max: usize,
-    /// How many nodes stand between it and a voter, itself included.
+    /// Number of hops from the source to a voter.
     pub(crate) depth: u8,
-    /// Whether it has heard of a leader lately.
+    /// Whether the source has had recent contact with a leader.
     pub(crate) is_fresh: bool,
 }
 
-/// Tells whether a source takes one more follower, or why it does not.
+/// Accepts one more follower, or returns the reason for refusing it.
 pub(crate) fn admit(load: &SourceLoad, urgency: Urgency) -> Result<(), &'static str> {
     let SourceLoad { leads, votes, voters, followers, followers_max, .. } = *load;
     let relays = if leads || voters <= 1 { 1 } else { voters.saturating_sub(1) };
@@ -153,29 +151,29 @@ pub(crate) fn admit(load: &SourceLoad, urgency: Urgency) -> Result<(), &'static 
     Ok(())
 }
 
-/// How a node stands to its group.
+/// The inputs of [`must_follow`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RoleStatus {
     pub(crate) has_formation: bool,
     pub(crate) leads: bool,
     pub(crate) votes: bool,
-    /// How long ago a leader spoke to it.
+    /// Time since the last message from a leader.
     pub(crate) silence: Duration,
     pub(crate) election_max: Duration,
 }
 
-/// Tells whether a node has to follow: it does not vote, or it votes as far as it knows and no leader speaks to it.
+/// Returns `true` for an observer, and for a voter that no leader has contacted for a while.
 pub(crate) fn must_follow(role: &RoleStatus) -> bool {
     let is_leaderless = role.silence > role.election_max.saturating_mul(LEADERLESS_ELECTIONS);
     role.has_formation && !role.leads && (!role.votes || is_leaderless)
 }
 
-/// After how long without a word of a leader, through however many nodes, a source counts as stale.
+/// Returns how long a source may be without direct or relayed leader contact.
 pub(crate) const fn stale_after(election_max: Duration) -> Duration {
     election_max.saturating_mul(STALE_ELECTIONS)
 }
 
-/// Tells whether a follower should seek another source: the one it has leads although others vote.
+/// Returns `true` if `source` is the leader and other voters could relay instead.
 pub(crate) fn should_offload_leader(source: NodeId, leader: Option<NodeId>, voters: usize) -> bool {
     leader == Some(source) && voters > 1
 }

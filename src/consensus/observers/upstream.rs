@@ -1,4 +1,4 @@
-//! What this node knows about its current source and other possible sources.
+//! Tracks this node's current source and the other possible sources.
 //!
 //! Includes the lag behind the current source. Invariant: this state is bounded, whatever a source
 //! sends.
@@ -15,17 +15,16 @@ use crate::consensus::replica::wire::SourceStatus;
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::time::Timestamp;
 
-/// How many possible sources are remembered beside the voters.
+/// Maximum number of possible sources remembered in addition to the voters.
 const KNOWN_MAX: usize = 1024;
-/// For how long, unless they are told of again. Each dead one would delay the search for a source.
+/// Expiry of a source that is not reported again. Dead ones would slow down the search.
 const KNOWN_TTL: Duration = Duration::from_secs(30);
 
-/// The source of this node.
 #[derive(Clone, Copy, Debug)]
 struct Source {
     node: NodeId,
     since: Instant,
-    /// When and what it last told of itself.
+    /// The source's last status, and when it arrived.
     status: Option<(Instant, SourceStatus)>,
 }
 
@@ -33,26 +32,24 @@ struct Source {
 struct Inner {
     source: Option<Source>,
     lag: LagTracker,
-    /// How many chunks of snapshots came since the start.
+    /// Total number of snapshot chunks received.
     chunks: u64,
-    /// The last entry that any source told to be committed, and the incarnation that it belongs to.
+    /// The highest commit index that any source has reported, and its formation.
     max_commit: (FormationId, u64),
-    /// Nodes of this incarnation that gossip or a source told of, and when.
+    /// Nodes of this formation reported by gossip or a source, with the time of the report.
     known: BTreeMap<NodeId, (Placement, Instant)>,
 }
 
-/// What this node knows of its sources.
+/// This node's current and possible sources.
 #[derive(Debug, Default)]
 pub(crate) struct Upstream(Mutex<Inner>);
 
 impl Upstream {
-    /// Notes that this node turns to another source.
     pub(crate) fn set_source(&self, source: NodeId) {
         self.0.lock().source = Some(Source { node: source, since: Instant::now(), status: None });
     }
 
-    /// Notes what the source tells of itself in this incarnation; `clock` and `applied` are this
-    /// node's.
+    /// Records the source's status. `clock` and `applied` are this node's.
     pub(crate) fn record_status(
         &self,
         formation: FormationId,
@@ -70,33 +67,30 @@ impl Upstream {
         inner.lag.set_applied(clock, applied);
     }
 
-    /// Notes that the source has sent the entry `index`, with the leader's stamp on it.
+    /// Records that the source has sent entry `index` with timestamp `at`.
     pub(crate) fn announce(&self, index: u64, at: Option<Timestamp>) {
         self.0.lock().lag.announce(Instant::now(), index, at);
     }
 
-    /// Notes that all up to `applied` is applied here.
     pub(crate) fn set_applied(&self, clock: Timestamp, applied: u64) {
         self.0.lock().lag.set_applied(clock, applied);
     }
 
-    /// For how long this node has had its source, and what that last told.
+    /// Returns how long this node has followed its source, and the source's last status.
     pub(crate) fn source_status(&self) -> Option<(Duration, Option<SourceStatus>)> {
         let upstream = self.0.lock().source?;
         Some((upstream.since.elapsed(), upstream.status.map(|(_, alive)| alive)))
     }
 
-    /// The nodes of this incarnation that gossip or a source told of.
     pub(crate) fn known_nodes(&self) -> Vec<NodeId> {
         self.0.lock().known.keys().copied().collect()
     }
 
-    /// Where a node is reached that gossip or a source told of.
     pub(crate) fn placement(&self, node: NodeId) -> Option<Placement> {
         self.0.lock().known.get(&node).map(|(placement, _)| placement.clone())
     }
 
-    /// Learns of nodes of this incarnation.
+    /// Adds possible sources of this formation. Returns `true` if any is new.
     pub(crate) fn add_known(&self, nodes: impl IntoIterator<Item = (NodeId, Placement)>) -> bool {
         let mut inner = self.0.lock();
         let now = Instant::now();
@@ -110,18 +104,18 @@ impl Upstream {
         inner.known.len() > before
     }
 
-    /// Forgets the nodes of an incarnation that this node has left.
+    /// Forgets the nodes of a formation that this node has left.
     pub(crate) fn forget_known(&self) {
         self.0.lock().known.clear();
     }
 
-    /// The last entry of an incarnation that this node has ever been told to be committed.
+    /// Returns the highest commit index that a source has reported in `formation`.
     pub(crate) fn max_commit(&self, formation: FormationId) -> u64 {
         let (reported_in, index) = self.0.lock().max_commit;
         if reported_in == formation { index } else { 0 }
     }
 
-    /// The source that feeds this node.
+    /// Returns the current source, once it has accepted this node.
     pub(crate) fn node(&self) -> Option<NodeId> {
         self.0.lock().source.filter(|up| up.status.is_some()).map(|up| up.node)
     }
@@ -131,24 +125,22 @@ impl Upstream {
         inner.chunks = inner.chunks.saturating_add(1);
     }
 
-    /// How many chunks of snapshots came since the start.
     pub(crate) fn chunks(&self) -> u64 {
         self.0.lock().chunks
     }
 
-    /// How far this node is behind its source.
     pub(crate) fn lag(&self, applied: u64) -> Lag {
         self.0.lock().lag.lag(Instant::now(), applied)
     }
 
-    /// Forgets the source; gives what it last told.
+    /// Clears the source and returns its last status.
     pub(crate) fn clear_source(&self) -> Option<(Instant, SourceStatus)> {
         let mut inner = self.0.lock();
         inner.lag.clear_pending();
         inner.source.take()?.status
     }
 
-    /// How long ago the voter at the beginning of this node's chain heard of a leader, and how long the chain is.
+    /// Returns the age of the relay chain's last leader contact, and the chain's length.
     pub(crate) fn chain_freshness(&self) -> Option<(Duration, u8)> {
         let (at, alive) = self.0.lock().source?.status?;
         let age = Duration::from_millis(alive.age_ms).saturating_add(at.elapsed());

@@ -1,8 +1,8 @@
 //! Tracks the followers' acknowledgements, and which entries a follower may commit without asking
 //! the leader.
 //!
-//! That requires the follower and the leader to form a majority, which the caller checks.
-//! Invariant: once a follower may commit an entry, reads wait for that entry.
+//! A commit may be delegated only if the follower and the leader form a majority, which the caller
+//! checks. From then on, reads wait for that entry.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::ids::NodeId;
 struct Inner {
     /// The last entry that each voter has acknowledged.
     matched: BTreeMap<NodeId, LogId>,
-    /// The last entry that a follower was told to commit itself.
+    /// The last entry whose commit was delegated to a follower.
     delegated: Option<LogId>,
 }
 
@@ -32,7 +32,8 @@ impl Acks {
         Self { log, inner: Mutex::default() }
     }
 
-    /// Notes that a follower has all up to an entry. If that is new, tells how many other voters had the entry before it.
+    /// Records an acknowledgement up to `id`. Returns how many other voters had already
+    /// acknowledged it, or `None` for a duplicate.
     pub(super) fn record(
         &self,
         follower: NodeId,
@@ -43,13 +44,15 @@ impl Acks {
         match inner.matched.insert(follower, id) {
             Some(before) if before == id => return None,
             Some(_) => {}
+            // Prune former voters whenever the map grows.
             None => inner.matched.retain(|node, _| *node == follower || is_voter(*node)),
         }
         let others = inner.matched.iter().filter(|(node, last)| **node != follower && **last >= id);
         Some(others.filter(|(node, _)| is_voter(**node)).count())
     }
 
-    /// Tells whether a follower may commit an entry of this leader as soon as it has it, and notes that it may.
+    /// Delegates the commit of `id` to a follower. Returns `false` unless the entry is from the
+    /// current leadership.
     pub(super) fn delegate(&self, id: LogId) -> bool {
         let mut inner = self.inner.lock();
         let is_current =
@@ -60,7 +63,7 @@ impl Acks {
         is_current
     }
 
-    /// Up to which index followers may have committed entries of this leadership by themselves.
+    /// Returns the highest index that followers may have committed on their own under `vote`.
     pub(crate) fn delegated(&self, vote: Vote) -> u64 {
         let delegated = self.inner.lock().delegated;
         delegated
@@ -68,7 +71,7 @@ impl Acks {
             .map_or(0, |id| id.index())
     }
 
-    /// Forgets what belongs to the log of another incarnation.
+    /// Resets the state for a new formation.
     pub(super) fn clear(&self) {
         let mut inner = self.inner.lock();
         inner.matched.clear();

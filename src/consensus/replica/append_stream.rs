@@ -1,9 +1,8 @@
 //! The stream by which a leader sends entries to one follower.
 //!
-//! Limits the AppendEntries in flight, and passes their answers to the engine. `outbox.rs` decides
-//! what is sent when. Invariants: at most `appends_in_flight_max` are in flight, because unbounded
-//! pipelining starves batching; a delayed request leaves after [`HELD_MAX`], or as soon afterwards
-//! as the stream has capacity; a slow follower does not keep the log from being purged.
+//! At most `appends_in_flight_max` requests are in flight, because unbounded pipelining starves
+//! batching. A request that `outbox.rs` delays is sent after [`BATCH_DELAY`], once the stream has
+//! capacity. A slow follower does not keep the log from being purged.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -25,27 +24,26 @@ use crate::transport::{FrameReceiver, FrameSender};
 type RpcError = RPCError<Types>;
 pub(super) type AppendResult = Result<StreamAppendResult<Types>, RpcError>;
 
-/// One stream of AppendEntries under way.
+/// An open stream of AppendEntries requests.
 pub(super) struct AppendStream<S> {
     outbox: Outbox,
-    /// What goes before all of the input.
+    /// The request that was taken from `input` before the stream was opened.
     first: Option<AppendEntriesRequest<Types>>,
-    /// None once openraft has no more.
+    /// Requests from the engine. `None` once exhausted.
     input: Option<S>,
     sender: FrameSender,
     receiver: FrameReceiver,
     in_flight: usize,
     in_flight_max: usize,
-    /// Until when the outbox holds a request back.
+    /// Fires when the outbox's delayed request must be sent.
     flush_timer: Pin<Box<Sleep>>,
-    /// The entry behind which the stream began, or the last one that was acknowledged.
+    /// The last acknowledged index, initially the one before the first request.
     acked: u64,
 }
 
-/// What a stream turns to next.
 enum NextStep {
     Send(Option<AppendEntriesRequest<Types>>),
-    /// What was held back goes now.
+    /// Send the delayed request.
     Flush,
     Answer(Result<Option<Bytes>, crate::transport::Error>),
 }
@@ -54,7 +52,7 @@ pub(super) fn unreachable(error: &(impl std::error::Error + 'static)) -> RpcErro
     RPCError::Unreachable(Unreachable::new(error))
 }
 
-/// Waits until the log is to be purged beyond `reached`.
+/// Returns an error once compaction wants to purge entries after `acked`.
 async fn purged_beyond(purges: &mut watch::Receiver<u64>, acked: u64) -> RpcError {
     while purges.changed().await.is_ok() {
         if *purges.borrow_and_update() > acked {
@@ -89,7 +87,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
         }
     }
 
-    /// The results, until openraft has nothing more to send and all is answered, or something fails.
+    /// Yields the follower's replies until all requests are answered or one fails.
     pub(super) fn results<'s>(self, purges: watch::Receiver<u64>) -> BoxStream<'s, AppendResult> {
         let results = futures_util::stream::unfold(Some((Box::new(self), purges)), |state| async {
             let (mut stream, mut purges) = state?;
@@ -121,6 +119,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
                     if let Some(request) = self.outbox.put(request) {
                         self.send(&request).await?;
                     } else if !was_holding && self.outbox.is_holding() {
+                        // Only the first delayed request starts the timer, which bounds the delay.
                         self.flush_timer.as_mut().reset(Instant::now() + BATCH_DELAY);
                     }
                 }

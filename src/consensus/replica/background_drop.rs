@@ -8,22 +8,21 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// How many things wait at most.
 const QUEUE_MAX: usize = 64;
 
-/// Where large things go to be freed.
+/// A queue of large values to drop on another thread.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BackgroundDrop(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
     queue: Vec<Box<dyn Any + Send>>,
-    /// Whether there is a thread that empties it.
+    /// Whether a thread is draining the queue.
     has_worker: bool,
 }
 
 impl BackgroundDrop {
-    /// Takes something to be freed soon.
+    /// Queues `value` for dropping, or drops it now if the queue is full.
     pub(crate) fn put(&self, value: impl Send + 'static) {
         let value = Box::new(value);
         let mut inner = self.0.lock();
@@ -35,6 +34,7 @@ impl BackgroundDrop {
         if !inner.has_worker {
             let background = self.clone();
             let thread = std::thread::Builder::new().name("background-drop".to_owned());
+            // If the spawn fails, the value stays queued and the next call retries.
             inner.has_worker = thread.spawn(move || background.drain()).is_ok();
         }
     }
@@ -43,6 +43,7 @@ impl BackgroundDrop {
         loop {
             let mut inner = self.0.lock();
             let values = std::mem::take(&mut inner.queue);
+            // Cleared under the lock, so that `put` never relies on a thread that is exiting.
             inner.has_worker = !values.is_empty();
             drop(inner);
             if values.is_empty() {
@@ -60,7 +61,7 @@ mod tests {
 
     use super::*;
 
-    /// Is freed when it has heard a word.
+    /// Blocks in `drop` until it is signalled.
     struct SlowDrop(Receiver<()>, SyncSender<()>);
 
     impl Drop for SlowDrop {

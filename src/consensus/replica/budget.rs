@@ -6,27 +6,28 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The state gets one of so many parts of a process's memory. A node that receives a snapshot holds two states. Its sender
-/// may hold a log of the state's size. The rest is for buffers and for the program around the node.
+/// The state gets a quarter of a process's memory. A snapshot's receiver holds two states, and its
+/// sender may hold a log as large as the state. The rest is for buffers and the application.
 const MEMORY_PER_STATE: u64 = 4;
 
-/// How much memory a node may use, in bytes. What its system does not tell is absent.
+/// A node's memory limits in bytes. A limit is `None` if the system does not report it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Budget {
-    /// The least limit on its process alone.
+    /// The lowest per-process limit.
     pub(crate) process: Option<u64>,
-    /// The least limit of its cgroups, and how many processes share that at most.
+    /// The lowest cgroup limit, and the maximum number of processes that share it.
     pub(crate) group: Option<(u64, u64)>,
-    /// What its machine has.
+    /// The machine's total memory.
     pub(crate) machine: Option<u64>,
-    /// What its log may take.
+    /// Memory reserved for the log.
     pub(crate) log: u64,
 }
 
 impl Budget {
-    /// The largest state with `nodes` nodes on the machine, in whole MiB; `u64::MAX` if no limit is known.
+    /// The largest state with `nodes` nodes on the machine, in whole MiB; `u64::MAX` if no limit is
+    /// known.
     pub(crate) fn state_max(self, nodes: usize) -> u64 {
-        // Steps of powers of two: most nodes that come or go change nothing, and cost no entry in the log.
+        // Round up to a power of two, so that most joins and leaves need no new log entry.
         let share = |bytes: u64, nodes: u64| bytes / nodes.max(1).next_power_of_two();
         let nodes = nodes as u64;
         let group = self.group.map(|(bytes, processes)| share(bytes, nodes.min(processes)));
@@ -51,7 +52,7 @@ mod tests {
         let mib = |budget: Budget, nodes| budget.state_max(nodes) / MIB;
         assert_eq!([1, 2, 3, 4, 5].map(|nodes| mib(machine, nodes)), [2048, 1016, 500, 500, 242]);
         assert_eq!(mib(Budget { process: Some(464 * MIB), ..machine }, 4), 100);
-        // A container of its own, and one that all nodes share.
+        // One container per node, then one container for all nodes.
         assert_eq!(mib(Budget { group: Some((1088 * MIB, 1)), ..machine }, 4), 256);
         assert_eq!(mib(Budget { group: Some((1088 * MIB, 9)), ..machine }, 4), 52);
         assert_eq!(mib(Budget { process: Some(64 * MIB), ..machine }, 0), 8);

@@ -8,9 +8,8 @@
 //! This file also compares the wall clock with the replicated Unix time; `requests/unix_time.rs`
 //! acts on a difference.
 //!
-//! Invariant: unless the node hears of a later time, its estimate follows the monotonic clock,
-//! corrected by at most one part in [`SLEW`] of the elapsed time. A delayed entry never moves the
-//! estimate back to its stamp.
+//! Unless a later timestamp arrives, the estimate follows the monotonic clock, corrected by at most
+//! one part in [`SLEW`]. A delayed entry never resets it to that entry's timestamp.
 
 use std::time::Duration;
 
@@ -18,36 +17,36 @@ use parking_lot::Mutex;
 
 use crate::time::{Clock, DRIFT_TOLERANCE, Reading, Timestamp, UnixOffset};
 
-/// What a leader says may be so far behind this node's reckoning without a correction: it was under way.
+/// A timestamp up to this far behind the estimate counts as transit delay, not as drift.
 const TRANSIT_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// A thousandth: faster than a processor's crystal is wrong, slow enough that a deadline does not notice.
+/// Divisor of the correction rate: 0.1 % exceeds crystal drift but barely affects deadlines.
 const SLEW: u32 = 1000;
 
-/// Wall clocks that differ by no more agree: machines that ask time servers do.
+/// Maximum difference between wall clocks that count as synchronized, as with NTP.
 pub(crate) const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 
-/// One node's reckoning.
+/// This node's estimate of the cluster time.
 #[derive(Debug)]
 pub(crate) struct ClusterTime {
     clock: Clock,
-    /// Entries up to this index were in the log before this process began: when they were written is long ago.
+    /// Entries up to this index predate this process, so their timestamps are ignored.
     live_after: u64,
     inner: Mutex<Inner>,
-    /// Whose turn it is to tell the log of Unix time.
+    /// Serializes updates of the replicated Unix time.
     pub(crate) update_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
     estimate: Option<Estimate>,
-    /// How far Unix time is ahead of the cluster's time, as this node's state has it.
+    /// Unix time minus cluster time, according to the applied state.
     offset: Option<UnixOffset>,
-    /// By how many milliseconds this machine's wall clock is ahead of the Unix time that the voters agreed on.
+    /// Milliseconds by which this machine's wall clock is ahead of the voters' agreed time.
     skew_ms: i64,
 }
 
-/// The cluster's time when the steady clock of this machine stood at `when`.
+/// The cluster time `at`, paired with the monotonic clock at that moment.
 #[derive(Clone, Copy, Debug)]
 struct Estimate {
     at: Duration,
@@ -60,14 +59,14 @@ impl Estimate {
     }
 }
 
-/// What a leader's wall clock has to say about the replicated Unix time.
+/// The difference between the leader's wall clock and the replicated Unix time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Drift {
-    /// Nothing.
+    /// No significant difference.
     None,
-    /// It is a little off: the clock was corrected, or it is another machine's.
+    /// A small difference, after a clock adjustment or a change of leader.
     Small(UnixOffset),
-    /// It is far off, or not known yet. Others have to be asked.
+    /// A large difference, or no replicated time yet. The other voters must be asked.
     Large(UnixOffset),
 }
 
@@ -80,7 +79,7 @@ fn timestamp(at: Duration) -> Timestamp {
 }
 
 impl Inner {
-    /// What the wall clock says against the cluster's time; none without a reckoning.
+    /// Returns the wall clock's offset from the cluster time, if there is an estimate.
     fn wall_offset(&self, reading: Reading) -> Option<UnixOffset> {
         let steady = timestamp(self.estimate?.now(reading.steady));
         Some(UnixOffset::between(reading.unix, steady))
@@ -88,13 +87,12 @@ impl Inner {
 }
 
 impl ClusterTime {
-    /// A reckoning that knows nothing yet.
     pub(crate) fn new(clock: Clock, live_after: u64) -> Self {
         let update_lock = tokio::sync::Mutex::default();
         Self { clock, live_after, inner: Mutex::default(), update_lock }
     }
 
-    /// Takes in the stamp of an entry that was applied.
+    /// Updates the estimate with the timestamp of an applied entry.
     pub(crate) fn observe(&self, index: u64, at: Timestamp) {
         if index <= self.live_after {
             return;
@@ -106,6 +104,7 @@ impl ClusterTime {
             let now = estimate.now(steady);
             let step = steady.saturating_sub(estimate.steady_at) / SLEW;
             let ahead = now.saturating_sub(stamped.saturating_add(TRANSIT_DELAY_MAX));
+            // Jump forward to a later timestamp, but only slew back towards an earlier one.
             now.saturating_sub(step.min(ahead)).max(stamped)
         });
         inner.estimate = Some(Estimate { at, steady_at: steady });
@@ -116,19 +115,18 @@ impl ClusterTime {
         self.inner.lock().estimate = None;
     }
 
-    /// Takes in how far Unix time is ahead in the state of this node.
     pub(crate) fn set_offset(&self, offset: Option<UnixOffset>) {
         self.inner.lock().offset = offset;
     }
 
-    /// Tells the cluster's time as far as this node knows it; by the wall clock as long as it has heard no leader.
+    /// Returns the estimated cluster time, or the wall clock if there is no estimate yet.
     pub(crate) fn now(&self) -> Timestamp {
         let estimate = self.inner.lock().estimate;
         let now = |estimate: Estimate| timestamp(estimate.now(self.clock.elapsed()));
         estimate.map_or_else(|| self.clock.now(), now)
     }
 
-    /// Tells Unix time: by the wall clock of this machine, unless that is far from what the log says.
+    /// Returns the wall clock's Unix time, or the replicated one if the two are far apart.
     pub(crate) fn unix(&self) -> Timestamp {
         let reading = self.clock.read();
         let inner = self.inner.lock();
@@ -142,8 +140,8 @@ impl ClusterTime {
         offset.to_unix(timestamp(now))
     }
 
-    /// Gives the time for an entry of this node, which leads. Who has heard no leader goes on from the replicated clock by the time
-    /// that its wall clock says has gone by since.
+    /// Returns the timestamp for a new entry of this leader. Without an estimate, it is derived
+    /// from the wall clock, but is never before the replicated clock.
     pub(crate) fn stamp(&self, replicated: impl FnOnce() -> Timestamp) -> Timestamp {
         let mut inner = self.inner.lock();
         let steady = self.clock.elapsed();
@@ -158,7 +156,7 @@ impl ClusterTime {
         timestamp(at)
     }
 
-    /// Compares the wall clock with the replicated Unix time. This node leads and has stamped.
+    /// Compares the wall clock with the replicated Unix time. The leader calls this after `stamp`.
     pub(crate) fn drift(&self) -> Drift {
         let reading = self.clock.read();
         let inner = self.inner.lock();
@@ -173,14 +171,14 @@ impl ClusterTime {
         }
     }
 
-    /// What the wall clock of this machine says against the cluster's time; none as long as no leader was heard of.
+    /// Returns the wall clock's offset from the cluster time, if there is an estimate.
     pub(crate) fn wall_offset(&self) -> Option<UnixOffset> {
         let reading = self.clock.read();
         self.inner.lock().wall_offset(reading)
     }
 
-    /// Notes what the voters agreed on when the wall clock of this machine said `measured`. Tells whether it is another distance
-    /// from theirs than before.
+    /// Records this machine's skew from the voters' `agreed` offset. Returns `true` if the skew has
+    /// changed by more than the tolerance.
     pub(crate) fn record_skew(&self, measured: UnixOffset, agreed: UnixOffset) -> bool {
         let skew_ms = measured.as_millis().saturating_sub(agreed.as_millis());
         let before = std::mem::replace(&mut self.inner.lock().skew_ms, skew_ms);
@@ -199,7 +197,7 @@ mod tests {
 
     const HOUR: u64 = 3_600_000;
 
-    /// A wall clock that stands where it is set, and a reckoning over it.
+    /// Returns a manually set wall clock, and a cluster time that uses it.
     fn with_wall(millis: u64) -> (Arc<AtomicU64>, ClusterTime) {
         let wall = Arc::new(AtomicU64::new(millis));
         let read = Arc::clone(&wall);
@@ -284,7 +282,7 @@ mod tests {
     async fn the_first_leader_counts_the_stop_by_its_wall_clock() {
         let replicated = || Timestamp::from_millis(5 * HOUR);
         assert_eq!(with_wall(10 * HOUR).1.stamp(replicated).as_millis(), 10 * HOUR);
-        // Unix time was two hours ahead of the replicated clock, so that five hours have gone by.
+        // Unix time was two hours ahead of the replicated clock, so five hours have passed.
         let (_, time) = with_wall(12 * HOUR);
         time.set_offset(Some(UnixOffset::from_millis(2 * HOUR.cast_signed())));
         assert_eq!(time.stamp(replicated).as_millis(), 10 * HOUR);

@@ -1,7 +1,7 @@
 //! Configures and starts the `openraft` engine.
 //!
-//! Tracks the running engine, which is replaced when the cluster is formed anew. Invariant: the
-//! engine never takes snapshots or purges the log by itself; see `observers/compaction.rs`.
+//! A new formation may replace the engine. The engine never takes snapshots or purges the log by
+//! itself; see `observers/compaction.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,31 +20,29 @@ use crate::consensus::config::{Config, Timing};
 use crate::consensus::error::Error;
 use crate::ids::NodeId;
 
-/// The engine, with what it works on.
 pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 
-/// Which engine runs.
+/// The engine's lifecycle state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// The engine of this number.
+    /// Running, with a number that identifies this engine instance.
     Running(u64),
-    /// None: it is being replaced.
+    /// The engine is being replaced.
     Restarting,
-    /// None any more.
+    /// The engine could not be restarted.
     Failed(String),
 }
 
-/// What every engine of this node is made of.
+/// State that outlives engine restarts.
 #[derive(Debug)]
 pub(crate) struct Engines {
-    /// The times of the engine that was started last.
+    /// The timing that the current engine was started with.
     timing: parking_lot::Mutex<Timing>,
-    /// When that engine had started.
     started_at: parking_lot::Mutex<Instant>,
     pub(crate) phase: watch::Sender<Phase>,
-    /// The gate of the present engine's way to the state.
+    /// Guards the current engine's access to the state.
     pub(crate) gate: parking_lot::Mutex<ApplyGate>,
-    /// One change at a time.
+    /// Serializes restarts, and holds the current engine's number.
     pub(crate) restart_lock: tokio::sync::Mutex<u64>,
 }
 
@@ -63,12 +61,12 @@ impl Engines {
         *self.timing.lock()
     }
 
-    /// For how long the engine has run.
+    /// Returns the current engine's uptime.
     pub(crate) fn age(&self) -> Duration {
         self.started_at.lock().elapsed()
     }
 
-    /// Starts an engine on what the log and the state hold, with the times in effect.
+    /// Starts an engine on the existing log and state, with the current timing.
     pub(crate) async fn start(
         &self,
         node: NodeId,
@@ -92,15 +90,15 @@ impl Engines {
     }
 }
 
-/// Why the disk cannot be used, if it failed.
+/// Returns the disk error of the log or the snapshots, if any.
 pub(crate) fn disk_error(log: &LogStore, snapshots: &Snapshots) -> Option<Error> {
     log.failure().or_else(|| snapshots.failure()).map(|error| Error::Disk(error.to_string()))
 }
 
-/// Makes the settings of the engine.
+/// Builds the engine's configuration.
 ///
 /// # Errors
-/// [`Error::Fatal`] when they contradict each other.
+/// [`Error::Fatal`] if the settings are inconsistent.
 fn settings(config: &Config, timing: &Timing) -> Result<openraft::Config, Error> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let engine = openraft::Config {
@@ -121,7 +119,7 @@ fn settings(config: &Config, timing: &Timing) -> Result<openraft::Config, Error>
         quorum_loss_probe_interval: Some(millis(timing.election_max.saturating_mul(3))),
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
-        // One that cannot be reached may be back within a moment, or never.
+        // Retry quickly at first: an unreachable peer may be back at once, or never.
         backoff: "10ms 20ms 40ms..200ms".to_owned(),
         ..openraft::Config::default()
     };

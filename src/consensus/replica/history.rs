@@ -1,7 +1,7 @@
 //! The identity of a cluster's history, and how two histories relate. Pure.
 //!
-//! A history keeps its identity over a full stop. That tells an older copy from one that has
-//! diverged. Invariant: two histories never replace each other.
+//! A history keeps its identity across a full stop, which distinguishes an older copy from a
+//! diverged one. Two histories never replace each other.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,11 +13,11 @@ const FORKS_MAX: usize = 16;
 /// How a lineage began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Origin {
-    /// It began empty while a seed was silent, so the fleet may have another state.
+    /// Bootstrapped while a seed was silent, so the fleet may have another state.
     Provisional,
-    /// Its seeds have answered, or it began with a backup.
+    /// Confirmed by the seeds, or restored from a backup.
     Established,
-    /// It may continue another lineage. Releases up to 0.3.0 begin a new one after each full stop.
+    /// May continue another lineage: releases up to 0.3.0 start a new one after each full stop.
     #[default]
     #[serde(other)]
     Unknown,
@@ -31,12 +31,12 @@ pub(crate) struct Fork {
     pub(crate) revision: u64,
 }
 
-/// An incarnation and its ancestry.
+/// A formation and its ancestry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct History {
     pub(crate) formation: FormationId,
     pub(crate) origin: Origin,
-    /// The forks that lead to its branch, oldest first.
+    /// The forks that lead to the formation's branch, oldest first.
     pub(crate) forks: Vec<Fork>,
 }
 
@@ -45,7 +45,7 @@ impl History {
         Self { formation, origin, forks: Vec::new() }
     }
 
-    /// Returns what this history implies about `formation`.
+    /// Returns the history of `formation`, keeping as much of this ancestry as applies to it.
     pub(crate) fn for_formation(&self, formation: FormationId) -> Self {
         if formation.branch() == self.formation.branch() {
             return Self { formation, ..self.clone() };
@@ -68,8 +68,8 @@ impl History {
         self.origin == Origin::Provisional
     }
 
-    /// Returns whether `other` is obsolete: this is a later incarnation of its branch, or a backup
-    /// that was restored after it began.
+    /// Returns `true` if `other` is obsolete: `self` is a later formation of the same branch, or
+    /// was restored from a backup after `other` began.
     pub(crate) fn replaces(&self, other: &Self) -> bool {
         let (ours, other) = (self.formation, other.formation);
         if ours.lineage == other.lineage {
@@ -103,6 +103,7 @@ impl History {
                 !self.formation.is_some() || is_older && winner.origin == Origin::Unknown;
             return (self.is_provisional() || !may_continue).then_some(0);
         }
+        // Find the latest common branch. The histories agree until the first of them left it.
         self.path().rev().find_map(|ours| {
             let theirs = winner.path().find(|theirs| theirs.parent == ours.parent)?;
             Some(ours.revision.min(theirs.revision))

@@ -16,30 +16,29 @@ use parking_lot::Mutex;
 
 use super::raft::Vote;
 
-/// A node uses this part of what others promise: it is safe while no clock runs five times as fast as another.
+/// Fraction of the promised time to use. Safe unless one clock runs five times as fast as another.
 const SAFETY_DIVISOR: u32 = 5;
 
-/// What a leader notes before it asks the voters, and before it looks at what it stands on.
+/// The time and lease version, captured before the leader reads its role or asks the voters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaseStamp {
-    /// By the steady clock.
+    /// The monotonic clock.
     pub(crate) at: Duration,
-    /// See `LogStore::footing`.
+    /// See `LogStore::lease_version`.
     pub(crate) version: u64,
 }
 
-/// A lease that was taken.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GrantedLease {
     version: u64,
-    /// What was committed by then.
+    /// The commit index when the lease was granted.
     pub(crate) committed: u64,
     renew_at: Duration,
     until: Duration,
 }
 
 impl GrantedLease {
-    /// Tells whether it holds, and has held since it was taken.
+    /// Returns `true` if the lease is unexpired, and the vote and membership are unchanged.
     pub(crate) fn is_valid(&self, now: LeaseStamp) -> bool {
         now.at < self.until && now.version == self.version
     }
@@ -48,7 +47,7 @@ impl GrantedLease {
 #[derive(Debug, Default)]
 struct Inner {
     current: Option<GrantedLease>,
-    /// The leadership in which this node has called for another leader.
+    /// The vote under which this node started a leadership transfer. It allows no more leases.
     renounced: Option<Vote>,
 }
 
@@ -57,7 +56,7 @@ struct Inner {
 pub(crate) struct Lease(Mutex<Inner>);
 
 impl Lease {
-    /// Takes a lease for a part of what a majority has promised.
+    /// Acquires a lease for a fraction of the time that a majority has promised.
     pub(crate) fn acquire(
         &self,
         start: LeaseStamp,
@@ -70,25 +69,26 @@ impl Lease {
         let (renew_at, until) = (at.saturating_add(time / 2), at.saturating_add(time));
         let mut lease = self.0.lock();
         let is_later = lease.current.is_none_or(|it| it.version != version || it.until < until);
+        // Replies may arrive after a transfer has started, and must not revive the lease.
         if is_later && lease.renounced != Some(vote) {
             lease.current = Some(GrantedLease { version, committed, renew_at, until });
         }
     }
 
-    /// The lease that was taken last, which may be over.
+    /// Returns the latest lease, which may have expired.
     pub(crate) fn last(&self) -> Option<GrantedLease> {
         self.0.lock().current
     }
 
-    /// Tells, once for each lease, that the voters should be asked again before it is over.
+    /// Returns `true` once per lease, when half of it has elapsed.
     pub(crate) fn take_renewal(&self, now: Duration) -> bool {
         let mut lease = self.0.lock();
         let due = lease.current.as_mut().filter(|it| it.renew_at <= now && now < it.until);
-        // It is not due again.
+        // Moving `renew_at` to the end prevents a second renewal.
         due.map(|it| it.renew_at = it.until).is_some()
     }
 
-    /// Gives up the lease, and any other under this vote.
+    /// Drops the lease, and refuses new ones under `vote`.
     pub(crate) fn renounce(&self, vote: Option<Vote>) {
         *self.0.lock() = Inner { current: None, renounced: vote };
     }

@@ -1,7 +1,7 @@
 //! Calls and streams to the other members.
 //!
-//! Holds the incarnation that they belong to, and the nodes' current addresses. Does not know the
-//! messages. Invariant: the incarnation is written to the log before anything is sent in it.
+//! Holds the current formation and the nodes' addresses. The formation is written to the log before
+//! any message is sent in it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,10 +24,10 @@ use crate::host::Host;
 use crate::ids::{FormationId, GroupId, NodeId, Placement};
 use crate::transport::{CAPABILITIES_SINCE, Class, Peer, Purpose, Transport};
 
-/// The one Raft group there is today.
+/// The only Raft group.
 const GROUP: GroupId = GroupId(0);
 
-/// The way to the other members, and the incarnation all of it belongs to.
+/// Connections to the other members of the current formation.
 #[derive(Debug)]
 pub(crate) struct Links {
     pub(crate) transport: Transport,
@@ -36,16 +36,16 @@ pub(crate) struct Links {
     pub(crate) acks: Acks,
     pub(crate) peers: Peers,
     formation: watch::Sender<FormationId>,
-    /// What is known about the ancestry of that incarnation.
+    /// The known ancestry of the formation.
     history: watch::Sender<History>,
-    /// Keeps the incarnation beyond this process.
+    /// Persists the formation.
     log: log::LogStore,
-    /// Where nodes are reached now, as their own words have it. It beats what the membership says, which stays as it was when
-    /// a node comes back under another address.
+    /// Advertised addresses. They override the membership, which is not updated when a node
+    /// restarts with another address.
     addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
-    /// The last index that this node, as the leader, has told others is committed.
+    /// The highest commit index that this node has sent as the leader.
     committed: AtomicU64,
-    /// Changes when another node is about to wait until it has applied what is committed.
+    /// Notified when another node is about to wait for the commit index.
     commits_wanted: watch::Sender<()>,
     /// The index up to which the engine was last asked to purge the log.
     purges: watch::Sender<u64>,
@@ -97,7 +97,7 @@ impl Links {
         self.history.subscribe()
     }
 
-    /// Takes over the ancestry of `known`, if that is on this node's branch.
+    /// Adopts the ancestry of `known` if it is on this node's branch.
     pub(crate) fn set_history(&self, known: &History) {
         self.history.send_modify(|current| {
             if current.formation.branch() == known.formation.branch() {
@@ -116,20 +116,21 @@ impl Links {
         self.acks.clear();
     }
 
-    /// Notes what a follower is about to learn is committed: it may answer its clients before this node has applied as much.
+    /// Records the commit index of an outgoing request. Reads must wait for it, because the
+    /// follower may reply to its clients before this node has applied that far.
     pub(super) fn record_sent_commit(&self, request: &AppendEntriesRequest<Types>) {
         if let Some(committed) = &request.leader_commit {
             self.committed.fetch_max(committed.index(), Ordering::SeqCst);
         }
     }
 
-    /// Others may have applied all up to here.
+    /// Returns the highest index that other nodes may have applied.
     pub(crate) fn committed(&self) -> u64 {
         let delegated = self.log.vote().map_or(0, |vote| self.acks.delegated(vote));
         self.committed.load(Ordering::SeqCst).max(delegated)
     }
 
-    /// Has followers told at once what is committed.
+    /// Asks the append streams to send the commit index without delay.
     pub(crate) fn flush_commits(&self) {
         self.commits_wanted.send_replace(());
     }
@@ -138,7 +139,8 @@ impl Links {
         self.commits_wanted.subscribe()
     }
 
-    /// Ends each stream to a follower that lacks entries up to `index`. The engine purges no entry that a stream has yet to send.
+    /// Ends each stream to a follower that lacks entries up to `index`. The engine purges no entry
+    /// that a stream has yet to send.
     pub(crate) fn announce_purge(&self, index: u64) {
         self.purges.send_replace(index);
     }
@@ -147,23 +149,22 @@ impl Links {
         self.purges.subscribe()
     }
 
-    /// Notes where nodes are reached.
     pub(crate) fn set_addresses(&self, addresses: BTreeMap<NodeId, SocketAddr>) {
         *self.addresses.lock() = addresses;
     }
 
-    /// How a node is reached that was said to be at `placement`.
+    /// Returns the peer for `node`, preferring its advertised address over `placement`.
     pub(crate) fn peer(&self, node: NodeId, placement: &Placement) -> Peer {
         let address = self.addresses.lock().get(&node).copied();
         Peer { id: Some(node), address: address.unwrap_or(placement.address) }
     }
 
-    /// Tells whether a peer can commit entries itself. During a rolling upgrade it may not.
+    /// Returns `true` if the peer's protocol version supports delegated commits.
     pub(crate) fn supports_delegation(&self, peer: &Peer) -> bool {
         self.transport.version(peer).is_some_and(|version| version >= DELEGATION_SINCE)
     }
 
-    /// Tells whether the link to a peer speaks a protocol with feature levels.
+    /// Returns `true` unless the peer's protocol version is known to predate feature levels.
     pub(crate) fn supports_levels(&self, peer: &Peer) -> bool {
         self.transport.version(peer).is_none_or(|version| version >= CAPABILITIES_SINCE)
     }
@@ -172,10 +173,10 @@ impl Links {
         formation.is_some() && formation == self.formation()
     }
 
-    /// Waits until this node is in another incarnation than `formation`.
+    /// Waits until this node has left `formation`.
     pub(crate) async fn wait_left(&self, formation: FormationId) {
         let mut formations = self.formation.subscribe();
-        // The sender lives as long as this.
+        // Cannot fail: `self` owns the sender.
         let _left = formations.wait_for(|now| *now != formation).await.is_ok();
     }
 
@@ -192,8 +193,8 @@ impl Links {
         self.call_for(self.purpose(Class::Control), peer, call, deadline).await
     }
 
-    /// Calls a peer about an incarnation that may never exist. All such calls share one stream: an
-    /// attempt that comes to nothing leaves none behind.
+    /// Calls a peer outside any formation. These calls share one stream, so failed bootstrap
+    /// attempts do not leak streams.
     pub(crate) async fn call_unformed(
         &self,
         peer: &Peer,
@@ -203,7 +204,7 @@ impl Links {
         self.call_in(FormationId::NONE, peer, call, deadline).await
     }
 
-    /// Calls a peer as a member of `formation`, whichever this node is in.
+    /// Calls a peer in `formation` instead of this node's own.
     pub(crate) async fn call_in(
         &self,
         formation: FormationId,

@@ -27,22 +27,22 @@ use crate::command::{Level, Request};
 use crate::ids::{FormationId, NodeId};
 use crate::storage::{Error, LogWriter, MemoryLog, Recovered, Write};
 
-/// The most bytes of entries that one AppendEntries carries, unless one entry alone is larger.
+/// Maximum size of one AppendEntries, unless a single entry is larger.
 const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// So many entries at most are taken out of the log while others wait for its lock.
+/// Maximum number of entries removed per acquisition of the lock.
 const REMOVE_BATCH_LEN: usize = 1024;
-/// Up to so many bytes of entries are freed at once: for some thousand small ones it does not pay to wake a thread.
+/// Removed entries up to this total size are dropped inline, as a thread would cost more.
 const INLINE_DROP_BYTES_MAX: usize = 256 * 1024;
 
-/// The numbers under which the disk keeps values. They never change.
+/// Slot numbers of the stored values. They are part of the disk format.
 pub(crate) const NODE: u8 = 1;
 const VOTE: u8 = 2;
 const COMMITTED: u8 = 3;
 const FORMATION: u8 = 4;
 const GENERATION: u8 = 5;
-/// With the number of the start that wrote them. Release 0.2.0 keeps this value unread, and starts with its own settings.
+/// The settings and the generation that wrote them. Release 0.2.0 preserves but ignores this slot.
 const SETTINGS: u8 = 6;
-/// The lineage, while it is provisional. Earlier releases keep this value unread.
+/// The lineage, while it is provisional. Earlier releases preserve but ignore this slot.
 const PROVISIONAL: u8 = 7;
 
 #[derive(Debug, Default)]
@@ -53,20 +53,20 @@ struct LogData {
     committed: Option<LogId>,
     formation: FormationId,
     provisional: Option<u64>,
-    /// The index of the last change of the members that this process has appended.
+    /// Index of the last membership entry that this process has appended.
     membership_index: u64,
-    /// The number of the last start.
+    /// Identifies the latest process start.
     generation: Option<u64>,
     /// The shared settings that this node followed last.
     settings: Option<AdoptedSettings>,
-    /// Values that go to the disk with the next entries or vote.
+    /// Slots to write together with the next entries or vote.
     dirty_slots: BTreeMap<u8, Bytes>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
     memory: Mutex<LogData>,
-    /// Grows with each vote and each change of the members.
+    /// Incremented by each vote and membership change.
     lease_version: AtomicU64,
     disk: Option<LogWriter<LogEntry>>,
     witness: WitnessHook,
@@ -77,16 +77,15 @@ struct Inner {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogStore(Arc<Inner>);
 
-/// Makes the bytes of an entry.
 pub(crate) fn encode(entry: &LogEntry, buffer: &mut BytesMut) {
     codec::encode_into(entry, buffer);
 }
 
 impl LogStore {
-    /// A log that goes on with what a disk held.
+    /// Restores the log from the data recovered from disk.
     ///
     /// # Errors
-    /// When that is of another version, though nothing on the disk has changed.
+    /// Fails if the data is intact but this version cannot decode it.
     pub(crate) fn on_disk(
         disk: LogWriter<LogEntry>,
         place: &str,
@@ -124,6 +123,7 @@ impl LogStore {
         }
         if let Some(bytes) = slot(SETTINGS) {
             let (generation, settings) = codec::decode(bytes).map_err(|_| bad_slot())?;
+            // A mismatch means that a release which ignores these settings has run since.
             memory.settings = (memory.generation == generation).then_some(settings);
         }
         if let Some((_, id)) = &recovered.purged {
@@ -136,7 +136,7 @@ impl LogStore {
         })))
     }
 
-    /// Lets a witness in, and tells it what the log and the stored snapshot hold.
+    /// Attaches a witness, and reports the current log and stored snapshot to it.
     pub(crate) fn attach_witness(
         &self,
         witness: Arc<dyn Witness>,
@@ -159,18 +159,17 @@ impl LogStore {
         self.0.witness.report(|| Seen::Formation(formation));
     }
 
-    /// Where the witness of this node is told.
     pub(crate) fn witness(&self) -> WitnessHook {
         self.0.witness.clone()
     }
 
-    /// The index up to which entries can go so that about `bytes` are left.
+    /// Returns the index to purge up to so that about `bytes` remain.
     pub(crate) fn index_before_last(&self, bytes: usize) -> Option<u64> {
         self.0.memory.lock().log.index_before_last(bytes)
     }
 
-    /// The entries from `from` to `to`, up to about `bytes_max` bytes but at least one, and the id of the entry before them;
-    /// none when they are not all there any more.
+    /// Reads `from..=to`, limited to about `bytes_max` but at least one entry. Returns `None` if
+    /// `from` is not in the log.
     pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> Option<LogSlice> {
         let inner = self.0.memory.lock();
         let at =
@@ -187,12 +186,11 @@ impl LogStore {
         has_first.then_some(LogSlice { prev, entries })
     }
 
-    /// The id of the entry at `index`, if it is there.
     pub(crate) fn id_at(&self, index: u64) -> Option<LogId> {
         self.0.memory.lock().log.range(index..=index, usize::MAX).first().map(RaftEntry::log_id)
     }
 
-    /// The id of the last entry that is gone from the beginning.
+    /// Returns the id of the last purged entry.
     pub(crate) fn purged(&self) -> Option<LogId> {
         self.0.memory.lock().purged
     }
@@ -215,7 +213,7 @@ impl LogStore {
         self.0.memory.lock().provisional
     }
 
-    /// Notes which lineage is provisional. That is durable with the next entry or vote.
+    /// Sets the provisional lineage. It becomes durable with the next entry or vote.
     pub(super) fn set_provisional(&self, lineage: Option<u64>) {
         let mut memory = self.0.memory.lock();
         if std::mem::replace(&mut memory.provisional, lineage) != lineage {
@@ -223,51 +221,49 @@ impl LogStore {
         }
     }
 
-    /// Tells whether it outlives the process.
     pub(crate) fn is_durable(&self) -> bool {
         self.0.disk.is_some()
     }
 
-    /// How many entries and bytes the log holds.
+    /// Returns the number of entries and their size in bytes.
     pub(crate) fn size(&self) -> (usize, usize) {
         let memory = self.0.memory.lock();
         (memory.log.len(), memory.log.bytes())
     }
 
-    /// The index of the last entry, there or forgotten; 0 when there was none.
+    /// Returns the index of the last entry, even if purged, or 0 if there is none.
     pub(crate) fn last_index(&self) -> u64 {
         self.last_id().map_or(0, |id| id.index())
     }
 
-    /// The id of the last entry, there or forgotten.
+    /// Returns the id of the last entry, even if purged.
     pub(crate) fn last_id(&self) -> Option<LogId> {
         let memory = self.0.memory.lock();
         memory.log.last().map(RaftEntry::log_id).or(memory.purged)
     }
 
-    /// The index of the last change of the members that this process has appended. It may have been cut off since.
+    /// Returns the index of the last membership entry appended, even if since truncated.
     pub(crate) fn membership_index(&self) -> u64 {
         self.0.memory.lock().membership_index
     }
 
-    /// Tells whether anything was ever kept: entries, or a vote.
+    /// Returns `true` if the log has stored an entry or a vote.
     pub(crate) fn is_used(&self) -> bool {
         let memory = self.0.memory.lock();
         !memory.log.is_empty() || memory.purged.is_some() || memory.vote.is_some()
     }
 
-    /// Why the disk takes no more, if it failed.
+    /// Returns the disk's error, if it has failed.
     pub(crate) fn failure(&self) -> Option<Error> {
         self.0.disk.as_ref().and_then(LogWriter::failure)
     }
 
-    /// The incarnation that the log belongs to.
     pub(crate) fn formation(&self) -> FormationId {
         self.0.memory.lock().formation
     }
 
-    /// Tells what this node stands on as a voter or leader: another number after each vote and each
-    /// change of the members, before any other node can know of it.
+    /// Returns a counter that invalidates leases. It changes with each vote and membership change,
+    /// before any other node can learn of the change.
     pub(crate) fn lease_version(&self) -> u64 {
         self.0.lease_version.load(Ordering::SeqCst)
     }
@@ -276,12 +272,12 @@ impl LogStore {
         self.0.lease_version.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// The vote as it was last written: this node has given no later vote to any candidate.
+    /// Returns the last saved vote. This node has granted no later one.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.0.memory.lock().vote
     }
 
-    /// Notes the incarnation; it is durable together with the first entry or vote in it.
+    /// Sets the formation. It becomes durable with the next entry or vote.
     pub(crate) fn set_formation(&self, formation: FormationId) {
         let mut memory = self.0.memory.lock();
         memory.formation = formation;
@@ -290,12 +286,12 @@ impl LogStore {
         self.0.witness.report(|| Seen::Formation(formation));
     }
 
-    /// The shared settings that this node followed last, unless a release without them has run on this disk since.
+    /// Returns the stored shared settings, unless an older release has used the disk since.
     pub(crate) fn settings(&self) -> Option<AdoptedSettings> {
         self.0.memory.lock().settings
     }
 
-    /// Notes the shared settings; they are durable together with the next entry or vote.
+    /// Sets the shared settings. They become durable with the next entry or vote.
     pub(crate) fn set_settings(&self, settings: AdoptedSettings) {
         let mut memory = self.0.memory.lock();
         memory.settings = Some(settings);
@@ -303,16 +299,16 @@ impl LogStore {
         memory.dirty_slots.insert(SETTINGS, value);
     }
 
-    /// Prepares for another engine on the same log. It takes all entries for durable, and learns from its leader what is committed
-    /// behind `applied`.
+    /// Flushes the log, because a new engine assumes that all entries are durable. Resets the
+    /// commit index to `applied`; the leader reports the rest.
     pub(crate) async fn prepare_restart(&self, applied: Option<LogId>) -> Result<(), Error> {
         self.invalidate_lease();
         self.0.memory.lock().committed = applied;
         self.write_through(Vec::new()).await
     }
 
-    /// Begins anew behind `upto`, in one step: no entries, all up to there forgotten, this vote,
-    /// this incarnation. What the entries did must be in a stored snapshot before.
+    /// Atomically resets the log to be empty after `upto`, with a new vote and formation. A
+    /// snapshot of the removed entries must already be stored.
     pub(crate) async fn start_over(
         &self,
         upto: LogId,
@@ -325,7 +321,7 @@ impl LogStore {
         self.write_through(writes).await
     }
 
-    /// Does what [`LogStore::start_over`] did not come to before the process ended. Waits for the disk.
+    /// Completes a [`LogStore::start_over`] that a crash interrupted. Blocks on the disk.
     pub(crate) fn finish_starting_over(
         &self,
         upto: LogId,
@@ -341,21 +337,20 @@ impl LogStore {
         self.0.disk.as_ref().map_or(Ok(()), |disk| disk.write(writes))
     }
 
-    /// Notes that the log begins anew; gives what is to be written, all of it at once.
+    /// Resets the metadata in memory, and returns the writes to submit as one batch.
     fn stage_reset(&self, upto: LogId, vote: Vote, formation: FormationId) -> Vec<Write<LogEntry>> {
         self.invalidate_lease();
         self.set_formation(formation);
         let mut memory = self.0.memory.lock();
         (memory.purged, memory.vote, memory.committed) = (Some(upto), Some(vote), Some(upto));
         memory.dirty_slots.insert(COMMITTED, codec::encode(&upto));
-        // All entries go, also those behind the place up to which they count as forgotten.
+        // Purging alone would keep the entries after `upto`.
         let all = Write::Truncate { from: 0 };
         let purge = Write::Purge { index: upto.index(), id: codec::encode(&upto) };
         vec![all, purge, Write::Set { slot: VOTE, value: codec::encode(&vote) }]
     }
 
-    /// Takes entries out, piece by piece. Many of them are freed by a thread that the caller does
-    /// not wait for, few at once.
+    /// Removes entries in batches, unlocking in between. Drops large amounts in the background.
     fn remove_entries(&self, mut take: impl FnMut(&mut MemoryLog<LogEntry>) -> Vec<LogEntry>) {
         let (mut all, mut bytes) = (Vec::new(), 0);
         loop {
@@ -383,13 +378,13 @@ impl LogStore {
         })
     }
 
-    /// What has to be written before anything else.
+    /// Takes the changed slots, which must precede the next write.
     fn take_dirty_slots(&self) -> Vec<Write<LogEntry>> {
         let unwritten = std::mem::take(&mut self.0.memory.lock().dirty_slots);
         unwritten.into_iter().map(|(slot, value)| Write::Set { slot, value }).collect()
     }
 
-    /// Writes, and waits until it is durable.
+    /// Writes the changed slots and `more`, and waits until they are durable.
     async fn write_through(&self, more: Vec<Write<LogEntry>>) -> Result<(), Error> {
         let Some(disk) = &self.0.disk else {
             return Ok(());
@@ -397,18 +392,19 @@ impl LogStore {
         let mut writes = self.take_dirty_slots();
         writes.extend(more);
         let (done, durable) = oneshot::channel();
-        // Who no longer waits needs no answer.
+        // The send fails only if the caller was cancelled.
         disk.submit(writes, Box::new(move |written| _ = done.send(written))).await;
         durable.await.map_err(|_| Error::Ended)?
     }
 
-    /// Gives the number of this start: the clock's, and greater than those of all starts before, also when the clock has gone
-    /// back since. It is durable when it is given.
+    /// Persists and returns the generation of this start: `now`, or the previous generation plus
+    /// one if that is greater.
     pub(crate) async fn next_generation(&self, now: u64) -> Result<u64, Error> {
         let generation = {
             let last = &mut self.0.memory.lock().generation;
             *last.insert(last.map_or(now, |last| now.max(last.saturating_add(1))))
         };
+        // Stored settings are valid only with the current generation, so rewrite them.
         if let Some(settings) = self.settings() {
             self.set_settings(settings);
         }
@@ -429,15 +425,15 @@ impl LogStore {
     }
 }
 
-/// Some consecutive entries.
+/// A range of consecutive entries.
 #[derive(Debug)]
 pub(crate) struct LogSlice {
-    /// The id of the entry before the first; none when that is the first of all.
+    /// The id of the preceding entry, or `None` at the start of the log.
     pub(crate) prev: Option<LogId>,
     pub(crate) entries: Vec<LogEntry>,
 }
 
-/// About how many bytes an entry takes on a disk.
+/// Estimates an entry's size on disk.
 fn size_on_disk(entry: &LogEntry) -> usize {
     const ENVELOPE: usize = 64;
     match &entry.payload {
@@ -448,7 +444,7 @@ fn size_on_disk(entry: &LogEntry) -> usize {
     }
 }
 
-/// About how many bytes an entry takes in memory: several times as many if its values are small.
+/// Estimates an entry's size in memory, which for small values is several times that on disk.
 fn size_in_memory(entry: &LogEntry) -> usize {
     let requests = match &entry.payload {
         openraft::EntryPayload::Normal(proposal) => proposal.0.requests(),
@@ -498,8 +494,7 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         {
-            // In one step: a reader that sees the new footing and then looks at the vote must not
-            // find the old one.
+            // Under one lock: a reader that sees the new lease version must see the new vote.
             let mut memory = self.0.memory.lock();
             self.invalidate_lease();
             memory.vote = Some(*vote);
@@ -538,6 +533,7 @@ impl RaftLogStorage<Types> for LogStore {
         let changes_members =
             |entry: &LogEntry| matches!(entry.payload, openraft::EntryPayload::Membership(_));
         if let Some((index, ..)) = entries.iter().rfind(|(_, _, entry)| changes_members(entry)) {
+            // A membership takes effect when appended, so the lease's majority may be outdated.
             self.invalidate_lease();
             self.0.memory.lock().membership_index = *index;
         }

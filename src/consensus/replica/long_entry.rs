@@ -1,7 +1,7 @@
 //! The long entry that is being applied, such as one that adds a million members to a set.
 //!
-//! It is applied to a fork of the state, while reads use the state before it. `requests/reveal.rs`
-//! decides when it becomes visible. Invariant: a long entry is visible only after that permission.
+//! The entry is applied to a fork while reads use the previous state. It becomes visible only when
+//! `requests/reveal.rs` allows it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,64 +14,62 @@ use tokio::sync::watch;
 use super::raft::LogId;
 use crate::ids::NodeId;
 
-/// From how many elements on an entry takes long: some milliseconds.
+/// Number of elements from which an entry counts as long: a few milliseconds of work.
 pub(crate) const LONG_EFFORT: usize = 8192;
 
-/// An entry whose work is done and that no client has seen yet.
+/// An entry that is applied to the fork but not yet visible.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadyEntry {
     pub(crate) id: LogId,
-    /// How long the work took.
+    /// Time spent applying the entry.
     pub(crate) took: Duration,
 }
 
-/// The entry of this node that takes long, if there is one.
+/// The progress of the long entry being applied, if any.
 #[derive(Debug, Default)]
 pub(crate) struct LongEntry {
-    /// The entry that is worked on, until it is seen.
+    /// The entry being applied, until it becomes visible.
     pub(crate) hidden: watch::Sender<Option<LogId>>,
     pub(crate) ready: watch::Sender<Option<ReadyEntry>>,
-    /// The last entry that may be seen.
+    /// The last entry that may become visible.
     pub(crate) allowed: watch::Sender<Option<LogId>>,
-    /// Up to which entry other voters are ready.
+    /// The index up to which each other voter is ready.
     pub(crate) ready_voters: watch::Sender<BTreeMap<NodeId, u64>>,
-    /// Whether there is a task that asks the leader.
+    /// Whether the task that asks the leader for permission has started.
     pub(crate) has_task: AtomicBool,
-    /// The last entry that was shown without asking. Reads wait until the leader has shown it too.
+    /// The last long entry applied without permission. Reads wait until the leader reveals it.
     replayed: AtomicU64,
 }
 
 impl LongEntry {
-    /// Tells whether an entry of so many elements is to be worked on beside the state.
+    /// Returns `true` if an entry that touches `effort` elements must be applied to a fork.
     pub(super) fn needs_fork(&self, id: LogId, effort: usize) -> bool {
         if effort < LONG_EFFORT {
             return false;
         }
         let has_task = self.has_task.load(Ordering::SeqCst);
         if !has_task {
-            // The engine applies the log again before the node has begun.
+            // The engine replays the log before the node's tasks start.
             self.replayed.store(id.index(), Ordering::SeqCst);
         }
         has_task
     }
 
-    /// Up to which entry the leader must have come for a read here.
+    /// Returns the index that the leader must have revealed before this node serves reads.
     pub(crate) fn replayed(&self) -> u64 {
         self.replayed.load(Ordering::SeqCst)
     }
 
-    /// Forgets what belongs to a log that is gone.
+    /// Resets the state after the log was discarded.
     pub(super) fn reset(&self) {
         self.replayed.store(0, Ordering::SeqCst);
         self.ready_voters.send_replace(BTreeMap::new());
     }
 
-    /// Notes that an entry is worked on.
     pub(crate) fn hide(&self, id: LogId) {
         self.hidden.send_replace(Some(id));
     }
 
-    /// Notes that the work on an entry is done.
     pub(super) fn mark_ready(&self, id: LogId, took: Duration) {
         self.ready.send_replace(Some(ReadyEntry { id, took }));
     }
@@ -82,22 +80,21 @@ impl LongEntry {
         self.hidden.send_if_modified(|hidden| hidden.take().is_some());
     }
 
-    /// Waits until an entry may be seen.
+    /// Waits for permission to reveal the entry.
     pub(super) async fn wait(&self, id: LogId) {
         let mut allowed = self.allowed.subscribe();
-        // The sender lives as long as this.
+        // Cannot fail: `self` owns the sender.
         let _allowed = allowed.wait_for(|allowed| *allowed == Some(id)).await.is_ok();
     }
 
-    /// Notes that an entry is hidden no more. Comes before any client sees it: a read index is then
-    /// given only behind it.
+    /// Unhides the entry. Call this before a client can see it, so that read indexes include it.
     pub(crate) fn reveal(&self, id: LogId) {
         self.ready.send_if_modified(|ready| ready.take_if(|ready| ready.id == id).is_some());
         self.hidden.send_if_modified(|hidden| hidden.take_if(|hidden| *hidden == id).is_some());
     }
 }
 
-/// Does work that takes long on a thread of its own, if there are several.
+/// Runs `work` on a blocking thread, or inline on a single-threaded runtime.
 pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {

@@ -24,29 +24,28 @@ use super::witness::{self, Applied, Deed, Seen};
 use crate::command::{Action, Entry};
 use crate::keyspace::{Keyspace, Restore, Snapshot};
 
-/// The state machine.
 #[derive(Clone, Debug)]
 pub(crate) struct StateMachine {
     state: Arc<State>,
     gate: ApplyGate,
     snapshots: Snapshots,
-    /// Whether there was a snapshot of this state, where no disk tells.
+    /// Whether a snapshot was built or installed. Only used without a disk.
     has_snapshot: Arc<AtomicBool>,
 }
 
-/// The way to the state, which is closed for an engine that another has replaced.
+/// A fence that keeps a replaced engine from changing the state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ApplyGate(Arc<watch::Sender<bool>>);
 
 impl ApplyGate {
-    /// Closes it; who is on the way is waited for.
+    /// Closes the gate, blocking until a change in progress has finished.
     pub(crate) fn close(&self) {
         self.0.send_replace(true);
     }
 
-    /// Does what changes the state, unless it is closed.
+    /// Runs `change`, or fails if the gate is closed.
     fn if_open(&self, change: impl FnOnce()) -> Result<(), io::Error> {
-        // Cannot be closed as long as this is held.
+        // The borrow holds a read lock, so `close` blocks until `change` returns.
         let is_closed = self.0.borrow();
         if *is_closed {
             return Err(io::Error::other("another engine has taken over"));
@@ -55,9 +54,8 @@ impl ApplyGate {
         Ok(())
     }
 
-    /// Waits until it is closed.
     async fn closed(&self) {
-        // The sender lives as long as this.
+        // Cannot fail: `self` owns the sender.
         let _closed = self.0.subscribe().wait_for(|is_closed| *is_closed).await.is_ok();
     }
 }
@@ -67,7 +65,7 @@ impl StateMachine {
         Self { state, gate, snapshots, has_snapshot: Arc::default() }
     }
 
-    /// Makes a keyspace of a snapshot that lies here.
+    /// Decodes a local snapshot into a keyspace.
     fn restore(&self, snapshot: &SnapshotData) -> Result<Keyspace, io::Error> {
         let mut restore = Restore::new(self.state.limits());
         for chunk in snapshot.chunks() {
@@ -77,10 +75,10 @@ impl StateMachine {
         restore.finish().map_err(io::Error::other)
     }
 
-    /// Applies an entry that takes long: to a fork of the state, which takes its place when the entry may be seen.
+    /// Applies a long entry to a fork, which replaces the state once the entry may be visible.
     async fn apply_long(&self, entry: &LogEntry, payload: Arc<Entry>) -> Result<(), io::Error> {
         let (id, state, start) = (entry.log_id(), Arc::clone(&self.state), Instant::now());
-        // Each step under the gate: the next engine may work on the same entry.
+        // Gate every step: a new engine may be applying the same entry.
         self.gate.if_open(|| state.long.hide(id))?;
         let forked = long_entry::run_blocking(move || state.apply_to_fork(id, &payload)).await?;
         self.gate.if_open(|| self.state.long.mark_ready(id, start.elapsed()))?;
@@ -95,7 +93,7 @@ impl StateMachine {
         })
     }
 
-    /// Stores a snapshot that lies here, unless this disk has it.
+    /// Writes a local snapshot to disk, unless it is already stored.
     async fn persist(&self, meta: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), io::Error> {
         if self.snapshots.newest().is_some_and(|(newest, _)| newest == *meta) {
             return Ok(());
@@ -111,7 +109,6 @@ impl StateMachine {
     }
 }
 
-/// Applies one entry to the state.
 pub(crate) fn apply_one(state: &State, entry: &LogEntry) {
     let id = entry.log_id();
     let (membership, deed) = match &entry.payload {
@@ -124,7 +121,7 @@ pub(crate) fn apply_one(state: &State, entry: &LogEntry) {
     finish_apply(state, entry, membership, deed);
 }
 
-/// Notes and tells that an entry is applied.
+/// Advances the applied position, and notifies the recorder and the witness.
 fn finish_apply(
     state: &State,
     entry: &LogEntry,
@@ -132,7 +129,7 @@ fn finish_apply(
     deed: Option<Deed>,
 ) {
     let id = entry.log_id();
-    // A learner is a holder only while it has a session.
+    // Sessions affect the record, because a learner is a holder only while it has one.
     let changes_sessions = matches!(&entry.payload, EntryPayload::Normal(it)
         if matches!(it.0.action, Action::Open { .. } | Action::Expire { .. }));
     if state.advance(id, membership) || changes_sessions {
@@ -225,7 +222,7 @@ impl RaftStateMachine<Types> for StateMachine {
                 snapshot: SnapshotData::Stored(stored),
             }));
         }
-        // Taken anew: to keep an old one would keep a copy of all that was written since.
+        // Take a fresh snapshot: a cached one would pin the old version of every changed value.
         Ok(self.has_snapshot.load(Ordering::SeqCst).then(|| {
             let (meta, snapshot) = self.state.snapshot();
             SnapshotOf::<Types, _> { meta, snapshot: SnapshotData::InMemory(Arc::new(snapshot)) }
@@ -233,11 +230,11 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 }
 
-/// A snapshot that is taken already, where a disk is to keep it; openraft asks for it from another task.
+/// Stores a snapshot that was already taken. openraft runs this on another task.
 #[derive(Debug)]
 pub(crate) struct Builder {
     meta: SnapshotMeta,
-    /// None once it was built, and where there is no disk.
+    /// `None` after the build, or without a disk.
     snapshot: Option<Arc<Snapshot>>,
     machine: StateMachine,
 }
@@ -251,7 +248,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
             let formation = snapshots.formation();
             let saved = snapshots.save(self.meta.clone(), formation, Arc::clone(&snapshot)).await;
             saved.map_err(|error| snapshots.fail(error))?;
-            // What was written meanwhile has left it many old chunks.
+            // The snapshot may be the last owner of much overwritten data.
             self.machine.state.drop_in_background(snapshot);
         }
         self.machine.has_snapshot.store(true, Ordering::SeqCst);

@@ -1,8 +1,7 @@
 //! One replica: the `openraft` engine, its log, snapshots and state, and its links to other
 //! members.
 //!
-//! The lowest layer of the consensus tasks. Does not know clients, observers or the choice of
-//! voters. Invariant: only log entries and snapshots change the state.
+//! The lowest layer of consensus. Only log entries and snapshots change the state.
 
 pub(super) mod acks;
 mod append_stream;

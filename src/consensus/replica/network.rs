@@ -29,21 +29,20 @@ use crate::transport::{Class, Peer};
 
 type RpcError = RPCError<Types>;
 
-/// Makes a client for each member.
+/// Creates a Raft RPC client for each member.
 #[derive(Debug)]
 pub(crate) struct Network {
     pub(crate) links: Arc<Links>,
     pub(crate) state: Arc<State>,
 }
 
-/// What a client is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ClientKind {
     Entries,
     Heartbeat,
 }
 
-/// Reaches one member.
+/// The Raft RPC client for one member.
 #[derive(Debug)]
 pub(crate) struct Client {
     links: Arc<Links>,
@@ -77,7 +76,6 @@ fn unexpected() -> RpcError {
 }
 
 impl Client {
-    /// Where the member is reached now.
     fn peer(&self) -> Peer {
         self.links.peer(self.target, &self.placement)
     }
@@ -116,14 +114,15 @@ impl RaftNetworkV2<Types> for Client {
             return stream_append_sequential(self, input, option);
         }
         Box::pin(async move {
-            // The engine waits here after a failure. Asked for only once there is a link, it would not wait between dials, and
-            // one that fails at once would be repeated at once.
+            // The engine's backoff delays the first request. Await it before dialing, or a dial
+            // that fails at once would be retried in a busy loop.
             let Some(first) = input.next().await else {
                 return Ok(futures_util::stream::empty().boxed());
             };
             let (peer, purpose) = (self.peer(), self.links.purpose(Class::Append));
             let opened = self.links.transport.open(&peer, purpose).await;
             let (sender, receiver, _) = opened.map_err(|error| unreachable(&error))?;
+            // A takeover claim must be marked as shared before any state leaves this node.
             self.links.host.share().map_err(|error| unreachable(&error))?;
             let (links, state) = (Arc::clone(&self.links), Arc::clone(&self.state));
             let can_commit = links.supports_delegation(&peer);

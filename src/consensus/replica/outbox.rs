@@ -1,7 +1,7 @@
 //! Decides what a leader sends to a follower at once, and what it delays to send in a batch.
 //!
-//! Each message wakes a process, which costs more than the entries in it. `append_stream.rs` sends
-//! and keeps time. Invariant: nothing is delayed that a caller at the follower may be waiting for.
+//! Each message wakes a process, which costs more than the entries in it. Data that a client of the
+//! follower may be waiting for is never delayed. `append_stream.rs` has the timer.
 //!
 //! ```text
 //! only says what is committed                        waits for the next entries, which say it too
@@ -29,42 +29,41 @@ use crate::ids::NodeId;
 
 type Request = AppendEntriesRequest<Types>;
 
-/// How long a request waits for company.
+/// Maximum time for which a request is delayed to batch it with later ones.
 pub(super) const BATCH_DELAY: Duration = Duration::from_millis(1);
-/// How many bytes of entries wait together at most.
+/// Maximum size of the delayed entries.
 const BATCH_BYTES_MAX: usize = 64 * 1024;
 
-/// A request that is not sent yet.
 struct UnsentRequest {
     request: Request,
     bytes: usize,
-    /// It does not wait for company, only for its turn.
+    /// Whether to send the request as soon as the stream has capacity.
     is_due: bool,
 }
 
-/// What one follower is about to be sent.
+/// Batches the AppendEntries requests for one follower.
 pub(crate) struct Outbox {
     links: Arc<Links>,
     state: Arc<State>,
     follower: NodeId,
-    /// Whether the follower knows [`COMMIT_NEXT`].
+    /// Whether the follower supports [`COMMIT_NEXT`].
     can_commit: bool,
     delayed: Option<UnsentRequest>,
-    /// Changes when a follower is about to wait for what is committed.
+    /// Notified when a follower is about to wait for the commit index.
     flushes: watch::Receiver<()>,
-    /// The last entry for which a client may wait at the follower, or at a node that it feeds.
+    /// The last index that a client of the follower, or of its observers, may be waiting for.
     awaited_index: u64,
-    /// Up to where the follower knows what is committed.
+    /// The commit index that the follower knows.
     sent_commit: u64,
-    /// The last entry that the follower was told to commit itself.
+    /// The last entry whose commit was delegated to the follower.
     delegated: Option<LogId>,
-    /// Whether a majority had the entry that the follower acknowledged last, before it did.
+    /// Whether the follower's last acknowledgement came after a majority already had the entry.
     is_spare: bool,
-    /// When entries came last.
+    /// When the engine last supplied entries.
     last_entries: Option<Instant>,
 }
 
-/// The last entry of the follower's log once it has taken a request.
+/// Returns the follower's last log id after it accepts `request`.
 fn end_of(request: &Request) -> Option<LogId> {
     request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id)
 }
@@ -95,27 +94,28 @@ impl Outbox {
         self.delayed.is_some()
     }
 
-    /// Tells whether what is held shall go as soon as it can.
+    /// Returns `true` if the delayed request must be sent as soon as possible.
     pub(super) fn is_due(&self) -> bool {
         self.delayed.as_ref().is_some_and(|unsent| unsent.is_due)
     }
 
-    /// Waits until a node is about to wait for what is committed.
+    /// Waits until a node needs the commit index.
     pub(super) async fn flush_requested(&mut self) {
-        // The sender lives as long as the links.
+        // Cannot fail: `self.links` owns the sender.
         let _changed = self.flushes.changed().await;
     }
 
-    /// Takes the engine's next request. Gives what is to be sent now.
+    /// Queues the engine's next request, and returns the request to send now, if any.
     pub(crate) fn put(&mut self, mut request: Request) -> Option<Request> {
         let is_empty = request.entries.is_empty();
         let is_known = request.leader_commit <= self.delegated && self.delegated.is_some();
         if is_empty && is_known && request.prev_log_id == self.delegated {
+            // The follower commits this entry itself, so the request carries nothing new.
             return None;
         }
         let can_delay = is_empty || self.can_delay(&request);
         let may_wait = can_delay && self.has_no_waiters();
-        // The later one says all that an earlier one without entries did.
+        // Any later request supersedes a delayed one without entries.
         let earlier = self.delayed.take().filter(|unsent| !unsent.request.entries.is_empty());
         if earlier.is_none() && !may_wait {
             return Some(request);
@@ -125,6 +125,7 @@ impl Outbox {
             let follows = earlier.request.vote == request.vote
                 && end_of(&earlier.request) == request.prev_log_id;
             if !follows || bytes > BATCH_BYTES_MAX {
+                // The two cannot be merged. Keep their order: send the earlier one first.
                 self.delayed = Some(UnsentRequest { request, bytes, is_due: true });
                 return Some(earlier.request);
             }
@@ -139,12 +140,11 @@ impl Outbox {
         None
     }
 
-    /// Gives what is held.
     pub(crate) fn take_delayed(&mut self) -> Option<Request> {
         self.delayed.take().map(|unsent| unsent.request)
     }
 
-    /// Notes that a request is sent, and gives its frames.
+    /// Marks `request` as sent and returns its encoded frames.
     pub(crate) fn frames(&mut self, request: &Request) -> Vec<Bytes> {
         self.flushes.mark_unchanged();
         self.links.record_sent_commit(request);
@@ -156,7 +156,7 @@ impl Outbox {
         if let Some(entry) = request.entries.iter().rfind(|entry| self.is_awaited(entry)) {
             self.awaited_index = entry.index();
         }
-        // Reads elsewhere wait for a delegated entry, so only those are delegated that the follower's own clients wait for.
+        // All reads wait for a delegated entry, so delegate only for the follower's own clients.
         let is_own = |entry| self.origin(entry) == Some(self.follower);
         let is_urgent = request.entries.iter().any(is_own);
         if is_urgent && last.index() > self.sent_commit && self.delegate(last) {
@@ -166,20 +166,22 @@ impl Outbox {
         vec![frame]
     }
 
-    /// Notes that the follower has all up to an entry.
+    /// Records that the follower has the log up to `id`.
     pub(crate) fn record_ack(&mut self, id: LogId) {
         let votes = |node| self.state.votes(node);
         if let Some(earlier) = self.links.acks.record(self.follower, id, votes) {
+            // `earlier` excludes the leader, which completes the majority.
             self.is_spare = self.voters().is_some_and(|voters| earlier >= voters / 2);
         }
     }
 
-    /// How many nodes vote, if the follower is one of them and no change is under way.
+    /// Returns the number of voters, if the follower is one and the membership is stable.
     fn voters(&self) -> Option<usize> {
         self.state.stable_voter_count(self.follower, || self.links.log().membership_index())
     }
 
-    /// Lets the follower commit an entry as soon as it has it, if the entry is on a majority then. On a disk it might not be here yet.
+    /// Lets the follower commit `id` on receipt, if it and the leader are a majority. A durable
+    /// leader never delegates, because it may not have flushed the entry yet.
     fn delegate(&self, id: LogId) -> bool {
         let two_are_quorum = self.voters().is_some_and(|voters| voters <= 3);
         let leader_counts =
@@ -187,11 +189,11 @@ impl Outbox {
         self.can_commit && two_are_quorum && leader_counts && self.links.acks.delegate(id)
     }
 
-    /// Tells whether more entries are likely to follow these soon, and the others commit them without this follower.
+    /// Returns `true` if more entries are likely soon and these can commit without this follower.
     fn can_delay(&mut self, request: &Request) -> bool {
         let now = Instant::now();
         let is_burst = self.last_entries.replace(now).is_some_and(|last| now - last <= BATCH_DELAY);
-        // The follower that asked for an entry is sent it at once.
+        // The follower that submitted an entry gets it at once, which makes two of three voters.
         let leader = request.vote.leader_id.node_id;
         let is_forwarded = |entry| self.origin(entry).is_some_and(|node| node != leader);
         let is_spare = || {
@@ -200,21 +202,20 @@ impl Outbox {
         is_burst && is_spare() && !request.entries.iter().any(|entry| self.is_awaited(entry))
     }
 
-    /// The node whose clients have asked for an entry.
+    /// Returns the node that submitted `entry`.
     fn origin(&self, entry: &LogEntry) -> Option<NodeId> {
         let EntryPayload::Normal(proposal) = &entry.payload else { return None };
         let Action::Batch { session, .. } = &proposal.0.action else { return None };
         self.state.node_of(*session)
     }
 
-    /// Tells whether a client may wait until an entry is applied at the follower, or at a node that
-    /// it feeds. A client's write is awaited where it came from, and every voter has a stream of
-    /// its own.
+    /// Returns `true` if a client of the follower or of its observers may be waiting for `entry`.
+    /// That is ruled out only for writes from other voters, which have their own streams.
     fn is_awaited(&self, entry: &LogEntry) -> bool {
         self.origin(entry).is_none_or(|node| node == self.follower || !self.state.votes(node))
     }
 
-    /// Tells whether no client waits at the follower for what it was sent so far.
+    /// Returns `true` if no client of the follower is waiting for entries already sent.
     fn has_no_waiters(&self) -> bool {
         self.awaited_index <= self.sent_commit
             && !self.flushes.has_changed().unwrap_or(true)

@@ -1,4 +1,4 @@
-//! What this node knows about others outside the log: their gossip and their round-trip times.
+//! Unreplicated data about peers: their gossiped traits and their round-trip times.
 //!
 //! Invariant: a round-trip time is updated only after a clear change, so that load moves neither
 //! votes nor election timeouts.
@@ -10,34 +10,33 @@ use parking_lot::Mutex;
 
 use crate::ids::NodeId;
 
-/// How often round trips are sampled.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// How many samples must all be longer before a round trip counts as longer.
+/// Number of samples whose minimum is the round-trip time.
 const WINDOW_LEN: usize = 20;
-/// For how many samples a node without a link is remembered.
+/// Number of sampling rounds after which a disconnected node is forgotten.
 const MISSED_MAX: u32 = 120;
 /// Nodes with a longer round trip are in different regions.
 pub(crate) const REGION_RTT_MAX: Duration = Duration::from_millis(25);
 
-/// What a node tells about itself. Release 0.2.0 tells none of it.
+/// Properties that a node advertises by gossip. Release 0.2.0 advertises none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NodeTraits {
     pub(crate) is_durable: bool,
     pub(crate) may_vote: bool,
-    /// Names the boot of its machine.
+    /// The boot id of the node's machine.
     pub(crate) boot: Option<u64>,
-    /// The round trip within which it reaches half of the fleet.
+    /// The node's median round-trip time to the fleet.
     pub(crate) distance: Duration,
 }
 
-/// The way to one node.
+/// Round-trip statistics for one peer.
 #[derive(Debug)]
 struct PeerPath {
     samples: VecDeque<Duration>,
     round_trip: Duration,
-    /// The shortest one of the link, which no load changes.
+    /// The link's minimum round-trip time, which load does not affect.
     distance: Duration,
-    /// How many samples have found no link.
+    /// Consecutive sampling rounds without a link.
     missed: u32,
 }
 
@@ -47,7 +46,6 @@ pub(crate) fn with_hysteresis(known: Duration, measured: Duration) -> Duration {
     if has_changed { measured } else { known }
 }
 
-/// The other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
     traits: Mutex<BTreeMap<NodeId, NodeTraits>>,
@@ -55,7 +53,7 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// Takes what gossip has now. It forgets the dead, so those that are still `needed` stay.
+    /// Updates the traits from gossip. Keeps those of `needed` nodes, as gossip drops dead ones.
     pub(crate) fn update_traits(
         &self,
         gossiped: BTreeMap<NodeId, NodeTraits>,
@@ -74,7 +72,7 @@ impl Peers {
         self.traits(node).is_none_or(|traits| traits.may_vote)
     }
 
-    /// Takes one sample of each link: its shortest round trip ever, and its smoothed one.
+    /// Records each link's minimum and smoothed round-trip time.
     pub(crate) fn sample(&self, links: Vec<(NodeId, Duration, Duration)>) {
         let mut paths = self.paths.lock();
         paths.retain(|_, path| {
@@ -95,7 +93,7 @@ impl Peers {
             }
             path.samples.push_back(smoothed);
             let measured = match path.samples.len() {
-                // The first packets of a link wait for its handshake.
+                // The handshake inflates a link's first sample.
                 0 | 1 => continue,
                 WINDOW_LEN => path.samples.iter().copied().min().unwrap_or(shortest),
                 _ => shortest,
@@ -110,12 +108,12 @@ impl Peers {
         self.paths.lock().get(&node).map_or(Duration::ZERO, |path| path.round_trip)
     }
 
-    /// The same without any load.
+    /// Returns the minimum round-trip time to `node`, or zero if unknown.
     pub(crate) fn distance(&self, node: NodeId) -> Duration {
         self.paths.lock().get(&node).map_or(Duration::ZERO, |path| path.distance)
     }
 
-    /// The longest round trip to any node, also over a link that is too young for [`Self::round_trip`].
+    /// Returns the longest round-trip time, including links too new for [`Self::round_trip`].
     pub(crate) fn farthest(&self) -> Duration {
         let paths = self.paths.lock();
         paths
@@ -126,12 +124,12 @@ impl Peers {
             .unwrap_or_default()
     }
 
-    /// Tells whether a node is known to be in another region.
+    /// Returns `true` if `node` is known to be in another region.
     pub(crate) fn is_far(&self, node: NodeId) -> bool {
         self.distance(node) > REGION_RTT_MAX
     }
 
-    /// Tells whether a node is known to be in this region.
+    /// Returns `true` if `node` is known to be in this region.
     pub(crate) fn is_close(&self, node: NodeId) -> bool {
         self.paths
             .lock()

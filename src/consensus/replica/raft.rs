@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::{Action, Entry};
 use crate::ids::{NodeId, Placement};
 
-/// Our types, for openraft. By hand, because its macro refuses another `Responder`.
+/// Written by hand, because openraft's macro does not accept a custom `Responder`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Types;
 
@@ -44,13 +44,13 @@ pub(crate) type LogEntry = openraft::type_config::alias::EntryOf<Types>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<Types>;
 pub(crate) type Membership = openraft::Membership<NodeId, Placement>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
-/// Tells of who leads and who takes part.
+/// Watches the leader and the membership.
 pub(crate) type ServerMetrics = openraft::type_config::alias::WatchReceiverOf<
     Types,
     openraft::metrics::RaftServerMetrics<Types>,
 >;
 
-/// The payload of a log entry, shared by all who hold it.
+/// The reference-counted payload of a log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Proposal(pub(crate) Arc<Entry>);
 
@@ -70,7 +70,7 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// The id of an entry that no leader of this cluster has written.
+/// Returns a log id with term 0, for an entry that no leader of this cluster wrote.
 pub(crate) fn foreign_id(node: NodeId, index: u64) -> LogId {
     use openraft::vote::RaftLeaderId;
     LogId::new(<Types as openraft::RaftTypeConfig>::LeaderId::new(0, node).to_committed(), index)

@@ -1,7 +1,7 @@
 //! Describes a copy of the state, wherever it is, and orders such copies. Pure.
 //!
-//! Records travel and are stored as JSON. Invariant: if a history went on beyond a record, one of
-//! the record's holders took part, and has a later record.
+//! Records are sent and stored as JSON. If a history continued past a record, one of that record's
+//! holders took part and has a later record.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,30 +13,30 @@ use super::raft::{LogId, Membership};
 use super::state::SessionPeers;
 use crate::ids::{FormationId, NodeId, Placement};
 
-/// What a record stands for.
+/// The kind of copy or evidence that a record describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
     /// The state and the log of a running member, in memory or in its data folder.
     Log,
-    /// The state in the memory of a node that has left its incarnation.
+    /// The in-memory state of a node that has left its formation.
     Memory,
     /// A journal or a saved state that a process has left behind.
     Stored { generation: u64 },
-    /// No state: a node has seen the history come this far.
+    /// No state, only evidence that the history reached this position.
     Trace,
-    /// No state: the only holder was allowed to begin this incarnation.
+    /// No state, only a promise that lets the sole holder start this formation.
     Promise,
     /// No state: the node has a data folder, so the end of its process proves nothing.
     Durable,
 }
 
-/// A place in the log of an incarnation.
+/// A position in the log of a formation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
     /// The term and the leader of the last entry. Files of releases up to 0.3.0 do not have them.
     pub(crate) leader: Option<(u64, NodeId)>,
     pub(crate) index: u64,
-    /// The voters: two sets while they change, and none if they are not known.
+    /// The voters: two sets during a joint configuration, or empty if unknown.
     pub(crate) voters: Vec<BTreeSet<NodeId>>,
     /// The nodes that may have later entries: the voters, and the learners with a session.
     pub(crate) holders: Vec<(NodeId, Placement)>,
@@ -66,9 +66,9 @@ impl Position {
 /// A copy of the state, or the knowledge that one exists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// The node that made it.
+    /// The node that wrote the record.
     pub(crate) node: NodeId,
-    /// Whether that node's process has ended.
+    /// Whether the process of `node` has exited.
     pub(crate) is_dead: bool,
     pub(crate) kind: Kind,
     pub(crate) history: History,
@@ -100,7 +100,7 @@ impl Record {
         matches!(self.kind, Kind::Log | Kind::Memory | Kind::Stored { .. })
     }
 
-    /// Returns whether it shows how far a history has come.
+    /// Returns `true` if the record marks a position that its history has reached.
     pub(crate) const fn has_position(&self) -> bool {
         !matches!(self.kind, Kind::Promise | Kind::Durable)
     }

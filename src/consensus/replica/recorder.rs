@@ -10,17 +10,16 @@ use super::record::{Position, Record};
 use crate::command::Entry;
 use crate::keyspace::{Keyspace, Limits};
 
-/// Keeps the state beyond the process. The task that applies entries calls the first three methods,
-/// so they must be quick.
+/// Persists the state. The apply task calls the first three methods, so they must be fast.
 #[async_trait]
 pub(crate) trait Recorder: fmt::Debug + Send + Sync {
-    /// Records an applied entry. The state is locked meanwhile.
+    /// Records an applied entry. Called with the state locked.
     fn record_entry(&self, index: u64, entry: &Entry);
 
-    /// Notes that a snapshot has replaced the state. The state is locked meanwhile.
+    /// Records that a snapshot has replaced the state. Called with the state locked.
     fn record_snapshot(&self, index: u64);
 
-    /// Records the position, after the leader, the members or the incarnation may have changed.
+    /// Records the position after a possible change of leader, membership or formation.
     fn record_position(&self, position: Position);
 
     /// Records this node's open promises.

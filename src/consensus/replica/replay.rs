@@ -10,8 +10,8 @@ use crate::keyspace::{Keyspace, Limits, Restore};
 use crate::storage::Error;
 
 impl Store {
-    /// The state in the stored snapshot, and the index of the first entry that is not in it; an empty one and 0 where there is
-    /// no snapshot.
+    /// Returns the first index after the stored snapshot, and the snapshot's state. Without a
+    /// snapshot, returns 0 and an empty state.
     ///
     /// # Errors
     /// When the snapshot cannot be read.
@@ -24,7 +24,7 @@ impl Store {
             Error::Damaged { place: "the snapshot".to_owned(), offset: 0, what }
         };
         let mut restore = Restore::new(limits);
-        // The first piece is the head.
+        // Skip the header.
         for chunk in file.contents().skip(1) {
             restore.feed(&chunk?).map_err(damaged)?;
         }
@@ -32,7 +32,7 @@ impl Store {
         Ok((next, restore.finish().map_err(damaged)?))
     }
 
-    /// The entries of the log from `first` on that are for the state, each with its index. The last ones may not be committed.
+    /// Returns the keyspace entries from index `first` on. The last ones may be uncommitted.
     #[must_use]
     pub fn entries(&self, first: u64) -> Vec<(u64, Entry)> {
         let slice = self.log.read(first, u64::MAX, usize::MAX);

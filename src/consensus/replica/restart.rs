@@ -10,14 +10,14 @@ use tokio::time::Instant;
 
 use super::engine::Raft;
 
-/// The longest time for which a voter promises to elect no other leader. It does not depend on the settings, which may change while a
-/// promise holds.
+/// The longest time for which a voter promises to elect no other leader. It does not depend on the
+/// settings, which may change while a promise holds.
 pub(crate) const PROMISE_MAX: Duration = Duration::from_millis(400);
 
-/// Until when this node takes part in no election.
+/// Keeps this node out of elections until its lease promises have expired.
 ///
-/// A follower holds to a leader for a while after its last word, and the leader's lease counts on that. A new engine has forgotten
-/// that word. Without this, the node could help to elect another leader while the old one still answers reads.
+/// A lease relies on followers refusing to vote for a while after the last heartbeat. A new engine
+/// has forgotten that heartbeat, and could help elect a second leader during the lease.
 #[derive(Debug)]
 pub(crate) struct VoteGate(Mutex<Deadlines>);
 
@@ -28,24 +28,24 @@ struct Deadlines {
 }
 
 impl VoteGate {
-    /// Closed for as long as the process before this one may have promised.
+    /// Creates a gate that stays closed for the time that the previous process may have promised.
     pub(crate) fn new(promised: Duration) -> Self {
         let until = Instant::now() + promised;
         Self(Mutex::new(Deadlines { closed_until: until, promised_until: until }))
     }
 
-    /// Tells whether this node may vote.
+    /// Returns `true` if this node may vote.
     pub(crate) fn is_open(&self) -> bool {
         Instant::now() >= self.0.lock().closed_until
     }
 
-    /// Notes that a promise is about to be given.
+    /// Records a promise. Call this before sending it.
     pub(crate) fn promise(&self) {
         let mut deadlines = self.0.lock();
         deadlines.promised_until = deadlines.promised_until.max(Instant::now() + PROMISE_MAX);
     }
 
-    /// Closes until all promises are over, and gives that time. To be called when the engine has stopped.
+    /// Closes the gate until all promises expire, and returns that instant. Stop the engine first.
     pub(crate) fn close(&self) -> Instant {
         let mut deadlines = self.0.lock();
         deadlines.closed_until = deadlines.promised_until;

@@ -24,31 +24,31 @@ use crate::consensus::config::Timing;
 use crate::time::beat;
 use crate::transport::Capabilities;
 
-/// What this node's program and configuration say.
+/// This node's own configuration and capabilities.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LocalSettings {
     pub(crate) configured: Settings,
     pub(crate) capacity: Capacity,
-    /// Its memory. The leader makes `state_max` of it, as it knows who shares a machine.
+    /// Memory limits. The leader derives `state_max`, as it knows which nodes share a machine.
     pub(crate) budget: Budget,
-    /// The highest level that it can read and apply.
+    /// The highest feature level that this node can apply.
     pub(crate) supported: Level,
-    /// The highest level that its operator allows.
+    /// The highest feature level that the operator allows.
     pub(crate) allowed: Level,
     /// How long all members must support a level before the cluster rises to it by itself.
     pub(crate) level_wait: Duration,
     pub(crate) policy: FleetPolicy,
 }
 
-/// What this node may do in a fleet.
+/// This node's rules for voting and recovery in a fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FleetPolicy {
     pub(crate) may_vote: bool,
-    /// Whether it is of a fleet that was given no count of nodes.
+    /// Whether the node is in a fleet without an expected node count.
     pub(crate) is_fleet: bool,
-    /// Whether five vote in place of three, where there are enough machines.
+    /// Whether to use five voters instead of three, given enough machines.
     pub(crate) grows_to_five: bool,
-    /// After how long without a majority it continues without proof. None: never.
+    /// Time without a majority after which to continue without proof. `None` means never.
     pub(crate) continue_after: Option<Duration>,
 }
 
@@ -58,10 +58,10 @@ impl Default for FleetPolicy {
     }
 }
 
-/// The settings of a cluster as one node passes them to another, or keeps them on its disk.
+/// A cluster's settings, as sent to a joining node and stored on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AdoptedSettings {
-    /// Those that the cluster began with.
+    /// The cluster's initial settings.
     pub(crate) first: Settings,
     pub(crate) in_effect: Settings,
 }
@@ -71,14 +71,14 @@ impl AdoptedSettings {
         Self { first: settings, in_effect: settings }
     }
 
-    /// Tells whether they can be used: they may come from a peer.
+    /// Validates the settings, which may come from a peer.
     pub(crate) fn is_valid(&self) -> bool {
         self.first.check().is_ok() && self.in_effect.check().is_ok()
     }
 }
 
 impl LocalSettings {
-    /// The terms of this node's links.
+    /// Returns the capabilities that this node announces in its handshakes.
     pub(crate) fn capabilities(
         &self,
         level: Level,
@@ -94,14 +94,14 @@ impl LocalSettings {
         }
     }
 
-    /// The version of this program, or that of the release which a test lets it play.
+    /// Returns this program's version, or the release that it emulates in a test.
     pub(crate) fn release(&self) -> &'static str {
         let emulated = self.supported.release().filter(|_| self.supported < Level::NEWEST);
         emulated.unwrap_or(env!("CARGO_PKG_VERSION"))
     }
 }
 
-/// The settings as release 0.2.0 compares them in a hello. It refuses any other key or text.
+/// Formats the settings for the handshake. Release 0.2.0 refuses any other key or spelling.
 pub(crate) fn handshake_settings(settings: &Settings) -> Vec<(String, String)> {
     let is_size = |setting| matches!(setting, Setting::KeyMax | Setting::ValueMax);
     let text = |it| if is_size(it) { settings.get(it).to_string() } else { settings.show(it) };
@@ -109,7 +109,7 @@ pub(crate) fn handshake_settings(settings: &Settings) -> Vec<(String, String)> {
     known.map(|setting| (setting.key().to_owned(), text(setting))).collect()
 }
 
-/// Ticks at a period that follows the times in effect.
+/// An interval whose period follows the current [`Timing`].
 #[derive(Debug)]
 pub(crate) struct Ticker {
     settings: watch::Receiver<AdoptedSettings>,
@@ -129,7 +129,7 @@ impl Ticker {
         Self { settings, round_trip, period, ticks }
     }
 
-    /// Waits for the next tick. New times make one at once. Cancel safe.
+    /// Waits for the next tick. A timing change ticks at once. Cancel safe.
     pub(crate) async fn tick(&mut self) {
         tokio::select! {
             biased;

@@ -1,9 +1,8 @@
 //! The state that all consensus tasks share: the engine, the replicated state, and the links to
 //! other members.
 //!
-//! Answers questions about this node's role in the Raft group. Each higher layer has a similar
-//! struct for its own tasks, with a field for each lower layer. Invariant: tasks fetch the engine
-//! for each use, because it is replaced when the cluster is formed anew.
+//! Each higher layer has a similar struct, with a field for each lower layer. Tasks must fetch the
+//! engine for each use, because a new formation may replace it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +32,6 @@ use crate::consensus::config::{Config, Timing, Voting};
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::time::Clock;
 
-/// One replica.
 pub(crate) struct Replica {
     pub(crate) config: Config,
     pub(crate) local: LocalSettings,
@@ -50,18 +48,16 @@ pub(crate) struct Replica {
     pub(crate) lease: Lease,
     pub(crate) gate: VoteGate,
     pub(crate) decode_failure: DecodeFailure,
-    /// See [`Self::stay_in`] and [`Self::lock_if_empty`].
+    /// See [`Self::pin_formation`] and [`Self::lock_if_empty`].
     pub(crate) formation_lock: tokio::sync::RwLock<()>,
     pub(crate) rng: Mutex<StdRng>,
 }
 
 impl Replica {
-    /// The engine.
     pub(crate) fn raft(&self) -> Raft {
         self.engine.read().clone()
     }
 
-    /// The shared settings in effect here.
     pub(crate) fn settings(&self) -> Settings {
         self.state.settings.borrow().in_effect
     }
@@ -74,18 +70,17 @@ impl Replica {
         Voting::from_settings(&self.settings())
     }
 
-    /// Ticks at a period that follows the times in effect.
+    /// Returns an interval whose period follows the current timing.
     pub(crate) fn ticker(&self, period: fn(&Timing) -> Duration) -> Ticker {
         Ticker::new(self.state.settings.subscribe(), self.state.round_trip.subscribe(), period)
     }
 
-    /// Goes into an incarnation with these settings. The settings of a node that has a log stay.
+    /// Enters `formation`, adopting `settings` unless this node already has a log.
     pub(crate) fn enter(&self, formation: FormationId, settings: AdoptedSettings) {
         self.enter_from(formation, settings, 0);
     }
 
-    /// The same. A node that waits for a snapshot takes none of this incarnation that stands before
-    /// `index`.
+    /// Like [`Self::enter`]. If a snapshot is awaited, it must be at `index` or later.
     pub(crate) fn enter_from(&self, formation: FormationId, settings: AdoptedSettings, index: u64) {
         if !self.has_entries() {
             self.state.adopt_settings(settings);
@@ -98,7 +93,7 @@ impl Replica {
         self.publish_settings();
     }
 
-    /// Tells the transport and the disk what this node follows now.
+    /// Passes the current level and settings to the transport, and the settings to the log.
     pub(crate) fn publish_settings(&self) {
         // Held to the end, so that older settings cannot overtake newer ones.
         let followed = self.state.settings.borrow();
@@ -111,18 +106,18 @@ impl Replica {
         ));
     }
 
-    /// What a lease on reads is judged by, as it is now.
+    /// Returns the current time and lease version.
     pub(crate) fn lease_stamp(&self) -> LeaseStamp {
         LeaseStamp { at: self.clock.elapsed(), version: self.log.lease_version() }
     }
 
-    /// Has another voter lead; tells whether the engine runs. This node answers no more reads on a lease.
+    /// Drops the lease and starts a leadership transfer. Returns `false` if the engine stopped.
     pub(crate) async fn transfer_to(&self, successor: NodeId) -> bool {
+        // Renounce first: voters ignore their lease promises in the election that follows.
         self.lease.renounce(self.log.vote());
         self.raft().trigger().transfer_leader(successor).await.is_ok()
     }
 
-    /// A random number.
     pub(crate) fn random_u64(&self) -> u64 {
         self.rng.lock().next_u64()
     }
@@ -131,8 +126,7 @@ impl Replica {
         self.raft().server_metrics().borrow_watched().state == ServerState::Leader
     }
 
-    /// Tells whether an entry of the newest leader that this node knows of is applied here, and with it all that was
-    /// committed under those before.
+    /// Returns `true` if an entry of the current leader is applied, and so all earlier commits.
     pub(crate) fn has_applied_term(&self) -> bool {
         let vote = self.raft().server_metrics().borrow_watched().vote;
         let (applied, _) = self.state.position();
@@ -148,27 +142,26 @@ impl Replica {
         self.membership().voter_ids().collect()
     }
 
-    /// Tells whether a node votes.
     pub(crate) fn is_voter(&self, node: NodeId) -> bool {
         self.membership().voter_ids().any(|id| id == node)
     }
 
-    /// Tells whether this node votes.
     pub(crate) fn votes(&self) -> bool {
         self.is_voter(self.node)
     }
 
-    /// Tells whether this node has something of an incarnation's state, whether or not it votes.
+    /// Returns `true` if this node has applied state of a formation, as a voter or an observer.
     pub(crate) fn is_member(&self) -> bool {
         self.links.formation().is_some() && self.state.position().0.is_some()
     }
 
-    /// Tells whether anything of an incarnation has reached this node's log.
+    /// Returns `true` if this node has any log entries or applied state.
     pub(crate) fn has_entries(&self) -> bool {
         self.log.size().0 > 0 || self.state.applied_index() > 0
     }
 
-    /// Keeps an empty node in an incarnation while a stream or a bootstrap feeds its engine. Gives `None` if the node has left that incarnation.
+    /// Keeps an empty node in `formation` while a stream or a bootstrap writes to its engine.
+    /// Returns `None` if the node has already left.
     pub(crate) async fn pin_formation(
         &self,
         formation: FormationId,
@@ -176,18 +169,18 @@ impl Replica {
         Some(self.formation_lock.read().await).filter(|_| self.links.is_formation(formation))
     }
 
-    /// Allows a change of incarnation without a new engine: this node has no entries, and nothing feeds it.
-    /// An empty log alone proves too little, because the engine may still be writing a snapshot or a vote.
+    /// Locks the formation for a change without an engine restart, if the node is empty and not
+    /// pinned. An empty log is not enough: the engine may still be writing a snapshot or a vote.
     pub(crate) fn lock_if_empty(&self) -> Option<RwLockWriteGuard<'_, ()>> {
         self.formation_lock.try_write().ok().filter(|_| !self.has_entries())
     }
 
-    /// Tells, on the leader, whether a member has answered within `age`.
+    /// On the leader, returns `true` if `node` has replied within `age`.
     pub(crate) fn is_alive(&self, node: NodeId, age: Duration) -> bool {
         node == self.node || self.last_ack_age(node).is_some_and(|ago| ago <= age)
     }
 
-    /// How long ago a member last answered this leader.
+    /// On the leader, returns the time since `node` last replied.
     pub(crate) fn last_ack_age(&self, node: NodeId) -> Option<Duration> {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
@@ -195,7 +188,7 @@ impl Replica {
         Some(acked_at.elapsed())
     }
 
-    /// How long ago, on the leader, a majority last answered.
+    /// On the leader, returns the time since a majority last replied.
     pub(crate) fn quorum_age(&self) -> Option<Duration> {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
@@ -207,12 +200,11 @@ impl Replica {
         self.raft().metrics().borrow_watched().snapshot.map_or(0, |id| id.index())
     }
 
-    /// Tells whether the engine runs, or why it does not.
+    /// Returns the engine's fatal error if it has stopped.
     pub(crate) fn check_running(&self) -> Result<(), String> {
         self.raft().metrics().borrow_watched().running_state.clone().map_err(|e| e.to_string())
     }
 
-    /// The id of the last entry in the log.
     pub(crate) async fn last_log_id(&self) -> Option<LogId> {
         let mut log = self.log.clone();
         log.get_log_state().await.ok().and_then(|state| state.last_log_id)

@@ -15,25 +15,23 @@ use crate::ids::FormationId;
 use crate::keyspace::{Keyspace, Snapshot};
 use crate::storage::{Disk, Error, SnapshotFile, SnapshotWriter};
 
-/// A snapshot on its way in or out.
+/// A snapshot to send or install.
 #[derive(Clone, Debug)]
 pub(crate) enum SnapshotData {
-    /// Taken here; shares its data with the state.
+    /// Taken locally. Shares its data with the state.
     InMemory(Arc<Snapshot>),
-    /// Taken once another node needs it: where no disk keeps it, the log only has to know where it
-    /// would stand.
+    /// Not taken until a peer needs it. Without a disk, purging the log only needs its position.
     Deferred,
-    /// In a file here.
+    /// Stored in a local file.
     Stored(SnapshotFile),
-    /// Received and put together.
+    /// Received from a peer and decoded.
     Received(Arc<Mutex<Option<ReceivedSnapshot>>>),
 }
 
-/// A snapshot that came from another node.
 #[derive(Debug)]
 pub(crate) struct ReceivedSnapshot {
     pub(crate) keyspace: Keyspace,
-    /// Its file, which holds all chunks already.
+    /// The unfinished file, which already has all chunks.
     pub(crate) file: Option<PendingFile>,
 }
 
@@ -47,7 +45,7 @@ struct OnDisk {
 #[derive(Debug)]
 struct SnapshotFiles {
     next_number: u64,
-    /// Snapshots that were begun under a lower number belong to a cluster that this node has left.
+    /// Snapshots with a lower number belong to a cluster that this node has left.
     min_number: u64,
     newest: Option<(SnapshotMeta, SnapshotFile)>,
 }
@@ -59,27 +57,26 @@ pub(crate) struct Snapshots {
     log: LogStore,
 }
 
-/// What a snapshot's file says about it, beside its chunks.
+/// The header of a snapshot file.
 type Header = (SnapshotMeta, FormationId);
 
-/// A snapshot on its way to the disk.
+/// A snapshot file that is being written.
 #[derive(Debug)]
 pub(crate) struct PendingFile {
     store: Arc<OnDisk>,
     meta: SnapshotMeta,
-    /// Whether it begins another incarnation, which takes the place of whatever was before.
+    /// Whether the snapshot starts a new formation, and so replaces any earlier snapshot.
     starts_formation: bool,
     number: u64,
     writer: SnapshotWriter,
 }
 
 impl Snapshots {
-    /// Keeps none.
     pub(crate) const fn in_memory(log: LogStore) -> Self {
         Self { on_disk: None, log }
     }
 
-    /// Gives also the incarnation of the snapshot that is there.
+    /// Opens the snapshot store. Also returns the formation of the stored snapshot.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
         stored: Option<SnapshotFile>,
@@ -101,17 +98,15 @@ impl Snapshots {
         Ok((Self { on_disk, log }, formation))
     }
 
-    /// The incarnation that this node is in.
     pub(crate) fn formation(&self) -> FormationId {
         self.log.formation()
     }
 
-    /// Tells whether there is a disk.
     pub(crate) const fn is_on_disk(&self) -> bool {
         self.on_disk.is_some()
     }
 
-    /// Notes that a snapshot could not be written or read; gives the error back.
+    /// Records the first disk error, and returns `error`.
     pub(crate) fn fail(&self, error: Error) -> Error {
         if let Some(on_disk) = &self.on_disk {
             on_disk.failure.get_or_init(|| error.clone());
@@ -119,12 +114,12 @@ impl Snapshots {
         error
     }
 
-    /// What could not be written or read.
+    /// Returns the first disk error, if any.
     pub(crate) fn failure(&self) -> Option<Error> {
         self.on_disk.as_ref()?.failure.get().cloned()
     }
 
-    /// The snapshot that the next start begins with.
+    /// Returns the stored snapshot that a restart would load.
     pub(crate) fn newest(&self) -> Option<(SnapshotMeta, SnapshotFile)> {
         self.on_disk.as_ref()?.inner.lock().newest.clone()
     }
@@ -137,7 +132,7 @@ impl Snapshots {
         }
     }
 
-    /// Begins to store a snapshot; nothing where there is no disk.
+    /// Creates a snapshot file. Returns `None` without a disk.
     pub(crate) fn begin(&self, meta: &SnapshotMeta) -> Result<Option<PendingFile>, Error> {
         self.begin_in(meta, self.formation())
     }
@@ -163,7 +158,7 @@ impl Snapshots {
         }))
     }
 
-    /// Stores a snapshot of this node's state in `formation`, if there is a disk, away from all who are in a hurry.
+    /// Stores a snapshot for `formation` without blocking the runtime. A no-op without a disk.
     pub(crate) async fn save(
         &self,
         meta: SnapshotMeta,
@@ -192,7 +187,7 @@ impl PendingFile {
         self.writer.put(chunk)
     }
 
-    /// Does `work`, then makes the snapshot durable, on a thread of its own if the disk takes its time.
+    /// Runs `work`, then makes the snapshot durable. Uses a blocking thread if the disk blocks.
     pub(crate) async fn finish_with(
         mut self,
         work: impl FnOnce(&mut Self) -> Result<(), Error> + Send + 'static,
@@ -214,22 +209,23 @@ impl PendingFile {
         let stored_id = inner.newest.as_ref().and_then(|(meta, _)| meta.last_log_id);
         let is_behind =
             inner.newest.is_some() && stored_id > self.meta.last_log_id && !self.starts_formation;
+        // A newer snapshot finished first, or the node has left this snapshot's cluster.
         if is_behind || self.number < inner.min_number {
             return Ok(());
         }
-        // Under the lock, so that no other snapshot gets between its name and its number.
+        // Finish under the lock, so that no other snapshot is stored after the check above.
         inner.newest = Some((self.meta, self.writer.finish(number)?));
         Ok(())
     }
 }
 
 impl SnapshotData {
-    /// The chunks of a snapshot that was taken here or stored; an error is the last one.
+    /// Returns the chunks of a local snapshot. The iterator ends after an error.
     pub(crate) fn chunks(&self) -> Box<dyn Iterator<Item = Result<Bytes, Error>> + Send + '_> {
         match self {
             Self::InMemory(snapshot) => Box::new(snapshot.chunks().map(Ok)),
             Self::Stored(stored) => {
-                // The first piece is the head.
+                // Skip the header, but not an error from reading it.
                 Box::new(
                     stored.contents().enumerate().filter_map(|(number, piece)| {
                         (number > 0 || piece.is_err()).then_some(piece)

@@ -34,22 +34,22 @@ use crate::keyspace::{
 };
 use crate::time::{Timestamp, UnixOffset};
 
-/// One live process start, as others reach it.
+/// The process behind a live session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionPeer {
-    /// Its node.
+    /// The node's id.
     pub node: NodeId,
-    /// Where it is reached, and what it fails together with.
+    /// The node's address and failure domains.
     pub placement: Placement,
 }
 
 /// All live sessions.
 pub type SessionPeers = BTreeMap<SessionId, SessionPeer>;
 
-/// How far the numbers of vacant names have come.
+/// A cursor into the sequence of vacated claims.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Vacancies {
-    /// How many snapshots were installed. Each numbers its names anew.
+    /// Number of snapshots installed. Each one restarts the sequence.
     pub(crate) generation: u64,
     pub(crate) last: u64,
 }
@@ -58,7 +58,7 @@ pub(crate) struct Vacancies {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KnownUsers {
     pub(crate) users: Arc<Users>,
-    /// Whether clients may be served by it.
+    /// Whether the copy is recent enough to serve clients.
     pub(crate) is_current: bool,
 }
 
@@ -68,7 +68,7 @@ struct Position {
     membership: StoredMembership,
 }
 
-/// What applying an entry did, before any client was told.
+/// The effects of an applied entry, before clients are notified.
 #[derive(Debug)]
 struct ApplyEffects {
     flags: Flags,
@@ -78,16 +78,16 @@ struct ApplyEffects {
     grown: Grown,
     published: Vec<LoggedMessage>,
     offset: Option<UnixOffset>,
-    /// The number of the last vacant name, if the entry made one.
+    /// Sequence number of the last claim that the entry vacated, if any.
     vacated: Option<u64>,
     tally: KeyStats,
     /// Whether the level, the shared settings or the users have changed.
     is_reconfigured: bool,
-    /// The keys that it has changed, if a client may have cached them.
+    /// The changed keys, if a client may have cached them.
     changes: Option<(Changes, Arc<Entry>)>,
 }
 
-/// The state behind an entry that no client has seen yet.
+/// The state after a long entry that is not yet visible.
 #[derive(Debug)]
 pub(super) struct ForkedState {
     keyspace: Keyspace,
@@ -100,12 +100,11 @@ pub(super) struct ForkedState {
 pub(crate) struct State {
     /// The feature level of the keyspace.
     pub(crate) level: watch::Sender<Level>,
-    /// The shared settings that this node follows; see `settings.rs`.
+    /// The shared settings in use; see `settings.rs`.
     pub(crate) settings: watch::Sender<AdoptedSettings>,
-    /// The round trip to the furthest voter, which the times in effect allow for.
+    /// The round-trip time to the farthest voter, which scales the timeouts.
     pub(crate) round_trip: watch::Sender<Duration>,
-    /// While the keyspace is that of an incarnation which this node has left: the lowest index of a
-    /// snapshot that may replace it.
+    /// Set while the keyspace is from a former formation: the minimum index of its replacement.
     awaited_snapshot: Mutex<Option<u64>>,
     keyspace: RwLock<Keyspace>,
     position: Mutex<Position>,
@@ -117,17 +116,17 @@ pub(crate) struct State {
     pub(crate) pending: PendingWrites,
     pub(crate) notifications: Arc<Notifications>,
     pub(crate) readers: Readers,
-    /// The hits and misses of this node's callers, and the keys that have expired here.
+    /// This node's counts of hits, misses and expired keys.
     pub(crate) tally: Mutex<KeyStats>,
     pub(crate) trackers: Arc<Trackers>,
-    /// How many keys were evicted by the entries that were applied here.
+    /// Number of keys evicted by the entries applied here.
     pub(crate) evicted: AtomicU64,
     pub(crate) time: ClusterTime,
     pub(crate) witness: WitnessHook,
     pub(crate) long: LongEntry,
     pub(crate) recorder: OnceLock<Arc<dyn Recorder>>,
     background: BackgroundDrop,
-    /// Seeds what the next read draws. It begins at another number on each node.
+    /// Random seed for the next read. Starts at a different value on each node.
     next_rng_seed: AtomicU64,
 }
 
@@ -173,19 +172,19 @@ impl State {
         initial_limits(&self.settings.borrow())
     }
 
-    /// The times in effect.
+    /// Returns the current timing, scaled for the round-trip time.
     pub(crate) fn timing(&self) -> Timing {
         Timing::from_settings(&self.settings.borrow().in_effect)
             .for_round_trip(*self.round_trip.borrow())
     }
 
-    /// Gives the lowest index of the snapshot that this node waits for, while its keyspace is of an
-    /// incarnation that it has left. It takes no entry and no message of Raft meanwhile.
+    /// Returns the minimum index of the snapshot that this node needs after leaving a formation.
+    /// Until that arrives, the node accepts no entries or Raft messages.
     pub(crate) fn awaited_snapshot(&self) -> Option<u64> {
         *self.awaited_snapshot.lock()
     }
 
-    /// Waits for a snapshot that stands at `index` or later.
+    /// Marks the keyspace as stale until a snapshot at `index` or later is installed.
     pub(crate) fn await_snapshot(&self, index: u64) {
         *self.awaited_snapshot.lock() = Some(index);
     }
@@ -194,7 +193,7 @@ impl State {
         *self.level.borrow()
     }
 
-    /// Takes the settings of the cluster that this node is about to be in.
+    /// Adopts the settings of the cluster that this node is joining.
     pub(super) fn adopt_settings(&self, settings: AdoptedSettings) {
         self.keyspace.write().set_first_limits(initial_limits(&settings));
         self.settings.send_if_modified(|current| std::mem::replace(current, settings) != settings);
@@ -207,7 +206,8 @@ impl State {
         });
     }
 
-    /// Follows the level and the settings of the keyspace. Without a session, the node may still apply settings of long ago.
+    /// Publishes the keyspace's level and settings. The settings wait for a session, because until
+    /// then the node may be replaying outdated ones.
     fn publish_config(&self) {
         let (level, shared) = self.with(|keyspace| (keyspace.level(), keyspace.shared()));
         self.notifications.set_cluster_flags(self.with(Keyspace::notify_choice));
@@ -220,13 +220,14 @@ impl State {
         }
     }
 
-    /// Applies one entry of ours; gives what a witness is to be told, if there is one.
+    /// Applies a keyspace entry. Returns a report for the witness, if one is attached.
     pub(crate) fn apply(&self, id: LogId, entry: &Arc<Entry>) -> Option<Deed> {
         self.time.observe(id.index(), entry.at);
         let mut keyspace = self.keyspace.write();
-        // Under the lock: a client that begins to cache later reads what this entry has written.
+        // Checked under the lock: a client that starts tracking later sees this entry's writes.
         keyspace.begin_committed(self.trackers.has_clients());
         let effects = self.apply_to(&mut keyspace, id, entry);
+        // Journal the entry before unlocking, so that no client sees an unrecorded write.
         self.record(|recorder| recorder.record_entry(id.index(), entry));
         drop(keyspace);
         self.notify(id, effects)
@@ -238,36 +239,36 @@ impl State {
         }
     }
 
-    /// Replaces the keyspace and tells the recorder, in one step. Gives the keyspace before.
+    /// Swaps the keyspace and calls the recorder under one lock. Returns the old keyspace.
     fn replace(&self, keyspace: Keyspace, record: impl FnOnce(&dyn Recorder)) -> Keyspace {
         let mut locked = self.keyspace.write();
         self.record(record);
         std::mem::replace(&mut *locked, keyspace)
     }
 
-    /// Tells whether an entry takes so long that it is to be applied to a fork.
+    /// Returns `true` if `entry` must be applied to a fork.
     pub(super) fn is_long(&self, id: LogId, entry: &Entry) -> bool {
         self.long.needs_fork(id, self.keyspace.read().effort(entry))
     }
 
-    /// How much work requests are by this state.
+    /// Estimates the number of elements that `requests` touch.
     pub(crate) fn effort_of(&self, requests: &[Request]) -> usize {
         let session = self.pending.session().unwrap_or_default();
         let keyspace = self.keyspace.read();
         keyspace.effort_of(session, requests)
     }
 
-    /// Applies one entry of ours, while what was there before it is read.
+    /// Applies an entry to a fork, while reads continue on the current state.
     pub(super) fn apply_to_fork(&self, id: LogId, entry: &Arc<Entry>) -> ForkedState {
         self.time.observe(id.index(), entry.at);
         let mut keyspace = self.keyspace.read().fork();
-        // A client may begin to cache the state before this entry while it is applied.
+        // Always track changes: a client may start caching the old state meanwhile.
         keyspace.begin_committed(true);
         let effects = self.apply_to(&mut keyspace, id, entry);
         ForkedState { keyspace, entry: Arc::clone(entry), effects }
     }
 
-    /// Puts the fork in the place of what was there before the entry.
+    /// Replaces the keyspace with the fork.
     pub(super) fn install_fork(&self, id: LogId, forked: ForkedState) -> Option<Deed> {
         let ForkedState { keyspace, entry, effects } = forked;
         // Entries are applied by one task: nothing has changed since the fork.
@@ -311,7 +312,7 @@ impl State {
         }
     }
 
-    /// Tells all who wait for it what an entry did.
+    /// Notifies callers, readers and subscribers of an entry's effects.
     fn notify(&self, id: LogId, effects: ApplyEffects) -> Option<Deed> {
         let ApplyEffects { flags, mut outcome, deed, removed, grown, published, offset, .. } =
             effects;
@@ -324,7 +325,7 @@ impl State {
         }
         self.time.set_offset(offset);
         self.readers.wake(&grown);
-        // Before the replies, so that a writer hears of its own write together with its reply.
+        // Invalidate before replying, so that a writer gets the invalidation with its reply.
         if let Some((changes, entry)) = &effects.changes {
             let current = self.pending.session();
             let is_own =
@@ -346,7 +347,7 @@ impl State {
         let changes_sessions =
             matches!(outcome.event, Event::Opened { .. } | Event::Expired { .. });
         self.pending.settle(id.index(), outcome);
-        // After this node has learnt which of them is its own.
+        // After `settle`, which tells this node which session is its own.
         if changes_sessions {
             self.publish_sessions();
         }
@@ -356,20 +357,19 @@ impl State {
         deed
     }
 
-    /// Every node applies the reads in an entry; they count at the node that was asked.
+    /// Every node applies an entry's reads, but only the submitter counts hits and misses.
     fn add_stats(&self, tally: KeyStats, event: &Event) {
         let current = self.pending.session();
         let is_own = matches!(event, Event::Replied { session, .. } if current == Some(*session));
         *self.tally.lock() += if is_own { tally } else { KeyStats { hits: 0, misses: 0, ..tally } };
     }
 
-    /// Gives the time for an entry of this node, which leads.
+    /// Returns the timestamp for a new entry of this leader.
     pub(crate) fn stamp(&self) -> Timestamp {
         self.time.stamp(|| self.with(Keyspace::now))
     }
 
-    /// Notes that everything up to `id` is applied. Returns whether the leader or the members have
-    /// changed.
+    /// Sets the applied position. Returns `true` if the leader or the membership has changed.
     pub(crate) fn advance(&self, id: LogId, membership: Option<StoredMembership>) -> bool {
         let mut position = self.position.lock();
         let is_new_term =
@@ -397,7 +397,7 @@ impl State {
         }
     }
 
-    /// Lets the witness look at the state behind the entry that was applied last.
+    /// Reports the state after entry `last` to the witness, if it asks for it.
     pub(crate) fn report_state(&self, last: LogId) {
         let look = self.witness.look(last.index());
         if look != Look::Away {
@@ -407,7 +407,7 @@ impl State {
         }
     }
 
-    /// Forgets how far this node has come, while what it has stays readable, until a snapshot takes its place.
+    /// Resets the applied position. The keyspace stays readable until a snapshot replaces it.
     pub(crate) fn forget_position(&self) {
         *self.position.lock() = Position::default();
         self.pending.written.set(0);
@@ -420,24 +420,25 @@ impl State {
         (position.applied, position.membership.clone())
     }
 
-    /// Takes a snapshot together with where it stands.
+    /// Takes a snapshot and returns it with its log position.
     pub(crate) fn snapshot(&self) -> (SnapshotMeta, Snapshot) {
         // Entries are applied by one task, which also takes snapshots: position and keyspace agree.
         (self.snapshot_meta(), self.keyspace.read().snapshot())
     }
 
-    /// Where a snapshot stands that is taken at this moment.
+    /// Returns the metadata for a snapshot taken now.
     pub(crate) fn snapshot_meta(&self) -> SnapshotMeta {
         let (last_log_id, last_membership) = self.position();
         SnapshotMeta { last_log_id, last_membership }
     }
 
-    /// Replaces everything by what came as a snapshot.
+    /// Replaces the state with a snapshot.
     pub(crate) fn install(&self, meta: &SnapshotMeta, keyspace: Keyspace) {
         self.time.set_offset(keyspace.offset());
         let index = meta.last_log_id.map_or(0, |id| id.index());
         let before = self.replace(keyspace, |recorder| recorder.record_snapshot(index));
         self.publish_users();
+        // The skipped entries are unknown, so assume that any key may have changed.
         self.trackers.invalidate_all();
         self.notifications.mark_lost();
         self.notifications
@@ -456,11 +457,12 @@ impl State {
         position.membership = meta.last_membership.clone();
         drop(position);
         *self.awaited_snapshot.lock() = None;
+        // Last, so that a task woken by the index sees everything above.
         self.applied.send_replace(index);
     }
 
-    /// Answers reads from the state as it is, all from one instant, and notes what they come across. What is left to be done with
-    /// an answer needs no lock.
+    /// Answers reads from one instant, recording misses and overdue keys in `seen`. The answers can
+    /// be completed without the lock.
     pub(crate) fn read(&self, at: Timestamp, requests: &[Request], seen: &mut Seen) -> Vec<Answer> {
         let keyspace = self.keyspace.read();
         let first = self.next_rng_seed.fetch_add(requests.len() as u64, Ordering::Relaxed);
@@ -469,19 +471,18 @@ impl State {
             keyspace.answer_counted(at, request, seen, first.wrapping_add(n), &mut tally)
         };
         let answers = requests.iter().zip(0..).map(read).collect();
-        // Otherwise the caller reads again.
+        // The caller repeats a read that met an overdue key, so do not count it twice.
         if !seen.is_overdue {
             *self.tally.lock() += tally;
         }
         answers
     }
 
-    /// Frees something large, without making the caller wait.
     pub(crate) fn drop_in_background(&self, value: impl Send + 'static) {
         self.background.put(value);
     }
 
-    /// Looks at the keyspace.
+    /// Calls `read` with the keyspace read-locked.
     pub(crate) fn with<R>(&self, read: impl FnOnce(&Keyspace) -> R) -> R {
         read(&self.keyspace.read())
     }
@@ -494,22 +495,23 @@ impl State {
         *self.applied.borrow()
     }
 
-    /// Tells whether a session is open. Does not wait for an entry that is being applied.
+    /// Returns `true` if `session` is open. Does not lock the keyspace.
     pub(crate) fn is_open(&self, session: SessionId) -> bool {
         self.sessions.borrow().contains_key(&session)
     }
 
-    /// Whose session this is, if it is open. Does not wait for an entry that is being applied.
+    /// Returns the node of an open session. Does not lock the keyspace.
     pub(crate) fn node_of(&self, session: SessionId) -> Option<NodeId> {
         self.sessions.borrow().get(&session).map(|peer| peer.node)
     }
 
-    /// Tells whether a node votes, by what is applied here.
+    /// Returns `true` if `node` is a voter in the applied membership.
     pub(crate) fn votes(&self, node: NodeId) -> bool {
         self.position.lock().membership.voter_ids().any(|voter| voter == node)
     }
 
-    /// How many nodes vote, if `node` is one of them and the last change, whose index `changed` gives, is applied and complete.
+    /// Returns the number of voters, if `node` is one, the configuration is not joint, and the last
+    /// membership entry (at index `changed`) is applied.
     pub(super) fn stable_voter_count(
         &self,
         node: NodeId,
@@ -523,7 +525,7 @@ impl State {
         (is_applied && voters.contains(&node)).then_some(voters.len())
     }
 
-    /// The open sessions. Does not wait for an entry that is being applied.
+    /// Returns the open sessions. Does not lock the keyspace.
     pub(crate) fn open_sessions(&self) -> BTreeSet<SessionId> {
         self.sessions.borrow().keys().copied().collect()
     }

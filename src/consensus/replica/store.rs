@@ -12,7 +12,7 @@ use crate::codec;
 use crate::ids::{FormationId, NodeId};
 use crate::storage::{Disk, Error, Layout, LogWriter, SnapshotFile, aside};
 
-/// What a node keeps beyond a task, or beyond the process.
+/// A node's id, log and snapshots, in memory or on disk.
 #[derive(Debug)]
 pub struct Store {
     pub(crate) node: NodeId,
@@ -28,11 +28,12 @@ impl Store {
         Self { node, log: log.clone(), snapshots: Snapshots::in_memory(log) }
     }
 
-    /// Keeps everything on a disk too, and goes on with what is there; `fresh` becomes the node's
-    /// id if nothing is. Reads the whole log: call it on a thread that may block.
+    /// Opens or creates a store on `disk`. A new store gets the node id `fresh`.
+    ///
+    /// Blocks while it reads the whole log.
     ///
     /// # Errors
-    /// When what is there cannot be read, is damaged or of another version.
+    /// Fails if the stored data is unreadable, damaged or of an unknown version.
     pub fn open(disk: Arc<dyn Disk>, fresh: NodeId) -> Result<Self, Error> {
         let place = disk.place("");
         let damaged = |what| Error::Damaged { place: place.clone(), offset: 0, what };
@@ -59,6 +60,7 @@ impl Store {
             let what = "the log was cut because it was there";
             return Err(Error::Missing { place: format!("{place}: a snapshot"), what });
         }
+        // A rebase stores its snapshot before it resets the log. Recover from a crash in between.
         if let Some(snapshot_id) = snapshot_id.filter(|_| formation.follows(log.formation())) {
             tracing::warn!(%formation, "going on with a cluster that was being formed anew");
             log.finish_starting_over(snapshot_id, node, formation)?;
@@ -66,27 +68,28 @@ impl Store {
         Ok(Self { node, log, snapshots })
     }
 
-    /// The id of the node that this belongs to.
+    /// Returns the id of the node that owns this store.
     #[must_use]
     pub const fn node(&self) -> NodeId {
         self.node
     }
 
-    /// Gives the number of this start, greater than those of all starts before; `now` is the clock's time in milliseconds.
+    /// Persists and returns a generation number greater than that of every earlier start. `now` is
+    /// the wall clock in milliseconds.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// Fails if the disk write fails.
     pub async fn begin(&self, now: u64) -> Result<u64, Error> {
         self.log.next_generation(now).await
     }
 
-    /// Tells whether the node can come back after its process has ended.
+    /// Returns `true` if the store survives a restart of the process.
     #[must_use]
     pub const fn is_durable(&self) -> bool {
         self.snapshots.is_on_disk()
     }
 
-    /// The incarnation that the node was in when it stopped, if it was in one.
+    /// Returns the formation that the node was in when it stopped, if any.
     #[must_use]
     pub fn formation(&self) -> Option<FormationId> {
         self.log.is_used().then(|| self.log.formation())

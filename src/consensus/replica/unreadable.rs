@@ -14,12 +14,12 @@ use super::shared::Replica;
 use crate::command::Level;
 use crate::transport;
 
-/// Why the log cannot be applied, and the applied index at which that was found.
+/// The last decoding error, and the applied index at which it occurred.
 #[derive(Debug, Default)]
 pub(crate) struct DecodeFailure(Mutex<Option<(u64, String)>>);
 
 impl Replica {
-    /// Notes that `what` cannot be read. Gives the reason.
+    /// Records that `what` cannot be decoded, and returns the error message.
     pub(crate) fn cannot_read(&self, what: &str, cause: &dyn Display) -> String {
         let reason = format!(
             "this node (quorate {}) cannot read {what} from its cluster: {cause}",
@@ -33,20 +33,20 @@ impl Replica {
         reason
     }
 
-    /// Notes a frame that is too large for this node. Other failures of a stream pass.
+    /// Records an oversized frame. Other stream errors are transient and ignored.
     pub(crate) fn record_error(&self, error: &transport::Error) {
         if matches!(error, transport::Error::TooLarge { .. }) {
             self.cannot_read("a frame", &format_args!("{error}; raise transport.frame_max"));
         }
     }
 
-    /// Why this node cannot apply the log, if it has applied nothing since it found out.
+    /// Returns the last decoding error, unless an entry has been applied since.
     pub(crate) fn stuck_reason(&self) -> Option<String> {
         let failure = self.decode_failure.0.lock().clone();
         failure.filter(|(at, _)| *at == self.state.applied_index()).map(|(_, reason)| reason)
     }
 
-    /// Refuses something of a feature level that this node does not support.
+    /// Fails if this node does not support the feature level of `what`.
     pub(crate) fn check_level(&self, what: &str, level: Level) -> Result<(), String> {
         let supported = self.local.supported;
         if level <= supported {
@@ -56,7 +56,8 @@ impl Replica {
         Err(self.cannot_read(what, &cause))
     }
 
-    /// Refuses entries that raise the level above what this node supports: it would apply later ones differently.
+    /// Refuses entries that raise the level above what this node supports: it would apply later
+    /// ones differently.
     pub(crate) fn check_entries(
         &self,
         request: &AppendEntriesRequest<Types>,

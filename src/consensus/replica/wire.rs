@@ -23,72 +23,72 @@ use crate::time::Timestamp;
 /// The first version of the protocol that has [`COMMIT_NEXT`].
 pub(crate) const DELEGATION_SINCE: u16 = 3;
 
-/// A frame among a leader's AppendEntries: the entries of the next one are committed as soon as the follower has them.
+/// Marker frame: the follower may commit the next request's entries as soon as it has them.
 pub(crate) const COMMIT_NEXT: Bytes = Bytes::new();
 
-/// What one node asks of another.
+/// An RPC request between nodes.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
     /// Raft's RequestVote.
     Vote(VoteRequest<Types>),
-    /// Would you grant this vote?
+    /// Raft's PreVote.
     PreVote(VoteRequest<Types>),
-    /// A heartbeat; entries go by a stream of their own.
+    /// A heartbeat. Entries use a separate stream.
     Append(AppendEntriesRequest<Types>),
-    /// Take over as leader.
+    /// Asks a voter to take over as leader.
     TransferLeader(TransferLeaderRequest<Types>),
-    /// How far must I have applied to answer reads? A voter tells its vote, which is as good as an acknowledgement.
+    /// Requests a read index. A voter's `vote` counts as confirming the leader.
     ReadIndex { node: NodeId, vote: Option<Vote> },
-    /// My session lives.
+    /// Renews the caller's session.
     Renew { session: SessionId },
-    /// Open a session for me.
+    /// Opens a session for the caller.
     Open { nonce: u64, node: NodeId, placement: Placement },
-    /// I am about to stop, and this is my session: give my vote to others first; end the session at the end.
+    /// Moves the vote of a node that is stopping. With `is_end`, also ends its session.
     Leave { node: NodeId, session: Option<SessionId>, is_end: bool },
-    /// Promise to take part in my bootstrap and in no other.
+    /// Requests a promise to take part in this bootstrap and in no other.
     Promise { initiator: NodeId, formation: FormationId },
-    /// That incarnation will not be formed.
+    /// Cancels a bootstrap and releases its promise.
     Withdraw { formation: FormationId },
-    /// I voted for a later term than yours before I was removed; lead in one beyond it.
+    /// Asks the leader to advance its term, because the caller was removed with a later vote.
     AdvanceTerm { node: NodeId, vote: Vote },
-    /// The process of this session is proven dead; a durable one may come back with its data.
+    /// Reports that a session's process is proven dead. A durable node may restart with its data.
     Dead { session: SessionId, is_durable: bool },
-    /// The majority is gone, or the leader: what do you have?
+    /// Asks where the peer's log ends, after the loss of the leader or the majority.
     Survey,
-    /// Promise not to go on in this incarnation, but to follow the next.
+    /// Requests a promise to stop voting in this formation and to follow `next`.
     Yield { to: NodeId, next: FormationId },
-    /// The cluster goes on under this incarnation, here.
+    /// Announces that the cluster continues as `formation` on `node`.
     Reformed { formation: FormationId, node: NodeId, placement: Placement },
-    /// What is the last vote that you gave?
+    /// Requests the peer's last vote.
     GivenVote,
-    /// What does your wall clock say?
+    /// Requests the peer's wall clock time.
     Clock,
-    /// My work on this entry is done, which took long: have you shown yours?
+    /// Reports that a long entry is ready, and asks whether the peer has revealed it.
     Ready { node: NodeId, index: u64 },
-    /// End the script that you run.
+    /// Kills the running script.
     KillScript,
-    /// As `ReadIndex`. Release 0.2.0 asks for a lease with it, and gets none.
+    /// Handled like `ReadIndex`. Release 0.2.0 requests a lease this way, but is not granted one.
     Lease { node: NodeId, vote: Option<Vote> },
-    /// What do you support, and how are you configured? A leader tells what it knows of the next feature level.
+    /// Requests the peer's feature levels and configuration. Only a leader sets `support`.
     Describe { support: Option<Support> },
-    /// Raise the feature level now.
+    /// Asks the leader to raise the feature level now.
     Raise { level: Level },
-    /// As `Promise`, and follow my settings.
+    /// Like `Promise`, but the peer also adopts the initiator's settings.
     Bootstrap { initiator: NodeId, formation: FormationId, settings: Box<AdoptedSettings> },
-    /// How is your cluster, and which of these nodes can you prove dead? With `call_back`, dial me there first.
+    /// Requests a report, with proofs of death for `about`. The peer first dials `call_back`.
     Probe { about: Vec<(NodeId, Placement)>, call_back: Option<SocketAddr> },
-    /// I have left this incarnation once, and have forgotten my votes. From which index on am I no
-    /// member of it?
+    /// Asks for an index at which the caller is not a member, so that it can join with an empty
+    /// log.
     Return { node: NodeId },
-    /// Continue with a journal of your machine. Only release 0.3.0 sends it.
+    /// Asks the peer to continue from a journal on its machine. Only release 0.3.0 sends this.
     ResumeLegacy { next: FormationId, beyond: (u64, u64) },
-    /// Whether I, who lead under this vote, have lost my quorum.
+    /// Reports that the leader of `vote` has lost or regained its quorum.
     Quorum { vote: Vote, is_lost: bool },
-    /// Answer when you have applied this entry. From level 3 on.
+    /// Waits until the peer has applied `index`. Requires feature level 3.
     Applied { index: u64 },
-    /// Promise to let this node continue `from` as `next`, and answer as to a probe.
+    /// Requests a promise to let `founder` continue `from` as `next`. Answered like `Probe`.
     Resume { founder: (NodeId, Placement), from: FormationId, next: FormationId },
-    /// You have the newest copy: carry out the operator's `recover`.
+    /// Forwards the operator's `recover` to the node with the newest copy.
     Recover,
 }
 
@@ -96,11 +96,11 @@ pub(crate) enum Call {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum Support {
     Lacking,
-    /// They do since this time of the cluster's clock; zero in a new cluster, which does not wait.
+    /// Supported since this cluster time. Zero in a new cluster, which does not wait.
     Since(Timestamp),
 }
 
-/// What the other answers.
+/// The reply to a [`Call`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Answer {
     Vote(VoteResponse<Types>),
@@ -110,39 +110,38 @@ pub(crate) enum Answer {
         index: u64,
         at: Timestamp,
     },
-    /// The session that was asked for; the entry that opens it may not be applied where it was asked.
+    /// The session is open, although the caller may not have applied its entry yet.
     Opened {
         session: SessionId,
     },
-    /// Done; also where nothing else is to be said.
+    /// Success without a result.
     Done,
-    /// Ask the leader, if it is known.
+    /// This node does not lead. Names the leader if known.
     NotLeader {
         leader: Option<(NodeId, Placement)>,
     },
-    /// Not a session that is open.
+    /// The session is not open.
     NoSession,
-    /// Not now, or not ever; the reason is for people.
+    /// The call was refused, with a human-readable reason.
     Refused {
         reason: String,
     },
-    /// What a survivor has, and whether it has promised.
+    /// A survivor's last log id, and whether it has a leader or has promised.
     Surveyed {
         last: Option<LogId>,
         is_led: bool,
         is_promised: bool,
     },
     GivenVote {
-        /// None once the node has promised to follow another incarnation.
+        /// `None` once the node has promised to follow another formation.
         vote: Option<Vote>,
-        /// For so long the node surely votes for no other candidate, unless the one that it voted
-        /// for calls for it.
+        /// How long the node will refuse other candidates, except in a leadership transfer.
         holds_for: Duration,
     },
     Clock {
         unix: Timestamp,
     },
-    /// A read index with a lease. Only release 0.2.0 sends it, to those who ask for one.
+    /// A read index with a lease. Only release 0.2.0 sends this, in reply to `Lease`.
     Leased {
         index: u64,
         at: Timestamp,
@@ -156,7 +155,7 @@ pub(crate) enum Answer {
     Probed {
         json: String,
     },
-    /// No journal here has more.
+    /// No journal on this machine is ahead of the caller.
     NothingMore,
     Recovered {
         before: FormationId,
@@ -166,7 +165,7 @@ pub(crate) enum Answer {
     },
 }
 
-/// A batch on its way to the leader.
+/// A batch of writes sent to the leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ForwardedBatch {
     pub(crate) session: SessionId,
@@ -175,7 +174,7 @@ pub(crate) struct ForwardedBatch {
     pub(crate) requests: Arc<[Request]>,
 }
 
-/// Why the leader takes no more batches from a stream: from this serial on they are surely in no log.
+/// The leader's last frame on a write stream. It accepted no batch from `refused_from` on.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct BatchRejection {
     pub(crate) refused_from: Option<u64>,
@@ -194,63 +193,70 @@ pub(crate) struct SnapshotDone {
     pub(crate) vote: Vote,
 }
 
-/// How strongly a follower asks.
+/// How much load a follower asks a source to accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Urgency {
-    /// As one of its fair share.
+    /// Accept only within the source's fair share of followers.
     Ordinary,
-    /// Every voter has its fair share already.
+    /// Accept beyond the fair share.
     Crowded,
-    /// All others have refused.
+    /// Last resort: all other sources have refused.
     Last,
 }
 
-/// The first frame of a follower: what it has. Nothing else follows from its side.
+/// The only frame that a follower sends to its source.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct FollowRequest {
     pub(crate) node: NodeId,
-    /// The last entry that it has applied.
+    /// The follower's last applied entry.
     pub(crate) applied: Option<LogId>,
-    /// The snapshot of which it has a beginning. Without `applied`, it takes no entries, and no snapshot before this one.
+    /// A partly received snapshot. Without `applied`, a snapshot at least this new is required.
     pub(crate) resume: Option<ResumePoint>,
     pub(crate) urgency: Urgency,
 }
 
-/// The beginning of a snapshot. Equal states give equal chunks, so any source that has this snapshot can go on with it.
+/// Progress of a snapshot transfer. Encoding is deterministic, so any source with the same snapshot
+/// can resume it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ResumePoint {
-    /// The last entry in it.
+    /// The snapshot's last entry.
     pub(crate) last: LogId,
-    /// How many chunks have come.
+    /// Number of chunks received.
     pub(crate) chunks: u64,
 }
 
-/// What a source sends to a follower.
+/// A frame from a source to a follower.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum RelayFrame {
     /// Committed entries.
     Entries(AppendEntriesRequest<Types>),
-    /// Nothing new, or this beside it; renews no lease.
+    /// The source's periodic status. Renews no lease.
     Status(SourceStatus),
-    /// A snapshot begins, with the chunk of this number.
-    Snapshot { vote: Vote, meta: SnapshotMeta, from: u64 },
-    /// Its next chunk.
+    /// Starts a snapshot at chunk `from`.
+    Snapshot {
+        vote: Vote,
+        meta: SnapshotMeta,
+        from: u64,
+    },
+    /// The next chunk of the snapshot.
     Chunk(Bytes),
-    /// That was the last one.
     SnapshotEnd,
-    /// Not from here; ask these.
-    Refused { reason: String, others: Vec<(NodeId, Placement)> },
+    /// The source refuses the follower, and suggests `others`.
+    Refused {
+        reason: String,
+        others: Vec<(NodeId, Placement)>,
+    },
 }
 
-/// How a source is.
+/// A source's progress and contact with the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SourceStatus {
-    /// What it has committed and applied.
+    /// The source's applied index.
     pub(crate) committed: u64,
-    /// The newest vote that it knows of.
+    /// The newest vote that the source knows of.
     pub(crate) vote: Vote,
-    /// How long ago it, or the voter at the beginning of its chain, has heard of a leader.
+    /// Time since the voter at the start of the relay chain heard from a leader.
     pub(crate) age_ms: u64,
-    /// How many nodes stand between it and a voter, itself included; zero for a voter.
+    /// Number of hops to a voter. Zero for a voter.
     pub(crate) depth: u8,
 }

@@ -1,4 +1,4 @@
-//! Lets tests watch a node's consensus: each vote, entry and application, as it happens.
+//! A test hook that reports each vote, append and applied entry as it happens.
 //!
 //! Uses this crate's own types, so that no other module names the engine. A witness cannot change
 //! anything. Invariant: production has no witness, and each hook then costs one branch.
@@ -17,7 +17,7 @@ use crate::ids::{FormationId, NodeId, SessionId};
 use crate::keyspace::{Event, Keyspace, Limits, Outcome, Restore};
 use crate::time::Timestamp;
 
-/// A place in the log: which entry, and the leader that made it. Ordered as Raft compares logs.
+/// A log id: an entry's index and the leader that wrote it. Ordered as Raft compares logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
     /// The term of the leader.
@@ -34,14 +34,14 @@ impl fmt::Display for Mark {
     }
 }
 
-/// A vote: for whom, in which term, and whether a quorum is known to have given it. Ordered as Raft compares votes.
+/// A Raft vote. Ordered as Raft compares votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ballot {
     /// The term.
     pub term: u64,
     /// The candidate, or the leader.
     pub node: NodeId,
-    /// Whether it was elected.
+    /// Whether a quorum is known to have granted the vote.
     pub is_elected: bool,
 }
 
@@ -52,24 +52,24 @@ impl fmt::Display for Ballot {
     }
 }
 
-/// The sets of voters; of two, a majority of each decides. None: the entry or snapshot says nothing of voters.
+/// The voter sets, two during a joint configuration. `None` if no membership is included.
 pub type Voters = Option<Vec<BTreeSet<NodeId>>>;
 
 /// An entry in a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Logged {
-    /// Its place.
+    /// The entry's log id.
     pub mark: Mark,
-    /// A hash of all of it.
+    /// A hash of the whole entry.
     pub digest: u64,
-    /// Who votes from here on, if this entry changes it.
+    /// The new voters, if the entry changes the membership.
     pub voters: Voters,
 }
 
-/// What a log held when it was opened.
+/// The contents of a log when it was opened.
 #[derive(Clone, Debug)]
 pub struct Opened {
-    /// The node; the same one as before if it was read from a disk.
+    /// The node's id, which a disk preserves across restarts.
     pub node: NodeId,
     /// The vote.
     pub vote: Option<Ballot>,
@@ -77,9 +77,9 @@ pub struct Opened {
     pub committed: Option<Mark>,
     /// The last entry in the stored snapshot.
     pub snapshot: Option<Mark>,
-    /// The last entry that is gone from the beginning.
+    /// The last purged entry.
     pub purged: Option<Mark>,
-    /// The rest.
+    /// The entries that are not purged.
     pub entries: Vec<Logged>,
 }
 
@@ -88,18 +88,18 @@ pub struct Opened {
 pub struct Applied {
     /// The entry.
     pub logged: Logged,
-    /// What it did to the state; none if it was not for the state.
+    /// The effect on the state. `None` for blank and membership entries.
     pub deed: Option<Deed>,
 }
 
-/// What an entry did to the state.
+/// An entry's effect on the state.
 #[derive(Clone, Debug)]
 pub struct Deed {
     /// The entry's payload.
     pub entry: Arc<Entry>,
-    /// What came of it.
+    /// The result of applying the entry.
     pub event: Event,
-    /// Whether keys were due when it came, which it removed first.
+    /// Whether expired keys were removed before the entry took effect.
     pub is_due: bool,
     /// A hash of all replies, those to waiting clients included.
     pub replies: u64,
@@ -109,12 +109,12 @@ pub struct Deed {
     pub revision: (u64, u64),
 }
 
-/// A session, as a snapshot has it.
+/// A session in a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotSession {
-    /// Its id.
+    /// The session's id.
     pub session: SessionId,
-    /// Its node.
+    /// The session's node.
     pub node: NodeId,
     /// The last serial that was applied.
     pub serial: u64,
@@ -123,12 +123,12 @@ pub struct SnapshotSession {
 /// The earlier name of [`SnapshotSession`].
 pub use self::SnapshotSession as Kept;
 
-/// A state that took the place of another.
+/// An installed snapshot.
 #[derive(Clone, Debug)]
 pub struct Installed {
-    /// The last entry in it.
+    /// The snapshot's last entry.
     pub last: Option<Mark>,
-    /// Who votes.
+    /// The voters.
     pub voters: Voters,
     /// A hash of the whole state.
     pub digest: u64,
@@ -140,15 +140,15 @@ pub struct Installed {
     pub sessions: Vec<SnapshotSession>,
 }
 
-/// Something that happened.
+/// An event reported to a [`Witness`].
 #[derive(Clone, Debug)]
 pub enum Seen {
-    /// The process began with what its log held.
+    /// The process has started and opened its log.
     Opened(Box<Opened>),
-    /// The node is in this incarnation now; [`FormationId::NONE`]: in none.
+    /// The node has entered this formation, or has none if it is [`FormationId::NONE`].
     Formation(FormationId),
-    /// The engine has stopped, and another will take its place: the state may now run ahead of what
-    /// is committed, as the beginning of another incarnation.
+    /// The engine has stopped and will be replaced. Uncommitted entries may now be applied, to
+    /// start a new formation.
     EngineStopped,
     /// A vote is durable.
     Voted(Ballot),
@@ -156,58 +156,58 @@ pub enum Seen {
     Appended(Vec<Logged>),
     /// The log is durable up to here.
     Durable(Mark),
-    /// All entries from this index on are gone.
+    /// All entries from this index on were removed.
     Truncated(u64),
-    /// All entries up to here are gone.
+    /// All entries up to this one were purged.
     Purged(Mark),
-    /// Everything up to here is committed, as this node knows.
+    /// The node knows that all entries up to this one are committed.
     Committed(Mark),
-    /// The log has begun anew behind this entry, with this vote.
+    /// The log was reset to start after this entry, with this vote.
     StartedOver(Mark, Ballot),
     /// The log and the position are forgotten; the state stays readable.
     Cleared,
     /// An entry was applied.
     Applied(Box<Applied>),
-    /// A snapshot was put in the place of the state.
+    /// A snapshot has replaced the state.
     Installed(Box<Installed>),
     /// A snapshot is built, and durable where there is a disk.
     SnapshotBuilt(Option<Mark>),
-    /// The state has this hash behind this entry. What is wrong with it stands in the list.
+    /// The state's hash after this entry, and any inconsistencies found.
     State(Mark, u64, Vec<String>),
 }
 
-/// How closely the state is to be looked at behind an entry.
+/// How thoroughly to check the state after an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Look {
-    /// Not at all.
+    /// Skip the check.
     Away,
-    /// Its hash. Cost: that of encoding all of it.
+    /// Hash the state, which encodes all of it.
     Hash,
-    /// Its hash, and whether a snapshot of it gives the same state. Cost: about twice as much.
+    /// Also check that a snapshot restores the same state. Costs about twice as much.
     Closely,
 }
 
-/// Watches one process. It is called within whatever it is told of, locks held: it must be quick, and must not call the node.
+/// Observes one process. Called synchronously with locks held, so it must be fast and must not call
+/// the node.
 pub trait Witness: fmt::Debug + Send + Sync {
-    /// Is told what has happened.
+    /// Receives an event.
     fn see(&self, seen: Seen);
 
-    /// Says how closely the state is to be looked at behind the entry `index`.
+    /// Returns how thoroughly to check the state after entry `index`.
     fn look(&self, index: u64) -> Look;
 }
 
-/// Where a part of this module tells its witness, if there is one.
+/// A shared slot for an optional witness.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WitnessHook(Arc<OnceLock<Arc<dyn Witness>>>);
 
 impl WitnessHook {
-    /// Lets a witness in, once.
     pub(crate) fn attach(&self, witness: Arc<dyn Witness>) {
-        // A second one has come too late.
+        // Only the first witness is kept.
         let _late = self.0.set(witness);
     }
 
-    /// Tells it, if it is there.
+    /// Builds and reports an event if a witness is attached.
     pub(crate) fn report(&self, event: impl FnOnce() -> Seen) {
         if let Some(witness) = self.0.get() {
             witness.see(event());
@@ -281,13 +281,13 @@ pub(crate) fn installed(
     }))
 }
 
-/// What is to be known of the state before an entry: its revision, and whether the entry finds keys due.
+/// Returns the revision before `entry`, and whether keys expire when it is applied.
 pub(crate) fn before(keyspace: &Keyspace, entry: &Entry) -> (u64, bool) {
     let is_due = keyspace.next_deadline().is_some_and(|due| due <= keyspace.now().max(entry.at));
     (keyspace.revision(), is_due)
 }
 
-/// Looks at the state behind an entry.
+/// Hashes and optionally verifies the state after entry `last`.
 pub(crate) fn state(last: LogId, look: Look, limits: Limits, keyspace: &Keyspace) -> Seen {
     let snapshot = keyspace.snapshot();
     let digest = snapshot.digest();

@@ -1,7 +1,7 @@
-//! This node's promise to follow another incarnation, after the majority of its own has died.
+//! This node's promise to follow another formation, after the majority of its own has died.
 //!
-//! While the promise holds, the node neither votes nor confirms anything in its own incarnation.
-//! Invariant: a node makes no second promise until the first is void.
+//! While the promise holds, the node neither votes nor confirms reads in its own formation, and
+//! makes no promise to another node.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::host::{Evidence, Host};
 use crate::ids::{FormationId, NodeId};
 
-/// How long a promise holds without the new incarnation.
+/// A promise expires after this time if the new formation has not started.
 const PROMISE_TTL: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug)]
@@ -21,27 +21,26 @@ struct Promise {
     at: Instant,
 }
 
-/// What this node has promised.
 #[derive(Debug, Default)]
 pub(crate) struct YieldPromise(Mutex<Option<Promise>>);
 
 impl YieldPromise {
-    /// Tells whether this node has promised not to go on in its incarnation.
+    /// Returns `true` if this node has promised to stop taking part in its formation.
     pub(crate) fn is_active(&self) -> bool {
         self.0.lock().is_some()
     }
 
-    /// The incarnation that this node has promised `to` a node to follow.
+    /// Returns the formation that this node has promised node `to` that it will follow.
     pub(crate) fn promised_to(&self, to: NodeId) -> Option<FormationId> {
         self.0.lock().filter(|promise| promise.to == to).map(|promise| promise.next)
     }
 
-    /// Tells whether this node has promised to follow `next`.
+    /// Returns `true` if this node has promised to follow `next`.
     pub(crate) fn is_for(&self, next: FormationId) -> bool {
         self.0.lock().is_some_and(|promise| promise.next == next)
     }
 
-    /// Whom this node waits for because it has promised to. A promise is void when its taker is dead, or too slow.
+    /// Returns the node that holds the promise. Clears the promise if it expired or that node died.
     pub(crate) fn holder(&self, host: &Host) -> Option<NodeId> {
         let mut promise = self.0.lock();
         *promise = promise.filter(|promise| {
@@ -51,7 +50,7 @@ impl YieldPromise {
         promise.map(|promise| promise.to)
     }
 
-    /// Promises to follow `next`, or tells whom another promise was given to.
+    /// Promises to follow `next`, or fails with the holder of a conflicting promise.
     pub(crate) fn promise(&self, host: &Host, to: NodeId, next: FormationId) -> Result<(), NodeId> {
         if let Some(holder) = self.holder(host).filter(|holder| *holder != to) {
             return Err(holder);
@@ -60,7 +59,6 @@ impl YieldPromise {
         Ok(())
     }
 
-    /// Forgets the promise: the incarnation it was given in is over.
     pub(crate) fn clear(&self) {
         *self.0.lock() = None;
     }

@@ -1,8 +1,8 @@
 //! The leader's part of eviction: it logs deletes ahead of the writes that need the space.
 //!
-//! Estimates the size that the state will have behind the batches under way. `keyspace/eviction`
-//! chooses the keys, and keeps the limit where the estimate was too low. Invariant: a write never
-//! waits for an eviction to be committed.
+//! Estimates the state's size after the batches in flight. `keyspace/eviction` chooses the keys,
+//! and enforces the limit if the estimate was too low. A write never waits for an eviction to
+//! commit.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -18,11 +18,11 @@ use crate::consensus::replica::wire::Answer;
 use crate::ids::SessionId;
 use crate::keyspace::Keyspace;
 
-/// The leader keeps between one and two times this part of the limit free, so that one entry evicts for many writes.
+/// Keep one to two times this fraction of the limit free, so one eviction serves many writes.
 const SLACK_DIVISOR: u64 = 128;
 const SLACK_MAX: u64 = 64 * 1024;
 
-/// How many keys one entry evicts, and how long their names are together.
+/// Maximum number of keys in one eviction entry.
 const VICTIMS_MAX: usize = 1024;
 const KEY_BYTES_MAX: usize = 64 * 1024;
 
@@ -32,7 +32,7 @@ const STEP_BYTES_MAX: u64 = 512 * 1024;
 /// After this time a batch that was not applied counts as lost.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
-/// A batch that adds data and is not applied yet, with the keys that go before it.
+/// An unapplied batch that adds data, and the keys evicted for it.
 #[derive(Debug)]
 struct PlannedBatch {
     session: SessionId,
@@ -43,11 +43,11 @@ struct PlannedBatch {
     freed: u64,
 }
 
-/// What this leader has logged and not yet applied.
+/// The growth and evictions that this leader has proposed but not yet applied.
 #[derive(Debug, Default)]
 pub(crate) struct Evictions {
     planned: VecDeque<PlannedBatch>,
-    /// The names of all their victims.
+    /// The keys of all planned victims, so that none is chosen twice.
     chosen: BTreeSet<Bytes>,
     rng_seed: u64,
 }
@@ -57,7 +57,7 @@ fn is_resolved(keyspace: &Keyspace, session: SessionId, serial: u64) -> bool {
 }
 
 impl Evictions {
-    /// The size that the state will have.
+    /// Drops resolved batches, and estimates the state's size after the remaining ones.
     fn expected_size(&mut self, keyspace: &Keyspace) -> u64 {
         let chosen = &mut self.chosen;
         self.planned.retain(|it| {
@@ -69,6 +69,7 @@ impl Evictions {
             stays
         });
         let added = self.planned.iter().map(|it| it.added).fold(0, u64::saturating_add);
+        // An eviction is applied before its batch, and is then already reflected in `used`.
         let is_pending =
             |it: &&PlannedBatch| it.victims.last().is_some_and(|it| keyspace.still_has(it));
         let freed = self.planned.iter().filter(is_pending).map(|it| it.freed).sum();
@@ -80,7 +81,7 @@ impl Evictions {
         self.rng_seed.rotate_left(32) ^ keyspace.revision()
     }
 
-    /// The keys that are to go before a batch.
+    /// Chooses the keys to evict before a batch.
     fn victims_for(
         &mut self,
         keyspace: &Keyspace,
@@ -105,7 +106,7 @@ impl Evictions {
         copy
     }
 
-    /// Some of the keys that are to go because the state is above its limit.
+    /// Chooses some keys to evict because the state is above its limit.
     fn beyond_limit(&mut self, keyspace: &Keyspace) -> Vec<Victim> {
         let Some(limit) = keyspace.eviction_limit() else { return Vec::new() };
         let wanted = self.expected_size(keyspace).min(keyspace.usage().used).saturating_sub(limit);
@@ -135,7 +136,7 @@ fn entries(victims: Vec<Victim>) -> Vec<Action> {
 }
 
 impl Requests {
-    /// Tells whether the policy is one that evicts. It does not wait for the state.
+    /// Returns `true` if the policy evicts keys. Does not lock the state.
     pub(crate) fn has_eviction(&self) -> bool {
         self.replica.settings().get(Setting::EvictionPolicy) != EvictionPolicy::NoEviction as u64
     }
@@ -152,14 +153,14 @@ impl Requests {
         for entry in
             self.plan(|evictions, keyspace| evictions.victims_for(keyspace, batch, requests))
         {
-            // The batch is refused for the same reason, and its caller is told.
+            // The batch will fail for the same reason, and reports the error.
             if self.append(entry).await.is_err() {
                 return;
             }
         }
     }
 
-    /// Evicts a part of what is above the limit, if this node leads. Tells whether it did.
+    /// On the leader, evicts some keys if the state is over its limit. Returns `true` if it did.
     pub(crate) async fn evict_beyond_limit(&self) -> bool {
         let mut is_done = false;
         for entry in self.plan(Evictions::beyond_limit) {

@@ -4,14 +4,14 @@
 
 use tokio::sync::{mpsc, oneshot};
 
-/// How many questions wait at most; who asks more waits to ask.
+/// Maximum number of queued requests. Further callers wait.
 pub(crate) const QUEUE_MAX: usize = 1024;
 
-/// Who waits for an index.
+/// The reply channel of one read index request.
 #[derive(Debug)]
 pub(crate) struct IndexWaiter(pub(crate) oneshot::Sender<Option<u64>>);
 
-/// Where those who wait stand.
+/// The sending end of the queue.
 #[derive(Debug)]
 pub(crate) struct IndexQueue(mpsc::Sender<IndexWaiter>);
 
@@ -21,13 +21,13 @@ impl IndexQueue {
         (Self(queue), inbox)
     }
 
-    /// Starts a query of the voters though no read waits.
+    /// Starts a confirmation round without a waiting read, to renew the lease.
     pub(super) fn renew(&self) {
-        // Where many wait, they are asked anyway.
+        // A full queue causes a round anyway.
         let _full = self.0.try_send(IndexWaiter(oneshot::channel().0));
     }
 
-    /// The committed index, once a majority of the voters has told its votes.
+    /// Returns the commit index once a majority has confirmed this leader.
     pub(crate) async fn index(&self) -> Option<u64> {
         let (done, index) = oneshot::channel();
         self.0.send(IndexWaiter(done)).await.ok()?;

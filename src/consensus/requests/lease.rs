@@ -20,39 +20,39 @@ use crate::consensus::replica::restart::PROMISE_MAX;
 use crate::consensus::replica::wire::Answer;
 use crate::time::Timestamp;
 
-/// How long the engine may take to tell of its leader's last word; one that takes longer promises nothing.
+/// Timeout for querying the engine's last leader contact. On timeout, nothing is promised.
 const ENGINE_TIMEOUT: Duration = Duration::from_millis(5);
-/// How long a read waits until this node has applied what it has told others is committed.
+/// How long a read waits for this node to apply the commit index that it has sent to others.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Requests {
-    /// Tells whether a lease holds, and has held since it was taken.
+    /// Returns `true` if `lease` has been valid ever since it was granted.
     pub(super) fn is_lease_valid(&self, lease: &GrantedLease) -> bool {
         lease.is_valid(self.replica.lease_stamp()) && !self.replica.yield_promise.is_active()
     }
 
-    /// The lease of this node, if it has one that holds.
     pub(super) fn valid_lease(&self) -> Option<GrantedLease> {
         self.replica.lease.last().filter(|lease| self.is_lease_valid(lease))
     }
 
-    /// Has the voters asked again in time, for reads that go on.
+    /// Renews the lease in the background once half of it has elapsed.
     pub(super) fn renew_lease(&self) {
         if self.replica.lease.take_renewal(self.replica.clock.elapsed()) {
             self.read_indexes.renew();
         }
     }
 
-    /// Confirms a read of this node's state at once, if it has a lease. Gives the leader's clock.
+    /// Confirms a read locally if this node has a valid lease. Returns the leader's time.
     pub(crate) async fn confirm_by_lease(&self) -> Option<Timestamp> {
         self.valid_lease()?;
         self.sync_unix_time().await;
-        // Before the index, which then knows of all that was put off by then.
+        // Read the time first, so that the index covers every TTL extension committed by then.
         let at = self.replica.state.stamp();
         let lease = self.replica.lease.last()?;
-        // What this node has answered itself is in its state. Others have answered only what it had told them is committed.
+        // Writes acknowledged here are applied. Other nodes can only have acknowledged up to the
+        // commit index that this node sent or delegated.
         let index = lease.committed.max(self.replica.links.committed());
-        // Behind the index: a lease that holds by now held when the index was read.
+        // Check last: a lease that is still valid was valid when the index was read.
         if !self.is_lease_valid(&lease) {
             return None;
         }
@@ -66,9 +66,9 @@ impl Requests {
         Some(at)
     }
 
-    /// Tells the last vote that this node gave, and for how long it surely gives no other.
+    /// Returns this node's last vote, and how long it promises to grant no other.
     pub(crate) async fn report_vote(&self) -> Answer {
-        // Before the look at the engine: the next engine keeps whatever this one promises.
+        // Record the promise first, so that it survives a concurrent engine restart.
         self.replica.gate.promise();
         let (vote, longest) = (self.given_vote(), self.replica.engines.timing().election_max);
         let query = |state: &RaftState<Types>| (*state.vote_ref(), state.vote_last_modified());
@@ -77,7 +77,8 @@ impl Requests {
                 Ok(Ok((current, at))) if current.committed && vote == Some(current) => at,
                 _ => None,
             };
-        // A new engine gives its start as the time of its vote, but holds to no leader until it has heard one.
+        // A new engine dates its vote at its start, but refuses no candidate until it has heard
+        // from a leader. Count only contact after the start.
         let age = self.replica.engines.age();
         let since =
             contact.map(|at| at.elapsed()).filter(|since| *since < age).unwrap_or(Duration::MAX);

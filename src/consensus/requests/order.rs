@@ -31,15 +31,14 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::keyspace::{Keyspace, Rehearsed, ScriptLimits};
 use crate::scripts::{self, Engine};
 
-/// How long the fork is kept without a script. Every entry is applied to it too.
+/// How long the fork is kept without a script. Meanwhile every entry is applied twice.
 const FORK_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long it is kept at most: the longer it lives, the less it shares with the state.
+/// Maximum age of the fork. The older it is, the less memory it shares with the state.
 const FORK_AGE_MAX: Duration = Duration::from_secs(2);
-/// How long the leader may take to say whether it runs a script.
 const KILL_TIMEOUT: Duration = Duration::from_millis(500);
 
 type Response = openraft::raft::ClientWriteResponse<Types>;
-/// What becomes of an entry.
+/// Receives the result of a proposal.
 pub(super) type Outcome = openraft::type_config::alias::OneshotReceiverOf<
     Types,
     Result<Response, ClientWriteError<Types>>,
@@ -54,7 +53,7 @@ pub(super) enum ProposeError {
     Stopped,
 }
 
-/// Tells whether Lua has to run before an action can be logged.
+/// Returns `true` if Lua must run before `action` can be logged.
 fn has_scripts(action: &Action) -> bool {
     let Action::Batch { requests, .. } = action else { return false };
     let needs_lua = |command: &Command| matches!(command, Command::Script(it) if it.needs_lua());
@@ -67,7 +66,7 @@ fn has_scripts(action: &Action) -> bool {
 }
 
 impl Requests {
-    /// Ends the script that runs at the leader; tells whether one does.
+    /// Kills the script running on the leader. Returns `true` if there was one.
     pub(crate) async fn kill_script(&self) -> bool {
         let Some((leader, placement)) = self.observers.leader() else { return false };
         let answer = if leader == self.replica.node {
@@ -79,7 +78,7 @@ impl Requests {
         matches!(answer, Ok(Answer::Done))
     }
 
-    /// Proposes an entry behind all that this node has proposed before. Scripts in it are run first.
+    /// Runs any scripts in `action`, then proposes it after all earlier proposals.
     pub(super) async fn append(&self, action: Action) -> Result<Outcome, ProposeError> {
         let mut order = self.order.state.lock().await;
         if has_scripts(&action) {
@@ -90,15 +89,15 @@ impl Requests {
         let entry = Entry { at: self.replica.state.stamp(), action };
         let fork = self.advance_fork(&mut order, &entry);
         let written = self.write(entry, None).await;
-        // A caller that gives up before that leaves no fork that has more than the log.
+        // Put the fork back only now, so that cancellation cannot leave it ahead of the log.
         order.fork = fork;
         written
     }
 
-    /// Keeps the fork in step with the log, as long as that is worth it.
+    /// Takes the fork and applies `entry` to it. Drops it instead if it is idle or cannot follow.
     fn advance_fork(&self, order: &mut SequencerState, entry: &Entry) -> Option<SpeculativeFork> {
         let mut fork = order.fork.take()?;
-        // The index of an entry, which names the session that it opens, is known only in the log.
+        // A session's id is the index of its entry, which only the log assigns.
         let is_open = matches!(entry.action, Action::Open { .. });
         if !is_open
             && fork.last_used.elapsed() < FORK_IDLE_TIMEOUT
@@ -121,7 +120,7 @@ impl Requests {
             unreachable!("only batches have scripts")
         };
         let Settings { lua, key_max } = self.order.settings.lock().clone();
-        // The cluster's limit takes the place of the configured one.
+        // The cluster's limit overrides the locally configured one.
         let mut changed = self.replica.local.configured.differences(self.replica.settings());
         let is_changed = changed.any(|setting| setting == Setting::KeyMax);
         let key_max =
@@ -160,6 +159,8 @@ impl Requests {
                     return written;
                 }
                 Rehearsed::Again(next) => {
+                    // A stopped script has left partial writes in the fork. Run the others on a new
+                    // one.
                     self.replica.state.drop_in_background(fork);
                     requests = next;
                 }
@@ -167,7 +168,7 @@ impl Requests {
         }
     }
 
-    /// Drops the fork when no script needs it. To be called now and then.
+    /// Drops the fork if no script has used it recently. Call this periodically.
     pub(super) fn drop_idle_fork(&self) {
         if let Ok(mut order) = self.order.state.try_lock()
             && let Some(fork) =
@@ -177,8 +178,8 @@ impl Requests {
         }
     }
 
-    /// Tells whether a fork has what is in the log, and nothing else. Should the lead change hands right now, the log refuses what
-    /// comes of it.
+    /// Returns `true` if the fork matches the log exactly. A leader change after this check is
+    /// harmless, because `write` then rejects the entry.
     async fn is_fork_valid(&self, fork: &SpeculativeFork) -> bool {
         fork.created_at.elapsed() < FORK_AGE_MAX
             && fork.formation == self.replica.links.formation()
@@ -187,7 +188,7 @@ impl Requests {
             && self.extent().await == Some(fork.extent)
     }
 
-    /// How far the log goes behind all that this node has proposed: the engine takes one thing after the other.
+    /// Returns the end of the log. The engine works in order, so this covers all prior proposals.
     async fn extent(&self) -> Option<LogExtent> {
         let query = |state: &RaftState<Types>| LogExtent {
             last: state.log_ids.last().map_or(0, |id| id.index()),
@@ -196,18 +197,18 @@ impl Requests {
         self.replica.raft().with_raft_state(query).await.ok()
     }
 
-    /// Forks the state once it has everything that was proposed: an entry that is proposed behind that is applied then.
+    /// Waits until all proposed entries are applied, then forks the state.
     async fn new_fork(&self) -> Result<SpeculativeFork, ProposeError> {
         let formation = self.replica.links.formation();
         let leader = self.apply_proposed().await?;
-        // What stands behind the tick is the engine's own.
+        // Entries after the tick are the engine's own, and do not change the keyspace.
         let extent = self.extent().await.ok_or(ProposeError::Stopped)?;
         let keyspace = self.replica.state.with(Keyspace::fork);
         let now = Instant::now();
         Ok(SpeculativeFork { keyspace, leader, extent, formation, created_at: now, last_used: now })
     }
 
-    /// Waits until all that was proposed is applied here. Gives the leadership under which it was.
+    /// Proposes a tick as a barrier and waits until it is applied. Returns its leader id.
     pub(super) async fn apply_proposed(&self) -> Result<LeaderId, ProposeError> {
         let tick = Entry { at: self.replica.state.stamp(), action: Action::Tick };
         let outcome = self.write(tick, None).await?.await;
@@ -216,7 +217,7 @@ impl Requests {
         Ok(*response.log_id.committed_leader_id())
     }
 
-    /// Gives an entry to the engine; with a leader, only if that one still leads.
+    /// Submits an entry to the engine, which rejects it if `leader` is set and no longer leads.
     pub(super) async fn write(
         &self,
         entry: Entry,

@@ -17,11 +17,11 @@ use crate::consensus::replica::wire::{BatchRejection, ForwardedBatch};
 use crate::ids::SessionId;
 use crate::transport::{Error, Inbound};
 
-/// How many batches of one source are in the log but not yet committed.
+/// Maximum number of uncommitted batches per source.
 const IN_FLIGHT_MAX: usize = 64;
 
-/// Proposes what comes out of `inbox` until the source ends or one is not taken. Gives the serial from which on nothing
-/// is in the log, if that is certain.
+/// Proposes batches until `inbox` closes or one fails. Returns the first serial that is certain to
+/// have no effect, if known.
 pub(crate) async fn run(
     shared: &Requests,
     inbox: &mut mpsc::Receiver<ForwardedBatch>,
@@ -37,7 +37,7 @@ pub(crate) async fn run(
             },
             batch = inbox.recv(), if in_flight.len() < IN_FLIGHT_MAX => {
                 let ForwardedBatch { session, serial, acknowledged, requests } = batch?;
-                // This leader may have yet to apply the entry that raised the level, or may have gone on without it.
+                // The entry that raised the level may be unapplied here, or lost in a recovery.
                 if requests.iter().any(|it| it.level() > Level::V0_2 && it.level() > shared.replica.state.level()) {
                     return Some(serial);
                 }
@@ -49,7 +49,7 @@ pub(crate) async fn run(
                 let action = Action::Batch { session, serial, acknowledged, requests };
                 match shared.append(action).await {
                     Ok(outcome) => {
-                        // One with scripts may have waited here for a majority.
+                        // Renew again: a batch with scripts may have waited for a commit.
                         shared.session_clocks.touch(session);
                         in_flight.push_back(async move { (serial, outcome.await) });
                     }
@@ -65,7 +65,7 @@ pub(crate) async fn run(
 pub(crate) async fn serve(shared: &Requests, inbound: Inbound) -> Result<(), Error> {
     let Inbound { mut sender, mut receiver, remote, .. } = inbound;
     let (outbox, mut inbox) = mpsc::channel(IN_FLIGHT_MAX);
-    // Gives what to answer if a batch cannot be read.
+    // Returns `Some(refused_from)` if a batch cannot be decoded.
     let read = async {
         while let Some(frame) = receiver.receive().await? {
             match codec::decode::<ForwardedBatch>(&frame) {
@@ -87,7 +87,8 @@ pub(crate) async fn serve(shared: &Requests, inbound: Inbound) -> Result<(), Err
     Ok(())
 }
 
-/// Logs a batch that cannot be read, once, and gives its serial. Its callers then learn that it had no effect, and later batches go on.
+/// Logs an undecodable batch once and returns its serial. Its callers then learn that it had no
+/// effect, and later batches can proceed.
 fn reject_batch(shared: &Requests, peer: &str, frame: &[u8], error: &codec::Error) -> Option<u64> {
     let batch = codec::decode_prefix::<(SessionId, u64)>(frame).ok().map(|(batch, _)| batch);
     if shared.unreadable_batch.lock().replace(batch) != Some(batch) {

@@ -1,5 +1,4 @@
-//! Read indexes: how far a node must have applied before it answers the reads that began before it
-//! asked.
+//! Read indexes: the log position that a node must apply before it answers a linearizable read.
 //!
 //! This is the leader's side (Raft dissertation, section 6.4); `reads` waits for the state.
 //! Invariant: the leader gives an index only after a majority has confirmed, since the request was
@@ -11,12 +10,12 @@
 //! other callers; all waiters share ──► "your last vote?" ──► the other voters ──► a majority of each set ──► committed index
 //! ```
 //!
-//! A read does not wait for a long entry that this leader still hides; see `showing`.
+//! A read does not wait for a long entry that this leader still hides; see `reveal`.
 //!
-//! Why that is enough: a voter that had not voted in a later term when it answered had not done so
-//! when the request was sent. A later leader needs the votes of a majority, which includes one of
-//! these voters, so there was no later leader. Every acknowledged write is therefore in this
-//! leader's log, and the leader knows it to be committed once an entry of its own term is.
+//! Why a majority of votes suffices: a voter that had not voted in a later term when it answered
+//! had not done so when the request was sent. A later leader needs a majority, which includes one
+//! of these voters, so there was no later leader. Every acknowledged write is therefore in this
+//! leader's log, and is known to be committed once an entry of its own term is.
 //!
 //! Why the engine is not asked: openraft 0.10.0-alpha.37 counts acknowledgements of appends, and
 //! matches each to its append by log id. An acknowledgement from before an election that a
@@ -37,12 +36,12 @@ use crate::consensus::replica::raft::{Types, Vote};
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::NodeId;
 
-/// How long a voter may take to tell its vote.
+/// Timeout for requesting a voter's last vote.
 const VOTE_TIMEOUT: Duration = Duration::from_millis(500);
-/// How many rounds are under way at once at most; until one is over, who asks waits and then shares the next.
+/// Maximum number of rounds in flight. Further requests queue up and share the next round.
 const ROUNDS_MAX: usize = 4;
 
-/// Asks the voters for those who wait. Runs until the node is dropped.
+/// Confirms leadership for batches of queued requests, until the node is dropped.
 pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<IndexWaiter>) {
     let mut rounds = FuturesUnordered::new();
     let mut waiting = Vec::new();
@@ -54,6 +53,7 @@ pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<IndexWa
                 if count == 0 {
                     return;
                 }
+                // Never join a round in flight: its votes may predate these requests.
                 rounds.push(round(&shared, std::mem::take(&mut waiting)));
             }
         }
@@ -63,18 +63,18 @@ pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<IndexWa
 async fn round(shared: &Requests, waiting: Vec<IndexWaiter>) {
     let index = shared.index_by_majority().await;
     for IndexWaiter(done) in waiting {
-        // Who went away needs no answer.
+        // The caller may have been cancelled.
         let _gone = done.send(index);
     }
 }
 
-/// Tells how far a node must have applied to answer reads that began before it asked.
+/// Answers a read index request by the lease, the caller's own vote, or a round of votes.
 pub(crate) async fn answer(shared: &Requests, caller: NodeId, vote: Option<Vote>) -> Answer {
     if !shared.replica.is_leader() {
         return Answer::NotLeader { leader: shared.observers.leader() };
     }
     shared.sync_unix_time().await;
-    // Before the index, which then knows of all that was put off by then.
+    // Read the time first, so that the index covers every TTL extension committed by then.
     let at = shared.replica.state.stamp();
     let mut index = shared.index_by_lease().await;
     if index.is_none() {
@@ -90,6 +90,7 @@ pub(crate) async fn answer(shared: &Requests, caller: NodeId, vote: Option<Vote>
     match index {
         Some(index) => {
             if caller != shared.replica.node {
+                // The caller now waits for this index, so the outbox must not delay the commit.
                 shared.replica.links.flush_commits();
             }
             Answer::ReadIndex { index, at }
@@ -98,11 +99,11 @@ pub(crate) async fn answer(shared: &Requests, caller: NodeId, vote: Option<Vote>
     }
 }
 
-/// What a leader stands on.
+/// The engine state of a leader that has committed an entry of its own term.
 #[derive(Debug)]
 struct LeaderState {
     vote: Vote,
-    /// Of an entry of its own term, which is committed or which a follower may have committed itself.
+    /// The commit index, including commits delegated to followers.
     committed: u64,
     /// The voters; two sets while they change.
     configs: Vec<BTreeSet<NodeId>>,
@@ -113,24 +114,25 @@ impl LeaderState {
         let (vote, committed) = (*state.vote_ref(), *state.cluster_committed()?);
         let leads = vote.committed && vote.leader_id.node_id == node;
         let configs = state.membership_state.effective().membership().get_joint_config().clone();
+        // Before its first commit, a new leader's commit index may miss acknowledged writes.
         let is_own = leads && *committed.committed_leader_id() == vote.leader_id;
         is_own.then(|| Self { vote, committed: committed.index(), configs })
     }
 
-    /// Tells whether these are a majority of the voters; while a change is half done, of both sets.
+    /// Returns `true` if `nodes` are a majority of every voter set.
     fn is_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let has = |voters: &BTreeSet<_>| nodes.intersection(voters).count() > voters.len() / 2;
         self.configs.iter().all(has)
     }
 
-    /// Tells whether the leader and a node that had this vote when it asked are a majority.
+    /// Returns `true` if the caller voted for this leader and the two are a majority.
     fn is_pair_quorum(&self, leader: NodeId, caller: NodeId, vote: Option<Vote>) -> bool {
         vote == Some(self.vote) && self.is_majority(&BTreeSet::from([leader, caller]))
     }
 }
 
 impl Requests {
-    /// The last vote that this node gave, as long as it keeps to its incarnation.
+    /// Returns this node's last vote, unless it has promised to leave its formation.
     pub(crate) fn given_vote(&self) -> Option<Vote> {
         self.replica.log.vote().filter(|_| !self.replica.yield_promise.is_active())
     }
@@ -138,7 +140,7 @@ impl Requests {
     async fn leader_state(&self) -> Option<LeaderState> {
         let node = self.replica.node;
         let query = move |state: &RaftState<Types>| LeaderState::from_raft(node, state);
-        // Before the look: what is delegated under a later vote takes its place.
+        // Read before the engine's state: a delegation under a later vote would overwrite it.
         let delegated =
             self.replica.log.vote().map(|vote| (vote, self.replica.links.acks.delegated(vote)));
         let mut leader = self.replica.raft().with_raft_state(query).await.ok()??;
@@ -148,24 +150,25 @@ impl Requests {
         (!self.replica.yield_promise.is_active()).then_some(leader)
     }
 
-    /// The committed index, if this node leads on a lease.
+    /// Returns the commit index if this node has a valid lease.
     async fn index_by_lease(&self) -> Option<u64> {
         let lease = self.valid_lease()?;
         let leader = self.leader_state().await?;
         self.renew_lease();
+        // Check again: the lease may have expired during the await.
         self.is_lease_valid(&lease).then_some(leader.committed)
     }
 
-    /// The committed index, if this node leads and is, together with the one that asks and had this vote when it asked, a
-    /// majority of the voters.
+    /// Returns the commit index if this leader and the caller's `vote` make a majority.
     pub(crate) async fn index_by_pair(&self, caller: NodeId, vote: Option<Vote>) -> Option<u64> {
         vote.filter(|vote| vote.leader_id.node_id == self.replica.node)?;
         let leader = self.leader_state().await?;
         leader.is_pair_quorum(self.replica.node, caller, vote).then_some(leader.committed)
     }
 
-    /// The committed index of now, if this node leads and a majority of the voters tells so.
+    /// Returns the commit index once a majority confirms this leader, and acquires a lease.
     pub(crate) async fn index_by_majority(&self) -> Option<u64> {
+        // Start the lease before asking, so that network delay can only shorten it.
         let start = self.replica.lease_stamp();
         let leader = self.leader_state().await?;
         let mut confirmed = BTreeSet::from([self.replica.node]);
@@ -180,7 +183,7 @@ impl Requests {
                 promised = promised.min(holds_for);
             }
         }
-        // A leader that was removed has another one lead soon, of its own accord.
+        // A leader that is being removed will soon hand over, so it takes no lease.
         let stays = leader.configs.iter().all(|voters| voters.contains(&self.replica.node));
         if stays && self.replica.config.leader_lease {
             self.replica.lease.acquire(start, leader.vote, leader.committed, promised);
@@ -188,7 +191,7 @@ impl Requests {
         Some(leader.committed)
     }
 
-    /// Asks another voter for the last vote that it gave, and for how long it gives no other.
+    /// Requests a voter's last vote and the duration of its promise.
     async fn vote_of(&self, voter: NodeId) -> (NodeId, Option<Vote>, Duration) {
         let call = async {
             let peer = self.replica.links.peer(voter, &self.observers.placement_of(voter)?);
@@ -210,7 +213,7 @@ mod tests {
         ids.iter().map(|id| NodeId::from_random(*id)).collect()
     }
 
-    /// That of node 1.
+    /// Returns the state of node 1 as the leader.
     fn leader_state(configs: &[&[u64]]) -> LeaderState {
         let vote = Vote::new_committed(1, NodeId::from_random(1));
         LeaderState { vote, committed: 1, configs: configs.iter().map(|ids| set(ids)).collect() }

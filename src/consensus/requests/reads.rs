@@ -17,13 +17,12 @@ use crate::consensus::error::Error;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::time::Timestamp;
 
-/// How long one question may take before it is asked again.
+/// Timeout of a read index request, and of applying up to that index.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long to wait before asking again.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
-/// How often deadlines are looked at while a question is open.
+/// Interval for checking deadlines while a request is in flight.
 const DEADLINE_INTERVAL: Duration = Duration::from_millis(20);
-/// How many reads share one question at most.
+/// Maximum number of reads received in one batch.
 const BATCH_LEN_MAX: usize = 65_536;
 
 /// A read that waits to be confirmed.
@@ -33,7 +32,7 @@ pub(crate) struct PendingRead {
     pub(crate) done: oneshot::Sender<Result<Timestamp, Error>>,
 }
 
-/// Runs until the node is dropped.
+/// Confirms reads in batches, until the node is dropped.
 pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<PendingRead>) {
     let mut waiting = Vec::new();
     loop {
@@ -43,7 +42,7 @@ pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<Pending
         while let Ok(more) = inbox.try_recv() {
             waiting.push(more);
         }
-        // Those who come meanwhile share the next question.
+        // Reads that arrive from now on need the next request: this index may be too old.
         let mut later = Vec::new();
         let mut request = pin!(confirm(&shared));
         let at = loop {
@@ -62,7 +61,7 @@ pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<Pending
         };
         if let Some(at) = at {
             for read in waiting.drain(..) {
-                // A caller that went away needs no answer.
+                // The caller may have been cancelled.
                 let _gone = read.done.send(Ok(at));
             }
         }
@@ -74,16 +73,16 @@ pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<Pending
     }
 }
 
-/// Tells those whose time is up.
+/// Fails the reads whose deadline has passed.
 fn fail_expired(waiting: &mut Vec<PendingRead>) {
     let now = Instant::now();
     for late in waiting.extract_if(.., |read| read.deadline <= now) {
-        // A caller that went away needs no answer.
+        // The caller may have been cancelled.
         let _gone = late.done.send(Err(Error::TryAgain));
     }
 }
 
-/// Asks the leader how far the state must be, and waits until it is. Gives the leader's clock.
+/// Requests a read index and waits until it is applied. Returns the leader's time.
 async fn confirm(shared: &Requests) -> Option<Timestamp> {
     let (leader, placement) = shared.observers.leader()?;
     let request = async {
@@ -96,12 +95,13 @@ async fn confirm(shared: &Requests) -> Option<Timestamp> {
     };
     let reply = tokio::select! {
         reply = timeout(REQUEST_TIMEOUT, request) => reply.ok()??,
-        // The one that was asked leads no longer, and may not even live.
+        // Do not wait for the timeout of a former leader, which may be dead.
         () = shared.observers.leader_changed(leader) => return None,
     };
     let Answer::ReadIndex { index, at } = reply else {
         return None;
     };
+    // This node has replayed a long entry that the leader still hides. Retry later.
     if index < shared.replica.state.long.replayed() {
         return None;
     }

@@ -14,9 +14,8 @@
 //! was no later leader when the request was sent; see `read_index`. Until then, only this leader
 //! could have made the entry visible, and it had not.
 //!
-//! A node that waits may be unable to learn of a new leader, because its engine or its source waits
-//! for the entry too. So after a while it also asks the other nodes. One that has had the permission
-//! passes it on.
+//! A waiting node may not learn of a new leader, because its engine or its source is blocked on the
+//! same entry. So after a while it also asks other nodes, which pass the permission on.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,20 +29,18 @@ use crate::consensus::replica::long_entry::ReadyEntry;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::{NodeId, Placement};
 
-/// How long the leader thinks about whether an entry may be seen.
+/// How long the leader waits for an entry to be applied before it replies.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(400);
-/// How long the question takes at most.
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long to wait before asking again.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// How long to wait before asking the next node.
 const NEXT_PEER_DELAY: Duration = Duration::from_millis(100);
-/// How long the leader waits for other voters at least.
+/// Lower bound of the leader's timeout for the other voters.
 const VOTER_WAIT_MIN: Duration = Duration::from_millis(10);
-/// How lately a voter has answered that is waited for.
+/// The leader waits only for voters that have replied within this time.
 const LIVENESS_WINDOW: Duration = Duration::from_secs(1);
 
-/// Lets entries be seen when it is time. Runs until the node is dropped.
+/// Obtains permission to reveal each long entry, until the node is dropped.
 pub(crate) async fn run(shared: Arc<Requests>) {
     let long = &shared.replica.state.long;
     let mut ready = long.ready.subscribe();
@@ -63,7 +60,7 @@ pub(crate) async fn run(shared: Arc<Requests>) {
     }
 }
 
-/// Tells another node whether an entry may be seen whose work it has done.
+/// Answers whether `node` may reveal the long entry at `index`.
 pub(crate) async fn answer(shared: &Requests, node: NodeId, index: u64) -> Answer {
     if !shared.replica.is_leader() {
         if shared.has_shown(index) {
@@ -83,7 +80,7 @@ pub(crate) async fn answer(shared: &Requests, node: NodeId, index: u64) -> Answe
 }
 
 impl Requests {
-    /// Waits until an entry may be seen.
+    /// Waits until the entry may be revealed.
     async fn await_permission(&self, ready: ReadyEntry) {
         tokio::select! {
             biased;
@@ -92,7 +89,7 @@ impl Requests {
         }
     }
 
-    /// Tells whether this node shows an entry, and has had the permission for it.
+    /// Returns `true` if this node has revealed the entry with permission.
     fn has_shown(&self, index: u64) -> bool {
         let state = &self.replica.state;
         // Without a running engine, the log is applied without asking.
@@ -102,7 +99,7 @@ impl Requests {
             && self.replica.check_running().is_ok()
     }
 
-    /// Asks one node after the other, voters first, until one has shown the entry.
+    /// Polls the other nodes, voters first, until one has revealed the entry.
     async fn ask_others(&self, index: u64) {
         loop {
             sleep(CALL_TIMEOUT).await;
@@ -140,7 +137,8 @@ impl Requests {
         }
     }
 
-    /// Waits until the other voters are ready too, or have had their time: who reads at them waits from then on.
+    /// Waits a bounded time for the other voters. Once the leader reveals the entry, reads block on
+    /// each voter that is not ready.
     async fn wait_for_voters(&self, ready: ReadyEntry) {
         let voters = self.replica.voters();
         let is_awaited =
@@ -152,7 +150,7 @@ impl Requests {
                 |id: &NodeId| others.get(id).is_some_and(|index| *index >= ready.id.index());
             awaited.iter().all(is_ready)
         });
-        // Who is late is not waited for.
+        // On timeout, proceed without the slow voters.
         let _late = timeout(ready.took.max(VOTER_WAIT_MIN), all).await.is_err();
     }
 
@@ -164,8 +162,8 @@ impl Requests {
         matches!(answer, Ok(Answer::Done))
     }
 
-    /// How far a node must have applied to have seen what any client has, if this node leads and
-    /// `committed` is committed: up to there, or up to an entry that this leader still hides.
+    /// Returns the highest index that any client may have seen: `committed`, or the index before an
+    /// entry that this leader still hides.
     pub(crate) async fn visible_index(&self, committed: u64) -> Option<u64> {
         let state = &self.replica.state;
         let (mut applied, mut hidden) = (state.applied(), state.long.hidden.subscribe());
@@ -176,7 +174,7 @@ impl Requests {
                 }
                 let first = *hidden.borrow_and_update();
                 if let Some(first) = first.filter(|first| first.index() <= committed) {
-                    // One of an earlier term may have been shown by the leader of that term.
+                    // An entry of an earlier term may have been revealed by that term's leader.
                     let vote = self.replica.log.vote()?;
                     let is_own = *first.committed_leader_id() == vote.leader_id;
                     return Some(if is_own { first.index().saturating_sub(1) } else { committed });

@@ -14,33 +14,32 @@ use crate::keyspace::Stopped;
 use crate::scripts::Watch;
 use crate::time::work::WorkTimer;
 
-/// How many instructions a script may run for each millisecond that it has. No machine runs as many.
+/// Instruction budget per millisecond of the limit. No real machine reaches this rate.
 const INSTRUCTIONS_PER_MS: u64 = 1_000_000;
 
-/// Most scripts end sooner than this. They save the system call that starts a timer.
+/// Most scripts finish within this time, and so avoid the system call that starts a timer.
 const TIMER_DELAY: Duration = Duration::from_millis(1);
 
-/// The time that the scripts of an entry have.
+/// Enforces the time limit on the scripts of one entry.
 #[derive(Debug, Default)]
 pub(super) struct ScriptTimer(Mutex<Option<Run>>);
 
 #[derive(Debug)]
 struct Run {
     time_max: Duration,
-    /// The work of earlier passes over the entry.
+    /// Time used by earlier passes over the entry.
     spent: Duration,
-    /// The work of this pass.
+    /// Times the current pass.
     pass: Option<WorkTimer>,
-    /// When the script that runs began.
     script_start: Instant,
-    /// Its work, once it has run for [`UNTIMED`].
+    /// Times the current script once it has run for [`TIMER_DELAY`].
     script: Option<WorkTimer>,
     instructions: u64,
     is_killed: bool,
 }
 
 impl ScriptTimer {
-    /// Begins with the scripts of an entry.
+    /// Starts timing the scripts of an entry.
     pub(super) fn begin(&self, time_max: Duration) {
         *self.0.lock() = Some(Run {
             time_max,
@@ -71,7 +70,7 @@ impl ScriptTimer {
         *self.0.lock() = None;
     }
 
-    /// Has the script that runs end; tells whether one does.
+    /// Marks the running script as killed. Returns `true` if there is one.
     pub(super) fn kill(&self) -> bool {
         let mut run = self.0.lock();
         run.as_mut().map(|run| run.is_killed = true).is_some()
@@ -96,8 +95,7 @@ impl Watch for ScriptTimer {
     fn look(&self, instructions: u64) -> Option<Stopped> {
         let mut run = self.0.lock();
         let Some(run) = run.as_mut() else {
-            // The node that had sent it is gone: no client waits for it, and no other node would
-            // end it.
+            // The request was cancelled. No client waits, and nothing else would stop the script.
             let error = Error::text("ERR the script was given up; it had no effect");
             return Some(Stopped { error, is_late: true });
         };
@@ -161,7 +159,7 @@ mod tests {
         timer.begin(Duration::from_millis(5));
         timer.time_pass(|| {
             timer.admit().unwrap();
-            // The count of instructions is the deadline.
+            // The instruction limit bounds this loop.
             while timer.look(1).is_none() {}
             let refused = timer.admit().unwrap_err().to_string();
             assert!(refused.starts_with("BUSY ") && refused.contains("5ms"), "{refused}");

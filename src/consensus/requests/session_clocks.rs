@@ -12,43 +12,42 @@ use tokio::time::Instant;
 use crate::consensus::replica::shared::Replica;
 use crate::ids::SessionId;
 
-/// A leader that has not looked for this long was stalled.
+/// A longer gap between two checks means that the leader itself was stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// When this node last looked as the leader; none when it did not lead.
+    /// Time of the last check. `None` unless this node leads.
     last_check: Option<Instant>,
     last_seen: BTreeMap<SessionId, Instant>,
-    /// The timeout that sessions have, and when the setting was last that long. A shorter one counts only after that time, in which
-    /// each node has either learnt of it or was silent for too long anyway.
+    /// The effective timeout, and when it last matched the setting. A shorter setting applies only
+    /// after the old timeout, by which time each node has learned it or has timed out anyway.
     timeout: Option<(Duration, Instant)>,
 }
 
-/// The leader's memory of who was heard of when.
+/// The time of each session's last activity, as seen by the leader.
 #[derive(Debug, Default)]
 pub(crate) struct SessionClocks(Mutex<Inner>);
 
 impl SessionClocks {
-    /// Notes a sign of life.
+    /// Records activity of `session`.
     pub(crate) fn touch(&self, session: SessionId) {
         if let Some(seen_at) = self.0.lock().last_seen.get_mut(&session) {
             *seen_at = Instant::now();
         }
     }
 
-    /// How long ago a session was last heard of, by this leader.
+    /// Returns the time since the last activity of `session`.
     pub(crate) fn idle_time(&self, session: SessionId) -> Option<Duration> {
         self.0.lock().last_seen.get(&session).map(Instant::elapsed)
     }
 
-    /// Which sessions were silent for too long; notes those that it has not seen before.
+    /// Returns the sessions that have timed out, and starts the clocks of new ones.
     pub(crate) fn timed_out(&self, replica: &Replica) -> Vec<SessionId> {
         let now = Instant::now();
         let open = replica.state.open_sessions();
         let mut inner = self.0.lock();
-        // A new leader has heard from no session yet; one that was stalled itself cannot tell who
-        // was silent meanwhile.
+        // A new or stalled leader cannot know which sessions were silent, so restart all clocks.
         let is_fresh = inner.last_check.is_none_or(|at| now.duration_since(at) > STALL_THRESHOLD);
         inner.last_check = Some(now);
         if is_fresh {
@@ -73,7 +72,7 @@ impl SessionClocks {
             .collect()
     }
 
-    /// Forgets everything: this node does not lead.
+    /// Clears all clocks when this node is not the leader.
     pub(crate) fn step_down(&self) {
         *self.0.lock() = Inner::default();
     }

@@ -16,9 +16,9 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::{NodeId, Placement, SessionId};
 use crate::time::beat;
 
-/// How often a leader looks at least whether something is due.
+/// Maximum interval between checks for expired sessions and keys.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long it waits at least before it looks again, so that keys that are due one after another go together.
+/// Minimum interval, so that keys that expire in quick succession share one entry.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
 impl Requests {
@@ -29,8 +29,8 @@ impl Requests {
             return not_leader();
         }
         self.session_clocks.touch(session);
-        // Before the look at the state: a leader that was just elected, or that a follower is ahead of, may have yet to apply what
-        // opened the session.
+        // A new leader, or one behind a follower, may not have applied the session's opening. Check
+        // that first, or the entry could be applied between the two reads.
         let is_caught_up = self.replica.has_applied_term()
             && self.replica.state.applied_index() >= self.replica.links.committed();
         let is_open = self.replica.state.is_open(session);
@@ -63,7 +63,7 @@ impl Requests {
     }
 }
 
-/// The task that does what is due while this node leads. Runs until the node is dropped.
+/// Compacts the log and, on the leader, expires sessions and keys. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Requests>) {
     let (mut pause, mut compaction) = (POLL_INTERVAL_MIN, Compaction::default());
     loop {
@@ -76,12 +76,12 @@ pub(crate) async fn run(shared: Arc<Requests>) {
             continue;
         }
         let silent = shared.session_clocks.timed_out(&shared.replica);
-        // Without a quorum nothing can be ended.
+        // Without a quorum, no expiry can commit.
         if !shared.observers.has_live_leader() {
             continue;
         }
         for session in silent {
-            // It may have spoken while another one was ended.
+            // The session may have been renewed while the previous one was being ended.
             let idle = shared.session_clocks.idle_time(session);
             if idle.is_some_and(|idle| idle > shared.replica.timing().session_timeout) {
                 end_session(&shared, session).await;
@@ -118,7 +118,7 @@ pub(crate) async fn keep_session(shared: Arc<Requests>) {
             continue;
         };
         let answer = if leader == shared.replica.node {
-            // What another leader has opened may be over without a trace in the snapshot that brought this one here.
+            // Even a leader must check: a snapshot may have skipped its session's start and end.
             Ok(shared.renew_session(session))
         } else {
             let peer = shared.replica.links.peer(leader, &placement);

@@ -1,8 +1,7 @@
 //! The shared state of the request tasks: session clocks, this node's clients, and the queue for
 //! read indexes.
 //!
-//! Also proposes the leader's own entries. Invariant: such an entry is applied here when its
-//! proposal returns.
+//! Also proposes the leader's own entries, and waits until they are applied.
 
 use std::sync::Arc;
 
@@ -21,7 +20,7 @@ use crate::consensus::replica::wire::Answer;
 use crate::consensus::session::clients::Clients;
 use crate::ids::SessionId;
 
-/// The state that the tasks of this module share, and that of each lower layer.
+/// State shared by the request tasks.
 pub(crate) struct Requests {
     pub(crate) replica: Arc<Replica>,
     pub(crate) observers: Arc<Observers>,
@@ -31,11 +30,11 @@ pub(crate) struct Requests {
     pub(crate) order: Sequencer,
     pub(crate) features: Features,
     pub(crate) evictions: Mutex<Evictions>,
-    /// When a leader last answered about this node's session, or it was opened.
+    /// When a leader last replied to a renewal of this node's session.
     pub(crate) last_renewal: Mutex<Instant>,
-    /// The session and serial of the last forwarded batch that could not be read, if even those could.
+    /// The last undecodable batch. `Some(None)` if even its session and serial were unreadable.
     pub(crate) unreadable_batch: Mutex<Option<Option<(SessionId, u64)>>>,
-    /// The most bytes of one submission.
+    /// Maximum size of one submission in bytes.
     pub(crate) submission_max: usize,
 }
 

@@ -1,7 +1,6 @@
 //! The state after all entries that the leader has proposed. The leader's scripts run in it.
 //!
-//! Holds what carries over from one entry to the next; `order.rs` processes the entries. Invariant:
-//! one entry is processed at a time.
+//! `order.rs` applies entries to this state, one at a time.
 
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ use crate::scripts;
 
 pub(super) type LeaderId = openraft::type_config::alias::CommittedLeaderIdOf<Types>;
 
-/// The place where all entries of this node pass, one at a time.
+/// Serializes all entries that this node proposes.
 #[derive(Debug, Default)]
 pub(crate) struct Sequencer {
     pub(super) state: Mutex<SequencerState>,
@@ -25,10 +24,10 @@ pub(crate) struct Sequencer {
     pub(super) settings: parking_lot::Mutex<Settings>,
 }
 
-/// What scripts may use.
+/// Limits for scripts.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The settings of Lua.
+    /// The Lua settings.
     pub lua: scripts::Config,
     /// The longest key that a script may name.
     pub key_max: usize,
@@ -40,29 +39,31 @@ impl Default for Settings {
     }
 }
 
-/// What goes from one entry to the next.
+/// State kept between proposals.
 #[derive(Debug, Default)]
 pub(super) struct SequencerState {
     pub(super) fork: Option<SpeculativeFork>,
     pub(super) engine: Option<Box<dyn Interpreter>>,
 }
 
-/// The state behind everything that was proposed.
+/// A fork of the keyspace with all proposed entries applied, committed or not.
 #[derive(Debug)]
 pub(super) struct SpeculativeFork {
     pub(super) keyspace: Keyspace,
-    /// Who leads while it is right.
+    /// The leadership under which the fork is valid.
     pub(super) leader: LeaderId,
-    /// How far the log goes while it is right.
+    /// The end of the log that the fork expects.
     pub(super) extent: LogExtent,
     pub(super) formation: FormationId,
     pub(super) created_at: Instant,
-    /// When it ran a script last.
+    /// When a script last ran on the fork.
     pub(super) last_used: Instant,
 }
 
-/// How far the log goes. The engine refuses entries while the leader's lease is over, and the same leader may go on after that: the
-/// log is shorter then than a fork that has such an entry. The engine's own entries count as well, so that none makes up for one.
+/// The end of the log, compared to detect entries that only the fork has.
+///
+/// The engine refuses entries while the leader's lease has lapsed, even if that leader later
+/// continues. `membership` keeps one of the engine's own entries from masking the missing one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LogExtent {
     pub(super) last: u64,
@@ -70,12 +71,11 @@ pub(super) struct LogExtent {
 }
 
 impl Sequencer {
-    /// Says what scripts may use from now on.
     pub(crate) fn set_script_settings(&self, settings: Settings) {
         *self.settings.lock() = settings;
     }
 
-    /// Ends the script that runs, if one does.
+    /// Kills the running script, if any.
     pub(crate) fn kill_script(&self) -> Answer {
         if self.script_timer.kill() {
             return Answer::Done;

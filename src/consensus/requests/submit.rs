@@ -18,17 +18,16 @@ use crate::consensus::error::Error;
 use crate::consensus::session::batch::Submission;
 use crate::consensus::session::receipts::ReceiptReport;
 
-/// How many clients are released in one step.
+/// Maximum number of clients released in one submission.
 const RELEASE_BATCH_LEN: usize = 1024;
-/// How often a pop takes along what is confirmed: together it costs less.
+/// Minimum interval between piggybacking receipts on a pop, so that they are batched.
 const PIGGYBACK_INTERVAL: Duration = Duration::from_millis(2);
-/// How long a confirmation waits for a pop that takes it along.
+/// How long a confirmation waits for a pop to piggyback on.
 const CONFIRM_DELAY: Duration = Duration::from_millis(5);
-/// How long a request that failed waits before it is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Submits requests that take effect in their order, next to each other, and gives their replies. A request above the feature level
-/// raises it first, or gets an error and enters no batch.
+/// Submits consecutive requests and returns their replies. A request above the feature level raises
+/// it first, or gets an error reply without entering the log.
 pub(crate) async fn submit(
     shared: &Requests,
     submissions: &mpsc::Sender<Submission>,
@@ -67,16 +66,16 @@ async fn enqueue(
     let submission = Submission { requests, bytes, deadline, done };
     let queued = timeout_at(deadline, submissions.send(submission)).await;
     queued.map_err(|_| Error::TryAgain)?.map_err(|_| Error::Stopped)?;
-    // It may stand in the leader's log, though this node has stopped.
+    // This node has stopped, but the batch may be in the leader's log.
     replies.await.map_err(|_| Error::Unknown)?
 }
 
-/// Submits the release of clients that have ended until it is done. Runs until the node is dropped.
+/// Releases the bound state of ended clients, retrying on errors, until the node is dropped.
 pub(crate) async fn release_clients(shared: Arc<Requests>, submissions: mpsc::Sender<Submission>) {
     loop {
         let ended = shared.clients.ended(RELEASE_BATCH_LEN).await;
         let requests = ended.iter().map(|client| release(*client)).collect();
-        // What the session has taken with it is gone as well; a release of nothing does nothing.
+        // A release is idempotent, so it is safe to retry, even after the session has ended.
         let deadline = Instant::now() + shared.replica.config.request_timeout;
         match submit(&shared, &submissions, requests, deadline).await {
             Ok(_) => shared.clients.released(&ended),
@@ -93,7 +92,7 @@ fn release(client: u64) -> Request {
     Request::One(Operation::new(0, Command::Bound(BoundCommand::Release { client })))
 }
 
-/// Submits a blocking command, with what is to be told of earlier ones.
+/// Submits a blocking command, together with the pending receipts of earlier ones.
 pub(crate) async fn claim(
     shared: &Requests,
     submissions: &mpsc::Sender<Submission>,
@@ -112,11 +111,11 @@ pub(crate) async fn claim(
     replies.pop().ok_or(Error::Unknown)
 }
 
-/// Tells what no pop takes along. Runs until the node is dropped.
+/// Submits the receipts that no pop has piggybacked, until the node is dropped.
 pub(crate) async fn settle_receipts(shared: Arc<Requests>, submissions: mpsc::Sender<Submission>) {
     let receipts = &shared.replica.state.pending.receipts;
     loop {
-        // What was abandoned may be wanted by others.
+        // Delay only confirmations: other clients may be waiting for abandoned elements.
         if !receipts.changed().await {
             tokio::time::sleep(CONFIRM_DELAY).await;
         }
@@ -128,6 +127,7 @@ pub(crate) async fn settle_receipts(shared: Arc<Requests>, submissions: mpsc::Se
                 Err(Error::Stopped) => return,
                 Err(error) => {
                     tracing::debug!(%error, "what clients took is not settled yet");
+                    // Dropping the report requeues its receipts.
                     drop(report);
                     tokio::time::sleep(RETRY_DELAY).await;
                 }

@@ -18,16 +18,16 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::NodeId;
 use crate::time::{DRIFT_TOLERANCE, UnixOffset, beat};
 
-/// How often a leader looks at its wall clock when nothing is asked of it.
+/// Interval at which an idle leader checks its wall clock.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// After how many looks it asks the voters though its clock agrees with the log: both may be wrong.
+/// Ask the voters periodically even if the clock matches the log, since both may be wrong.
 const POLLS_PER_SURVEY: u32 = 100;
-/// How long a voter may take to tell its time.
+/// Timeout for a voter's reply, on top of the round-trip time.
 const CALL_TIMEOUT: Duration = Duration::from_millis(200);
-/// How long the entry may take before the caller goes on without it.
+/// How long a caller waits for the time update to be applied.
 const PROPOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The task that looks at the clock while this node leads. Runs until the node is dropped.
+/// Checks the wall clock while this node leads, until the node is dropped.
 pub(crate) async fn run(shared: Arc<Requests>) {
     let mut ticks = beat::every(POLL_INTERVAL);
     let mut count = 0u32;
@@ -46,8 +46,8 @@ pub(crate) async fn run(shared: Arc<Requests>) {
     }
 }
 
-/// Chooses among what wall clocks say: that which most agree with. What the log says counts as half a clock, and the leader's is
-/// taken before the others' where as many agree.
+/// Returns the offset that most clocks agree with. The log counts as half a clock, and the leader
+/// wins ties.
 fn majority_offset(
     local: UnixOffset,
     logged: Option<UnixOffset>,
@@ -71,13 +71,13 @@ fn majority_offset(
 }
 
 impl Requests {
-    /// Sees to it that the log has Unix time as the wall clock has it now, if this node leads. Costs a look at the clocks, and
-    /// an entry when one was set.
+    /// On the leader, logs a new Unix time offset if the wall clock has changed. Otherwise this
+    /// only reads the clocks.
     pub(crate) async fn sync_unix_time(&self) {
         if self.replica.state.time.drift() == Drift::None || !self.replica.is_leader() {
             return;
         }
-        // One for all who see it, so that whatever waits here is stamped behind the entry.
+        // Concurrent callers wait here, so they share one update and are stamped after it.
         let _guard = self.replica.state.time.update_lock.lock().await;
         match self.replica.state.time.drift() {
             Drift::None => {}
@@ -112,11 +112,11 @@ impl Requests {
 
     async fn propose_unix_time(&self, offset: UnixOffset) {
         tracing::debug!(offset = offset.as_millis(), "telling the log of Unix time");
-        // Without a majority there is none; the next look tries again.
+        // Times out without a majority. The next check retries.
         let _late = timeout(PROPOSE_TIMEOUT, self.propose(Action::SetUnixTime { offset })).await;
     }
 
-    /// What the wall clocks of the other voters say against the cluster's time, as far as they answer.
+    /// Returns the wall clock offsets of the other voters that reply.
     async fn clocks_of_voters(&self) -> Vec<UnixOffset> {
         let others = self.replica.voters().into_iter().filter(|id| *id != self.replica.node);
         join_all(others.map(|id| self.clock_of(id))).await.into_iter().flatten().collect()
@@ -133,6 +133,7 @@ impl Requests {
             .ok()?;
         let Answer::Clock { unix } = reply else { return None };
         let round_trip = self.replica.state.time.now().since(sent_at);
+        // Assume that the voter read its clock halfway through the round trip.
         Some(UnixOffset::between(unix, sent_at.saturating_add(round_trip / 2)))
     }
 }

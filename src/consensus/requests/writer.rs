@@ -26,26 +26,26 @@ use crate::ids::{NodeId, Placement};
 use crate::time::{beat, until};
 use crate::transport::{Class, Peer};
 
-/// How often deadlines are looked at and a missing session or way is sought.
+/// Interval for checking deadlines and reconnecting to the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How often the leader is looked at while nothing is asked of it.
+/// The polling interval while there are no writes.
 const IDLE_INTERVAL: Duration = Duration::from_millis(200);
-/// After how long a way that has ended is sought anew: at first, twice as long each time after, at most a tick. A leader
-/// that has just been elected refuses until a majority has answered it.
+/// Initial reconnect delay, doubled up to `POLL_INTERVAL`. A new leader refuses writes until a
+/// majority has answered it.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 /// How long an attempt to open a session may take.
 const OPEN_TIMEOUT: Duration = Duration::from_millis(500);
-/// Under load, a small batch waits so long for the end of those under way. Each entry costs as much as some dozen requests in it.
+/// How long a small batch waits under load. An entry costs as much as dozens of requests.
 const LINGER: Duration = Duration::from_millis(2);
-/// A batch of so many requests is not small.
+/// A batch with this many requests is sent without lingering.
 const FULL_BATCH_LEN: usize = 128;
 
-/// The open way to a leader. Ends by itself when the leader takes no more.
+/// A stream of batches to the leader. Ends when the leader refuses one.
 #[derive(Debug)]
 struct LeaderStream {
     leader: NodeId,
     outbox: mpsc::Sender<ForwardedBatch>,
-    /// Gives the serial from which on nothing is in the leader's log, if that is certain.
+    /// Returns the first serial that is certain to have no effect, if known.
     task: JoinHandle<Option<u64>>,
 }
 
@@ -55,7 +55,7 @@ impl Drop for LeaderStream {
     }
 }
 
-/// The writer's task.
+/// The task that batches submissions and sends them to the leader.
 pub(crate) struct Writer {
     shared: Arc<Requests>,
     queue: mpsc::Receiver<Submission>,
@@ -99,7 +99,7 @@ impl Writer {
                 () = shared.replica.state.pending.changed.notified() => self.backoff = BACKOFF_MIN,
                 is_running = metrics_changed(&mut metrics) => {
                     if !is_running {
-                        // The next tick asks the engine that has taken this one's place.
+                        // The next tick subscribes to the new engine.
                         metrics = None;
                     }
                     self.backoff = BACKOFF_MIN;
@@ -108,7 +108,7 @@ impl Writer {
                 refused_from = stream_closed(&mut self.stream) => {
                     shared.replica.state.pending.stream_closed(refused_from);
                     self.stream = None;
-                    // A tick seeks a leader again: an immediate retry would spin while there is none.
+                    // Reconnect on a tick: an immediate retry would spin while there is no leader.
                     ticks.reset_after(self.backoff);
                     self.backoff = self.backoff.saturating_mul(2).min(POLL_INTERVAL);
                     continue;
@@ -132,7 +132,8 @@ impl Writer {
         }
     }
 
-    /// Under load, lets all callers run that are ready, so that they share an entry. The runtime runs this task right after the first.
+    /// Under load, yields so that all ready callers share an entry. Otherwise the runtime would run
+    /// this task right after the first caller.
     async fn gather(&mut self) {
         let in_flight = self.shared.replica.state.pending.len();
         let is_busy = in_flight > 0 || self.was_shared;
@@ -147,7 +148,7 @@ impl Writer {
         }
     }
 
-    /// Tells whether no request waits, and the writer is either ready for the next one or has no cluster yet.
+    /// Returns `true` if nothing is pending, and the writer is connected or has no cluster yet.
     fn is_idle(&self) -> bool {
         let replica = &self.shared.replica;
         let is_settled = match self.stream {
@@ -157,8 +158,7 @@ impl Writer {
         is_settled && self.backlog.is_empty()
     }
 
-    /// Sees to it that there is a session and a way to the present leader, and that no caller waits
-    /// beyond its deadline.
+    /// Fails expired requests, and reopens the session and the leader stream if necessary.
     fn maintain(&mut self) {
         let shared = Arc::clone(&self.shared);
         let pending = &shared.replica.state.pending;
@@ -168,7 +168,7 @@ impl Writer {
         if self.backlog.iter().any(is_late) {
             for submission in std::mem::take(&mut self.backlog) {
                 if is_late(&submission) {
-                    // A caller that went away needs no answer.
+                    // The caller may have been cancelled.
                     let _gone = submission.done.send(Err(Error::TryAgain));
                 } else {
                     self.backlog.push_back(submission);
@@ -192,6 +192,7 @@ impl Writer {
         }
         if self.stream.is_none() {
             self.stream = Some(open_stream(&shared, leader, &placement));
+            // Resend with the same serials. The state deduplicates batches it has applied.
             self.send_all(pending.resend_all());
         }
     }
@@ -203,7 +204,7 @@ impl Writer {
     }
 
     fn open_session(&mut self, leader: NodeId, placement: &Placement) {
-        // One that is open at the leader comes with the log.
+        // If the leader has already opened the session, its entry will arrive with the log.
         let pending = &self.shared.replica.state.pending;
         if pending.known_session().is_some() || pending.is_retired() {
             return;
@@ -233,7 +234,7 @@ impl Writer {
         }));
     }
 
-    /// Makes batches of what is held, as far as there is a way and space on it.
+    /// Sends the backlog in batches, while there is a stream with capacity.
     fn send(&mut self) {
         let shared = Arc::clone(&self.shared);
         let (pending, config) = (&shared.replica.state.pending, &shared.replica.config);
@@ -246,6 +247,7 @@ impl Writer {
             && pending.session().is_some()
             && pending.len() < config.batches_in_flight_max
         {
+            // Keep a running deadline, so that new callers cannot extend the wait.
             let deadline = lingered.take();
             if self.should_linger() {
                 let now = Instant::now();
@@ -261,7 +263,7 @@ impl Writer {
         }
     }
 
-    /// Tells whether several callers are under way, and what is held would be a small batch.
+    /// Returns `true` if several callers are in flight and the backlog is a small batch.
     fn should_linger(&self) -> bool {
         let (in_flight, config) =
             (self.shared.replica.state.pending.len(), &self.shared.replica.config);
@@ -279,7 +281,7 @@ impl Writer {
         let (mut requests, mut bytes, mut batch) = (0usize, 0usize, Vec::new());
         let mut effort = 0usize;
         while let Some(next) = self.backlog.pop_front_if(|next| {
-            // What is much work together would keep others from reading.
+            // Do not combine requests into a long entry, which would delay reads.
             effort = effort.saturating_add(self.shared.replica.state.effort_of(&next.requests));
             let fits = requests.saturating_add(next.requests.len()) <= config.batch_requests_max
                 && bytes.saturating_add(next.bytes) <= bytes_max
@@ -301,9 +303,9 @@ impl Writer {
             let forwarded = ForwardedBatch { session, serial, acknowledged, requests };
             match stream.outbox.try_send(forwarded) {
                 Ok(()) => {}
-                // A way that ended says so by its own end.
+                // `run` notices a closed stream when its task ends.
                 Err(TrySendError::Closed(_)) => return,
-                // It stands still. Another may not.
+                // The stream is stalled. A new one resends all pending batches.
                 Err(TrySendError::Full(_)) => return self.close_stream(),
             }
         }
@@ -314,7 +316,7 @@ async fn tick(ticks: &mut Interval, idle_ticks: &mut Interval, is_idle: bool) ->
     if is_idle { idle_ticks.tick().await } else { ticks.tick().await }
 }
 
-/// Waits until the engine knows of another leader, or of another state of its own; false when it has stopped.
+/// Waits for a change of leader or role. Returns `false` if the engine has stopped.
 async fn metrics_changed(metrics: &mut Option<ServerMetrics>) -> bool {
     match metrics {
         Some(metrics) => metrics.changed().await.is_ok(),
@@ -346,7 +348,7 @@ fn open_stream(shared: &Arc<Requests>, leader: NodeId, placement: &Placement) ->
     LeaderStream { leader, outbox, task }
 }
 
-/// Sends batches to another node that leads.
+/// Sends batches to a remote leader.
 async fn forward(
     shared: &Requests,
     peer: &Peer,
@@ -355,7 +357,7 @@ async fn forward(
     let purpose = shared.replica.links.purpose(Class::Forward);
     let opened = shared.replica.links.transport.open(peer, purpose).await;
     let Ok((mut sender, mut receiver, _)) = opened else {
-        // Nothing has left: all of it is refused.
+        // Nothing was sent, so every serial counts as refused.
         return Some(0);
     };
     let (mut batches, mut frames) = (Vec::new(), Vec::new());

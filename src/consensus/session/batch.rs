@@ -1,7 +1,6 @@
 //! The batches that this node sends to the leader, and the callers that wait for them.
 //!
-//! Decides which error a caller gets on a timeout. Invariant: a caller hears that its requests had
-//! no effect only if they are in no log.
+//! A caller is told that its requests had no effect only if they are in no log.
 
 use std::sync::Arc;
 
@@ -13,13 +12,13 @@ use crate::command::{Reply, Request};
 use crate::consensus::error::Error;
 use crate::ids::SessionId;
 
-/// Where the replies of one submission go.
+/// Sends the replies of one submission.
 pub(crate) type ReplySender = oneshot::Sender<Result<Vec<Reply>, Error>>;
 
-/// Where the reply to a wait comes out.
+/// Receives the reply to a blocking command.
 pub(crate) type ReplyReceiver = oneshot::Receiver<Result<Vec<Reply>, Error>>;
 
-/// Requests of one caller, with the place where their replies go.
+/// One caller's requests and reply channel.
 #[derive(Debug)]
 pub(crate) struct Submission {
     pub(crate) requests: Vec<Request>,
@@ -36,27 +35,26 @@ pub(crate) struct CallerShare {
     pub(crate) done: Option<ReplySender>,
 }
 
-/// One batch under way.
+/// A batch that this node has not applied yet.
 #[derive(Debug)]
 pub(crate) struct PendingBatch {
     pub(crate) requests: Arc<[Request]>,
     pub(crate) shares: Vec<CallerShare>,
-    /// Whether it was sent on the way to the leader that is open now.
+    /// Whether the batch was sent on the current leader stream.
     pub(crate) is_sent: bool,
-    /// Whether it may stand in the log of a leader that an earlier way went to.
+    /// Whether an earlier send may have put the batch into a leader's log.
     pub(crate) may_be_logged: bool,
-    /// What it puts back of a lost session, if it is a batch of this node's own, which no caller
-    /// waits for.
+    /// The bound state that this batch restores. Empty for a batch from callers.
     pub(crate) restores: Vec<BoundItem>,
 }
 
 impl PendingBatch {
-    /// Tells whether it may stand in a log.
+    /// Returns `true` if the batch may be in a log.
     pub(crate) const fn may_have_effect(&self) -> bool {
         self.is_sent || self.may_be_logged
     }
 
-    /// Takes the shares out whose time is up, and tells their callers that they surely had no effect.
+    /// Removes expired shares and fails them with `TryAgain`. The batch must not be in any log.
     pub(crate) fn remove_expired(&mut self, now: Instant) {
         let mut rest = &self.requests[..];
         let (mut requests, mut shares) = (Vec::new(), Vec::new());
@@ -67,23 +65,23 @@ impl PendingBatch {
                 requests.extend_from_slice(head);
                 shares.push(share);
             } else if let Some(done) = share.done {
-                // A caller that went away needs no answer.
+                // The caller may have been cancelled.
                 let _gone = done.send(Err(Error::TryAgain));
             }
         }
         (self.requests, self.shares) = (requests.into(), shares);
     }
 
-    /// Tells all callers why they get no reply.
+    /// Sends `error` to all callers.
     pub(crate) fn fail(&mut self, error: &Error) {
         for done in self.shares.iter_mut().filter_map(|share| share.done.take()) {
-            // A caller that went away needs no answer.
+            // The caller may have been cancelled.
             let _gone = done.send(Err(error.clone()));
         }
     }
 }
 
-/// What is to be sent for a batch.
+/// A batch that is ready to send.
 #[derive(Clone, Debug)]
 pub(crate) struct OutgoingBatch {
     pub(crate) session: SessionId,

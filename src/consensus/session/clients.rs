@@ -1,8 +1,7 @@
 //! This node's clients that can own bound writes, such as connections to its Redis port.
 //!
-//! Gives each a number that the process never reuses, and tracks ended clients until the replicated
-//! state has released them. Invariants: a client with a bound write is released after it ends, for
-//! any reason; at most [`BOUND_MAX`] such clients are tracked.
+//! Client numbers are never reused within a process. A client with a bound write is released after
+//! it ends, for any reason. At most [`BOUND_MAX`] such clients are tracked.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,16 +13,16 @@ use tokio::sync::Notify;
 
 use crate::command::entry::Binding;
 
-/// How many clients may have bound writes and not be released yet.
+/// Maximum number of unreleased clients with bound writes.
 pub const BOUND_MAX: usize = 1_048_576;
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The number given last; 0 is the node itself.
+    /// The last client number assigned. 0 stands for the node itself.
     last: u64,
-    /// Live ones that have bound a write.
+    /// Live clients with bound writes.
     bound: BTreeSet<u64>,
-    /// Ended ones that had.
+    /// Ended clients whose bound writes are not yet released.
     ended: BTreeSet<u64>,
 }
 
@@ -37,7 +36,7 @@ struct Registry {
 #[derive(Clone, Debug, Default)]
 pub struct Clients(Arc<Registry>);
 
-/// One client of this node. When it is dropped, everything that was written with its [`Client::bind`] goes, on all nodes.
+/// A client of this node. Dropping it removes all state bound with [`Client::bind`], on all nodes.
 pub struct Client {
     number: u64,
     has_bound: AtomicBool,
@@ -45,7 +44,7 @@ pub struct Client {
 }
 
 impl Clients {
-    /// Lets a client in.
+    /// Registers a new client.
     #[must_use]
     pub fn enter(&self) -> Client {
         let mut inner = self.0.inner.lock();
@@ -55,16 +54,16 @@ impl Clients {
         Client { number, has_bound: AtomicBool::new(false), registry: Arc::clone(&self.0) }
     }
 
-    /// Tells whether a client has bound a write and not ended.
+    /// Returns `true` if the client is alive and has a bound write.
     #[must_use]
     pub fn is_bound(&self, number: u64) -> bool {
         self.0.inner.lock().bound.contains(&number)
     }
 
-    /// Waits until some have ended; gives the first ones, at most `most`.
+    /// Waits for ended clients that need releasing, and returns up to `limit` of them.
     ///
     /// # Cancel safety
-    /// Safe: they stay until they are [`Clients::released`].
+    /// Cancel safe. Clients stay listed until passed to [`Clients::released`].
     pub async fn ended(&self, limit: usize) -> Vec<u64> {
         loop {
             let changed = self.0.changed.notified();
@@ -76,7 +75,7 @@ impl Clients {
         }
     }
 
-    /// Notes that the replicated state knows of their end.
+    /// Forgets clients that the replicated state has released.
     pub fn released(&self, ended: &[u64]) {
         let mut inner = self.0.inner.lock();
         for number in ended {
@@ -86,14 +85,16 @@ impl Clients {
 }
 
 impl Client {
-    /// Its number, from 1.
+    /// Returns the client's number, starting at 1.
     #[must_use]
     pub const fn number(&self) -> u64 {
         self.number
     }
 
-    /// Gives what makes an operation go with this client. `None` when too many others, [`BOUND_MAX`], have yet to be
-    /// released; then nothing may be written in its name.
+    /// Returns a binding that ties a write to this client's lifetime.
+    ///
+    /// Returns `None` if [`BOUND_MAX`] other clients are unreleased. The write must then be
+    /// refused.
     #[must_use]
     pub fn bind(&self) -> Option<Binding> {
         if !self.has_bound.load(Ordering::Relaxed) {

@@ -1,8 +1,8 @@
 //! The bound state that this process lost with its session, until it is restored.
 //!
-//! Keeps the pieces from the end of one session to the first batches of the next. Pure;
-//! `pending.rs` sends them. Invariant: a piece is restored at most once, and only if nothing has
-//! taken its place. A counter's share is added again only if the end of a session removed it.
+//! Keeps the items from the end of one session until `pending.rs` sends them in the next. An item
+//! is restored at most once, and only if nothing has replaced it. A counter's share is added again
+//! only if the end of a session removed it.
 
 use std::collections::BTreeSet;
 
@@ -18,47 +18,44 @@ use crate::command::{
 use crate::ids::{NodeId, SessionId};
 use crate::keyspace::{Keyspace, Owner, Taken, TakenWhat, is_reserved};
 
-/// A piece of bound state, and the client it was bound to; 0 for the node itself.
+/// An item of bound state and its client, or 0 for the node itself.
 pub(crate) type BoundItem = (u64, Taken);
 
-/// What came back with another session.
+/// The result of restoring bound state in a new session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Renewal {
-    /// The session that was lost, the first one if several were before all was back.
+    /// The lost session, or the first if several were lost before the restore finished.
     pub(crate) old: SessionId,
     pub(crate) restored: usize,
     pub(crate) lost: Vec<Taken>,
 }
 
-/// What is lost and not yet back.
+/// Bound state that was lost and is not yet restored.
 #[derive(Debug, Default)]
 pub(crate) struct LostBindings {
     /// Sessions of this process whose end has not been applied here.
     sessions: BTreeSet<SessionId>,
     first_lost: Option<SessionId>,
     to_restore: Vec<BoundItem>,
-    /// Pieces that were sent in a session that has ended since, by its serial; this node does not
-    /// know yet whether they were put back.
+    /// Restore batches of lost sessions, by session and serial, whose outcome is not yet known.
     unconfirmed: Vec<(SessionId, u64, Vec<BoundItem>)>,
     in_flight: usize,
     restored: usize,
     lost: Vec<Taken>,
-    /// Whether the pieces of the node itself stay away, because its program hangs.
+    /// Whether the node's own items are withheld, because the embedding program hangs.
     pub(crate) is_hidden: bool,
 }
 
 impl LostBindings {
-    /// Notes a session of this process.
     pub(crate) fn session_opened(&mut self, session: SessionId) {
         self.sessions.insert(session);
     }
 
-    /// Notes that a session of this process is lost.
     pub(crate) fn session_lost(&mut self, session: SessionId) {
         self.first_lost.get_or_insert(session);
     }
 
-    /// Takes note of what the end of a session took, if it was one of this process.
+    /// Queues the items removed with `session`, if it belonged to this process.
     pub(crate) fn session_ended(&mut self, session: SessionId, removed: &[(Owner, Vec<Taken>)]) {
         if !self.sessions.remove(&session) {
             return;
@@ -68,9 +65,8 @@ impl LostBindings {
         }
     }
 
-    /// Takes note of the sessions of this process that ended between two states, and of what the
-    /// later state tells of what was sent. In the state of another incarnation a session of the
-    /// same number may be of another node.
+    /// Catches up on the session ends and restores that a snapshot has skipped. Checks `node`,
+    /// because another formation may have given the same session id to another node.
     pub(crate) fn apply_snapshot(&mut self, node: NodeId, before: &Keyspace, now: &Keyspace) {
         let open = |session: &SessionId| now.sessions().get(session).filter(|s| s.node == node);
         let ended = |session: &SessionId| open(session).is_none();
@@ -83,7 +79,7 @@ impl LostBindings {
         });
     }
 
-    /// Takes back pieces that were sent under `serial` of a session that is lost.
+    /// Keeps items sent as batch `serial` of a lost session, until their outcome is known.
     pub(crate) fn add_unconfirmed(
         &mut self,
         session: SessionId,
@@ -93,20 +89,20 @@ impl LostBindings {
         self.unconfirmed.push((session, serial, items));
     }
 
-    /// Takes back pieces that surely were not put back.
+    /// Requeues items that were certainly not restored.
     pub(crate) fn requeue(&mut self, items: Vec<BoundItem>) {
         self.to_restore.extend(items);
     }
 
-    /// Notes that a batch of a lost session was applied: what it put back is part of the state, and of what its end takes.
+    /// Forgets an unconfirmed batch that was applied. Its session's end returns the items again.
     pub(crate) fn batch_applied(&mut self, session: SessionId, serial: u64) {
         if !self.unconfirmed.is_empty() {
             self.unconfirmed.retain(|(of, at, _)| (*of, *at) != (session, serial));
         }
     }
 
-    /// Gives what puts everything back that is bound to this node or to clients that `is_there`: transactions of at most
-    /// `bytes_max`, unless one piece alone is larger.
+    /// Returns transactions that restore the state of this node and its live clients. Each has at
+    /// most `bytes_max`, unless a single item is larger.
     pub(crate) fn plan(
         &mut self,
         is_alive: impl Fn(u64) -> bool,
@@ -121,7 +117,7 @@ impl LostBindings {
             self.to_restore = items.extract_if(.., |(client, _)| *client == 0).collect();
         }
         let mut plan: Vec<(Vec<Operation>, Vec<BoundItem>)> = Vec::new();
-        // A full state refuses a transaction whole, so what may use its reserve goes apart.
+        // A full state refuses a whole transaction, so separate the keys that may use the reserve.
         items.sort_by_key(|(_, item)| !is_reserved(&item.key));
         let (mut bytes, mut was_reserved) = (0usize, false);
         for (client, item) in items {
@@ -146,7 +142,7 @@ impl LostBindings {
         plan.into_iter().map(|(operations, items)| (transaction(operations), items)).collect()
     }
 
-    /// As [`LostBindings::plan`], for pieces that were hidden when the present session began.
+    /// Like [`LostBindings::plan`], for items that were hidden when the current session began.
     pub(crate) fn plan_hidden(&mut self, bytes_max: usize) -> Vec<(Request, Vec<BoundItem>)> {
         let (in_flight, restored) = (self.in_flight, self.restored);
         let plan = self.plan(|_| true, bytes_max);
@@ -154,7 +150,7 @@ impl LostBindings {
         plan
     }
 
-    /// Takes note of the replies to one of the transactions; none are known of one that was answered long ago.
+    /// Records a restore transaction's replies. If they are no longer known, assumes success.
     pub(crate) fn record_replies(&mut self, items: Vec<BoundItem>, replies: &[Reply]) {
         self.in_flight = self.in_flight.saturating_sub(1);
         let replies = match replies {
@@ -171,7 +167,7 @@ impl LostBindings {
         }
     }
 
-    /// Gives what came back, once, when a session was lost and nothing of it is under way any more.
+    /// Takes the result once a lost session's restore has finished.
     pub(crate) fn take_renewal(&mut self) -> Option<Renewal> {
         if self.in_flight > 0 || self.is_hidden {
             return None;
@@ -182,7 +178,7 @@ impl LostBindings {
     }
 }
 
-/// Makes the operation that puts a piece back, if there is nothing in its place.
+/// Builds the operation that restores an item unless another value has replaced it.
 fn restore_operation(client: u64, item: &Taken) -> Operation {
     let key = item.key.clone();
     let command = match &item.what {
@@ -208,7 +204,7 @@ fn restore_operation(client: u64, item: &Taken) -> Operation {
             Command::Set(SetCommand::Add { key, members: vec![member.clone()] })
         }
         TakenWhat::Scored { member, score } => {
-            // A score that another has written meanwhile stays.
+            // Keep a score that another client has written meanwhile.
             let condition = sorted_set::Condition { is_there: Some(false), is_greater: None };
             let members = vec![(score.get(), member.clone())];
             let count_changed = false;
@@ -226,15 +222,14 @@ fn restore_operation(client: u64, item: &Taken) -> Operation {
     Operation { database: item.database, binding, command }
 }
 
-/// Reads from the reply to the operation whether the piece is back.
+/// Returns `true` if `reply` shows that the item was restored.
 fn is_restored(what: &TakenWhat, reply: &Reply) -> bool {
     match what {
         TakenWhat::Key { .. } => *reply == Reply::Ok,
         TakenWhat::Field { .. } | TakenWhat::TimedField { .. } | TakenWhat::Scored { .. } => {
             *reply == Reply::Integer(1)
         }
-        // A member that is there is held again even if other sessions hold it too; a sum is as it
-        // was.
+        // Members and counters can have several owners, so any integer reply means success.
         TakenWhat::Member { .. } | TakenWhat::Share { .. } | TakenWhat::FieldShare { .. } => {
             matches!(reply, Reply::Integer(_))
         }
@@ -381,7 +376,7 @@ mod tests {
             lost_bindings
                 .session_ended(OLD, &[(Owner { session: OLD, client: 0 }, vec![share(2)])]);
             let (_, items) = lost_bindings.plan(|_| true, usize::MAX).remove(0);
-            // The next session is lost before this node has seen what became of the first batch.
+            // The next session is lost before the first batch's outcome is known.
             lost_bindings.session_opened(NEW);
             lost_bindings.session_lost(NEW);
             lost_bindings.add_unconfirmed(NEW, 1, items);

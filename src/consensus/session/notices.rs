@@ -1,5 +1,4 @@
-//! Notices from consensus to the node: what happened to its sessions, and which state was removed
-//! with other owners.
+//! Notices to the node about its sessions and about removed bound state.
 //!
 //! The queue is bounded. Invariant: sending never waits; dropped notices are counted, and the count
 //! precedes the next notice that fits.
@@ -10,60 +9,56 @@ use tokio::sync::mpsc::error::TrySendError;
 use crate::ids::{NodeId, SessionId};
 use crate::keyspace::{Owner, Taken};
 
-/// How many notices may wait.
 const QUEUE_MAX: usize = 1024;
 
-/// Something that the node must know.
+/// An event that consensus reports to the node.
 #[derive(Debug)]
 pub enum Notice {
     /// This node's session is gone; another is being opened.
     SessionLost {
-        /// Which.
+        /// The lost session.
         session: SessionId,
     },
-    /// Another session is open, and what the lost one had bound is back except where another write
-    /// had taken its place.
+    /// A new session is open. Bound state is restored, except where another write replaced it.
     SessionRenewed {
-        /// The one that was lost.
+        /// The lost session.
         old: SessionId,
-        /// The one that is open.
+        /// The new session.
         new: SessionId,
-        /// How many pieces are back.
+        /// Number of items restored.
         restored: usize,
-        /// Those that are not.
+        /// The items that could not be restored.
         lost: Vec<Taken>,
     },
-    /// Bound state went with its owner.
+    /// Bound state was removed because its owner ended.
     Taken {
-        /// The session that ended and its node; none when only a client of it did.
+        /// The session that ended and its node, or `None` if only a client ended.
         ended: Option<(SessionId, NodeId)>,
-        /// Whether the node is this one.
+        /// Whether the session was this node's.
         is_own: bool,
-        /// What went.
+        /// The removed items, by owner.
         taken: Vec<(Owner, Vec<Taken>)>,
     },
-    /// So many notices before this one did not fit.
+    /// Earlier notices were dropped because the queue was full.
     Missed {
-        /// How many.
+        /// Number of dropped notices.
         count: u64,
     },
 }
 
-/// Where notices are put.
 #[derive(Debug)]
 pub(crate) struct NoticeSender {
     sender: mpsc::Sender<Notice>,
     missed: u64,
 }
 
-/// Makes the way up.
 pub(crate) fn channel() -> (NoticeSender, mpsc::Receiver<Notice>) {
     let (sender, inbox) = mpsc::channel(QUEUE_MAX);
     (NoticeSender { sender, missed: 0 }, inbox)
 }
 
 impl NoticeSender {
-    /// Puts a notice, if there is space.
+    /// Sends a notice, or counts it as missed if the queue is full.
     pub(crate) fn put(&mut self, notice: Notice) {
         if self.missed > 0 {
             match self.sender.try_send(Notice::Missed { count: self.missed }) {

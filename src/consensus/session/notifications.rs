@@ -1,9 +1,8 @@
 //! Carries keyspace notifications, and the messages of scripts and transactions, from applied
 //! entries to the node.
 //!
-//! Holds the notification flags and a bounded queue. Publishes nothing. Invariants: queueing never
-//! waits; an entry's notifications are queued all or none, before any caller gets its replies; a
-//! loss is reported at its position in the queue.
+//! Queueing never blocks. An entry's notifications are queued all or none, before any caller gets
+//! its replies. A loss is reported at its position in the queue.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
@@ -14,45 +13,44 @@ use tokio::sync::{Notify, watch};
 use crate::command::reply::Message;
 use crate::keyspace::{Flags, LoggedMessage, Notification};
 
-/// How many notifications may wait.
+/// Maximum number of queued notifications.
 const QUEUE_MAX: usize = 256 * 1024;
-/// How many bytes their keys may have.
+/// Maximum total size of the keys in queued notifications.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// From so many bytes of waiting messages on, those of further entries are lost.
+/// Once the queued messages reach this size, further messages are dropped.
 const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Tells a choice of no flags from no choice.
+/// Marker bit that distinguishes empty flags from unset flags.
 const IS_SET_BIT: u32 = 1 << 16;
 
-/// What the node must tell its listeners.
+/// An event for the node to deliver to its subscribers.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Announcement {
-    /// This happened, in this order.
+    /// Keyspace notifications of one entry.
     Noted {
-        /// The flags when it was applied.
+        /// The flags in effect when the entry was applied.
         flags: Flags,
-        /// What happened: the notifications of one entry.
+        /// The notifications, in order.
         notifications: Vec<Notification>,
     },
-    /// Notifications are missing here: so many, or an unknown number, because this node has taken a
-    /// whole state over.
+    /// Notifications were lost at this position.
     Lost {
-        /// How many.
+        /// Number of lost notifications, or `None` if a snapshot skipped them.
         count: Option<u64>,
     },
-    /// Scripts or transactions of one entry have published this.
+    /// Messages published by the scripts or transactions of one entry.
     Published {
         /// The index of the entry.
         index: u64,
-        /// Whether this node was asked for them.
+        /// Whether this node submitted the entry.
         is_own: bool,
         /// The messages in their order.
         messages: Vec<Message>,
     },
-    /// Such messages are missing here.
+    /// Messages of scripts or transactions were lost at this position.
     MessagesLost {
-        /// How many, if that is known.
+        /// Number of lost messages, if known.
         count: Option<u64>,
     },
 }
@@ -69,31 +67,31 @@ struct NotificationQueue {
     notifications: usize,
     bytes: usize,
     message_bytes: usize,
-    /// How many [`Announcement::Published`] were taken.
+    /// Number of [`Announcement::Published`] dequeued so far.
     dequeued: u64,
     is_closed: bool,
 }
 
-/// Notifications that wait for the node.
+/// The queue of [`Announcement`]s for the node.
 #[derive(Debug, Default)]
 pub struct Notifications {
     /// The bits of [`Flags`].
     flags: AtomicU16,
-    /// Those that the cluster has chosen, with [`CHOSEN`]; 0 if it has not. They override `flags`.
+    /// The cluster-wide flags with [`IS_SET_BIT`], or 0 if unset. They override `flags`.
     cluster_flags: AtomicU32,
-    /// The revision of that choice.
+    /// The revision at which `cluster_flags` were set.
     flags_revision: AtomicU64,
     pending: Mutex<NotificationQueue>,
     changed: Notify,
-    /// Whether messages are wanted. Those that a node catches up with at its start are not.
+    /// Whether to queue messages. `false` while the node catches up at startup.
     wants_messages: AtomicBool,
-    /// How many [`Announcement::Published`] were put, and how many of them are delivered.
+    /// Number of [`Announcement::Published`] queued so far.
     published: AtomicU64,
     delivered: watch::Sender<u64>,
 }
 
 impl Notifications {
-    /// What is noted of the entries that are applied from now on.
+    /// Returns the notification flags in effect.
     pub(crate) fn flags(&self) -> Flags {
         let chosen = self.cluster_flags().filter(|_| self.wants_messages.load(Ordering::SeqCst));
         chosen.unwrap_or_else(|| Flags::from_bits(self.flags.load(Ordering::Relaxed)))
@@ -105,7 +103,7 @@ impl Notifications {
         u16::try_from(bits).ok().map(Flags::from_bits)
     }
 
-    /// Follows the choice in the state, with its revision, if that is a new one.
+    /// Adopts the flags from the replicated state if their revision has changed.
     pub(crate) fn set_cluster_flags(&self, choice: Option<(u16, u64)>) {
         let (bits, at) = choice.map_or((0, 0), |(bits, at)| (IS_SET_BIT | u32::from(bits), at));
         if self.flags_revision.swap(at, Ordering::Relaxed) != at {
@@ -113,17 +111,17 @@ impl Notifications {
         }
     }
 
-    /// Lets this node's own flags count, until the cluster chooses again.
+    /// Uses this node's own flags until the cluster's flags are set again.
     pub(crate) fn ignore_cluster_flags(&self) {
         self.cluster_flags.store(0, Ordering::Relaxed);
     }
 
-    /// Changes what is noted of the entries that are applied from now on; nothing at first.
+    /// Selects the notifications for entries applied from now on. Initially there are none.
     pub fn set_flags(&self, flags: Flags) {
         self.flags.store(flags.bits(), Ordering::Relaxed);
     }
 
-    /// Puts the notifications of an entry at the end, or their loss if there are too many.
+    /// Queues an entry's notifications, or a loss marker if they do not fit.
     pub(crate) fn put(&self, flags: Flags, notifications: Vec<Notification>) {
         let bytes = notifications.iter().map(|notification| notification.key.len()).sum::<usize>();
         let count = notifications.len();
@@ -144,12 +142,12 @@ impl Notifications {
         self.changed.notify_one();
     }
 
-    /// Wants the messages of the entries that are applied from now on.
+    /// Starts queueing the messages of applied entries.
     pub(crate) fn enable_messages(&self) {
         self.wants_messages.store(true, Ordering::SeqCst);
     }
 
-    /// Puts the messages of an entry at the end, each in its place among the notifications.
+    /// Queues an entry's messages and notifications, interleaved in their original order.
     pub(crate) fn put_with_messages(
         &self,
         flags: Flags,
@@ -182,13 +180,13 @@ impl Notifications {
         self.changed.notify_one();
     }
 
-    /// Notes that messages are missing up to here.
+    /// Records lost messages at the end of the queue.
     pub(crate) fn lose_messages(&self, more: Option<u64>) {
         if more == Some(0) || !self.wants_messages.load(Ordering::SeqCst) {
             return;
         }
         let mut pending = self.pending.lock();
-        // Losses of both kinds in turn must not make the queue grow.
+        // Merge across both kinds of loss marker, so that alternating losses cannot grow the queue.
         let is_loss = |item: &&mut Announcement| {
             matches!(item, Announcement::Lost { .. } | Announcement::MessagesLost { .. })
         };
@@ -203,17 +201,17 @@ impl Notifications {
         self.changed.notify_one();
     }
 
-    /// Waits until the messages of all entries that are applied by now are delivered, or consensus has stopped.
+    /// Waits until all messages queued so far are delivered, or consensus has stopped.
     pub(crate) async fn delivered(&self) {
         let published = self.published.load(Ordering::SeqCst);
         if published > 0 && *self.delivered.borrow() < published {
-            // The sender lives as long as this.
+            // Cannot fail: `self` owns the sender.
             let _delivered =
                 self.delivered.subscribe().wait_for(|it| *it >= published).await.is_ok();
         }
     }
 
-    /// Notes that an unknown number of notifications is lost up to here, if any are enabled.
+    /// Records a loss of unknown size, if notifications are enabled.
     pub(crate) fn mark_lost(&self) {
         if self.flags().is_any() {
             self.pending.lock().mark_lost(None);
@@ -228,16 +226,17 @@ impl Notifications {
         self.changed.notify_one();
     }
 
-    /// Waits for what is to be told next; gives none when consensus has stopped. For one caller, whose call says that it has
-    /// delivered what it got before.
+    /// Returns the next announcement, or `None` once consensus has stopped.
+    ///
+    /// Supports a single consumer. Each call acknowledges delivery of the previous announcement.
     ///
     /// # Cancel safety
-    /// Safe: it is taken only when it is returned.
+    /// Cancel safe. An announcement is dequeued only when it is returned.
     pub async fn next(&self) -> Option<Announcement> {
         let dequeued = self.pending.lock().dequeued;
         self.delivered.send_if_modified(|it| std::mem::replace(it, dequeued.max(*it)) < dequeued);
         loop {
-            // Who comes between this and the wait wakes it.
+            // `notify_one` stores a permit, so a push after this check is not missed.
             let (item, is_closed) = self.pending.lock().pop();
             if item.is_some() || is_closed {
                 return item;
@@ -256,7 +255,7 @@ impl NotificationQueue {
         }
     }
 
-    /// Takes what is next, and tells whether nothing comes any more if that is none.
+    /// Returns the next announcement, and whether the queue is closed.
     fn pop(&mut self) -> (Option<Announcement>, bool) {
         let item = self.queue.pop_front();
         if let Some(Announcement::Noted { notifications, .. }) = &item {

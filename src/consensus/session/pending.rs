@@ -1,9 +1,8 @@
 //! This node's unanswered requests to the replicated state.
 //!
-//! Holds the pending batches in the order of their serials, and the clients that wait for a list
-//! element. A reply never crosses the network. It is made when this node applies the entry, so it
-//! cannot reach another caller, and a read after a write sees the write. Pure except for its lock.
-//! Invariant: the pending serials are consecutive and end before `next`.
+//! Holds the pending batches and the blocked clients. A reply never crosses the network: it is
+//! produced when this node applies the entry, so a later read sees the write. The pending serials
+//! are consecutive and end before `next_serial`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -34,37 +33,36 @@ struct Inner {
     nonce: u64,
     next_serial: u64,
     batches: VecDeque<PendingBatch>,
-    /// Clients that wait for an element.
+    /// Reply senders of the clients blocked on a list.
     blocked: BTreeMap<WaitId, ReplySender>,
-    /// Where their elements come out, until the caller takes it.
+    /// The matching receivers, until the callers take them.
     receivers: BTreeMap<WaitId, ReplyReceiver>,
     /// The session has ended or was never known; a new one is needed.
     is_session_lost: bool,
-    /// A batch came too early at the state; all must be sent again.
+    /// A batch was applied out of order, so all batches must be resent.
     is_resend_due: bool,
-    /// The node is about to stop: it needs no other session.
+    /// The node is stopping and needs no new session.
     is_retired: bool,
     lost_bindings: LostBindings,
     clients: Clients,
     receipts: Receipts,
-    /// The most bytes of one batch that puts back what was lost.
+    /// Maximum size of a batch that restores bound state.
     restore_bytes_max: usize,
     notices: NoticeSender,
 }
 
-/// All that is under way. Shared by the writer, which fills it, and the apply task, which empties it.
+/// The requests in flight. The writer adds them, and the apply task completes them.
 #[derive(Debug)]
 pub(crate) struct PendingWrites {
     inner: Mutex<Inner>,
-    /// Tells the writer that something here has changed.
+    /// Wakes the writer.
     pub(crate) changed: Notify,
-    /// What this node has written for its callers.
+    /// The index of this node's last write.
     pub(crate) written: WriteIndex,
-    /// What became of the clients that waited.
+    /// Delivery outcomes of blocking pops.
     pub(crate) receipts: Receipts,
 }
 
-/// The batch that puts pieces back.
 fn restore_batch((request, restores): (Request, Vec<BoundItem>)) -> PendingBatch {
     let (requests, shares) = ([request].into(), Vec::new());
     PendingBatch { requests, shares, is_sent: false, may_be_logged: false, restores }
@@ -79,7 +77,7 @@ impl Inner {
         usize::try_from(serial.checked_sub(self.first_serial())?).ok()
     }
 
-    /// Starts a session: what the one before had bound and what was left over from it get the first serials.
+    /// Starts a session. Restoring bound state gets the first serials, then the leftover batches.
     fn begin(&mut self, session: SessionId) {
         self.session = Some(session);
         self.lost_bindings.session_opened(session);
@@ -93,7 +91,7 @@ impl Inner {
         self.is_resend_due = !self.batches.is_empty();
     }
 
-    /// Says what came back, once it all has.
+    /// Sends the renewal notice once the restore has finished.
     fn notify_renewal(&mut self) {
         let renewal = self.session.and_then(|new| Some((new, self.lost_bindings.take_renewal()?)));
         if let Some((new, Renewal { old, restored, lost })) = renewal {
@@ -102,7 +100,7 @@ impl Inner {
         }
     }
 
-    /// Takes note of what an entry took with its owner, and tells it.
+    /// Records and reports the bound state that an entry has removed.
     fn record_lost_bindings(&mut self, outcome: &mut Outcome) {
         let ended = match &outcome.event {
             Event::Expired { session, node } => Some((*session, *node)),
@@ -128,7 +126,7 @@ impl Inner {
         }
     }
 
-    /// Gives each caller of the first batch its replies.
+    /// Removes the first batch and sends each caller its replies.
     fn complete_first(&mut self, replies: &[Reply]) {
         let Some(batch) = self.batches.pop_front() else {
             return;
@@ -148,8 +146,7 @@ impl Inner {
                 self.blocked.insert(wait, sender);
                 self.receivers.insert(wait, receiver);
             }
-            // A caller that went away needs no answer, but its wait must not keep an element from
-            // another client.
+            // If the caller is gone, abandon its wait so that another client gets the element.
             let is_gone = share.done.is_none_or(|done| done.send(Ok(head.to_vec())).is_err());
             if let Some(wait) = wait.filter(|_| is_gone) {
                 self.blocked.remove(&wait);
@@ -161,7 +158,7 @@ impl Inner {
 
     fn fail_first(&mut self, error: &Error) {
         if self.batches.front().is_some_and(|batch| !batch.restores.is_empty()) {
-            // It was applied; what it replied is not known any more.
+            // The restore was applied, but its replies are no longer known.
             return self.complete_first(&[]);
         }
         if let Some(mut batch) = self.batches.pop_front() {
@@ -204,9 +201,10 @@ impl PendingWrites {
         }
     }
 
-    /// Gives up the session, if there is one, and recognises the next by `nonce`. Callers whose
-    /// batch may have had its effect are told that the outcome is unknown; the other batches go on
-    /// in the next session; waiting clients are told to wait again.
+    /// Drops the current session and expects the next to open with `nonce`.
+    ///
+    /// Batches that may be in a log fail with `Unknown`, as serials deduplicate only within a
+    /// session. Other batches move to the next session. Blocked clients must resubmit.
     pub(crate) fn begin_session(&self, nonce: u64) {
         let mut inner = self.inner.lock();
         inner.nonce = nonce;
@@ -236,7 +234,7 @@ impl PendingWrites {
         }
     }
 
-    /// What the present session was, or the next is, opened with.
+    /// Returns the nonce that identifies the current or requested session.
     pub(crate) fn nonce(&self) -> u64 {
         self.inner.lock().nonce
     }
@@ -245,12 +243,11 @@ impl PendingWrites {
         self.inner.lock().node
     }
 
-    /// The open session.
     pub(crate) fn session(&self) -> Option<SessionId> {
         self.inner.lock().session
     }
 
-    /// Takes note of the session that the leader says it has opened.
+    /// Records the session that the leader reports as opened, unless `nonce` is outdated.
     pub(crate) fn announce_session(&self, nonce: u64, session: SessionId) {
         let mut inner = self.inner.lock();
         if inner.nonce == nonce {
@@ -264,23 +261,23 @@ impl PendingWrites {
         inner.session.or(inner.announced)
     }
 
-    /// Where the reply to a wait comes out. Can be taken once.
+    /// Takes the receiver for the reply to `wait`.
     pub(crate) fn take_receiver(&self, wait: WaitId) -> Option<ReplyReceiver> {
         self.inner.lock().receivers.remove(&wait)
     }
 
-    /// How many batches are under way.
+    /// Returns the number of pending batches.
     pub(crate) fn len(&self) -> usize {
         self.inner.lock().batches.len()
     }
 
-    /// Tells whether there is a session and nothing is under way in it.
+    /// Returns `true` if a session is open and has no pending batches.
     pub(crate) fn is_idle(&self) -> bool {
         let inner = self.inner.lock();
         inner.session.is_some() && inner.batches.is_empty() && !inner.is_session_lost
     }
 
-    /// Takes note of what the entry `index` did, in the order of the log.
+    /// Completes the requests that entry `index` has answered. Must be called in log order.
     pub(crate) fn settle(&self, index: u64, mut outcome: Outcome) {
         let mut inner = self.inner.lock();
         let current = inner.session;
@@ -290,13 +287,13 @@ impl PendingWrites {
                 inner.begin(session);
                 true
             }
-            // Another start of this node has opened a session in place of this one's.
+            // Another process of this node has replaced the session.
             Event::Opened { replaced, .. } if current.is_some() && replaced == current => {
                 inner.is_session_lost = true;
                 true
             }
             Event::Replied { session, serial, replies } if current == Some(session) => {
-                // An earlier serial was settled when it was first applied.
+                // A resent batch can be logged twice. Its first copy has already completed it.
                 if inner.position_of(serial) == Some(0) {
                     self.written.set(index);
                     inner.complete_first(&replies);
@@ -339,12 +336,11 @@ impl PendingWrites {
         }
     }
 
-    /// Catches up with a state that came as a snapshot behind the entry `index`: what it already answers is answered, what it
-    /// lost is told.
+    /// Completes the requests that a snapshot at `index` covers, using the replies stored in it.
     pub(crate) fn settle_snapshot(&self, index: u64, before: &Keyspace, keyspace: &Keyspace) {
         let mut inner = self.inner.lock();
         if !inner.batches.is_empty() || !inner.blocked.is_empty() {
-            // Which of its entries wrote them is not known.
+            // The exact indexes of these writes are unknown, so use the upper bound.
             self.written.set(index);
         }
         let node = inner.node;
@@ -358,6 +354,7 @@ impl PendingWrites {
         let Some(current) = inner.session else {
             return;
         };
+        // Compare the nonce too: another formation may have reused the session id.
         match keyspace.sessions().get(&current).filter(|session| session.is_opened_by(nonce)) {
             None => inner.is_session_lost = true,
             Some(session) => {
@@ -382,7 +379,7 @@ impl PendingWrites {
         self.changed.notify_one();
     }
 
-    /// Makes a batch of submissions; gives what is to be sent. There must be an open session.
+    /// Combines submissions into a pending batch and returns it. Requires an open session.
     pub(crate) fn add(&self, submissions: Vec<Submission>) -> Option<OutgoingBatch> {
         let mut inner = self.inner.lock();
         let session = inner.session?;
@@ -403,11 +400,12 @@ impl PendingWrites {
         });
         let serial = inner.next_serial;
         inner.next_serial = inner.next_serial.saturating_add(1);
+        // Lets the state drop the stored replies of all earlier serials.
         let acknowledged = inner.first_serial().saturating_sub(1);
         Some(OutgoingBatch { session, serial, acknowledged, requests })
     }
 
-    /// All that is under way, in order, to be sent again.
+    /// Marks all pending batches as sent, and returns them in order.
     pub(crate) fn resend_all(&self) -> Vec<OutgoingBatch> {
         let mut inner = self.inner.lock();
         let (Some(session), first) = (inner.session, inner.first_serial()) else {
@@ -415,7 +413,7 @@ impl PendingWrites {
         };
         inner.is_resend_due = false;
         let outgoing = inner.batches.iter_mut().zip(first..).map(|(batch, serial)| {
-            // The leader may refuse this copy and still have the one before in its log.
+            // The leader may refuse this copy and still have the previous one in its log.
             batch.may_be_logged |= batch.is_sent;
             batch.is_sent = true;
             OutgoingBatch {
@@ -428,8 +426,8 @@ impl PendingWrites {
         outgoing.collect()
     }
 
-    /// The way to the leader ended. Batches that were sent on it may stand in the leader's log, but those from
-    /// `refused_from` on surely do not, or stand there without effect because one before them is missing.
+    /// Handles the end of the leader stream. Batches sent on it may be in the log, except from
+    /// `refused_from` on: those were refused, or have no effect because an earlier one is missing.
     pub(crate) fn stream_closed(&self, refused_from: Option<u64>) {
         let mut inner = self.inner.lock();
         let first = inner.first_serial();
@@ -440,8 +438,8 @@ impl PendingWrites {
         }
     }
 
-    /// Tells callers whose time is up. Their share of a batch that surely is in no log is taken out, so that it has no effect
-    /// later; a batch that may be in one goes on as it is.
+    /// Fails callers whose deadline has passed. Their requests are removed from a batch that is in
+    /// no log, so that they never take effect. Any other batch must be resent unchanged.
     pub(crate) fn expire(&self, now: Instant) {
         let mut inner = self.inner.lock();
         let is_late =
@@ -450,7 +448,7 @@ impl PendingWrites {
             if batch.may_have_effect() {
                 let late = batch.shares.iter_mut().filter(|share| share.deadline <= now);
                 for done in late.filter_map(|share| share.done.take()) {
-                    // A caller that went away needs no answer.
+                    // The caller may have been cancelled.
                     let _gone = done.send(Err(Error::Unknown));
                 }
             } else {
@@ -459,12 +457,12 @@ impl PendingWrites {
         }
     }
 
-    /// Takes whether all must be sent again.
+    /// Returns and clears the flag that all batches must be resent.
     pub(crate) fn take_resend(&self) -> bool {
         std::mem::take(&mut self.inner.lock().is_resend_due)
     }
 
-    /// Notes that the leader does not know the session.
+    /// Marks `session` as lost, because the leader does not know it.
     pub(crate) fn lose_session(&self, session: SessionId) {
         let mut inner = self.inner.lock();
         inner.is_session_lost |= inner.session.or(inner.announced) == Some(session);
@@ -472,7 +470,8 @@ impl PendingWrites {
         self.changed.notify_one();
     }
 
-    /// Gives up the session, and keeps what the node itself had bound until [`Pending::show_bound`]. False if it is hidden already.
+    /// Drops the session, withholding the node's bound state until [`Self::show_bound`]. Returns
+    /// `false` if it is already hidden or there is no session.
     pub(crate) fn hide_bound(&self) -> bool {
         let mut inner = self.inner.lock();
         if inner.session.is_none() || std::mem::replace(&mut inner.lost_bindings.is_hidden, true) {
@@ -483,11 +482,11 @@ impl PendingWrites {
         true
     }
 
-    /// Puts back what was hidden. False if nothing was.
+    /// Restores the hidden state. Returns `false` if it was not hidden.
     pub(crate) fn show_bound(&self) -> bool {
         let inner = &mut *self.inner.lock();
         let was_hidden = std::mem::take(&mut inner.lost_bindings.is_hidden);
-        // Otherwise the next session begins with it.
+        // Without a live session, the next one restores the state when it opens.
         if was_hidden && inner.session.is_some() && !inner.is_session_lost {
             let plan = inner.lost_bindings.plan_hidden(inner.restore_bytes_max);
             inner.next_serial = inner.next_serial.saturating_add(plan.len() as u64);
@@ -499,18 +498,17 @@ impl PendingWrites {
         was_hidden
     }
 
-    /// Tells whether the session is gone and another is needed.
+    /// Returns `true` if the session has ended and a new one is needed.
     pub(crate) fn is_session_lost(&self) -> bool {
         let inner = self.inner.lock();
         inner.is_session_lost && !inner.is_retired
     }
 
-    /// Notes that the node is about to stop: it opens no session any more.
+    /// Stops opening new sessions, because the node is shutting down.
     pub(crate) fn retire(&self) {
         self.inner.lock().is_retired = true;
     }
 
-    /// Tells whether the node is about to stop.
     pub(crate) fn is_retired(&self) -> bool {
         self.inner.lock().is_retired
     }
@@ -529,7 +527,7 @@ mod tests {
         Request::One(Operation::new(0, Command::Hash(command)))
     }
 
-    /// Asks for one write; gives where its reply comes out.
+    /// Returns a submission of one write, and the receiver of its reply.
     fn submission(field: &str, deadline: Instant) -> (Submission, ReplyReceiver) {
         let (done, reply) = oneshot::channel();
         (Submission { requests: vec![hset(field)], bytes: 1, deadline, done }, reply)
@@ -575,7 +573,7 @@ mod tests {
         assert_eq!(late.try_recv().unwrap(), Err(Error::TryAgain));
         let [again] = &pending.resend_all()[..] else { panic!("one batch") };
         assert_eq!((again.serial, &again.requests[..]), (sent.serial, &[hset("early")][..]));
-        // The second time it may be in a log, so that it stays as it is.
+        // Now the batch may be in a log, so it stays unchanged.
         pending.stream_closed(None);
         pending.expire(later);
         assert_eq!(early.try_recv().unwrap(), Err(Error::Unknown));

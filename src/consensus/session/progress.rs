@@ -1,15 +1,13 @@
 //! Lets callers read or await this node's position in the log.
 //!
-//! Has two indexes: what is applied, and what this node has written. Invariant: the index of a
-//! write is set before the write is answered, so a caller with a reply finds it.
+//! The written index is set before a write's reply is sent, so the caller always sees it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
-/// How far this node's state has come, by the indices of the log. They start anew with a node that
-/// goes over to another incarnation.
+/// This node's applied and written log indexes. Both restart when it joins another formation.
 #[derive(Clone, Debug)]
 pub struct Progress {
     applied: watch::Receiver<u64>,
@@ -27,16 +25,16 @@ impl Progress {
         *self.applied.borrow()
     }
 
-    /// The index of the last entry that wrote for a caller of this node; 0 if there is none.
+    /// Returns the index of the last write by a caller of this node, or 0.
     #[must_use]
     pub fn written(&self) -> u64 {
         self.written.0.load(Ordering::Acquire)
     }
 
-    /// Waits until [`Progress::applied`] is no less than `index`; for ever, when consensus ends before.
+    /// Waits until [`Progress::applied`] reaches `index`. Never returns if consensus stops first.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// Cancel safe.
     pub async fn reached(&self, index: u64) {
         let mut applied = self.applied.clone();
         if applied.wait_for(|applied| *applied >= index).await.is_err() {
@@ -45,12 +43,12 @@ impl Progress {
     }
 }
 
-/// The mark of this node's last write.
+/// The index of this node's last write.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteIndex(Arc<AtomicU64>);
 
 impl WriteIndex {
-    /// Sets the mark; lower than before only when the log has started anew.
+    /// Sets the index. It decreases only when the log is reset.
     pub(crate) fn set(&self, index: u64) {
         self.0.store(index, Ordering::Release);
     }

@@ -1,8 +1,7 @@
 //! This node's clients that wait for new stream entries (`XREAD` with `BLOCK`).
 //!
-//! They cost the cluster nothing: a client reads the local state again when an entry for one of its
-//! streams is applied here. Invariant: a client that began to wait before a stream grew is woken,
-//! even if it is not polling at that moment.
+//! Waiting is local: a client reads again when this node applies an entry for one of its streams. A
+//! registered client never misses a wake-up, even while it is not polling.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,17 +16,17 @@ type ReadersByKey = BTreeMap<(u8, Bytes), BTreeMap<u64, Arc<Notify>>>;
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The number given last.
+    /// The last reader number assigned.
     last: u64,
-    /// Invariant: none is empty.
+    /// No inner map is empty.
     waiting: ReadersByKey,
 }
 
-/// All who wait on one node. Cheap to clone.
+/// This node's blocked stream readers. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Readers(Arc<Mutex<Inner>>);
 
-/// One who waits for some streams, until it is dropped.
+/// A registration for new entries in some streams. Removed on drop.
 #[derive(Debug)]
 pub struct StreamWait {
     streams: Vec<(u8, Bytes)>,
@@ -37,7 +36,7 @@ pub struct StreamWait {
 }
 
 impl Readers {
-    /// Begins to wait for streams of a database.
+    /// Registers a reader of the given streams.
     pub(crate) fn wait(&self, database: u8, keys: impl Iterator<Item = Bytes>) -> StreamWait {
         let (streams, notify): (Vec<_>, _) =
             (keys.map(|key| (database, key)).collect(), Arc::<Notify>::default());
@@ -52,7 +51,7 @@ impl Readers {
         StreamWait { streams, number, notify, readers: self.clone() }
     }
 
-    /// Wakes those who wait for one of these streams.
+    /// Wakes the readers of the streams that have grown.
     pub(crate) fn wake(&self, grown: &Grown) {
         if grown.keys.is_empty() && !grown.is_any {
             return;
@@ -74,10 +73,10 @@ impl Readers {
 }
 
 impl StreamWait {
-    /// Waits until one of the streams may have grown since this was asked last.
+    /// Waits until one of the streams may have grown since the last call.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// Cancel safe.
     pub async fn grown(&self) {
         self.notify.notified().await;
     }

@@ -14,10 +14,9 @@ use tokio::time::Instant;
 use crate::command::{Command, ListCommand, Operation, Reply, Request};
 use crate::ids::WaitId;
 
-/// How many waits are settled by one request.
+/// Maximum number of confirmed, and of abandoned, waits in one report.
 const REPORT_LEN_MAX: usize = 1024;
 
-/// What became of some waits.
 #[derive(Debug, Default)]
 struct WaitOutcomes {
     confirmed: Vec<WaitId>,
@@ -26,11 +25,11 @@ struct WaitOutcomes {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// What is to be told. It grows only with pops that were answered, and is told with the next ones.
+    /// Unreported outcomes. Bounded in practice, because later pops carry them along.
     queued: WaitOutcomes,
-    /// How many requests tell of it now.
+    /// Number of reports in flight.
     in_flight: usize,
-    /// When the last of them began.
+    /// When the last report was started.
     last_report: Option<Instant>,
 }
 
@@ -44,18 +43,18 @@ struct Registry {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Receipts(Arc<Registry>);
 
-/// Stands for what a client took off a list by a blocking pop. Until it is confirmed, the cluster
-/// holds the elements for this client. Dropped without that, it gives them back to their list, at
-/// the end where they were, and to any client that waits for them.
+/// A guard for the elements of a blocking pop, which the cluster holds until it is confirmed.
+///
+/// Dropping it unconfirmed returns the elements to their end of the list, or to a waiting client.
 #[derive(Debug)]
 #[must_use = "without a confirmation the elements go back to their list"]
 pub struct Receipt {
     wait: WaitId,
-    /// None once it is confirmed or needs not to be.
+    /// `None` once confirmed, or if no confirmation is needed.
     receipts: Option<Receipts>,
 }
 
-/// A request that is under way. Dropped before it is done, it gives back what it was to tell.
+/// A report in flight. Dropping it before `done` requeues its outcomes.
 #[derive(Debug)]
 pub(crate) struct ReceiptReport {
     outcomes: WaitOutcomes,
@@ -63,12 +62,11 @@ pub(crate) struct ReceiptReport {
 }
 
 impl Receipts {
-    /// Makes the receipt for a wait that has begun.
     pub(crate) fn receipt(&self, wait: WaitId) -> Receipt {
         Receipt { wait, receipts: Some(self.clone()) }
     }
 
-    /// Notes that the client no longer waits.
+    /// Queues `wait` as abandoned, so that its elements are returned.
     pub(crate) fn abandon(&self, wait: WaitId) {
         self.0.inner.lock().queued.abandoned.push(wait);
         self.0.changed.notify_one();
@@ -79,29 +77,29 @@ impl Receipts {
         self.0.changed.notify_one();
     }
 
-    /// Waits until there is something to tell, and tells whether others may want it.
+    /// Waits for a new outcome. Returns `true` if any queued wait was abandoned.
     ///
     /// # Cancel safety
-    /// Not safe: a wait that is dropped may have taken the only sign.
+    /// Not cancel safe: the only notification may be lost.
     pub(crate) async fn changed(&self) -> bool {
         self.0.changed.notified().await;
         !self.0.inner.lock().queued.abandoned.is_empty()
     }
 
-    /// How many are confirmed, and how many abandoned, of which nothing has been told yet.
+    /// Returns the numbers of unreported confirmed and abandoned waits.
     #[cfg(test)]
     pub(crate) fn queued(&self) -> (usize, usize) {
         let inner = self.0.inner.lock();
         (inner.queued.confirmed.len(), inner.queued.abandoned.len())
     }
 
-    /// Tells whether the replicated state knows everything.
+    /// Returns `true` if all outcomes have been reported.
     pub(crate) fn is_settled(&self) -> bool {
         let inner = self.0.inner.lock();
         inner.in_flight == 0 && inner.queued.is_empty()
     }
 
-    /// Takes what is to be told, unless something was told within `pause`.
+    /// Starts a report of the queued outcomes, unless one was started within `pause`.
     pub(crate) fn start_report(&self, pause: Duration) -> Option<ReceiptReport> {
         let mut inner = self.0.inner.lock();
         if inner.queued.is_empty() || inner.last_report.is_some_and(|begun| begun.elapsed() < pause)
@@ -130,14 +128,14 @@ impl WaitOutcomes {
 }
 
 impl Receipt {
-    /// Says that the client has the elements: they are its own, and never go back.
+    /// Confirms that the client has received the elements, so they never return to the list.
     pub fn confirm(mut self) {
         if let Some(receipts) = self.receipts.take() {
             receipts.confirm(self.wait);
         }
     }
 
-    /// Gives the receipt that a reply needs: none if it brought nothing that is held.
+    /// Returns the receipt if `reply` contains popped elements, and disarms it otherwise.
     pub(crate) fn for_reply(mut self, reply: &Reply) -> Option<Self> {
         if matches!(reply, Reply::Array(_)) {
             return Some(self);
@@ -156,7 +154,7 @@ impl Drop for Receipt {
 }
 
 impl ReceiptReport {
-    /// Makes the request that tells of it.
+    /// Builds the request that reports the outcomes.
     pub(crate) fn request(&self) -> Request {
         let WaitOutcomes { confirmed, abandoned } = &self.outcomes;
         let (confirmed, abandoned) = (confirmed.clone(), abandoned.clone());
@@ -164,7 +162,7 @@ impl ReceiptReport {
         Request::One(Operation::new(0, command))
     }
 
-    /// Notes that the request has had its effect.
+    /// Marks the report as applied.
     pub(crate) fn done(mut self) {
         self.outcomes = WaitOutcomes::default();
     }
@@ -174,7 +172,7 @@ impl Drop for ReceiptReport {
     fn drop(&mut self) {
         let mut inner = self.receipts.0.inner.lock();
         inner.in_flight = inner.in_flight.saturating_sub(1);
-        // To tell it twice does no harm.
+        // The report may have been applied, but repeating it is harmless.
         inner.queued.confirmed.append(&mut self.outcomes.confirmed);
         inner.queued.abandoned.append(&mut self.outcomes.abandoned);
     }

@@ -1,4 +1,4 @@
-//! Which of this node's clients may have cached which keys, and what they are to be told.
+//! Client-side caching: tracks the keys that local clients have read, and queues invalidations.
 //!
 //! Every node applies every write, so it serves its own clients and sends nothing to other nodes.
 //! `node/cache.rs` notices a lost leader, and `adapters/resp/tracking.rs` writes the messages.
@@ -17,19 +17,19 @@ use tokio::sync::Notify;
 use crate::command::{Command, Operation, Request};
 use crate::keyspace::Changes;
 
-/// How many bytes the table and an inbox take at most; what a key takes beside its own, and each of its readers.
+/// Size limits in bytes, and the estimated overhead per key and per reader.
 const TABLE_MAX: usize = 32 * 1024 * 1024;
 const INBOX_MAX: usize = 1024 * 1024;
 const KEY_COST: usize = 96;
 const READER_COST: usize = 16;
 
-/// What a client is to drop from its cache.
+/// The keys that a client must drop from its cache.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Invalidations {
     pub(crate) keys: BTreeSet<Bytes>,
-    /// Everything. There are no keys then.
+    /// Whether to drop the whole cache. `keys` is then empty.
     pub(crate) is_all: bool,
-    /// Whether that is because the node has lost the leader.
+    /// Whether the cause is that this node has lost the leader.
     is_cut_off: bool,
     bytes: usize,
 }
@@ -68,12 +68,13 @@ impl Inbox {
         self.change(|pending| pending.is_all = true);
     }
 
-    /// Takes what waits.
+    /// Takes the pending invalidations.
     pub(crate) fn take(&self) -> Option<Invalidations> {
         if !self.is_filled.load(Ordering::Acquire) {
             return None;
         }
         let mut pending = self.pending.lock();
+        // Cleared under the lock, so that a concurrent `change` sets the flag again.
         self.is_filled.store(false, Ordering::Release);
         Some(std::mem::take(&mut *pending))
     }
@@ -85,12 +86,12 @@ impl Inbox {
         }
     }
 
-    /// Tells whether the node has lost the leader since the last [`Inbox::take`].
+    /// Returns `true` if the node has lost the leader since the last [`Inbox::take`].
     pub(crate) fn is_cut_off(&self) -> bool {
         self.pending.lock().is_cut_off
     }
 
-    /// Waits until that is so.
+    /// Waits until [`Self::is_cut_off`] is `true`.
     pub(crate) async fn cut_off(&self) {
         while !self.is_cut_off() {
             self.cut_off.notified().await;
@@ -98,7 +99,7 @@ impl Inbox {
     }
 }
 
-/// All clients of this node that cache.
+/// This node's clients that use client-side caching.
 #[derive(Debug, Default)]
 pub(crate) struct Trackers {
     has_clients: AtomicBool,
@@ -108,21 +109,21 @@ pub(crate) struct Trackers {
 #[derive(Debug, Default)]
 struct Table {
     last_id: u64,
-    /// Whether a task looks after the contact with the leader.
+    /// Whether a task is monitoring contact with the leader.
     is_watched: bool,
     inboxes: BTreeMap<u64, Arc<Inbox>>,
-    /// The readers of each key, in ascending order. As in Redis, databases are not told apart.
+    /// The sorted readers of each key. As in Redis, the database is ignored.
     keys: BTreeMap<Bytes, Vec<u64>>,
     bytes: usize,
-    /// The key that was last dropped from a full table.
+    /// The last key evicted from a full table. Eviction continues after it.
     last_evicted: Bytes,
     prefixes: BTreeMap<Bytes, BTreeSet<u64>>,
-    /// The writes under way of clients that are not told of their own.
+    /// Writes in flight from clients that skip their own invalidations (`NOLOOP`).
     writes: BTreeMap<u64, VecDeque<Request>>,
 }
 
 impl Table {
-    /// Tells the readers of a key. The one that has written it may cache what it wrote, and so stays a reader.
+    /// Invalidates `key` for all readers but `writer`, which may cache its write and stays tracked.
     fn invalidate(&mut self, key: &Bytes, writer: Option<u64>) {
         let Some(readers) = self.keys.remove(key) else { return };
         self.bytes -= key.len() + KEY_COST + readers.len() * READER_COST;
@@ -137,7 +138,7 @@ impl Table {
 
     fn add(&mut self, key: &[u8], reader: u64) {
         if !self.keys.contains_key(key) {
-            // A copy: the key of a request shares the buffer of its connection.
+            // Copy the key, or it would keep the connection's whole read buffer alive.
             self.keys.insert(Bytes::copy_from_slice(key), Vec::new());
             self.bytes += key.len() + KEY_COST;
         }
@@ -165,8 +166,8 @@ impl Table {
         (self.keys, self.bytes) = (BTreeMap::new(), 0);
     }
 
-    /// The client that waits for this request. If two have sent the same one, the other is told, and so is this one of the
-    /// second.
+    /// Returns the client that sent `request`. Confusing two identical requests is harmless,
+    /// because each client is invalidated by the other's.
     fn writer_of(&mut self, request: &Request) -> Option<u64> {
         let (id, writes) = self.writes.iter_mut().find(|(_, it)| it.front() == Some(request))?;
         writes.pop_front();
@@ -175,7 +176,7 @@ impl Table {
 }
 
 impl Trackers {
-    /// Adds a client. Tells whether the caller must start a task that looks after the contact with the leader.
+    /// Registers a client. The flag is `true` if the caller must start the leader monitor.
     pub(crate) fn open(self: &Arc<Self>) -> (Tracker, bool) {
         let mut table = self.table.lock();
         table.last_id += 1;
@@ -186,7 +187,7 @@ impl Trackers {
         (Tracker { trackers: Arc::clone(self), id, inbox, prefixes: Vec::new() }, !is_watched)
     }
 
-    /// Tells that task whether it is still needed. If not, the next client starts another.
+    /// Returns `true` if the leader monitor is still needed. If not, the next client restarts it.
     pub(crate) fn keep_watching(&self) -> bool {
         let mut table = self.table.lock();
         table.is_watched = !table.inboxes.is_empty();
@@ -197,13 +198,13 @@ impl Trackers {
         self.has_clients.load(Ordering::SeqCst)
     }
 
-    /// How many clients, keys and prefixes there are.
+    /// Returns the numbers of tracked clients, keys and prefixes.
     pub(crate) fn counts(&self) -> [usize; 3] {
         let table = self.table.lock();
         [table.inboxes.len(), table.keys.len(), table.prefixes.len()]
     }
 
-    /// Tells what an entry has changed. `own` has its requests if they are from this node.
+    /// Invalidates the keys that an entry changed. `local` has its requests if this node sent them.
     pub(crate) fn invalidate(&self, changes: &Changes, local: &[Request]) {
         let mut table = self.table.lock();
         let writers: Vec<_> = local.iter().map(|request| table.writer_of(request)).collect();
@@ -219,12 +220,11 @@ impl Trackers {
         }
     }
 
-    /// Tells all clients that any key may have changed.
     pub(crate) fn invalidate_all(&self) {
         self.table.lock().invalidate_all();
     }
 
-    /// The same, because this node may be missing writes.
+    /// Invalidates all keys, because this node has lost the leader and may be missing writes.
     pub(crate) fn mark_cut_off(&self) {
         let mut table = self.table.lock();
         for inbox in table.inboxes.values() {
@@ -235,7 +235,7 @@ impl Trackers {
     }
 }
 
-/// One client that caches. It is forgotten when this is dropped.
+/// A caching client's registration. Removed on drop.
 #[derive(Debug)]
 pub(crate) struct Tracker {
     trackers: Arc<Trackers>,
@@ -245,9 +245,10 @@ pub(crate) struct Tracker {
 }
 
 impl Tracker {
-    /// Asks for the next change of each key. Call it before the keys are read, and pass on no invalidation until the reply is
-    /// on its way: a change between this call and the read ends the tracking of its key.
+    /// Tracks each key until its next change. Call this before the read, and send the reply before
+    /// any invalidation: a change between this call and the read already ends the tracking.
     pub(crate) fn track(&self, keys: &[Bytes]) {
+        // Unlock between chunks, because the apply task needs the table too.
         for chunk in keys.chunks(256) {
             let mut table = self.trackers.table.lock();
             chunk.iter().for_each(|key| table.add(key, self.id));
@@ -255,7 +256,7 @@ impl Tracker {
         }
     }
 
-    /// Asks for all changes of the keys that begin so.
+    /// Tracks all changes to keys that start with `prefix`.
     pub(crate) fn add_prefix(&mut self, prefix: &[u8]) {
         let prefix = Bytes::copy_from_slice(prefix);
         if self.trackers.table.lock().prefixes.entry(prefix.clone()).or_default().insert(self.id) {
@@ -267,8 +268,8 @@ impl Tracker {
         &self.prefixes
     }
 
-    /// Names the requests under way whose changes this client is not told. A script is logged as its effects, so it is not
-    /// recognised.
+    /// Sets the requests in flight whose invalidations this client skips. Scripts are logged as
+    /// their effects, so they cannot be matched.
     pub(crate) fn expect_own(&self, requests: &[Request]) {
         let is_script = |it: &Operation| matches!(it.command, Command::Script(_));
         let is_plain = |request: &&Request| match request {
@@ -297,7 +298,7 @@ impl Drop for Tracker {
                 table.prefixes.remove(prefix);
             }
         }
-        // Otherwise its keys stay until they change or the table is full.
+        // While other clients remain, this one's keys stay until they change or are evicted.
         if table.inboxes.is_empty() {
             table.invalidate_all();
             self.trackers.has_clients.store(false, Ordering::SeqCst);

@@ -23,13 +23,11 @@ struct Promise {
     at: Instant,
 }
 
-/// What this node has promised.
 #[derive(Debug, Default)]
 pub(crate) struct BootstrapPromise(Mutex<Option<Promise>>);
 
 impl BootstrapPromise {
-    /// Promises to take part in one incarnation, unless another has the promise or there is a
-    /// cluster already.
+    /// Promises to join `formation`, unless this node has promised or joined another.
     pub(crate) fn promise(
         &self,
         replica: &Replica,
@@ -40,7 +38,7 @@ impl BootstrapPromise {
         self.promise_with(replica, initiator, formation, settings)
     }
 
-    /// The same, and takes the settings of the initiator.
+    /// Like [`Self::promise`], but adopts the initiator's settings.
     pub(crate) fn promise_with(
         &self,
         replica: &Replica,
@@ -61,14 +59,15 @@ impl BootstrapPromise {
             return Answer::Refused { reason: "promised to another formation".to_owned() };
         }
         *promise = Some(Promise { initiator, formation, at: Instant::now() });
-        // A renewed request can reach a node that leads by now. Entering again would reset what it has told its followers.
+        // A repeated request can reach a node that leads by now. Entering again would reset the
+        // commit index that its reads must wait for.
         if !replica.links.is_formation(formation) {
             replica.enter(formation, settings);
         }
         Answer::Done
     }
 
-    /// Gives a promise back, unless the incarnation has reached this node's log.
+    /// Releases the promise, unless this node's log already has entries.
     pub(crate) fn withdraw(&self, replica: &Replica, formation: FormationId) -> Answer {
         let mut promise = self.0.lock();
         let is_held = promise.is_some_and(|it| it.formation == formation);
@@ -85,12 +84,11 @@ impl BootstrapPromise {
         Answer::Done
     }
 
-    /// Forgets the promise: the incarnation it was given for is over.
     pub(crate) fn clear(&self) {
         *self.0.lock() = None;
     }
 
-    /// Whom the promise was given to, while it holds.
+    /// Returns the initiator that holds the promise, unless it has expired.
     pub(crate) fn holder(&self) -> Option<NodeId> {
         self.0.lock().filter(|it| it.at.elapsed() <= PROMISE_TTL).map(|it| it.initiator)
     }

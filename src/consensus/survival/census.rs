@@ -1,4 +1,4 @@
-//! The task that asks the living nodes what they have, and acts on the verdict of `decision`.
+//! The task that probes the live nodes and acts on the verdict of `decision`.
 //!
 //! Invariant: a fleet that is one cluster with a leader sends no probes, and neither does one that
 //! starts for the first time.
@@ -28,13 +28,13 @@ const OUTSIDER_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause for each node that a round has asked. It bounds the rate of probes in a large fleet.
 const PAUSE_PER_PROBE: Duration = Duration::from_millis(20);
 
-/// What the node knows from its seeds and from gossip.
+/// Discovery results from the seeds and from gossip.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DiscoveryState {
     /// Whether each seed has answered, or has long been silent.
     pub(crate) is_settled: bool,
     pub(crate) silent_seeds: Vec<SocketAddr>,
-    /// The nodes without a cluster whose machines remember one, with the index that they gossip.
+    /// Nodes without a cluster whose machines have a record of one, with the gossiped index.
     pub(crate) stored: BTreeMap<NodeId, u64>,
     pub(crate) keep_state: Duration,
     /// How long earlier processes of this machine have waited.
@@ -42,17 +42,16 @@ pub(crate) struct DiscoveryState {
     pub(crate) may_bootstrap: bool,
 }
 
-/// The state of the task.
+/// The inputs and latest result of the census task.
 #[derive(Debug, Default)]
 pub(crate) struct Census {
     pub(crate) discovery: Mutex<DiscoveryState>,
-    /// The last verdict, and since when it has stood.
+    /// The last verdict, and when it was first reached.
     verdict: Mutex<Option<(Verdict, Instant)>>,
-    /// Since when this node has had no leader.
     leaderless_since: Mutex<Option<Instant>>,
-    /// The state that this node had when it last left an incarnation.
+    /// The state that this node had when it last left a formation.
     pub(super) former_state: Mutex<Option<Record>>,
-    /// Whether the last verdict has taken `left` into account.
+    /// Whether the last verdict took `former_state` into account.
     saw_former_state: AtomicBool,
     /// Whether the only voter must not elect itself yet.
     pub(crate) holds_election: AtomicBool,
@@ -69,12 +68,13 @@ impl Census {
         *self.verdict.lock() = None;
     }
 
-    /// Returns what this node waits for.
+    /// Returns the reason for waiting, if that is the verdict.
     pub(crate) fn wait(&self) -> Option<Wait> {
         if let Verdict::Wait(wait) = self.verdict()? { Some(wait) } else { None }
     }
 
-    /// Returns whether `founder` may begin a new lineage. Release 0.3.0 does that with a stored copy.
+    /// Returns whether `founder` may begin a new lineage. Release 0.3.0 does that with a stored
+    /// copy.
     pub(crate) fn allows_bootstrap(&self, founder: NodeId) -> bool {
         match self.verdict() {
             Some(Verdict::Wait(Wait::Owner { node, .. })) => node == founder,
@@ -83,14 +83,14 @@ impl Census {
         }
     }
 
-    /// Returns for how long this node has had no leader.
+    /// Updates and returns the time for which this node has had no leader.
     pub(super) fn leaderless_for(&self, has_leader: bool) -> Duration {
         let mut since = self.leaderless_since.lock();
         *since = (!has_leader).then(|| since.unwrap_or_else(Instant::now));
         since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Stores a verdict, and returns for how long it has stood.
+    /// Stores a verdict, and returns how long it has been unchanged.
     fn set_verdict(&self, verdict: &Verdict) -> Duration {
         let mut last = self.verdict.lock();
         last.take_if(|(last, _)| last != verdict);
@@ -98,7 +98,7 @@ impl Census {
     }
 }
 
-/// Runs until the node is dropped.
+/// Probes, decides and acts in rounds, until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
     loop {
         let is_member = shared.replica.is_member();
@@ -137,7 +137,7 @@ fn targets(shared: &Survival) -> Option<Vec<Candidate>> {
         return (!rivals.is_empty()).then_some(rivals);
     }
     if replica.has_entries() {
-        // An ordinary election is over by then.
+        // Give an ordinary election time to finish first.
         return (leaderless >= MEMBER_INTERVAL).then(living);
     }
     let is_remembered = replica.state.awaited_snapshot().is_some()
@@ -146,7 +146,7 @@ fn targets(shared: &Survival) -> Option<Vec<Candidate>> {
     Some(if is_remembered { living() } else { Vec::new() })
 }
 
-/// Asks `targets`, and returns the view.
+/// Probes `targets` and builds the input of `decide`.
 pub(crate) async fn gather(shared: &Survival, targets: &[Candidate]) -> View {
     let (replica, suspects) = (&shared.replica, proof::suspects(shared));
     let ask = async |other: &Candidate| {
@@ -194,11 +194,12 @@ impl Survival {
         self.replica.state.awaited_snapshot().is_some() && self.census.former_state.lock().is_some()
     }
 
-    /// Returns whether a node without a cluster may enter that of `member`.
+    /// Returns `true` if this node, which has no cluster, may join `formation` through `member`.
     pub(super) fn may_join(&self, member: &Candidate, formation: FormationId) -> bool {
         let is_covered =
             |it: &Record| it.formation() == formation || formation.succeeds(it.formation());
         let former = self.former_record();
+        // A verdict from before this node left its formation may have overlooked that state.
         let is_informed = former.is_none() || self.census.saw_former_state.load(Ordering::SeqCst);
         let verdict = self.census.verdict().filter(|_| is_informed);
         // Release 0.2.0 answers no probe, and never yields.

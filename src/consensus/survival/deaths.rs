@@ -29,24 +29,24 @@ use crate::ids::{NodeId, SessionId};
 use crate::keyspace::Keyspace;
 use crate::time::beat;
 
-/// After how long a death is told again to the same leader.
+/// Timeout and retry interval for reporting a death to the same leader.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a voter may take to tell where its log ends before a leader is succeeded without its word.
+/// Timeout for calls to other voters while replacing a dead leader.
 const CALL_TIMEOUT: Duration = Duration::from_millis(50);
-/// How long the voter with most is asked to stand before the one that sees to it stands itself.
+/// How long the best candidate gets to start an election before this node starts one itself.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long the locks are looked at again and again after something has happened to them.
+/// How long the locks are polled after a file event.
 const FAST_POLL_WINDOW: Duration = Duration::from_millis(100);
-/// How long the kernel takes to let a lock go after it has told that its file is closed.
+/// The kernel reports a closed file shortly before it releases the file's lock.
 const UNLOCK_DELAY: Duration = Duration::from_millis(1);
-/// How often the locks are looked at though nothing tells of a change.
+/// Interval for checking the locks when there are no events.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between checks that the lock file still exists.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
-/// How often this process makes its own lock file young.
+/// Interval for refreshing the timestamp of this process's lock file.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Takes the word of another node that the process of a session is dead.
+/// Handles another node's report that a session's process is dead.
 pub(crate) async fn handle_report(
     shared: &Survival,
     session: SessionId,
@@ -55,7 +55,7 @@ pub(crate) async fn handle_report(
     if !shared.replica.is_leader() {
         return Answer::NotLeader { leader: shared.observers.leader() };
     }
-    // Release 0.2.0 takes any old lock file for a proof.
+    // Release 0.2.0 trusts any stale lock file, even if the node has moved to another host.
     let is_doubtful = is_durable && shared.replica.state.with(Keyspace::level) < Level::V0_3;
     if let Some(node) = shared.replica.state.node_of(session).filter(|_| is_doubtful)
         && moved_nodes::is_reachable(shared, node).await
@@ -76,15 +76,15 @@ async fn end_session(shared: &Survival, session: SessionId, is_durable: bool) {
         shared.voters.tracker.record_dead(node);
     }
     tracing::warn!(%session, %node, "ending the session of a process that is proven dead");
-    // Without a quorum it is not answered; then it is proposed again later.
+    // Times out without a quorum. The death is then reported again.
     let _late = timeout(REPORT_INTERVAL, shared.requests.propose(Action::Expire { session })).await;
 }
 
-/// When the locks are looked at.
+/// Schedules the checks of the locks.
 struct LockPoller {
     locks: host::Watch,
     sessions: watch::Receiver<SessionPeers>,
-    /// Until when something may still come of what has happened to the locks.
+    /// The end of fast polling after a file event.
     poll_until: Instant,
 }
 
@@ -107,7 +107,7 @@ impl LockPoller {
     }
 }
 
-/// Waits until this node has another vote. An engine that has stopped tells of none.
+/// Waits until this node's vote changes. Never returns if the engine has stopped.
 async fn vote_changed(shared: &Survival, vote: Option<Vote>) {
     let mut metrics = shared.replica.raft().server_metrics();
     while Some(metrics.borrow_watched().vote) == vote {
@@ -124,7 +124,7 @@ fn leadership(shared: &Survival) -> (Vote, Option<NodeId>) {
     (metrics.vote, metrics.current_leader)
 }
 
-/// Looks at the locks. Runs until the node is dropped.
+/// Monitors this host's locks until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
     tokio::join!(end_sessions(Arc::clone(&shared)), moved_nodes::run(&shared), keep_lock(&shared));
 }
@@ -156,7 +156,7 @@ async fn end_sessions(shared: Arc<Survival>) {
     let (mut last_vote, mut verified_vote) = (None, None);
     loop {
         poller.next(&shared, last_vote, has_dead).await;
-        // In this order: the lock's holder is then the process that won this vote, or a later one.
+        // Read the vote before the lock, so the holder is the process that won it, or a later one.
         let (vote, leader) = leadership(&shared);
         if leader.is_some_and(|id| shared.replica.links.host.evidence(id) == Evidence::Alive) {
             verified_vote = Some(vote);
@@ -182,7 +182,7 @@ async fn end_sessions(shared: Arc<Survival>) {
             } else {
                 shared.observers.leader().map(|(id, _)| id)
             };
-            // A leader that was elected since, as after the death of the last one, hears of it at once.
+            // Report to a newly elected leader at once, without waiting for the retry interval.
             let Some(leader) =
                 leader.filter(|id| reported.get(&session).is_none_or(|(to, _)| to != id))
             else {
@@ -201,8 +201,10 @@ async fn end_sessions(shared: Arc<Survival>) {
     }
 }
 
-/// The sessions of other nodes whose processes have ended, and whether the nodes keep their state. `seen_alive` has the sessions that
-/// were open while their node held its lock here: that holder was their process, or a later one.
+/// Returns the sessions of dead processes, with their node and whether it is durable.
+///
+/// `seen_alive` has the sessions that were open while their node held its lock here. That holder
+/// was the session's process or a later one, so its death also proves the session's.
 fn find_dead(
     shared: &Survival,
     open: &SessionPeers,
@@ -224,14 +226,15 @@ fn find_dead(
     dead
 }
 
-/// Has a successor stand for election at once, as if it had been handed over, when the leader that
-/// this node votes under is dead: of the living voters that tell in time the one with most in its
-/// log, or else it would not win. Of those that live on this host the first one sees to it, so that
-/// they do not split the votes; where no candidate wins, since that one is stopped, all stand when
-/// their time has come. The term and the log decide as in any election.
+/// Starts an election at once if the leader is proven dead, by simulating a leadership transfer.
 ///
-/// This election ignores the leader's lease. So a leader with a data folder counts as dead only under `led_here`, the last vote under
-/// which it was seen to hold its lock. It may have won a later one on another host.
+/// The candidate is the responding voter with the newest log, since others may not win. Only the
+/// first live voter on this host does this, to avoid a split vote. If it is stalled, the normal
+/// election timeout applies. Terms and logs decide as in any election.
+///
+/// This election ignores the leader's lease. So a durable leader counts as dead only under
+/// `verified_vote`, the last vote under which it was seen to hold its lock. It may have won a later
+/// one on another host.
 async fn replace_dead_leader(
     shared: &Survival,
     dead: &[(SessionId, NodeId, bool)],
@@ -258,22 +261,22 @@ async fn replace_dead_leader(
     let best = best_candidate(shared, voters.into_iter().filter(|id| !is_dead(id))).await;
     let first = attempt.filter(|(under, candidate, _)| (*under, *candidate) == (vote, best));
     let (.., since) = *attempt.insert(first.unwrap_or((vote, best, Instant::now())));
-    // Another that does not stand, as when its disk hangs, is not waited for.
+    // Do not keep waiting for a candidate that is stuck, for example on its disk.
     let candidate = if since.elapsed() < SUCCESSOR_TIMEOUT { best } else { shared.replica.node };
     tracing::info!(?leader, %candidate, "the leader is proven dead: having a voter stand for election");
     let transfer = TransferLeaderRequest::new(vote, candidate, None);
     if candidate == shared.replica.node {
-        // A stopped engine is reported where it stops.
+        // `tasks::failed` reports a stopped engine.
         let _stopped = raft.handle_transfer_leader(transfer).await;
     } else if let Some(placement) = shared.observers.placement_of(candidate) {
         let peer = shared.replica.links.peer(candidate, &placement);
-        // It is handed over again as long as nothing comes of it.
+        // The next poll retries until the leader changes.
         let _late =
             shared.replica.links.call(&peer, &Call::TransferLeader(transfer), CALL_TIMEOUT).await;
     }
 }
 
-/// The voter with most in its log, this one before others that have as much.
+/// Returns the voter with the newest log, preferring this node in a tie.
 async fn best_candidate(shared: &Survival, voters: impl Iterator<Item = NodeId>) -> NodeId {
     let last_of = async |voter: NodeId| {
         let peer = shared.replica.links.peer(voter, &shared.observers.placement_of(voter)?);
@@ -291,12 +294,12 @@ async fn report_to_leader(shared: &Survival, session: SessionId, is_durable: boo
     let Some((leader, placement)) = shared.observers.leader() else {
         return;
     };
-    // One on this host looks for itself.
+    // A leader on this host checks the locks itself.
     if shared.replica.links.host.evidence(leader) != Evidence::Unknown {
         return;
     }
     let peer = shared.replica.links.peer(leader, &placement);
     let call = Call::Dead { session, is_durable };
-    // It is told again while the session is open.
+    // The report is repeated while the session is open.
     let _answer = shared.replica.links.call(&peer, &call, REPORT_INTERVAL).await;
 }

@@ -18,18 +18,17 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
 
-/// How long one call of a bootstrap may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many members are asked for the settings of their cluster at once.
 const SETTINGS_FANOUT: usize = 16;
 
-/// What a bootstrap waits for, and how many of those vote; the others follow.
+/// The number of nodes and voters that a bootstrap waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expect {
-    /// How many nodes must be there.
+    /// Number of nodes that must be present.
     pub nodes: usize,
-    /// How many of them vote.
+    /// Number of initial voters. The other nodes become observers.
     pub voters: usize,
 }
 
@@ -64,8 +63,8 @@ async fn initialize(
     Ok(())
 }
 
-/// Forms a cluster of this node alone from a backup. It replaces every lineage that began until now,
-/// or until `latest`, which another machine's clock may have given.
+/// Forms a single-node cluster from a backup. It replaces every lineage founded before now, or
+/// before `latest`, which may come from another machine's clock.
 pub(crate) async fn restore(
     shared: &Survival,
     (index, keyspace): (u64, Keyspace),
@@ -77,7 +76,7 @@ pub(crate) async fn restore(
             "a backup is restored into a new cluster only, and this node's data folder holds one";
         return Err(Error::Fatal(what.to_owned()));
     }
-    // No log has opened a session before index 2: this is the file of a Redis.
+    // No session opens before index 2, so this is a Redis RDB file and the cluster is new.
     if index <= 1 {
         shared.requests.features.skip_wait();
     }
@@ -110,31 +109,31 @@ pub(crate) async fn bootstrap(
     }
     let voters = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
     let Some(formation) = gather_promises(shared, others, &voters).await else { return Ok(()) };
-    // A pause can outlast this node's own promise.
+    // This node's own promise may have expired during a stall.
     let Some(_guard) = shared.replica.pin_formation(formation).await else { return Ok(()) };
     initialize(shared, formation, origin, voters).await
 }
 
-/// Another node that is alive, as gossip tells.
+/// Another node that gossip reports as alive.
 #[derive(Clone, Debug)]
 pub struct Candidate {
-    /// Its id.
+    /// The node's id.
     pub node: NodeId,
-    /// Where it is reached.
+    /// The node's address and location.
     pub placement: Placement,
-    /// The incarnation it is in, if it is in one.
+    /// The node's formation, if any.
     pub formation: Option<FormationId>,
-    /// Whether it waits, as this one may, for enough others to form the first cluster. Who does not, joins later.
+    /// Whether the node is waiting to bootstrap a cluster. Other nodes join later.
     pub is_forming: bool,
 }
 
-/// One step towards being in a cluster, to be taken every few hundred milliseconds until it is a member.
+/// Tries to join or bootstrap a cluster. Call this every few hundred milliseconds.
 pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option<Expect>) {
     discover_members(shared, others).await;
     if shared.replica.is_member() {
         return;
     }
-    // Nodes of an older epoch may not have noticed yet that the cluster went on.
+    // Nodes of an older epoch may not know yet that the cluster has moved on.
     let current = shared.replica.links.formation();
     let formed: BTreeMap<_, _> = others.iter().filter_map(|it| Some((it.formation?, it))).collect();
     let is_allowed = |(it, member): &(FormationId, &Candidate)| {
@@ -160,6 +159,7 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
         .map(|other| (other.node, other.placement.clone()))
         .chain([(shared.replica.node, shared.replica.placement.clone())])
         .collect();
+    // Only the lowest id initiates, so that waiting nodes do not compete for promises.
     let is_first = waiting.keys().next() == Some(&shared.replica.node);
     let is_free =
         shared.bootstrap_promise.holder().is_none_or(|holder| holder == shared.replica.node);
@@ -176,10 +176,10 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
 
 /// Asks the voters of a bootstrap that has stalled for their promises again.
 ///
-/// A promise is not on disk, and it expires. A voter that has lost it refuses to vote, and gossip
-/// names only incarnations that have applied an entry. A bare majority could form beside a cluster
-/// of the others. So all voters and the expected number of nodes must be there, and a probe must
-/// find every node free. The probe reserves nothing.
+/// Promises are not stored, and they expire. A voter that has lost its promise refuses to vote, and
+/// gossip lists only formations that have applied an entry. A bare majority could start beside a
+/// cluster of the other nodes. So all voters and the expected number of nodes must be present, and
+/// a probe must find every node free. The probe reserves nothing.
 async fn renew_promises(shared: &Survival, others: &[Candidate], expect: Expect) {
     let replica = &shared.replica;
     if shared.bootstrap_promise.holder().is_some() || others.len() + 1 < expect.nodes {
@@ -207,15 +207,14 @@ async fn renew_promises(shared: &Survival, others: &[Candidate], expect: Expect)
     join_all(voters.iter().map(ask)).await;
 }
 
-/// Tells whether this node may enter an incarnation. There is no way back to an older epoch, or to
-/// an incarnation that it has left.
+/// Returns `true` unless `formation` is an older epoch or one that this node has left.
 pub(crate) fn may_enter(shared: &Survival, formation: FormationId) -> bool {
     let current = shared.replica.links.formation();
     formation == current || !current.succeeds(formation) && !shared.splits.has_left(formation)
 }
 
-/// Asks all `others` for their promise. Gives the incarnation if none refuses, and the `needed`
-/// ones have all answered.
+/// Requests promises from `others`. Returns the new formation if none refuses and all `needed`
+/// nodes reply.
 async fn gather_promises(
     shared: &Survival,
     others: &[Candidate],
@@ -233,11 +232,12 @@ async fn gather_promises(
         let settings = Box::new(*shared.replica.state.settings.borrow());
         let call = Call::Bootstrap { initiator, formation, settings };
         let mut answer = shared.replica.links.call_unformed(&peer, &call, CALL_TIMEOUT).await;
+        // The peer's version may be known only after the first call. Fall back for release 0.2.0.
         if !shared.replica.links.supports_levels(&peer) {
             let call = Call::Promise { initiator, formation };
             answer = shared.replica.links.call_unformed(&peer, &call, CALL_TIMEOUT).await;
         }
-        // One that cannot be reached from here must not keep the fleet from starting.
+        // An unreachable node must not block the bootstrap, unless it is needed.
         answer.map_or(!needed.contains_key(&other.node), |it| matches!(it, Answer::Done))
     };
     if join_all(others.iter().map(ask)).await.into_iter().all(|is_promised| is_promised) {
@@ -251,21 +251,21 @@ async fn gather_promises(
     };
     join_all(others.iter().map(withdraw)).await;
     shared.bootstrap_promise.withdraw(&shared.replica, formation);
-    // Two founders that have refused each other must not meet again at once.
+    // Random backoff, so that competing founders do not collide again.
     tokio::time::sleep(Duration::from_millis(shared.replica.random_u64() % 300)).await;
     None
 }
 
-/// Takes the incarnation of a cluster that there is, so that this node follows it; see `follow`.
+/// Enters an existing cluster's formation. `observers::follow` then fetches its state.
 async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
-    // `split` sees to a node that has a log.
+    // `split` handles a node that already has a log.
     if shared.replica.has_entries() || shared.replica.links.is_formation(formation) {
         return;
     }
     let members = others.iter().filter(|other| other.formation == Some(formation));
     let members = members.take(SETTINGS_FANOUT).map(|other| (other.node, &other.placement));
     let before = shared.replica.links.formation();
-    // Its settings decide what the first entries of its log do.
+    // The cluster's settings determine the effect of its first entries, so fetch them first.
     if let Some(settings) = shared.requests.ask_settings(members).await
         && let Some(_empty) = shared.replica.lock_if_empty()
         && shared.replica.links.formation() == before
@@ -274,7 +274,7 @@ async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
     }
 }
 
-/// Lets `follow` know who else is in this node's incarnation, and learns its ancestry from one of them.
+/// Registers this formation's members as sources, and learns its ancestry from one of them.
 async fn discover_members(shared: &Survival, others: &[Candidate]) {
     let (current, peers) = (shared.replica.links.formation(), &shared.replica.links.peers);
     let same =
@@ -285,7 +285,7 @@ async fn discover_members(shared: &Survival, others: &[Candidate]) {
         && let Some(member) = probed.max_by_key(|_| shared.replica.random_u64())
         && let Some(report) = shared.probe((member.node, &member.placement), &[]).await
     {
-        // A member that has just joined may not know it yet.
+        // Prefer the leader's report: a new member may not know the ancestry yet.
         let from_leader = match report
             .leader
             .as_ref()

@@ -1,7 +1,7 @@
 //! `quorate recover`: continues without the missing machines, at an operator's command.
 //!
-//! Invariant: the new incarnation is on the branch that it continues, so it replaces whatever the
-//! missing machines bring back.
+//! The new formation stays on the same branch, so it replaces any state that the missing machines
+//! bring back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,44 +17,44 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
 
-/// Epochs that a recovery skips where machines keep copies. A missing machine may have restarted alone
-/// several times, with one epoch for each.
+/// Epochs that a recovery skips where machines keep copies. A missing machine may have restarted
+/// alone several times, with one epoch for each.
 const SKIPPED_EPOCHS: u64 = 1_000;
 /// How long another node may take to recover.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(25);
 const ORIGIN: &str = "an operator had it formed anew from this node";
 
-/// What was done at an operator's word.
+/// The result of a manual recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
-    /// The previous incarnation.
+    /// The previous formation.
     pub before: FormationId,
-    /// The current incarnation.
+    /// The new formation.
     pub formation: FormationId,
     /// The last log entry that this node had, committed or not; everything up to it is kept.
     pub last: u64,
-    /// How many voters there were.
+    /// Number of voters before the recovery.
     pub voters: usize,
 }
 
-/// Why a cluster is not formed anew at an operator's word.
+/// An error from a manual recovery.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// It is not in a cluster. Name another node.
+    /// This node is in no cluster. Try another node.
     #[error("this node is in no cluster, and has no state to go on from")]
     NotFormed,
-    /// Nothing is lost. Leave it alone.
+    /// The cluster has a leader and needs no recovery.
     #[error("there is a leader with a quorum ({leader}); nothing is to be recovered")]
     Led {
-        /// What is known of it.
+        /// A description of the leader.
         leader: String,
     },
-    /// It failed. Look at the node's log.
+    /// The recovery failed. See the node's log.
     #[error("{0}")]
     Failed(#[from] Error),
 }
 
-/// Continues with what this node has, or has another node continue with a newer stored copy.
+/// Recovers from this node's state, or forwards to a node with a newer stored copy.
 pub(crate) async fn recover(
     shared: &Arc<Survival>,
     may_forward: bool,
@@ -72,7 +72,7 @@ pub(crate) async fn recover(
             recover_copy(shared, view, &plan).await
         }
         _ if is_formed => recover_member(shared, &view).await,
-        // The machines in reach remember a cluster, but none has a copy.
+        // The reachable machines have records of a cluster, but no copy.
         Verdict::Bootstrap if view.records().next().is_some() => {
             formation::form_alone(shared).await?;
             let formation = shared.replica.links.formation();

@@ -1,8 +1,7 @@
-//! Bootstrap, and recovery from a dead leader, a lost majority, or an incarnation that the other
-//! nodes have left.
+//! Bootstrap, and recovery from a dead leader, a lost majority or an obsolete formation.
 //!
-//! Every change of incarnation happens here. Invariant: within its branch, an incarnation has at
-//! most one successor that acknowledges writes.
+//! Every change of formation happens here. Within its branch, a formation has at most one successor
+//! that acknowledges writes.
 
 pub(super) mod arbiter;
 pub(super) mod bootstrap_promise;

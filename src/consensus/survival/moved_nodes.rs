@@ -1,7 +1,6 @@
 //! Finds nodes that have moved to another host with their data and left a lock file on this one.
 //!
-//! `deaths` ends sessions. Invariant: a lock is voided only if its node answered after the lock was
-//! found free.
+//! A lock is voided only if its node replied after the lock was found free.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,13 +13,11 @@ use crate::host::Evidence;
 use crate::ids::NodeId;
 use crate::time::beat;
 
-/// How often the nodes are asked whose locks are free.
+/// Interval for calling the nodes whose locks are free.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a node may take to answer.
 const CALL_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Makes the locks of moved nodes void, so that no process on this host takes them for dead. Runs
-/// until the node is dropped.
+/// Voids the locks of moved nodes, so that they do not look dead. Runs until the node is dropped.
 pub(super) async fn run(shared: &Survival) {
     let mut has_warned = false;
     loop {
@@ -43,7 +40,7 @@ pub(super) async fn run(shared: &Survival) {
     }
 }
 
-/// Tells whether a process of `node` answers now.
+/// Returns `true` if `node` replies to a call.
 pub(super) async fn is_reachable(shared: &Survival, node: NodeId) -> bool {
     let Some(placement) = shared.observers.placement_of(node) else {
         return false;

@@ -1,8 +1,8 @@
-//! The probe: asks any node of the fleet about its cluster, the copies on its machine, and the deaths
-//! that it can prove.
+//! The probe: asks any node of the fleet about its cluster, the copies on its machine, and the
+//! deaths that it can prove.
 //!
-//! Has both sides of the call. `decision` judges the answers. Invariant: a node is reported dead only
-//! if its memory is gone.
+//! Has both sides of the call. `decision` judges the answers. Invariant: a node is reported dead
+//! only if its memory is gone.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,39 +20,39 @@ use crate::ids::{FormationId, NodeId, Placement};
 
 /// How long a node may take to answer, dialling included.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// How many nodes one probe asks about.
+/// Maximum number of nodes whose death one probe asks about.
 pub(crate) const SUSPECTS_MAX: usize = 256;
 
-/// What a node answers. It travels as JSON, so that later releases can add to it.
+/// A node's reply to a probe. Sent as JSON, so later releases can add fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Report {
-    /// The incarnation of which it has a state.
+    /// The formation whose state the node has.
     pub(crate) formation: Option<FormationId>,
-    /// The incarnation that it has promised or joined, while it has no state of it.
+    /// The formation that the node has promised or joined, while it has no state yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) entering: Option<FormationId>,
-    /// The last incarnations that it has left, for release 0.3.0.
+    /// The formations that the node left most recently. For release 0.3.0.
     pub(crate) left: Vec<FormationId>,
-    /// Its leader, if a quorum follows that one.
+    /// The node's leader, if it has a quorum.
     pub(crate) leader: Option<(NodeId, Placement)>,
-    /// Whether it has applied the opening of its own session.
+    /// Whether the node has applied the opening of its own session.
     pub(crate) is_current: bool,
     pub(crate) may_vote: bool,
-    /// Whether its cluster never yields.
+    /// Whether the node's cluster never yields.
     pub(crate) is_pinned: bool,
-    /// The last fork of its history, for release 0.3.0.
+    /// The last fork of the node's history. For release 0.3.0.
     pub(crate) fork: Option<Fork>,
-    /// Those of the nodes that it was asked about which are proven dead.
+    /// The suspects that the node can prove dead.
     pub(crate) dead: Vec<NodeId>,
     pub(crate) keeps_journals: bool,
     /// The epoch and the last index of the newest journal of a dead process, for release 0.3.0.
     pub(crate) journal: Option<(u64, u64)>,
-    /// Whether it could dial the address that it was given.
+    /// Whether the node could dial the `call_back` address.
     pub(crate) has_called_back: bool,
     /// Release 0.3.0 sends neither this field nor the following ones.
     pub(crate) history: Option<History>,
-    /// Its own copy and promises, and the records on its machine.
+    /// The node's own copy and promises, and the records on its machine.
     #[serde(default)]
     pub(crate) records: Vec<Record>,
     #[serde(default)]
@@ -92,7 +92,7 @@ impl Survival {
     /// Returns this node's own answer to a probe.
     pub(super) async fn local_peer(&self, about: &[(NodeId, Placement)]) -> Peer {
         let (replica, recorder) = (&self.replica, self.replica.state.recorder.get());
-        // Deaths come first: a journal that is read afterwards is final.
+        // Check deaths first: a dead process's journal is final if it is read afterwards.
         let about = about.iter().take(SUSPECTS_MAX).filter(|(node, _)| *node != replica.node);
         let dead = about.filter(|(node, placement)| self.proves_dead(*node, placement));
         let dead = dead.map(|(node, _)| *node).collect();
@@ -101,7 +101,7 @@ impl Survival {
             Some(recorder) => recorder.scan().await,
             None => Vec::new(),
         };
-        // No report may mix two incarnations.
+        // Block engine restarts, so that the report cannot mix two formations.
         let _guard = replica.engines.restart_lock.lock().await;
         let (history, is_member) = (replica.links.history(), replica.is_member());
         let (current, journal) = (history.formation, self.newer_among(&records));
@@ -139,7 +139,7 @@ impl Survival {
         Some(Record::new(replica.node, Kind::Log, replica.links.history(), position))
     }
 
-    /// Describes the state that this node still has, if the cluster that it went to is gone.
+    /// Describes this node's former state, if no live node is in the cluster that it moved to.
     pub(super) fn former_record(&self) -> Option<Record> {
         let target = Some(self.replica.links.formation());
         let is_stranded = self.living.lock().iter().all(|other| other.formation != target);
@@ -176,8 +176,8 @@ impl Survival {
         newest(records.iter().filter(|it| it.is_stored()).filter(is_newer)).cloned()
     }
 
-    /// Adds the records that a node of release 0.3.0 does not send. With `next`, also takes its
-    /// promise to follow that incarnation.
+    /// Adds the records that release 0.3.0 does not send. With `next`, also requests the peer's
+    /// promise to follow that formation.
     pub(super) async fn complete_legacy(
         &self,
         mut peer: Peer,
@@ -205,7 +205,7 @@ impl Survival {
         Some(peer)
     }
 
-    /// Tells whether this node has seen the end of another, or has a proof of it.
+    /// Returns `true` if this node can prove that `node` has died and lost its memory.
     pub(crate) fn proves_dead(&self, node: NodeId, placement: &Placement) -> bool {
         let host = &self.replica.links.host;
         host.evidence(node) == Evidence::Dead { is_durable: false }
@@ -213,7 +213,7 @@ impl Survival {
             || is_same_machine(&self.replica.placement, placement) && host.is_from_other_boot(node)
     }
 
-    /// Asks one node; none if it does not answer, or is of release 0.2.0.
+    /// Probes one node. Returns `None` if it does not reply or runs release 0.2.0.
     pub(crate) async fn probe(
         &self,
         (node, placement): (NodeId, &Placement),
@@ -225,13 +225,12 @@ impl Survival {
     }
 }
 
-/// Reads the answer to a probe.
 pub(crate) fn parse_report(answer: Answer) -> Option<Report> {
     let Answer::Probed { json } = answer else { return None };
     serde_json::from_str(&json).ok()
 }
 
-/// Tells whether two nodes have one host name and one IP address. Either alone is often shared or used again.
+/// Returns `true` if host name and IP address both match. Either alone is often shared or reused.
 pub(crate) fn is_same_machine(one: &Placement, other: &Placement) -> bool {
     !one.host.is_empty() && one.host == other.host && one.address.ip() == other.address.ip()
 }

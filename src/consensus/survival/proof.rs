@@ -1,7 +1,7 @@
 //! Gathers proofs from other machines that a node has ended, while there is no leader.
 //!
-//! `census` sends the probes. Invariant: a proof concerns a node that kept its data in memory, so it
-//! holds for ever.
+//! `census` sends the probes. Invariant: a proof concerns a node that kept its data in memory, so
+//! it holds for ever.
 //!
 //! A living process proves another one's end in three ways: it finds the other's lock released, it
 //! runs on the same machine after a reboot, or it holds the other's port on the same machine.
@@ -35,7 +35,7 @@ impl Proofs {
         self.0.lock().contains(&node)
     }
 
-    /// Keeps the suspects whose end one of `witnesses` proves, and returns them.
+    /// Stores and returns the suspects that one of `witnesses` proves dead.
     pub(super) fn update<'a>(
         &self,
         replica: &Replica,
@@ -65,7 +65,7 @@ pub(super) fn suspects(shared: &Survival) -> Vec<(NodeId, Placement)> {
     nodes.into_iter().take(SUSPECTS_MAX).collect()
 }
 
-/// Tells whether a process that lives has taken the place of another on its machine.
+/// Returns `true` if a live process has replaced an in-memory node on the same machine.
 fn has_replaced(
     living: (&Placement, Option<NodeTraits>),
     other: (&Placement, Option<NodeTraits>),
@@ -76,13 +76,13 @@ fn has_replaced(
     is_same_machine(living.0, other.0) && (has_rebooted || living.0.address == other.0.address)
 }
 
-/// Tells the followers of this leader when it has lost its quorum, and when it has one again. Its heartbeats do not say so.
+/// Notifies the followers when this leader loses or regains its quorum, which heartbeats hide.
 pub(crate) async fn report_quorum(shared: Arc<Survival>) {
     let (mut lacked_quorum, mut was_lost) = (false, false);
     loop {
         beat::next(POLL_INTERVAL).await;
         let lacks_quorum = shared.replica.is_leader() && !shared.observers.has_live_leader();
-        // A leader that was just elected has yet to be answered.
+        // Require two checks in a row: a new leader has no acknowledgements yet.
         let is_lost = std::mem::replace(&mut lacked_quorum, lacks_quorum) && lacks_quorum;
         let must_send = std::mem::replace(&mut was_lost, is_lost) || is_lost;
         let Some(vote) = shared.replica.log.vote().filter(|_| must_send) else { continue };

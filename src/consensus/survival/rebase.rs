@@ -1,9 +1,7 @@
-//! Replaces this node's engine. The new one starts on the node's state as a cluster of one, or
-//! empty, to follow another incarnation.
+//! Replaces the engine, either to continue as a single-node cluster or to follow another formation.
 //!
-//! The old engine is stopped, the whole log is applied, and a new log begins after it, so no
-//! membership of the old incarnation is ever replayed. Does not decide when. Invariant: only the
-//! newer engine changes the state.
+//! A rebase stops the engine, applies the whole log, and starts a new log after it, so no
+//! membership of the old formation is ever replayed. Only the newest engine changes the state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,14 +24,14 @@ use crate::consensus::replica::witness::Seen;
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
 
-/// How many entries are applied in one go.
+/// Number of entries read from the log at a time.
 const READ_BATCH_LEN: u64 = 1024;
 
-/// From what a node goes on.
+/// The state that a new formation starts from.
 pub(crate) enum Basis {
-    /// From its own state and log.
+    /// This node's state and log.
     Local,
-    /// From another copy.
+    /// Another copy, such as a journal or a backup.
     Loaded(Box<(Record, Keyspace)>),
 }
 
@@ -60,9 +58,8 @@ impl Survival {
         Ok(is_done)
     }
 
-    /// Goes on so without the other one of two voters, which lives and does not answer. Tells
-    /// whether it does: not if the other was faster, or a third node votes too. See `takeover` for
-    /// why this is sound.
+    /// Continues without the only other voter, which is alive but silent. Returns `false` if that
+    /// voter claimed first or a third node votes. `takeover` explains why this is safe.
     pub(crate) async fn take_over(
         &self,
         other: NodeId,
@@ -70,16 +67,17 @@ impl Survival {
     ) -> Result<bool, Error> {
         let mut has_won = false;
         let change = async || {
-            // From here on nothing can be decided in the old incarnation.
+            // From here on, the old formation cannot commit or elect.
             let term = self.stop_engine().await;
-            // The other may lead, and answer reads on a lease that this node has just promised.
+            // The other voter may be serving reads on a lease from this node. Wait until it
+            // expires.
             tokio::time::sleep_until(self.replica.gate.close()).await;
             has_won = self.log_allows_takeover(other).await? && self.claim(other, formation);
             if has_won {
                 self.splits.mark_left(self.replica.links.formation());
                 return self.start_formation(term, Basis::Local, formation).await;
             }
-            // The engine starts again on what it had.
+            // Restart the engine on the unchanged log.
             self.replica.links.set_formation(self.replica.links.formation());
             Ok(())
         };
@@ -90,8 +88,8 @@ impl Survival {
         Ok(has_won)
     }
 
-    /// Writes the first entry of a cluster on a node that has voted in a bootstrap that failed. openraft initializes only a node without
-    /// a vote. The vote stays, so the first election is in a later term.
+    /// Writes a cluster's first entry on a node that voted in a failed bootstrap, which openraft
+    /// refuses to initialize. The vote is kept, so the first election has a later term.
     pub(crate) async fn initialize_after_vote(&self, members: Membership) -> Result<(), Error> {
         let log_id = LogId::new(Vote::new(0, self.replica.node).leader_id, 0);
         let first = LogEntry { log_id, payload: openraft::EntryPayload::Membership(members) };
@@ -104,11 +102,12 @@ impl Survival {
         self.replace_engine(|now| now == formation && !self.replica.has_entries(), change).await
     }
 
-    /// Starts the engine again on what it had, with the times in effect.
+    /// Restarts the engine on the same log, if the timing has changed.
     pub(crate) async fn restart_engine(&self) -> Result<(), Error> {
         let is_alone = self.replica.voters() == [self.replica.node].into();
         let change = async || {
             self.stop_engine().await;
+            // The new engine will not remember the lease promises of the old one.
             self.replica.gate.close();
             self.replica.state.witness.report(|| Seen::Formation(self.replica.links.formation()));
             self.replica
@@ -137,7 +136,7 @@ impl Survival {
         })
     }
 
-    /// Judges by the newest membership in the log, committed or not.
+    /// Checks `can_take_over` against the newest membership in the log, committed or not.
     async fn log_allows_takeover(&self, other: NodeId) -> Result<bool, Error> {
         let (applied, stored) = self.replica.state.position();
         let mut membership = stored.membership().clone();
@@ -158,13 +157,12 @@ impl Survival {
         }
     }
 
-    /// A group of one needs no time-out to elect itself; if this is lost, the time-out does it.
+    /// Elects a sole voter at once. If that fails, the election timeout retries.
     async fn elect_alone(&self) {
         let _lost = self.replica.raft().trigger().elect(false).await;
     }
 
-    /// Begins the log of another incarnation behind all that this node has, and votes alone in it.
-    /// There is no engine.
+    /// Starts the log of `formation` after `basis`, as the sole voter. The engine must be stopped.
     async fn start_formation(
         &self,
         term: u64,
@@ -174,11 +172,13 @@ impl Survival {
         let (replica, state) = (&self.replica, &self.replica.state);
         let history = match basis {
             Basis::Local => {
+                // Take the fork point first: other branches may not share the unapplied entries.
                 let revision = state.with(Keyspace::revision);
+                // Any of these entries may have been acknowledged by another node.
                 self.apply_rest().await?;
                 replica.links.history().continued_as(formation, revision)
             }
-            // The rest of the log is dropped, so no client may hear that it took effect.
+            // The rest of the log is dropped. Applying it would acknowledge writes that are lost.
             Basis::Loaded(loaded) => {
                 let (copy, keyspace) = *loaded;
                 let history = copy.history.continued_as(formation, keyspace.revision());
@@ -201,7 +201,7 @@ impl Survival {
             BTreeMap::from([(self.replica.node, self.replica.placement.clone())]);
         let membership = StoredMembership::new(Some(last), Membership::from(voters));
         self.replica.state.advance(last, Some(membership));
-        // What the log did must be durable elsewhere before the log goes.
+        // The snapshot must be durable before the log is discarded.
         let (meta, snapshot) = self.replica.state.snapshot();
         let saved = self.replica.snapshots.save(meta, formation, Arc::new(snapshot)).await;
         saved.map_err(|e| fatal(&e))?;
@@ -212,8 +212,8 @@ impl Survival {
         Ok(())
     }
 
-    /// Forgets what this node has and waits to be told the state of another incarnation. What it
-    /// had stays readable until then.
+    /// Discards the log and awaits a snapshot of `formation`. The old state stays readable
+    /// meanwhile.
     pub(crate) async fn abandon(&self, formation: FormationId) -> Result<(), Error> {
         let change = async || {
             self.stop_engine().await;
@@ -221,12 +221,13 @@ impl Survival {
             self.replica.links.set_formation(formation);
             Ok(())
         };
-        // Several tell of it at once; what this node has got of it since stays.
+        // Several tasks may call this at once. A later call must not discard the new state.
         let is_due = |before| formation.follows(before) && !self.splits.has_left(formation);
         self.replace_engine(is_due, change).await
     }
 
-    /// The same for another cluster, which has let this node in from an index on. Tells whether this node was still in `before`.
+    /// Like [`Self::abandon`], for another cluster that admits this node from `index` on. Returns
+    /// `false` if this node has already left `before`.
     pub(crate) async fn yield_to(
         &self,
         before: FormationId,
@@ -237,7 +238,7 @@ impl Survival {
         let change = async || {
             let has_served = self.has_leader();
             self.stop_engine().await;
-            // This node may have promised a lease to the leader that it leaves. It votes there no more, so that holds.
+            // A lease promised to the old leader stays safe, as this node stops voting there.
             self.keep_for_merge(cluster, has_served);
             self.leave_formation(index).await?;
             self.replica.state.time.reset();
@@ -259,7 +260,8 @@ impl Survival {
         Some(Record { kind: Kind::Memory, position, ..record })
     }
 
-    /// Keeps the state for a merge into `winner`, unless it is only an older copy. There is no engine.
+    /// Queues the state for a merge into `winner`, unless it is only an older copy. The engine must
+    /// be stopped.
     fn keep_for_merge(&self, winner: &History, has_served: bool) {
         if let Some(record) =
             self.applied_record().filter(|it| has_served || !winner.replaces(&it.history))
@@ -268,12 +270,13 @@ impl Survival {
         }
     }
 
-    /// Empties the log, and waits for a snapshot that stands at `index` or later. There is no engine.
+    /// Clears the log and awaits a snapshot at `index` or later. The engine must be stopped.
     async fn leave_formation(&self, index: u64) -> Result<(), Error> {
         if let Some(record) = self.applied_record() {
             *self.census.former_state.lock() = Some(record);
         }
         self.splits.mark_left(self.replica.links.formation());
+        // The vote is about to be erased, so refuse Raft messages until the snapshot arrives.
         self.replica.state.await_snapshot(index);
         self.replica.snapshots.forget();
         self.replica.log.clear().await.map_err(|e| fatal(&e))?;
@@ -282,8 +285,8 @@ impl Survival {
         Ok(())
     }
 
-    /// Changes what the engine stands on while there is none, and starts the next. Does nothing if
-    /// that is not due any more in the incarnation that this node is in when its turn has come.
+    /// Runs `change`, which must stop the engine, then starts a new engine. Checks `is_due` under
+    /// the lock, because a concurrent restart may have changed the formation.
     async fn replace_engine(
         &self,
         is_due: impl FnOnce(FormationId) -> bool,
@@ -297,6 +300,7 @@ impl Survival {
         if let Phase::Failed(reason) = phase {
             return Err(Error::Fatal(reason));
         }
+        // Set first, so that `tasks::failed` does not mistake the shutdown for a crash.
         self.replica.engines.phase.send_replace(Phase::Restarting);
         let replaced = async {
             change().await?;
@@ -327,13 +331,14 @@ impl Survival {
         }
     }
 
-    /// Stops the engine; afterwards nothing of it reaches the state. Gives its term.
+    /// Stops the engine, fences it off from the state, and returns its term.
     async fn stop_engine(&self) -> u64 {
         use openraft::async_runtime::watch::WatchReceiver;
         let raft = self.replica.raft();
         if let Err(error) = raft.shutdown().await {
             tracing::warn!(%error, "the engine did not stop cleanly");
         }
+        // The apply task can outlive the shutdown.
         self.replica.engines.gate.lock().close();
         self.replica.state.long.abandon();
         self.replica.state.witness.report(|| Seen::EngineStopped);

@@ -1,7 +1,7 @@
 //! The task that continues a cluster as soon as this machine's locks prove its majority dead.
 //!
-//! `arbiter` decides, `survey` talks to the survivors, and `reform` and `takeover` enter the next
-//! incarnation. Invariant: nothing changes while a leader has a quorum.
+//! `arbiter` decides, `survey` queries the survivors, and `reform` and `takeover` enter the next
+//! formation. Nothing changes while a leader has a quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,13 +24,12 @@ use crate::consensus::replica::wire::Call;
 use crate::ids::{FormationId, NodeId};
 use crate::time::beat;
 
-/// How often a cluster is looked at that has a leader with a quorum, unless a process dies. A node
-/// without a cluster looks as often.
+/// Polling interval while there is a leader with a quorum, or no cluster at all.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
-/// How old the last verdict of the census usually is at most.
+/// Typical upper bound on the age of the census verdict.
 const VERDICT_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// Watches over the majority. Runs until the node is dropped.
+/// Monitors the majority until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
     let mut dead = shared.dead.subscribe();
     loop {
@@ -50,7 +49,7 @@ pub(crate) async fn run(shared: Arc<Survival>) {
 
 async fn step(shared: &Arc<Survival>) {
     let loss = &shared.loss;
-    // A follower notes each word of its leader itself; the others know how old the last one was.
+    // Followers record each heartbeat directly. Leaders and observers only know its age.
     if shared.replica.is_leader() || !shared.replica.votes() {
         shared.observers.contact.record_indirect(shared.observers.freshness().0);
     }
@@ -62,7 +61,7 @@ async fn step(shared: &Arc<Survival>) {
     {
         return loss.halt(format!("the majority is dead; node {holder} forms the cluster anew"));
     }
-    // `deaths` hears of each end from the kernel. Until then the locks need no look.
+    // The kernel notifies `deaths` of each exit, so the locks need no check until then.
     if shared.observers.has_live_leader() && shared.dead.borrow().is_empty() && is_caught_up(shared)
     {
         loss.silence(true, shared.replica.timing().election_max);
@@ -70,17 +69,17 @@ async fn step(shared: &Arc<Survival>) {
     }
     let current = shared.replica.links.formation();
     let mut view = shared.view().await;
-    // Who leaves does not go on alone for its last moments.
+    // A node that is leaving must not take over just before it exits.
     let resets_timer = view.is_led || shared.voters.leavers().contains(&shared.replica.node);
     view.silence = loss.silence(resets_timer, shared.replica.timing().election_max);
     if !view.is_led || !view.has_quorum() {
-        // After the look at who is dead: a claimant that was has nothing more to say.
+        // Read the claim after the locks: if its owner was dead by then, the claim is final.
         view.claim = match shared.replica.links.host.claim_over(shared.replica.links.formation()) {
             Ok(claim) => claim,
             Err(error) => return loss.halt(error.to_string()),
         };
     }
-    // The voters that a node knows of which has yet to catch up are those of the past.
+    // A node that is still catching up may only know outdated voters.
     let committed = shared.observers.upstream.max_commit(shared.replica.links.formation());
     let last = view.last.map_or(0, |id| id.index());
     if last < committed && !view.has_quorum() {
@@ -89,7 +88,7 @@ async fn step(shared: &Arc<Survival>) {
     if last < committed {
         return halt(shared, &format!("this node has {last} of {committed} committed entries"));
     }
-    // Beyond what one that is dead may have begun alone.
+    // Skip the epoch that a dead claimant may have started.
     let before = view.claim.map_or(current, |claim| claim.next);
     let action = arbiter::decide(&view);
     let is_lost = !matches!(action, Action::Idle) && !view.has_quorum();
@@ -113,9 +112,9 @@ async fn step(shared: &Arc<Survival>) {
     }
 }
 
-/// Notes why there is no leader, with the remedy that the census suggests.
+/// Records why there is no leader, with the remedy that the census suggests.
 fn halt(shared: &Survival, reason: &str) {
-    // Observers believe in a dead leader for longer than voters, and would mislead the advice.
+    // Observers notice a dead leader later than voters, so an early verdict may be wrong.
     let delay = stale_after(shared.replica.timing().election_max) + VERDICT_AGE_MAX;
     let is_due = shared.census.leaderless_for(shared.has_leader()) >= delay;
     let remedy = match shared.census.verdict().filter(|_| is_due) {
@@ -131,7 +130,7 @@ fn halt(shared: &Survival, reason: &str) {
     shared.loss.advise(reason, &remedy);
 }
 
-/// Returns the incarnation that this node has asked the others to follow, or a new one.
+/// Returns the formation that this node has already proposed, or a new one.
 fn next_id(shared: &Survival, before: FormationId) -> FormationId {
     let proposed = shared.replica.yield_promise.promised_to(shared.replica.node);
     proposed
@@ -147,6 +146,7 @@ async fn try_reform(shared: &Arc<Survival>, view: &View, current: FormationId, n
         return reform(shared, current, Basis::Local, next, origin).await;
     }
     let holders = shared.newer_copy().await.map(|copy| copy.position.holders).unwrap_or_default();
+    // A journal names holders that this node never surveyed. They may still be serving.
     if holders.iter().any(|(node, _)| *node != view.node && !view.others.contains_key(node)) {
         return halt(shared, "the majority is dead, and had given votes to other nodes");
     }

@@ -1,7 +1,7 @@
-//! Enters the next incarnation, on the node that continues alone and on the nodes that follow it.
+//! Enters the next formation, on the node that starts it and on the nodes that follow.
 //!
-//! Informs the other nodes; `rebase` replaces the engine. Invariant: an established node with a data
-//! folder never discards it by itself.
+//! Informs the other nodes; `rebase` replaces the engine. Invariant: an established node with a
+//! data folder never discards it by itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,14 +13,13 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
 
-/// Notes that this node goes on as `next`, and tells the others.
+/// Resets the recovery state after this node has started `next`, and notifies the other nodes.
 pub(crate) fn finish_reform(shared: &Arc<Survival>, next: FormationId, origin: String) {
     shared.reset_recovery(Some(origin));
     announce(shared, next);
 }
 
-/// Tells all nodes that may be alive that the cluster goes on under `next`. Gossip tells them too,
-/// only later.
+/// Announces `next` to all nodes that may be alive, which is faster than gossip.
 fn announce(shared: &Arc<Survival>, next: FormationId) {
     let sessions = shared.replica.state.sessions().borrow().clone();
     let is_dead = |id| matches!(shared.replica.links.host.evidence(id), Evidence::Dead { .. });
@@ -35,13 +34,13 @@ fn announce(shared: &Arc<Survival>, next: FormationId) {
         let call = Call::Reformed { formation: next, node, placement };
         tokio::spawn(async move {
             let peer = shared.replica.links.peer(other, &target);
-            // A node that misses it learns it by gossip.
+            // A node that misses the call learns the formation by gossip.
             let _answer = shared.replica.links.call(&peer, &call, shared.call_timeout()).await;
         });
     }
 }
 
-/// Takes the word of a survivor that the cluster goes on with it.
+/// Handles a survivor's announcement that it has started `formation`.
 pub(crate) fn handle_announcement(
     shared: &Arc<Survival>,
     formation: FormationId,
@@ -50,7 +49,7 @@ pub(crate) fn handle_announcement(
 ) -> Answer {
     let current = shared.replica.links.formation();
     let promised = shared.replica.yield_promise.is_for(formation);
-    // On another branch, what this node has may be missing: `split` carries it over.
+    // Another branch may lack this node's writes, so `split` must merge them instead.
     let is_successor = formation.succeeds(current) && !shared.observers.has_live_leader();
     if !formation.follows(current) || !(promised || is_successor) {
         return Answer::Refused { reason: format!("in formation {current}") };
@@ -64,8 +63,8 @@ pub(crate) fn handle_announcement(
     Answer::Done
 }
 
-/// Leaves the old incarnation for one that followed it. A node that keeps its data on disk stops
-/// instead: an operator must decide what becomes of the data.
+/// Moves to the successor formation `next`. A durable node stops instead, because an operator must
+/// decide what happens to its data.
 pub(crate) async fn follow(shared: &Survival, next: FormationId) {
     let before = shared.replica.links.formation();
     if !next.follows(before) || shared.splits.has_left(next) {
@@ -91,6 +90,6 @@ pub(super) async fn stop(shared: &Survival, next: FormationId) {
     );
     let _guard = shared.replica.engines.restart_lock.lock().await;
     shared.replica.engines.phase.send_replace(Phase::Failed(reason));
-    // A program that embeds the node may keep running. It must not get another write acknowledged.
+    // The embedding program may keep running, and must get no further write acknowledged.
     let _stopped = shared.replica.raft().shutdown().await;
 }

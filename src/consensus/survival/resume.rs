@@ -1,8 +1,8 @@
 //! Continues a history from its newest copy, after a full stop or the loss of a majority.
 //!
-//! The node that has the copy asks every other node for a promise, and decides again on the answers.
-//! Invariant: a node that has promised names the founder in each later report. So a second founder
-//! needs the promise of the first, which gives none while it resumes.
+//! The node that has the copy asks every other node for a promise, and decides again on the
+//! answers. Invariant: a node that has promised names the founder in each later report. So a second
+//! founder needs the promise of the first, which gives none while it resumes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,19 +26,18 @@ use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
 
-/// How long a verdict must stand before a branch begins. Restarted processes find other nodes
-/// meanwhile.
+/// How long a verdict must be stable before branching, so restarted nodes can find each other.
 const BRANCH_DELAY: Duration = Duration::from_secs(2);
 /// Interval between attempts to read a damaged copy.
 pub(super) const READ_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of founders that a node remembers.
 const PROMISES_MAX: usize = 64;
 
-/// The founders that this node has allowed to begin an incarnation.
+/// The founders that this node has allowed to start a formation.
 #[derive(Debug, Default)]
 pub(crate) struct Promises {
     records: Mutex<Vec<Record>>,
-    /// Held while this node begins an incarnation itself.
+    /// Held while this node starts a formation itself.
     pub(super) founder_lock: tokio::sync::Mutex<()>,
 }
 
@@ -50,6 +49,7 @@ impl Promises {
     pub(super) fn give(&self, replica: &Replica, founder: (NodeId, Placement), next: FormationId) {
         let promise = promise_record(replica.node, founder, next);
         let mut records = self.records.lock();
+        // The position names the founder, so this keeps one promise per founder.
         records.retain(|it| it.position != promise.position);
         records.insert(0, promise);
         records.truncate(PROMISES_MAX);
@@ -83,11 +83,13 @@ pub(crate) async fn answer(
     from: FormationId,
     next: FormationId,
 ) -> Answer {
+    // A founder promises nothing to a rival, so at most one of them can succeed.
     let guard = shared.promises.founder_lock.try_lock();
     if guard.is_err() || !promise(shared, founder, from, next) {
         return Answer::Refused { reason: "another node continues".to_owned() };
     }
     drop(guard);
+    // Report after promising, so that the founder decides on current records.
     shared.answer_probe(&[], None).await
 }
 
@@ -109,8 +111,8 @@ fn promise(
     true
 }
 
-/// Answers a survivor of release 0.3.0 that has the promises of all, and has found the newest
-/// journal on this machine. It asks again until `next` has begun.
+/// Continues from a local journal at the request of a 0.3.0 survivor that has all promises. That
+/// node repeats the call until `next` has started.
 pub(crate) fn answer_legacy(shared: &Arc<Survival>, next: FormationId) -> Answer {
     let (shared, before) = (Arc::clone(shared), shared.replica.links.formation());
     tokio::spawn(async move {
@@ -125,7 +127,7 @@ pub(crate) fn answer_legacy(shared: &Arc<Survival>, next: FormationId) -> Answer
     Answer::Done
 }
 
-/// Carries out a plan that has stood for `age`, if its time has come.
+/// Executes `plan` if it is due. `age` is how long the verdict has been stable.
 pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age: Duration) {
     let replica = &shared.replica;
     let is_remote = |node: &NodeId| replica.links.host.evidence(*node) == Evidence::Unknown;
@@ -159,7 +161,7 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
             let is_known = plan.copy.position.leader.is_some();
             *shared.census.warning.lock() = (may_be_old && is_known).then(|| text.to_owned());
         }
-        // Two founders that have refused each other must not meet again at once.
+        // Random backoff, so that competing founders do not collide again.
         Ok(false) => tokio::time::sleep(Duration::from_millis(replica.random_u64() % 1_000)).await,
         Err(error) if replica.is_member() => {
             tracing::error!(%error, "cannot continue with the newest state");
@@ -181,7 +183,7 @@ pub(super) async fn resume(
     let (replica, from) = (&shared.replica, plan.copy.formation());
     let _guard = shared.promises.founder_lock.lock().await;
     if !from.is_some() {
-        // The file names no history. It is older than an empty cluster that began without it.
+        // The file has no formation. Date it before any empty cluster, so that it outranks them.
         let serving = view.others.iter().filter(|it| it.report.leader.is_some());
         let dates = serving.filter_map(|it| it.report.formation?.founded_at().checked_sub(1));
         next = FormationId::founded(
@@ -208,6 +210,7 @@ pub(super) async fn resume(
     let answers = join_all(std::mem::take(&mut view.others).into_iter().map(ask)).await;
     let Some(others) = answers.into_iter().collect() else { return Ok(false) };
     let view = View { others, local: shared.local_peer(&[]).await, ..view };
+    // Decide again: logs may have grown, or a rival started, before the promises were given.
     if !matches!(decide(&view), Verdict::Resume(again) if *again == *plan) {
         return Ok(false);
     }
@@ -229,6 +232,7 @@ async fn load_basis(shared: &Survival, view: &View, copy: &Record) -> Result<Bas
         return Ok(Basis::Local);
     }
     let mut keyspace = load(shared, copy).await?;
+    // No process of the copy answers, so end its sessions without waiting for their timeout.
     if !keyspace.sessions().values().any(|it| view.peers().any(|peer| peer.node == it.node)) {
         keyspace.end_all_sessions();
     }

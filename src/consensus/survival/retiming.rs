@@ -18,13 +18,13 @@ use crate::consensus::replica::restart::PROMISE_MAX;
 use crate::consensus::voters::manager::hand_over;
 use crate::time::beat;
 
-/// How long the leader leaves the followers to start their engines again.
+/// Time that the leader allows for the followers' engine restarts.
 const RESTART_GRACE: Duration = Duration::from_millis(100);
 
-/// For how long shorter times must have been enough before they are taken.
+/// How long shorter timeouts must suffice before they are adopted.
 const SHORTEN_DELAY: Duration = Duration::from_secs(20);
 
-/// Runs until the node is dropped.
+/// Samples round trips and restarts the engine on timing changes, until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
     let mut changes = shared.replica.state.settings.subscribe();
     let mut samples = beat::every(SAMPLE_INTERVAL);
@@ -40,12 +40,13 @@ pub(crate) async fn run(shared: Arc<Survival>) {
     }
 }
 
-/// Allows for the round trip to the furthest member of the Raft group. `needed` is when the present allowance was last needed.
+/// Adapts the timing to the farthest Raft member. It grows at once, but shrinks only after
+/// `SHORTEN_DELAY` has passed since `last_needed`.
 fn measure(shared: &Survival, last_needed: &mut Instant) {
     let peers = &shared.replica.links.peers;
     peers.sample(shared.replica.links.transport.round_trips());
     let membership = shared.replica.membership();
-    // Those that are about to vote count too: a change now needs no other leader.
+    // Include future voters: restarting before they vote avoids a leader change.
     let is_small = membership.voter_ids().count() < shared.replica.voting().target.min(3);
     let current = shared.replica.is_member().then(|| shared.replica.links.formation());
     let living = shared.living.lock();
@@ -71,7 +72,7 @@ fn measure(shared: &Survival, last_needed: &mut Instant) {
 
 async fn retime(shared: &Survival) {
     if shared.replica.is_leader() && shared.replica.voters().len() > 1 {
-        // The followers vote again once their promises are over.
+        // Wait until the restarted followers' promises have expired and they can vote again.
         sleep(RESTART_GRACE + PROMISE_MAX).await;
         let others = shared.replica.voters().into_iter().filter(|id| *id != shared.replica.node);
         let successor =

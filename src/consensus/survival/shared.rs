@@ -22,7 +22,7 @@ use crate::consensus::requests::shared::Requests;
 use crate::consensus::voters::shared::Voters;
 use crate::ids::{FormationId, NodeId};
 
-/// The state that the tasks of this module share, and that of each lower layer.
+/// State shared by the bootstrap and recovery tasks.
 pub(crate) struct Survival {
     pub(crate) replica: Arc<Replica>,
     pub(crate) observers: Arc<Observers>,
@@ -30,7 +30,7 @@ pub(crate) struct Survival {
     pub(crate) voters: Arc<Voters>,
     pub(crate) bootstrap_promise: BootstrapPromise,
     pub(crate) loss: MajorityLoss,
-    /// The nodes whose locks show that their processes have ended, while their sessions are open still.
+    /// Nodes that are proven dead by their locks but still have a session.
     pub(crate) dead: watch::Sender<BTreeSet<NodeId>>,
     /// The other nodes that gossip believes to be alive.
     pub(crate) living: Mutex<Vec<Candidate>>,
@@ -60,7 +60,7 @@ impl Survival {
         }
     }
 
-    /// Names a cluster that is founded now.
+    /// Returns the formation id for a cluster bootstrapped now.
     pub(crate) fn new_formation(&self) -> FormationId {
         FormationId::founded(self.replica.clock.now().as_millis(), self.replica.random_u64())
     }
@@ -70,15 +70,14 @@ impl Survival {
         self.replica.is_member() && self.observers.has_live_leader()
     }
 
-    /// Tells whether this node has applied the opening of its own session in its incarnation.
+    /// Returns `true` if this node has applied the opening of its session in this formation.
     pub(crate) fn is_current(&self) -> bool {
         let session = self.replica.state.pending.session();
         self.replica.is_member()
             && session.is_some_and(|session| self.replica.state.is_open(session))
     }
 
-    /// Notes that this node has come into another incarnation, and why that was formed if this node
-    /// did it.
+    /// Resets the recovery state after a change of formation, recording `origin` as the reason.
     pub(crate) fn reset_recovery(&self, origin: Option<String>) {
         self.loss.reset(origin);
         self.census.clear_verdict();

@@ -1,18 +1,17 @@
-//! Measures how long no leader was heard.
+//! Measures the time without a leader.
 //!
-//! Also sets how often the majority and the locks are checked. Invariant: time in which this
-//! process was stalled does not count.
+//! Time in which this process was stalled does not count.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How often the locks are looked at.
+/// Interval for checking the locks and the majority during a failure.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(25);
-/// More than this between two looks is time in which this process itself stood still.
+/// Any longer gap between two updates is a stall of this process.
 const GAP_MAX: Duration = POLL_INTERVAL.saturating_mul(4);
 
-/// For how long no leader with a quorum was heard, while this process ran.
+/// The time for which this process has run without a leader that has a quorum.
 #[derive(Debug, Default)]
 pub(crate) struct Silence {
     last_update: Option<Instant>,
@@ -20,7 +19,7 @@ pub(crate) struct Silence {
 }
 
 impl Silence {
-    /// Looks again. `is_led` becomes false after `noticed`, which counts from the beginning.
+    /// Returns the updated duration. It starts at `initial`, the time needed to notice the loss.
     pub(crate) fn update(&mut self, has_leader: bool, initial: Duration) -> Duration {
         let now = Instant::now();
         let before = self.last_update.replace(now);
@@ -35,7 +34,6 @@ impl Silence {
         self.elapsed
     }
 
-    /// Begins anew.
     pub(crate) fn restart(&mut self) {
         *self = Self { last_update: Some(Instant::now()), elapsed: Duration::ZERO };
     }

@@ -1,8 +1,7 @@
 //! Moves this node into another cluster of its fleet, when `decision` says so.
 //!
-//! Keeps the state that the node brings along; `node/fleet/merge.rs` carries it over. Invariant: a
-//! node returns to an incarnation that it has left only with a snapshot in which it is not a member,
-//! because it has forgotten its votes there.
+//! Keeps the node's old state for `node/fleet/merge.rs`. A node has forgotten its votes in a
+//! formation that it has left, so it returns only with a snapshot in which it is not a member.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -24,29 +23,27 @@ use crate::consensus::requests::read_index;
 use crate::ids::{Branch, FormationId, NodeId};
 use crate::keyspace::Keyspace;
 
-/// How many of the incarnations that this node has left it reports, and how many it remembers.
+/// Maximum numbers of former formations that this node reports and remembers.
 const REPORTED_MAX: usize = 16;
 const REMEMBERED_MAX: usize = 1024;
-/// A node follows the successor of its incarnation once it has had no leader for so many times the
-/// longest election.
+/// Election timeouts without a leader until a node follows its formation's successor.
 const LEADERLESS_ELECTIONS: u32 = 4;
-/// How long a better cluster must have served before a node yields to it. Gossip tells both sides of
-/// each other meanwhile.
+/// Delay before yielding to a better cluster, so that gossip can reach both sides.
 const YIELD_DELAY: Duration = Duration::from_secs(1);
-/// The delay for a cluster of lower rank. The node's own may be about to serve again.
+/// Delay before yielding to a lower-ranked cluster, since this node's own may recover.
 const YIELD_DELAY_LONG: Duration = Duration::from_secs(5);
-/// How long a leader may take to let a node return, and for one step of that.
+/// Timeouts for a `Return` call, and for each of the leader's steps in it.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(2);
 const STEP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The state of an incarnation that this node has left for another cluster.
+/// The state of a former formation, to be merged into the current cluster.
 #[derive(Debug)]
 pub(crate) struct DivergedState {
     pub(crate) formation: FormationId,
     pub(crate) applied: u64,
-    /// The revision up to which the other cluster has had the same keys.
+    /// The last revision that both clusters share.
     pub(crate) since: u64,
-    /// Whether the differences are only saved, and not carried over.
+    /// Whether the differences are only saved instead of merged.
     pub(crate) is_replaced: bool,
     pub(crate) keyspace: Keyspace,
     /// Keeps the journals of this state until the merge has ended.
@@ -55,7 +52,7 @@ pub(crate) struct DivergedState {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The other incarnations that living nodes are in: since when, and the address of one.
+    /// Other formations with live nodes: when each was first seen, and one node's address.
     rivals: BTreeMap<FormationId, (Instant, SocketAddr)>,
     former: VecDeque<FormationId>,
     /// The branch whose ancestry this node knows.
@@ -64,7 +61,7 @@ struct Inner {
     guard: Arc<()>,
 }
 
-/// Whom this node has met, and what it has left.
+/// The rival formations that this node sees, and those that it has left.
 #[derive(Debug, Default)]
 pub(crate) struct Splits(Mutex<Inner>);
 
@@ -103,7 +100,7 @@ impl Splits {
         inner.diverged.push(state);
     }
 
-    /// Takes a state that this node has brought from another cluster.
+    /// Takes a state that is queued for merging.
     pub(crate) fn take_diverged(&self) -> Option<DivergedState> {
         self.0.lock().diverged.pop()
     }
@@ -129,14 +126,14 @@ impl Survival {
         has_pin && self.replica.has_entries() && !ours.is_provisional()
     }
 
-    /// Notes the ancestry of the incarnation that this node has entered.
+    /// Records the ancestry of the formation that this node has entered.
     pub(crate) fn learn_history(&self, history: &History) {
         self.replica.links.set_history(history);
         self.splits.0.lock().known_branch = history.formation.branch();
         self.replica.state.record(|recorder| self.replica.state.record_position(recorder));
     }
 
-    /// Says for people which other clusters have stood beside this one for long.
+    /// Describes each other cluster that has coexisted with this one for a long time.
     pub(crate) fn lasting_splits(&self) -> Vec<(FormationId, String)> {
         let ours = self.replica.links.formation();
         let remedy = if self.is_pinned() {
@@ -157,7 +154,7 @@ impl Survival {
     }
 }
 
-/// Notes the incarnations of `others`, and follows a successor of this node's own. That needs no
+/// Records the formations of `others`, and follows a successor of this node's formation. Needs no
 /// probe, so it also works with release 0.2.0.
 pub(crate) async fn track_rivals(shared: &Survival, others: &[Candidate]) {
     let (ours, is_formed) = (shared.replica.links.formation(), shared.replica.has_entries());
@@ -177,7 +174,7 @@ pub(crate) async fn track_rivals(shared: &Survival, others: &[Candidate]) {
     }
 }
 
-/// Yields to `cluster`, if the verdict has stood for long enough.
+/// Yields to `cluster` if the verdict has been stable for long enough.
 pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age: Duration) {
     let (replica, ours, formation) =
         (&shared.replica, view.local.report.history(), cluster.formation);
@@ -197,6 +194,7 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
     let mut leaders =
         members.filter_map(|it| it.report.leader.clone().filter(|(id, _)| *id == it.node));
     let Some((leader, placement)) = leaders.next() else { return };
+    // Yielding erases this node's votes, so that leader must first confirm it is no member.
     let (peer, call) =
         (replica.links.peer(leader, &placement), Call::Return { node: replica.node });
     let answer = replica.links.call_in(formation, &peer, &call, RETURN_TIMEOUT).await;
@@ -217,7 +215,7 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
     }
 }
 
-/// Answers a node that wants to come in with an empty log. If it is a member still, this leader lets it go first.
+/// Admits a node with an empty log. If it is still a member, starts removing it and refuses.
 pub(crate) async fn answer_return(shared: &Survival, node: NodeId) -> Answer {
     let confirmed = read_index::answer(&shared.requests, shared.replica.node, None).await;
     let Answer::ReadIndex { index, at } = confirmed else { return confirmed };
@@ -226,7 +224,7 @@ pub(crate) async fn answer_return(shared: &Survival, node: NodeId) -> Answer {
         timeout(STEP_TIMEOUT, shared.replica.state.applied().wait_for(|applied| *applied >= index))
             .await
             .is_err();
-    // Before the index: a snapshot that stands there has this membership or a later one.
+    // Read the membership before the index, so a snapshot at that index has no older one.
     let (_, applied) = shared.replica.state.position();
     let sessions = shared.replica.state.sessions().borrow().clone();
     let session = sessions.iter().find(|(_, peer)| peer.node == node).map(|(id, _)| *id);
@@ -237,7 +235,7 @@ pub(crate) async fn answer_return(shared: &Survival, node: NodeId) -> Answer {
     }
     shared.voters.tracker.record_leaver(node, session);
     if let Some(session) = session {
-        // The node asks again.
+        // The node retries after the refusal below.
         let _late =
             timeout(STEP_TIMEOUT, shared.requests.propose(Action::Expire { session })).await;
     }

@@ -15,18 +15,18 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId};
 
-/// How long one question among survivors may take at least.
+/// Base timeout for calls among survivors.
 const CALL_TIMEOUT_MIN: Duration = Duration::from_millis(300);
 
 impl Survival {
-    /// How long one question among survivors may take.
+    /// Returns the timeout for calls among survivors, scaled by the round-trip time.
     pub(crate) fn call_timeout(&self) -> Duration {
         let living = self.living.lock();
         let furthest = living.iter().map(|it| self.replica.links.peers.round_trip(it.node)).max();
         CALL_TIMEOUT_MIN + furthest.unwrap_or_default() * 2
     }
 
-    /// Looks at every known node.
+    /// Builds the arbiter's view of all known nodes.
     pub(crate) async fn view(&self) -> View {
         let membership = self.replica.membership();
         let configurations = membership.membership().get_joint_config().clone();
@@ -72,7 +72,7 @@ impl Survival {
     }
 }
 
-/// Asks several nodes at once.
+/// Sends a survey call to `nodes` concurrently.
 pub(crate) async fn ask_all(
     shared: &Survival,
     nodes: &[NodeId],
@@ -94,7 +94,7 @@ pub(crate) async fn ask_all(
     join_all(nodes.iter().map(ask)).await
 }
 
-/// Tells another survivor what this node has; with `promise`, promises to follow.
+/// Reports this node's last log id to a survivor. With `promise`, also promises to follow it.
 pub(crate) async fn survey(shared: &Survival, promise: Option<(NodeId, FormationId)>) -> Answer {
     let view = shared.view().await;
     let is_led = view.has_quorum() && view.is_led;

@@ -1,10 +1,10 @@
 //! Takeover: of two processes on one host, one continues alone while the other does not answer. The
 //! other follows later.
 //!
-//! `arbiter` decides when. Invariant: at most one of an incarnation's two voters continues, and it
-//! has every acknowledged write.
+//! `arbiter` decides when. At most one of a formation's two voters continues, and it has every
+//! acknowledged write.
 //!
-//! Why, for the voters A and B:
+//! Why this holds when voter A takes over from voter B:
 //! 1. Each acknowledged write and each vote needed both. So A has every acknowledged write, and
 //!    without A, B cannot commit, elect, confirm a read or change the voters. This holds once A has
 //!    the entry that makes the second of them a voter: every earlier entry is in A's log, and every
@@ -12,11 +12,11 @@
 //! 2. A stops its engine first. An entry that is not in its log by then is never acknowledged. A
 //!    keeps its whole log, including entries that B may find committed when it wakes.
 //! 3. Only then does A check that the newest membership in its log has just these two, and that A
-//!    stays a voter. Then it claims the incarnation. The operating system lets one claim succeed.
-//!    The loser restarts its engine unchanged, finds the claim, and follows. This relies on
+//!    stays a voter. Then it claims the formation. The operating system lets one claim succeed. The
+//!    loser restarts its engine unchanged, finds the claim, and follows. This relies on
 //!    `voters::plan`: a change of voters that has begun is finished, never undone.
 //! 4. B sees the claim whenever it wakes. It discards its state only once A answers as a member of
-//!    the next incarnation.
+//!    the next formation.
 //! 5. If A dies while no other node has its state, the claim is void and B continues: with A's
 //!    journal if there is one, else without A's later writes. If other nodes may have that state, B
 //!    waits for them or for an operator.
@@ -31,10 +31,10 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Claim;
 use crate::ids::NodeId;
 
-/// How long the one that went on may take to answer before it is asked again.
+/// Timeout for a call to the claimant.
 const CALL_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Goes on without the other voter, unless that one was faster.
+/// Continues without the other voter, unless that voter claims the formation first.
 pub(crate) async fn take_over(shared: &Arc<Survival>, other: NodeId) {
     let before = shared.replica.links.formation();
     let next = before.next(shared.replica.random_u64());
@@ -52,12 +52,13 @@ pub(crate) async fn take_over(shared: &Arc<Survival>, other: NodeId) {
     }
 }
 
-/// Follows the one that went on alone, once it answers as a member of the next incarnation.
+/// Follows the claimant once it replies as a member of the next formation.
 pub(crate) async fn follow(shared: &Arc<Survival>, claim: Claim) {
     let Some(placement) = shared.observers.placement_of(claim.by) else {
         return;
     };
     let peer = shared.replica.links.peer(claim.by, &placement);
+    // The claimant may die before it starts that formation, so keep the state until it replies.
     let reply =
         shared.replica.links.call_in(claim.next, &peer, &Call::GivenVote, CALL_TIMEOUT).await;
     if !matches!(reply, Ok(Answer::GivenVote { .. })) {

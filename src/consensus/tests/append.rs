@@ -1,4 +1,4 @@
-//! How many datagrams and entries writes cost, and how soon the followers hear of their leader.
+//! Tests of the datagrams and entries that writes cost, and of commit latency on followers.
 
 use super::lease::{address_of, group, leads};
 use super::*;
@@ -15,9 +15,9 @@ async fn consecutive_writes_piggyback_the_commit_index() {
         leader.consensus.submit(write).await.unwrap();
     }
     let sent = network.trace().sent - sent;
-    // To each of two followers an entry goes, and an answer comes back.
+    // Each write costs one request and one reply for each of two followers.
     assert!(sent < WRITES * 6, "{sent} datagrams for {WRITES} writes");
-    // The last one has no company.
+    // The last commit has no later write to piggyback on, but must still arrive promptly.
     let started = Instant::now();
     let applied = |node: &TestNode| node.consensus.shared.replica.state.applied_index();
     while nodes.iter().any(|node| applied(node) < applied(leader)) {
@@ -70,7 +70,7 @@ async fn a_batch_waits_for_more_callers_but_not_for_a_far_majority() {
 async fn writes_in_a_row_go_on_whichever_follower_is_cut_off() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network).await;
-    // So that one of the two is spare.
+    // Without delay, one of the two followers becomes spare.
     network.set_default(Link { delay: Duration::ZERO, ..Link::default() });
     let leader = nodes.iter().find(leads).unwrap();
     for follower in nodes.iter().filter(|node| !leads(node)) {
@@ -96,7 +96,7 @@ async fn a_follower_answers_its_write_before_the_leader_knows_and_every_read_see
     }
     let applied = |node: &TestNode| node.consensus.shared.replica.state.applied_index();
     for (number, reader) in nodes.iter().enumerate() {
-        // The leader has a lease then.
+        // This read gives the leader a lease.
         read(leader, "f").await;
         write(writer, "f", &number.to_string()).await.unwrap();
         assert!(applied(leader) < applied(writer));

@@ -1,4 +1,4 @@
-//! Promises for a bootstrap that are lost, or that are asked for or withdrawn late.
+//! Tests of bootstrap promises that are lost, or are requested or withdrawn late.
 //!
 //! Every wait has a deadline.
 
@@ -22,7 +22,7 @@ async fn step(founder: &TestNode, others: &[TestNode]) {
     founder.consensus.step_towards_cluster(&others, EXPECT_THREE).await;
 }
 
-/// Has the founder write its first entry, and cuts it off before a voter hears of that.
+/// Lets the founder write its first entry, and isolates it before any voter receives it.
 async fn stall(network: &MemoryNetwork, founder: &TestNode, others: &[TestNode]) {
     for other in others {
         let link = Link { delay: Duration::from_millis(20), ..Link::default() };
@@ -96,7 +96,7 @@ async fn voters_that_gave_up_their_promise_are_asked_again_once_all_are_free() {
     finish(&network, &founder, &others).await;
 }
 
-/// Tells whether `other` gives its promise to `founder`.
+/// Returns `true` if `other` gives its promise to `founder`.
 async fn gets_promise(founder: &TestNode, other: &TestNode, formation: FormationId) -> bool {
     let replica = &founder.consensus.shared.replica;
     let settings = Box::new(*replica.state.settings.borrow());

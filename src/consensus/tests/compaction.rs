@@ -43,7 +43,7 @@ async fn the_log_stays_bounded_when_it_grows_fast_between_checks() {
     let value = "x".repeat(LIMIT / 2);
     for round in 0..200 {
         write(&node, "k", &value).await.unwrap();
-        // Between two looks at the log it grows by more than the quarter that is kept.
+        // Between two compaction checks, the log grows by more than the quarter that is kept.
         tokio::time::sleep(Duration::from_millis(25)).await;
         let size = node.consensus.status().log.1;
         assert!(size < 8 * LIMIT, "{size} bytes after {round} rounds");
@@ -67,7 +67,7 @@ async fn a_follower_that_missed_a_snapshots_worth_catches_up_and_answers_its_cal
 async fn a_voter_catches_up_although_the_log_outgrows_its_limit_during_the_snapshot() {
     let network = MemoryNetwork::new(1);
     let (nodes, behind) = with_isolated_follower(&network, 64).await;
-    // Does not get much smaller on the way.
+    // Pseudo-random values, which compress poorly.
     let mut noise = 1_u64;
     let mut letter = move |_| {
         noise = noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -94,7 +94,8 @@ async fn a_voter_catches_up_although_the_log_outgrows_its_limit_during_the_snaps
     }
 }
 
-/// The most bytes that a log holds while 25 MiB are written beside a voter that takes a sixth of them. The voter then catches up.
+/// Returns the peak log size while 25 MiB are written and one voter receives at a sixth of that
+/// rate. Also checks that the voter catches up.
 async fn peak_log_size_with_slow_voter(state_mib: usize) -> usize {
     let network = MemoryNetwork::new(1);
     let (nodes, slow) = with_isolated_follower(&network, 64).await;

@@ -1,4 +1,4 @@
-//! The feature level and the shared settings in whole groups, and data that a node cannot read.
+//! Cluster-wide tests of the feature level, shared settings and undecodable messages.
 
 use super::lease::{group, leads};
 use super::*;
@@ -50,7 +50,7 @@ async fn start_and_join(
     node
 }
 
-/// A cluster that the first node has founded, and the others have joined in their order.
+/// Bootstraps a cluster on the first node and joins the others in order.
 async fn fleet(network: &MemoryNetwork, members: &[LocalSettings]) -> Vec<TestNode> {
     let mut nodes = vec![start_node(network, 1, members[0]).await];
     nodes[0].consensus.form_alone().await.unwrap();
@@ -95,7 +95,7 @@ async fn a_new_cluster_is_at_the_highest_level_before_its_first_session() {
 #[tokio::test(start_paused = true)]
 async fn a_new_command_is_refused_while_any_member_is_too_old_and_other_writes_go_on() {
     let (old, new) = (supporting(Level::V0_2), supporting(Level::NEWEST));
-    // The old one leads, votes, or only observes.
+    // The old node is the leader, a voter or an observer.
     let capped = LocalSettings { allowed: Level::V0_2, ..new };
     for (members, expected) in [
         (vec![old, new, new], "node-1 is too old"),

@@ -1,6 +1,6 @@
 //! A leader whose machine and clocks are paused for a long time, while datagrams to it are lost.
 //!
-//! Each node has its own runtime, so that one clock can stand still.
+//! Each node has its own runtime, so that its clock can be paused separately.
 
 use futures_util::FutureExt;
 use tokio::runtime::{Builder, Runtime};
@@ -40,7 +40,7 @@ impl Machines {
         machines
     }
 
-    /// Lets all machines run that are not paused, until a task on one of them has ended.
+    /// Steps every machine that is not frozen until `task` completes on machine `number`.
     fn run<F>(&mut self, number: usize, task: impl FnOnce(Arc<TestNode>) -> F) -> F::Output
     where
         F: Future<Output: Send> + Send + 'static,
@@ -59,7 +59,7 @@ impl Machines {
     }
 }
 
-/// Gives what a leader reads first after its pause, during which the others have replaced `old` by `new`.
+/// Freezes the leader, overwrites `old` with `new`, and returns the old leader's next read.
 fn first_read_after_a_pause(leader_lease: bool) -> Reply {
     let mut machines = Machines::with_three_nodes(&Config { leader_lease, ..Config::default() });
     let leader =
@@ -79,7 +79,7 @@ fn first_read_after_a_pause(leader_lease: bool) -> Reply {
     machines.run(leader, |node| async move { read(&node, "f").await })
 }
 
-/// This is the assumption of the lease, and the reason for `consensus.leader_lease`.
+/// Leases assume that clocks keep running, which is why `consensus.leader_lease` can be disabled.
 #[test]
 fn a_leader_that_is_paused_with_its_clock_reads_stale_data_for_the_rest_of_its_lease() {
     assert_eq!(first_read_after_a_pause(true), bulk("old"));

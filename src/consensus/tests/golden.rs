@@ -1,4 +1,4 @@
-//! Golden bytes of the data that contains the engine's own types, on disk and on the wire.
+//! Golden bytes of the disk and wire formats that contain openraft's types.
 //!
 //! `QUORATE_GOLDEN=write cargo test golden` rewrites `golden.txt`. Invariant: a new version of
 //! openraft changes none of these bytes.

@@ -1,6 +1,6 @@
-//! Tests of `observers/intake.rs` that need an engine.
+//! Tests of how an observer receives entries and snapshots, with a real engine.
 //!
-//! They check that entries on which other nodes may rely stay in the log.
+//! Entries that other nodes may rely on must stay in the log.
 
 use openraft::raft::AppendEntriesRequest;
 use openraft::vote::RaftLeaderId;
@@ -85,7 +85,7 @@ async fn a_snapshot_covered_by_the_log_is_accepted_only_if_the_log_is_durable() 
     assert!(intake.install().await.is_err());
 }
 
-/// Hears from where on the log was truncated.
+/// Records the first index of each log truncation.
 #[derive(Debug, Default)]
 struct Truncations(Mutex<Vec<u64>>);
 
@@ -109,8 +109,7 @@ async fn possibly_committed_entries_stay_until_a_snapshot_covers_them() {
     shared.replica.log.witness().attach(Arc::clone(&witness) as Arc<dyn Witness>);
     let mut partial_snapshot = None;
     let mut intake = Intake::new(&shared.replica, &mut partial_snapshot);
-    // The last three are of a leader that no node followed any more; it could not know what is
-    // committed.
+    // The last three entries are from a deposed leader that did not know the commit index.
     let ids: Vec<(u64, u64)> = (0..8).map(|index| (3, index)).collect();
     let ids = [ids, vec![(4, 8), (4, 9), (4, 10)]].concat();
     let entries =

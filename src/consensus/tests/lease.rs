@@ -1,4 +1,4 @@
-//! Reads on a leader's lease: what they cost, and that none is stale when others have elected another leader.
+//! Lease reads need no round trip and are never stale after another leader is elected.
 
 use openraft::raft::VoteRequest;
 
@@ -24,7 +24,6 @@ pub(super) fn address_of(node: &TestNode) -> SocketAddr {
     node.candidate.placement.address
 }
 
-/// Has the leader ask its voters, if it has no lease.
 async fn acquire_lease(leader: &TestNode) {
     leader.consensus.confirm_read().await.unwrap();
     assert!(leader.consensus.shared.requests.confirm_by_lease().await.is_some());
@@ -41,7 +40,7 @@ async fn a_leader_confirms_reads_locally_while_its_lease_holds() {
         leader.consensus.confirm_read().await.unwrap();
     }
     assert!(network.trace().sent - sent < 20, "{} datagrams", network.trace().sent - sent);
-    // Reads that go on have it renewed before it is over.
+    // Continuous reads renew the lease before it expires.
     let started = Instant::now();
     while started.elapsed() < Duration::from_secs(1) {
         assert!(
@@ -79,13 +78,13 @@ async fn a_leader_gets_no_new_lease_after_starting_a_transfer() {
     let leader = nodes.iter().find(leads).unwrap();
     acquire_lease(leader).await;
     let other = nodes.iter().find(|node| address_of(node) != address_of(leader)).unwrap();
-    // The other never hears of it.
+    // The transfer request never reaches its target.
     network.cut(address_of(leader), address_of(other));
     assert!(leader.consensus.shared.replica.transfer_to(other.candidate.node).await);
     assert!(leader.consensus.shared.requests.confirm_by_lease().await.is_none());
     let (started, mut confirmed) = (Instant::now(), false);
     while leads(&leader) && started.elapsed() < Duration::from_secs(1) {
-        // The voters confirm its reads, which would give it another one.
+        // A read confirmed by the voters would normally grant a new lease.
         confirmed |= leader.consensus.shared.requests.index_by_majority().await.is_some();
         assert!(leader.consensus.shared.requests.confirm_by_lease().await.is_none());
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -104,7 +103,7 @@ async fn a_leadership_transfer_overrides_the_lease_only_in_the_next_term() {
     let current = shared.replica.log.vote().unwrap();
     let last = shared.replica.last_log_id().await;
     let request_vote = async |term: u64| {
-        // Of the leaders of one term the one with the greatest id counts.
+        // Within a term, the greatest node id wins.
         let vote = openraft::vote::RaftVote::from_leader_id(
             openraft::impls::leader_id_adv::LeaderId {
                 term,

@@ -1,4 +1,4 @@
-//! Whole groups on an in-memory network under a paused clock.
+//! Tests of whole Raft groups, on an in-memory network with a paused clock.
 //!
 //! The scenarios use the module's public API. Every wait has a deadline.
 
@@ -73,7 +73,7 @@ pub(super) async fn node_with_store(
     start(network, number, config, locks, store, (Voting::default(), "")).await
 }
 
-/// Starts a node that votes under `voting`, on the named host.
+/// Starts a node with the given voting settings and host name.
 pub(super) async fn start(
     network: &MemoryNetwork,
     number: u8,
@@ -204,7 +204,7 @@ async fn failed_bootstrap_attempts_do_not_leak_streams() {
     let shared = &second.consensus.shared;
     let elsewhere = FormationId::first(7);
     let stranger = NodeId::from_random(77);
-    // More often than streams may be open on one link.
+    // More attempts than a link allows open streams.
     for _ in 0..80 {
         let promised = shared.bootstrap_promise.promise(&shared.replica, stranger, elsewhere);
         assert!(matches!(promised, Answer::Done));
@@ -244,7 +244,7 @@ async fn writes_survive_the_death_of_the_leader() {
         nodes.iter().partition(|node| node.candidate.node == leader);
     write(alive[0], "before", "1").await.unwrap();
     network.isolate(dead[0].candidate.placement.address);
-    // Both survivors write while there is no leader; their node takes the writes to the next one.
+    // Both survivors write while there is no leader. The writes are resent to the next one.
     let (first, second) = tokio::join!(write(alive[0], "a", "1"), write(alive[1], "b", "1"));
     assert_eq!((first, second), (Ok(vec![Reply::Integer(1)]), Ok(vec![Reply::Integer(1)])));
     assert_eq!(read(alive[1], "before").await, bulk("1"));
@@ -284,7 +284,7 @@ async fn a_leaver_hands_over_and_is_gone_from_the_group() {
     until("two voters", || remaining[0].consensus.status().voters.len() == 2).await;
 }
 
-/// A cluster of three whose logs keep about `log_kib`, one of whose followers is cut off.
+/// Forms a cluster of three with a log limit of `log_kib`, and isolates one follower.
 async fn with_isolated_follower(
     network: &MemoryNetwork,
     log_kib: u64,
@@ -303,7 +303,7 @@ async fn with_isolated_follower(
     (nodes, behind)
 }
 
-/// The session opened, and ended, between what was applied last and the snapshot that came next; then the node led.
+/// Simulates a node that becomes leader after a snapshot skipped its session's start and end.
 #[tokio::test(start_paused = true)]
 async fn a_leader_replaces_an_announced_session_that_has_expired() {
     let network = MemoryNetwork::new(1);
@@ -332,7 +332,7 @@ async fn a_leader_does_not_reject_a_session_that_it_has_yet_to_apply() {
     let (at, interval) =
         (|node: &TestNode| node.candidate.placement.address, Duration::from_millis(1));
     third.consensus.shared.replica.raft().runtime_config().elect(false);
-    // The entry arrives; that it is committed is not told.
+    // The followers receive the entry, but never learn that it is committed.
     network.cut(at(next), at(old));
     network.cut(at(third), at(old));
     let (id, placement) = (NodeId::from_random(9), Placement::new("guest", address(9)));
@@ -344,7 +344,7 @@ async fn a_leader_does_not_reject_a_session_that_it_has_yet_to_apply() {
     })
     .await;
     network.isolate(at(old));
-    // Nor does the next leader commit anything in the moment in which it is elected.
+    // Keep the next leader from committing right after its election.
     let slow = Link { delay: Duration::from_millis(50), ..Link::default() };
     network.set_link(at(third), at(next), slow);
     poll_until(interval, "its election", || next.consensus.shared.replica.is_leader()).await;
@@ -378,7 +378,7 @@ async fn a_session_renewed_while_another_expires_stays_open() {
         let Answer::Opened { session } = opened else { panic!("{opened:?}") };
         guests.push(session);
     }
-    // From now on both are silent; and it takes a while to end one.
+    // Both sessions now fall silent, and slow links make each expiry take a while.
     until("them", || {
         guests.iter().all(|guest| shared.requests.session_clocks.idle_time(*guest).is_some())
     })
@@ -431,7 +431,7 @@ async fn megabytes_of_state_cross_a_slow_and_lossy_link_and_replication_goes_on(
         network.set_link(away, other, bad);
     }
     network.heal();
-    // What is written meanwhile comes behind the state.
+    // These writes must be replicated after the snapshot.
     for round in 0..50 {
         write(&nodes[0], "counted", &round.to_string()).await.unwrap();
     }
@@ -442,7 +442,7 @@ async fn megabytes_of_state_cross_a_slow_and_lossy_link_and_replication_goes_on(
     assert_eq!(read(&nodes[0], "own").await, bulk("v"));
 }
 
-/// Writes through one node for some time, every write of which must come through.
+/// Writes through `node` for `time`. Every write must succeed.
 async fn write_for(node: &TestNode, time: Duration) {
     let until = Instant::now() + time;
     for round in 0.. {
@@ -467,7 +467,7 @@ async fn a_partial_partition_or_a_returning_follower_causes_no_election() {
     let at = nodes.iter().position(|node| Some(node.candidate.node) == first.leader).unwrap();
     nodes.swap(0, at);
     let addresses: Vec<_> = nodes.iter().map(|node| node.candidate.placement.address).collect();
-    // The third one is the bridge: it hears all, and the two halves do not hear each other.
+    // The third node reaches all others, but the two halves cannot reach each other.
     for (one, other) in [(0, 3), (0, 4), (1, 3), (1, 4)] {
         network.cut(addresses[one], addresses[other]);
         network.cut(addresses[other], addresses[one]);

@@ -1,7 +1,4 @@
-//! A node that is killed and starts on another host with its data, while a former neighbour still
-//! sees its lock.
-//!
-//! Every wait has a deadline.
+//! A killed node restarts on another host while a former neighbour still sees its old lock.
 
 use super::*;
 use crate::command::Level;
@@ -48,7 +45,7 @@ async fn a_moved_node_keeps_its_session_and_its_old_lock_proves_nothing() {
     let session = moved.consensus.session().unwrap();
     until("a void lock", || neighbour.shared.replica.links.host.evidence(id) == Evidence::Unknown)
         .await;
-    // A neighbour of release 0.2.0 reports it dead all the same.
+    // A neighbour running 0.2.0 would still report the node as dead.
     for node in nodes.iter().filter(|it| it.consensus.with_state(Keyspace::level) < Level::V0_3) {
         deaths::handle_report(&node.consensus.shared, session, true).await;
     }
@@ -56,7 +53,7 @@ async fn a_moved_node_keeps_its_session_and_its_old_lock_proves_nothing() {
     assert_eq!(moved.consensus.session(), Some(session));
 }
 
-/// Three durable voters, of which the last has just become the leader. It shares `host` with the first.
+/// Starts three durable voters. The last is newly elected and shares `host` with the first.
 async fn led_by_a_neighbour(
     network: &MemoryNetwork,
     host: &MemoryHost,
@@ -106,13 +103,13 @@ async fn an_old_lock_forces_no_election_against_a_leader_that_has_moved() {
     let disk = disk.power_cut(PowerCut::Everything);
     host.kill(id);
     until("an election that fails", || neighbour.status().term > term).await;
-    // The neighbour applies the new session a few looks after it has heard of the new leader.
+    // The neighbour applies the new session a few polls after it learns of the new leader.
     let slow = Link { delay: Duration::from_millis(40), ..Link::default() };
     network.set_link(address(4), address(1), slow);
     network.set_link(address(1), address(4), slow);
     let moved = durable_node(&network, 4, &MemoryHost::default(), &disk).await;
     let is_elected = || {
-        // As if its lock file could not be removed.
+        // Simulate a stale lock file that cannot be removed.
         drop(Place::Memory(host.clone()).hold(id, true).unwrap());
         moved.consensus.shared.replica.is_leader()
     };

@@ -31,7 +31,7 @@ async fn voters(network: &MemoryNetwork, count: u8, config: &Config) -> Vec<Test
     for number in 1..=count {
         nodes.push(node_with(network, number, config.clone()).await);
     }
-    // These scenarios move the votes by themselves.
+    // These tests change the voter set manually.
     nodes.iter().for_each(|node| node.consensus.shared.voters.tracker.pause());
     form(&nodes).await;
     nodes
@@ -46,7 +46,7 @@ fn by_id(nodes: &[TestNode], id: NodeId) -> &TestNode {
     nodes.iter().find(|node| node.candidate.node == id).unwrap()
 }
 
-/// Waits until all have applied the same, then compares their states.
+/// Waits until all nodes reach the same applied index, then compares their states.
 async fn until_equal<'a>(nodes: impl Iterator<Item = &'a TestNode> + Clone) {
     let applied = || nodes.clone().map(|n| n.consensus.status().applied).collect::<BTreeSet<_>>();
     until("the same position", || applied().len() == 1).await;
@@ -62,7 +62,7 @@ async fn until_following<'a>(nodes: impl Iterator<Item = &'a TestNode> + Clone) 
         .await;
 }
 
-/// Writes one after the other until it is told to stop; gives how many were acknowledged.
+/// Spawns a write loop. The returned closure stops it and returns the acknowledged count.
 fn spawn_writer(node: &TestNode) -> impl AsyncFnOnce() -> u64 + use<> {
     let (consensus, stop) = (node.consensus.clone(), Arc::new(AtomicBool::new(false)));
     let stopped = Arc::clone(&stop);
@@ -144,7 +144,7 @@ async fn an_observer_learns_of_the_next_leader() {
     assert_ne!(new_leader, dead.candidate.node);
     assert_eq!(by_id(&nodes, new_leader).consensus.status().role, Role::Leader);
     assert_eq!(read(&observer, "own").await, bulk("v"));
-    // The new leader may have been its source; it looks for the other voter, which is away.
+    // If its source became the leader, the observer switches to the isolated voter once it returns.
     network.heal();
     until_equal(nodes.iter().chain([&observer])).await;
     let avoids_leader = || observer.consensus.status().follows != Some(new_leader);
@@ -186,7 +186,7 @@ async fn observers_feed_each_other_when_the_voters_are_full() {
     until_equal(nodes.iter().chain(&observers)).await;
 }
 
-/// A cluster of `count` voters whose log has lost its beginning, with about six chunks of state, and slow links.
+/// Starts `count` voters with a compacted log, about six chunks of state, and slow links.
 async fn with_large_state(network: &MemoryNetwork, count: u8) -> Vec<TestNode> {
     let nodes = voters(network, count, &small_log_config()).await;
     let value = "x".repeat(512 * 1024);
@@ -263,7 +263,7 @@ async fn a_snapshot_completes_if_a_chunk_outlasts_the_stall_timeout() {
         }
     };
     timeout(Duration::from_secs(400), both).await.expect("6 MiB take 160 s");
-    // If the slow link has cost the voter its session, the observer has its vote by now.
+    // If the voter's session expired on the slow link, the observer has replaced it by now.
     let is_served = || observer.consensus.status().follows.is_some() || observer.consensus.votes();
     until("an observer that follows or votes", is_served).await;
     until_equal(nodes.iter().chain([&observer])).await;
@@ -387,7 +387,7 @@ async fn the_relay_pause_does_not_delay_sequential_writes_of_an_observer() {
         write(&observer, &format!("f{round}"), "v").await.unwrap();
     }
     assert!(started.elapsed() < relay_pause, "{:?}", started.elapsed());
-    // More of them are gathered.
+    // Further writes are batched.
     for round in 0..10 {
         write(&voters[0], &format!("g{round}"), "v").await.unwrap();
     }

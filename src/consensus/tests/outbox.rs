@@ -1,5 +1,4 @@
-//! Which entries a leader sends to a follower at once, which it batches, and which the follower may
-//! commit.
+//! Tests of when a leader batches entries and when a follower may commit them early.
 
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
@@ -11,10 +10,10 @@ use crate::consensus::replica::outbox::Outbox;
 use crate::consensus::replica::raft::{LogEntry, LogId, Proposal, Types, Vote};
 use crate::consensus::replica::wire::COMMIT_NEXT;
 
-/// The outboxes of a leader of three, and a log of its own for them that begins at 1000.
+/// The two outboxes of a three-voter leader, fed from a synthetic log that starts at 1000.
 struct Fixture {
     vote: Vote,
-    /// Those of the leader, the needed follower and the spare one.
+    /// Indexed by `LEADER`, `NEEDED` and `SPARE`.
     sessions: [SessionId; 3],
     needed: Outbox,
     spare: Outbox,
@@ -46,7 +45,7 @@ impl Fixture {
         fixture
     }
 
-    /// One entry of about `size` bytes. All before it is committed.
+    /// Builds a request with one entry of about `size` bytes, with all earlier entries committed.
     fn request(&self, index: u64, origin: usize, size: usize) -> AppendEntriesRequest<Types> {
         let id = |index| LogId::new(self.vote.leader_id, index);
         let (session, requests) = (self.sessions[origin], [hset("f", &"v".repeat(size))].into());
@@ -63,7 +62,7 @@ impl Fixture {
         }
     }
 
-    /// Gives the indexes of what the spare follower is sent at once.
+    /// Queues an entry for the spare follower and returns the indexes sent immediately.
     fn put(&mut self, index: u64, origin: usize, size: usize) -> Vec<u64> {
         let request = self.request(index, origin, size);
         indexes(self.spare.put(request))

@@ -1,6 +1,6 @@
 //! Tests of `requests/read_index.rs` in groups whose leaders are cut off or replaced.
 //!
-//! They check that only a current leader gives an index.
+//! Only the current leader may return a read index.
 
 use super::*;
 use crate::consensus::replica::raft::Vote;
@@ -25,7 +25,6 @@ fn shared(node: &TestNode) -> &Survival {
     &node.consensus.shared
 }
 
-/// The node that leads, and the others.
 fn leader_and_followers(nodes: &[TestNode]) -> (&TestNode, Vec<&TestNode>) {
     let leads = |node: &&TestNode| node.consensus.status().role == Role::Leader;
     let (leaders, others): (Vec<_>, Vec<_>) = nodes.iter().partition(leads);
@@ -89,7 +88,7 @@ async fn acknowledgements_from_before_an_election_confirm_no_read() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network, 3).await;
     let (old, others) = leader_and_followers(&nodes);
-    // The first entry that a leader writes by itself.
+    // Wait for the clock offset, the first entry that a leader proposes on its own.
     let knows_time = |node: &TestNode| shared(node).replica.state.with(Keyspace::offset).is_some();
     until("Unix time", || nodes.iter().all(knows_time)).await;
     let address_of = |node: &TestNode| node.candidate.placement.address;
@@ -114,7 +113,7 @@ async fn acknowledgements_from_before_an_election_confirm_no_read() {
         "it took too long: {:?}",
         started.elapsed()
     );
-    // The old leader sends an empty append for the first one, and the second one comes upon that.
+    // The first late ack triggers an empty append, and the second arrives while that is in flight.
     tokio::time::sleep_until(started + Duration::from_millis(1100)).await;
     let read_task = tokio::spawn({
         let consensus = old.consensus.clone();

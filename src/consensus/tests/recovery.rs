@@ -1,6 +1,6 @@
-//! A majority dies on one host, without disks: which nodes continue, halt or follow.
+//! Recovery after a majority of in-memory voters dies on one host.
 //!
-//! `arbiter` has the tests of the decision alone.
+//! The decision itself is tested in `arbiter`.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ impl World {
         node_on(&self.network, number, Config::default(), &Place::Memory(self.host.clone())).await
     }
 
-    /// What `kill -9` does, as the others see it.
+    /// Simulates `kill -9` as the other nodes observe it.
     pub(super) fn kill(&self, node: &TestNode) {
         self.network.isolate(node.candidate.placement.address);
         self.host.kill(node.candidate.node);
@@ -45,7 +45,7 @@ pub(super) fn epoch(node: &TestNode) -> u64 {
     node.consensus.shared.replica.links.formation().epoch
 }
 
-/// Takes the steps that gossip would make the nodes take, until `ready` holds.
+/// Simulates gossip-driven join steps until `ready` returns `true`.
 pub(super) async fn gossip_until(what: &str, nodes: &[&TestNode], mut ready: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !ready() {
@@ -200,7 +200,7 @@ async fn without_host_locks_recovery_needs_an_operator() {
     assert_eq!((recovered.voters, recovered.formation.epoch), (3, 2));
     assert!(recovered.formation.follows(recovered.before));
     assert_eq!(write(&nodes[0], "g", "v").await, Ok(vec![Reply::Integer(1)]));
-    // One of the old epoch comes back alone, has no quorum, and follows.
+    // One node of the old epoch returns without a quorum and follows the new epoch.
     network.isolate(address(&nodes[2]));
     network.heal();
     network.isolate(address(&nodes[2]));
@@ -263,7 +263,7 @@ async fn a_leader_that_is_proven_dead_is_succeeded_at_once_and_its_session_ends(
     }
     until("the end of the session", || alive.iter().all(|n| n.consensus.status().sessions == 2))
         .await;
-    // Less than any of them waits for a leader that is only silent.
+    // Faster than an election timeout.
     assert!(killed_at.elapsed() < Duration::from_millis(200), "{:?}", killed_at.elapsed());
     assert_eq!(read(alive[0], "before").await, bulk("v"));
     assert!(alive.iter().all(|node| epoch(node) == 1));
@@ -286,7 +286,7 @@ async fn the_voter_with_the_longest_log_succeeds_a_dead_leader() {
         world.kill(dead[0]);
         let killed_at = Instant::now();
         write(alive[behind], "after", "v").await.unwrap();
-        // Less than any of them waits for a leader that is only silent.
+        // Faster than an election timeout.
         assert!(
             killed_at.elapsed() < Duration::from_millis(200),
             "{behind}: {:?}",

@@ -1,10 +1,10 @@
-//! Lua scripts on whole groups: each runs once, after everything that was proposed before it.
+//! Lua scripts in a cluster: each runs once, after all earlier proposals.
 
 use futures_util::future::join_all;
 
 use super::*;
 
-/// Reads, and writes what follows from it: two that run on one state lose something.
+/// A read-modify-write script: two runs against the same state would lose an update.
 const COUNTER_SCRIPT: &str = "
     local sum = tonumber(redis.call('hget', 'h', 'sum') or 0)
     for round = 1, 10 do
@@ -55,7 +55,7 @@ async fn scripts_and_writes_of_all_nodes_take_effect_once_and_in_one_order() {
             submit(node, eval(COUNTER_SCRIPT, &format!("c{number}"))).await;
             submit(node, add()).await;
             if number == 0 && round % 10 == 5 {
-                // Some are under way, and come again at the next leader.
+                // Requests in flight are resent to the next leader.
                 network.isolate(leader.candidate.placement.address);
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 network.heal();
@@ -71,7 +71,7 @@ async fn scripts_and_writes_of_all_nodes_take_effect_once_and_in_one_order() {
     until_equal(&nodes).await;
 }
 
-/// While its lease is over, a leader's engine refuses entries; the same leader goes on when its voters are back.
+/// A leader rejects entries while its lease is expired, and resumes when its voters return.
 #[tokio::test(start_paused = true)]
 async fn scripts_stay_consistent_with_the_log_after_a_brief_leader_partition() {
     for seed in crate::tier::seeds(8) {
@@ -84,7 +84,7 @@ async fn scripts_stay_consistent_with_the_log_after_a_brief_leader_partition() {
         let client = async |number: usize| {
             while !is_done.get() {
                 let script = eval(COUNTER_SCRIPT, &format!("c{number}"));
-                // What came of it may be unknown; what the state has must fit together all the same.
+                // The outcome may be unknown, but the state must stay consistent.
                 let submit_future =
                     leader.consensus.submit(vec![script, hset(&format!("w{number}"), "v")]);
                 let _unknown =

@@ -1,6 +1,6 @@
-//! Tests of `requests/reveal.rs`: long entries in groups of whole nodes.
+//! Tests of when the effects of a long entry become visible in a cluster.
 //!
-//! They check that every later read sees what any node has shown.
+//! Once any node has revealed an entry, every later read must see it.
 
 use super::*;
 use crate::consensus::replica::long_entry::LONG_EFFORT;
@@ -8,7 +8,7 @@ use crate::consensus::replica::raft::{LogId, Vote};
 use crate::consensus::requests::reveal::answer;
 use crate::consensus::survival::shared::Survival;
 
-/// Sets `f` and very many other fields.
+/// Builds an `HSET` of `f` and enough other fields to make a long entry.
 fn long_write(value: &str) -> Request {
     let value = Bytes::from(value.to_owned());
     let others = (0..LONG_EFFORT).map(|number| Bytes::from(number.to_string()));
@@ -42,7 +42,7 @@ async fn a_long_entry_blocks_no_read_and_is_revealed_on_the_leader_first() {
         nodes.iter().partition(|node| shared(node).replica.is_leader());
     let (leader, near, far) = (leaders[0], others[0], others[1]);
     write(leader, "f", "old").await.unwrap();
-    // The leader waits for the voter that is late.
+    // The leader waits for the delayed voter.
     let address_of = |node: &TestNode| node.candidate.placement.address;
     let late = Link { delay: Duration::from_millis(30), ..Link::default() };
     network.set_link(address_of(leader), address_of(far), late);

@@ -1,7 +1,4 @@
-//! Runs openraft's suite for log stores and state machines, in memory and on a simulated disk. Also
-//! tests how a store opens existing data.
-//!
-//! Each store of the suite starts empty.
+//! Runs openraft's storage suite in memory and on a simulated disk, and tests reopening a store.
 
 use std::sync::Arc;
 
@@ -75,8 +72,8 @@ fn open(disk: &SimDisk) -> Result<Store, Error> {
     Store::open(Arc::new(disk.clone()), NodeId::from_random(9))
 }
 
-/// A disk with an incarnation, a vote in term 3 and ten entries, and a snapshot of the first eight
-/// as of `formation`.
+/// Returns a disk with ten entries and a term-3 vote in formation `first`, and a snapshot of the
+/// first eight entries in `formation`.
 async fn populated_disk(first: FormationId, formation: FormationId) -> SimDisk {
     let disk = SimDisk::new();
     let mut store = open(&disk).unwrap();
@@ -101,7 +98,7 @@ async fn an_interrupted_formation_change_completes_on_open() {
     let next = first.next(8);
     let disk = populated_disk(first, next).await;
     for _ in 0..2 {
-        // The second time there is nothing left to do.
+        // The second open must change nothing.
         let store = open(&disk).unwrap();
         assert_eq!(store.formation(), Some(next));
         let mut log = store.log.clone();

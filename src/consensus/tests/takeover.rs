@@ -1,6 +1,6 @@
 //! Two processes on one host cannot reach each other: one continues, and the other follows it.
 //!
-//! Here both keep running. The simulator also stops one of them.
+//! Both processes keep running here; the simulator also covers a stopped process.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::*;
 use crate::host::Place;
 use crate::transport::Link;
 
-/// Cuts two nodes apart and waits until one has gone on; gives that one first.
+/// Partitions two nodes and waits for a takeover. Returns the winner and the loser.
 async fn partition_pair<'a>(world: &World, nodes: &'a [TestNode]) -> (&'a TestNode, &'a TestNode) {
     let address_of = |number: usize| nodes[number].candidate.placement.address;
     world.network.cut(address_of(0), address_of(1));
@@ -37,7 +37,7 @@ async fn one_of_a_partitioned_pair_takes_over_and_the_other_rejoins() {
             "{:?}",
             partitioned_at.elapsed()
         );
-        // Sent while no leader can take it: it is applied once, or its outcome is unknown.
+        // A write sent during the partition is applied once, or its outcome is unknown.
         let late = nodes[writer].consensus.clone();
         let late = tokio::spawn(async move { late.submit(vec![hset("late", "v")]).await });
         tokio::time::sleep(Duration::from_secs(5)).await;
@@ -142,7 +142,7 @@ async fn takeover_is_abandoned_if_already_claimed_or_the_vote_may_be_lost() {
     let address_of = |shared: &Survival| shared.replica.placement.address;
     world.network.cut(address_of(leader), address_of(other));
     world.network.cut(address_of(other), address_of(leader));
-    // The leader is to lose its vote.
+    // Start removing the leader from the voter set.
     let change = openraft::ChangeMembers::ReplaceAllVoters([other.replica.node].into());
     let raft = leader.replica.raft();
     let change_task =
@@ -152,7 +152,7 @@ async fn takeover_is_abandoned_if_already_claimed_or_the_vote_may_be_lost() {
     assert_eq!(leader.take_over(other.replica.node, before.next(7)).await, Ok(false));
     assert_eq!(leader.replica.links.host.claim_over(before).unwrap(), None);
     assert!(!change_task.await.unwrap(), "its engine has stopped");
-    // The leader has claimed it already.
+    // The leader claims the formation first.
     assert!(leader.replica.links.host.claim(before, before.next(8), leader.replica.node).unwrap());
     assert_eq!(other.take_over(leader.replica.node, before.next(9)).await, Ok(false));
     leader.replica.links.host.settle(before);
@@ -172,7 +172,7 @@ async fn either_node_can_take_over_while_the_second_is_being_promoted() {
         let (first, second) = (&nodes[0], &nodes[1]);
         first.consensus.form_alone().await.unwrap();
         write(first, "f", "v").await.unwrap();
-        // So slow that the change is seen under way.
+        // Slow the links enough to observe the joint configuration.
         world.network.set_default(Link { delay: Duration::from_millis(50), ..Link::default() });
         let formation = first.consensus.formation();
         let seed = Candidate { formation, ..first.candidate.clone() };
@@ -223,7 +223,7 @@ async fn a_takeover_waits_for_the_lease_that_it_has_just_promised() {
     leaders[0].consensus.confirm_read().await.unwrap();
     assert!(leader.requests.confirm_by_lease().await.is_some());
     world.network.isolate(leader.replica.placement.address);
-    // It has decided to go on before the leader woke.
+    // The follower decided to take over before the leader woke up.
     assert_eq!(
         other.take_over(leader.replica.node, other.replica.links.formation().next(7)).await,
         Ok(true)

@@ -1,4 +1,4 @@
-//! Nodes join, die and leave, and the votes move accordingly.
+//! The voter set adapts as nodes join, die and leave.
 //!
 //! In scenarios without a death, no write may fail.
 
@@ -17,7 +17,7 @@ use crate::consensus::replica::raft::Membership;
 use crate::host::Place;
 use crate::transport::MemoryNetwork;
 
-/// A fleet that grows one by one.
+/// A test cluster whose nodes join one at a time.
 struct Fleet {
     network: MemoryNetwork,
     voting: Voting,
@@ -60,7 +60,7 @@ impl Fleet {
         self.leader().consensus.shared.replica.voters()
     }
 
-    /// Waits until so many vote, and no change is half done.
+    /// Waits until there are `count` voters and no joint configuration.
     async fn until_voters(&self, count: usize) {
         let is_stable = || {
             self.find_leader().is_some_and(|leader| {
@@ -86,7 +86,7 @@ impl Fleet {
         self.nodes.iter().position(|node| node.candidate.node == id).unwrap()
     }
 
-    /// Lets a node leave as a program does, and waits until it has.
+    /// Shuts a node down gracefully and returns how long its leave took.
     async fn leave(&mut self, index: usize) -> Duration {
         let node = self.nodes.remove(index);
         let started = Instant::now();
@@ -98,7 +98,7 @@ impl Fleet {
         elapsed
     }
 
-    /// Cuts a node off for ever.
+    /// Isolates and stops a node.
     fn kill(&mut self, index: usize) {
         let node = self.nodes.remove(index);
         self.network.isolate(node.candidate.placement.address);
@@ -106,7 +106,7 @@ impl Fleet {
     }
 }
 
-/// Writes without a pause until it is told to stop; gives how many were acknowledged. No write may fail.
+/// A background write loop that counts its writes and panics if one fails.
 struct Load {
     stop: Arc<AtomicBool>,
     task: JoinHandle<u64>,
@@ -187,14 +187,14 @@ async fn a_dead_voter_without_a_spare_keeps_its_vote() {
     assert!(decision.text.contains("2 of 3 voters answer"), "{decision:?}");
 }
 
-/// Kills the leader of three voters and a spare in the middle of a change, while no node looks
-/// after the votes. Gives who is to lose its vote by the change.
+/// Kills the leader in a joint configuration, with all voter managers paused. Returns the fleet and
+/// the voter that the change removes.
 async fn kill_leader_in_joint_config() -> (Fleet, NodeId) {
     let mut fleet = Fleet::with_hosts(3, &["", "", "", ""]).await;
     fleet.nodes.iter().for_each(|node| node.consensus.shared.voters.tracker.pause());
     let leader = fleet.leader();
     let raft = leader.consensus.shared.replica.raft();
-    // A step that was begun goes on to its end.
+    // Pausing does not cancel a step in progress.
     let is_settled = || {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -264,7 +264,7 @@ async fn votes_spread_over_hosts_once_a_node_on_another_has_settled() {
     fleet.until_voters(3).await;
 }
 
-/// Lets the node leave that `pick` picks, of three voters and `spares` others, while every node writes.
+/// Has the node chosen by `pick` leave three voters and `spares` observers while all write.
 async fn leave_under_load(spares: usize, pick: impl Fn(&Fleet) -> usize) {
     let mut fleet = Fleet::with_hosts(3, &vec![""; 3 + spares]).await;
     let leaver = pick(&fleet);
@@ -273,7 +273,7 @@ async fn leave_under_load(spares: usize, pick: impl Fn(&Fleet) -> usize) {
     let loads: Vec<_> = remaining.map(|(_, node)| Load::spawn(node)).collect();
     let leaver_load = Load::spawn(&fleet.nodes[leaver]);
     tokio::time::sleep(Duration::from_millis(300)).await;
-    // Its own clients are served until it has handed over.
+    // The leaving node serves its clients throughout the hand-over.
     fleet.nodes[leaver].consensus.hand_over().await;
     assert!(leaver_load.finish().await > 0);
     let elapsed = fleet.leave(leaver).await;
@@ -344,8 +344,7 @@ async fn all_leave_at_once_within_bounds() {
     assert!(elapsed.iter().all(|elapsed| *elapsed < Duration::from_secs(3)), "{elapsed:?}");
 }
 
-/// Lets all three voters leave at once, the leader and each of the others so long after the one before, while three more nodes
-/// stay and write.
+/// Has all three voters leave, `stagger` apart, while three other nodes keep writing.
 async fn all_voters_leave(stagger: Duration, is_leader_first: bool) {
     let mut fleet = Fleet::with_hosts(3, &[""; 6]).await;
     let (voters, leader) = (fleet.voters(), fleet.leader().candidate.node);
@@ -391,7 +390,7 @@ async fn a_voter_whose_hand_over_timed_out_is_demoted_before_its_session_ends() 
     let managers: Vec<_> =
         fleet.nodes.iter().map(|node| Arc::clone(&node.consensus.shared)).collect();
     let resume_task = tokio::spawn(async move {
-        // Later than a leaver tries to hand over.
+        // Longer than the hand-over timeout.
         tokio::time::sleep(Duration::from_millis(1_700)).await;
         managers.iter().for_each(|shared| shared.voters.tracker.resume());
     });

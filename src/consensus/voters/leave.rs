@@ -1,8 +1,6 @@
-//! A planned leave: the node first hands over leadership and its vote while it still serves, and
-//! then ends its session.
+//! Graceful leave: a node hands over leadership and its vote while serving, then ends its session.
 //!
-//! Has the leaving node's side and the leader's side. The plan decides where the votes go.
-//! Invariant: a leave ends in bounded time, even if no other node answers.
+//! Invariant: a leave completes in bounded time, even if no other node replies.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,24 +18,21 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{NodeId, Placement, SessionId};
 
-/// How long a node tries to give its lead and its vote away. Two changes of the voters and one of the leader must fit.
+/// Must cover two membership changes and one leadership transfer.
 const HAND_OVER_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 1_500, round_trips: 25 };
-/// How long it waits for its session to be ended.
 const END_SESSION_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 1_000, round_trips: 10 };
-/// How long a leader works on letting one go before it says that it has not.
+/// How long the leader tries to demote a leaving voter before it refuses the request.
 const DEMOTION_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 1_200, round_trips: 5 };
-/// How long a leader that leaves waits for a node to hand over to, while there is none.
+/// How long the leader waits for a successor to appear.
 const SUCCESSOR_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 200, round_trips: 5 };
-/// How often is looked again where nothing tells of a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long the others may take to hear of it before the first step is taken all the same.
 const ANNOUNCE_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 100, round_trips: 1 };
-/// A longer round trip stretches no limit further.
+/// Cap on the round-trip time that scales a timeout.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(250);
-/// Stands for every session that a process has or still gets.
+/// Matches every current and future session of a process.
 const ANY_SESSION: Option<SessionId> = Some(SessionId(u64::MAX));
 
-/// A time limit that grows with the round trip to the farthest node, which may be the one that takes over.
+/// A timeout that grows with the round trip to the farthest node, which may be the successor.
 #[derive(Clone, Copy)]
 struct ScaledTimeout {
     millis: u64,
@@ -51,14 +46,14 @@ impl ScaledTimeout {
     }
 }
 
-/// Gives the lead and the vote of this node to others, while it goes on to work: requests, reads and waits are served
-/// as before. Comes back when that is done, or when it cannot be done within [`HAND_OVER_MAX`].
+/// Transfers this node's leadership and vote while it keeps serving requests. Gives up after
+/// [`HAND_OVER_TIMEOUT`].
 ///
 /// # Cancel safety
-/// Safe; what was begun goes on.
+/// Cancel safe. A hand-over that has started continues.
 pub(crate) async fn hand_over(shared: &Arc<Voters>) {
     shared.tracker.record_leaver(shared.replica.node, ANY_SESSION);
-    // A node without a vote tells the voters too, so that it gets none.
+    // Observers announce their leave too, so that they are not promoted.
     tokio::join!(announce_leave(shared), resign(shared));
 }
 
@@ -77,15 +72,15 @@ async fn resign(shared: &Voters) {
             break;
         }
         if let Ok(Err(_)) = timeout(POLL_INTERVAL, metrics.changed()).await {
-            // The engine has stopped; another may take its place.
+            // The engine stopped and may be replaced, so subscribe again.
             sleep(POLL_INTERVAL).await;
             metrics = shared.replica.raft().server_metrics();
         }
     }
 }
 
-/// Waits until the other processes of this host that take part have ended and neither vote nor have a session, and this node has a
-/// leader: a node that is to be the last one has all that they answered then. Comes back after `most` at the latest.
+/// Waits up to `max_wait` until the other nodes of this host have exited and lost their votes and
+/// sessions, and a leader is known. This node then holds every write they acknowledged.
 pub(crate) async fn wait_until_last(shared: &Voters, max_wait: Duration) {
     let others = || {
         let sessions = shared.replica.state.sessions().borrow().clone();
@@ -97,7 +92,7 @@ pub(crate) async fn wait_until_last(shared: &Voters, max_wait: Duration) {
     let evidence = |node: &NodeId| shared.replica.links.host.evidence(*node);
     let initial_peers = others();
     let is_done = || {
-        // Those whose session has ended, now or before this began, still wait for this node's answer.
+        // A leaving node whose session has already ended may still await this node's reply.
         let mut leaving = shared.leavers();
         leaving.remove(&shared.replica.node);
         let is_alive = |node: &NodeId| matches!(evidence(node), Evidence::Alive);
@@ -111,24 +106,23 @@ pub(crate) async fn wait_until_last(shared: &Voters, max_wait: Duration) {
     }
 }
 
-/// Leaves the group: hands over if that was not done before, and ends the session. Comes back in
-/// bounded time, whether or not any node has answered.
+/// Hands over if necessary and ends the session. Returns in bounded time even without replies.
 pub(crate) async fn leave(shared: &Arc<Voters>) {
     shared.replica.state.pending.retire();
     hand_over(shared).await;
     let end_timeout = END_SESSION_TIMEOUT.duration(shared);
-    // What clients have confirmed would go back with the session.
+    // Flush receipts first, or ending the session would put back items that clients have confirmed.
     let deadline = Instant::now() + end_timeout / 4;
     while !shared.replica.state.pending.receipts.is_settled() && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;
     }
     let Some(session) = shared.replica.state.pending.known_session() else {
-        // Its session may be open although it has not heard so, and the leader may have given it a vote.
+        // The leader may have opened a session or granted a vote that this node has not yet seen.
         shared.request_leave(false, Instant::now() + end_timeout).await;
         return;
     };
     if shared.replica.is_leader() {
-        // No node took over. What the session holds ends with it, in case a node joins later.
+        // No node took over. Release the session's state in case another node joins later.
         let expire = shared.requests.propose(Action::Expire { session });
         let _ended = timeout(end_timeout / 4, expire).await.is_ok();
         return;
@@ -140,10 +134,10 @@ pub(crate) async fn leave(shared: &Arc<Voters>) {
         }
         sleep(POLL_INTERVAL).await;
     }
-    tracing::warn!("leaving without a word from the leader; the session ends by itself");
+    tracing::warn!("the leader did not confirm the leave; the session will expire");
 }
 
-/// Tells all voters that this node leaves, so that none of them hands leadership to it.
+/// Announces the leave to all Raft members, so that none transfers leadership to this node.
 async fn announce_leave(shared: &Voters) {
     let membership = shared.replica.membership();
     let notify = |(node, placement): (&NodeId, &Placement)| {
@@ -161,15 +155,14 @@ async fn announce_leave(shared: &Voters) {
     futures_util::future::join_all(others.map(notify)).await;
 }
 
-/// For how long a leader has seen no node that could take over.
+/// Tracks how long the leader has been without a possible successor.
 #[derive(Default)]
 struct SuccessorWait {
     since: Option<Instant>,
 }
 
 impl SuccessorWait {
-    /// Tells whether a successor has been missing for so long that none will come. Is to be asked
-    /// again and again.
+    /// Returns `true` once no successor has appeared for [`SUCCESSOR_TIMEOUT`]. Must be polled.
     fn has_expired(&mut self, shared: &Voters) -> bool {
         if shared.plan().is_none_or(|plan| plan.step != Step::Idle) {
             self.since = None;
@@ -180,7 +173,7 @@ impl SuccessorWait {
 }
 
 impl Voters {
-    /// Tells whether no other node votes, and none could.
+    /// Returns `true` if no other node has a vote or a session.
     fn is_alone(&self) -> bool {
         let sessions = self.replica.state.sessions();
         let others =
@@ -188,14 +181,14 @@ impl Voters {
         others == 0 && self.replica.voters().iter().all(|id| *id == self.replica.node)
     }
 
-    /// Tells whether every voter and every node with a session is among these.
+    /// Returns `true` if `nodes` contains every voter and every node with a session.
     fn is_whole_cluster(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let sessions = self.replica.state.sessions();
         let have_sessions = sessions.borrow().values().all(|peer| nodes.contains(&peer.node));
         have_sessions && self.replica.voters().is_subset(nodes)
     }
 
-    /// The call that says that this node leaves. Only a node with a data folder can come back under its id, with a later session.
+    /// Builds the leave request. Only a durable node can return under its id with a later session.
     fn leave_call(&self, is_end: bool) -> Call {
         let is_permanent = !is_end && !self.replica.log.is_durable();
         let current = self.replica.state.pending.known_session();
@@ -203,7 +196,8 @@ impl Voters {
         Call::Leave { node: self.replica.node, session, is_end }
     }
 
-    /// Asks the leader to let this node go, or to end its session; tells whether it did.
+    /// Asks the leader to demote this node and, if `is_end`, end its session. Returns `true` if it
+    /// did.
     async fn request_leave(&self, is_end: bool, deadline: Instant) -> bool {
         let Some((leader, placement)) =
             self.observers.leader().filter(|(id, _)| *id != self.replica.node)
@@ -215,21 +209,20 @@ impl Voters {
         let max_wait = deadline.saturating_duration_since(Instant::now());
         tokio::select! {
             answer = self.replica.links.call(&peer, &call, max_wait) => matches!(answer, Ok(Answer::Done)),
-            // Another leader was found while this one did not answer.
+            // Stop waiting as soon as the leader changes.
             () = self.observers.leader_changed(leader) => false,
         }
     }
 }
 
-/// Answers a node that leaves with this session. First it asks for its vote to be given to others, at the end for the
-/// session's end.
+/// Handles a leave request: demotes `node` and, if `is_end`, ends its session.
 pub(crate) async fn handle_leave(
     shared: &Voters,
     node: NodeId,
     session: Option<SessionId>,
     is_end: bool,
 ) -> Answer {
-    // It may not have heard of its own session yet.
+    // The leaving node may not know its session yet.
     let open_session = || {
         let sessions = shared.replica.state.sessions();
         sessions.borrow().iter().find(|(_, peer)| peer.node == node).map(|(session, _)| *session)
@@ -241,7 +234,7 @@ pub(crate) async fn handle_leave(
     let Some(session) = session.filter(|_| is_end) else {
         return wait_for_demotion(shared, node, DEMOTION_TIMEOUT.duration(shared)).await;
     };
-    // One that has not been let go goes with its vote, which those who stay may need: this is the last time to move it.
+    // If the hand-over failed, this is the last chance to move a vote that the quorum may need.
     let reply = wait_for_demotion(shared, node, END_SESSION_TIMEOUT.duration(shared) / 2).await;
     if matches!(reply, Answer::NotLeader { .. }) {
         return reply;
@@ -249,7 +242,7 @@ pub(crate) async fn handle_leave(
     shared.requests.propose(Action::Expire { session }).await
 }
 
-/// Waits until a node that leaves has no vote any more, or needs not to be waited for.
+/// Waits until `node` is no longer a voter, or until no node can replace it.
 async fn wait_for_demotion(shared: &Voters, node: NodeId, max_wait: Duration) -> Answer {
     let mut metrics = shared.replica.raft().metrics();
     let deadline = Instant::now() + max_wait;
@@ -269,7 +262,7 @@ async fn wait_for_demotion(shared: &Voters, node: NodeId, max_wait: Duration) ->
         if shared.is_whole_cluster(&leavers)
             || shared.replica.voters().is_subset(&leavers) && successor_wait.has_expired(shared)
         {
-            // All go, so that nothing is left to be kept up; or those who stay cannot take over.
+            // Either the whole cluster is leaving, or the remaining nodes cannot take over.
             return Answer::Done;
         }
         if !shared.replica.is_leader() {
@@ -281,7 +274,7 @@ async fn wait_for_demotion(shared: &Voters, node: NodeId, max_wait: Duration) ->
         }
         let next_poll = (Instant::now() + POLL_INTERVAL).min(deadline);
         if let Ok(Err(_)) = timeout_at(next_poll, metrics.changed()).await {
-            // This engine has stopped, and decides nothing any more.
+            // The engine has stopped.
             return Answer::NotLeader { leader: None };
         }
     }

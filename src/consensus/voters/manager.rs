@@ -1,7 +1,6 @@
-//! The leader's task that changes the voters as the plan says.
+//! The leader task that executes the planner's membership changes.
 //!
-//! `observation.rs` builds the plan's input. Invariant: changes are made one at a time, and only to the
-//! membership that the plan has seen (compare and set).
+//! Invariant: changes are made one at a time, by compare-and-set on the planned membership.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,13 +17,10 @@ use crate::consensus::replica::raft::Types;
 use crate::ids::NodeId;
 use crate::time::beat;
 
-/// How often the leader looks whether something is to be done.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How soon it looks again while something is expected.
+/// Poll interval during [`Step::Wait`].
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// How soon after a step that failed.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// How long one step may take before the leader looks again.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
 const fn step_name(step: &Step) -> &'static str {
@@ -40,7 +36,7 @@ const fn step_name(step: &Step) -> &'static str {
     }
 }
 
-/// Notes the decision, and logs it if its step is another one: the reasons of one step differ by their figures alone.
+/// Records the decision. Logs only a changed step, since its reasons differ just in their numbers.
 fn log_decision(shared: &Voters, decision: &Decision) {
     let text = format!("{}: {}", step_name(&decision.step), decision.reason);
     if shared.tracker.record_decision(&decision.step, text.clone(), || shared.replica.clock.now()) {
@@ -52,7 +48,7 @@ fn log_decision(shared: &Voters, decision: &Decision) {
     }
 }
 
-/// The manager's task. Runs until the node is dropped.
+/// Runs the voter manager until the node is dropped.
 pub(crate) async fn run(shared: Arc<Voters>) {
     loop {
         let pause = run_step(&shared).await;
@@ -68,7 +64,7 @@ pub(crate) async fn run(shared: Arc<Voters>) {
     }
 }
 
-/// Looks once, and does what is to be done. Gives how long to wait before the next look.
+/// Plans and executes one step. Returns the delay before the next.
 async fn run_step(shared: &Voters) -> Duration {
     let Some(observation) = Observation::capture(shared) else {
         shared.tracker.step_down();
@@ -94,14 +90,14 @@ async fn run_step(shared: &Voters) -> Duration {
     match result {
         Ok(Ok(())) => Duration::ZERO,
         Ok(Err(error)) => {
-            tracing::debug!(%error, ?decision, "could not change the group");
+            tracing::debug!(%error, ?decision, "membership change failed");
             RETRY_DELAY
         }
         Err(_) => RETRY_DELAY,
     }
 }
 
-/// Brings the heir up to date and lets it lead.
+/// Waits for `successor` to catch up, then transfers leadership to it.
 pub(crate) async fn hand_over(shared: &Voters, successor: NodeId) {
     let raft = shared.replica.raft();
     let mut metrics = raft.metrics();
@@ -117,7 +113,7 @@ pub(crate) async fn hand_over(shared: &Voters, successor: NodeId) {
             }
         }
     };
-    // One that does not catch up soon gets its chance all the same: it waits for the rest of the log itself.
+    // Transfer even after a timeout: the successor waits for the rest of the log itself.
     let _timed_out = timeout(shared.replica.timing().election_max, catch_up).await.is_err();
     if !shared.replica.transfer_to(successor).await {
         return;
@@ -128,17 +124,18 @@ pub(crate) async fn hand_over(shared: &Voters, successor: NodeId) {
     let handed_over =
         timeout(shared.replica.timing().election_max.saturating_mul(2), handed_over).await;
     if handed_over.is_err() {
-        tracing::warn!(%successor, "it did not take leadership over");
+        tracing::warn!(%successor, "leadership transfer timed out");
     }
 }
 
 impl Observation {
-    /// Carries a step out on the membership that was seen.
+    /// Executes `step`, unless the membership has changed since this observation.
     async fn execute(&self, shared: &Voters, step: &Step) -> Result<(), String> {
         let placements = |nodes: &BTreeSet<NodeId>| {
             nodes.iter().filter_map(|node| self.placement(*node)).collect()
         };
         let change = match step {
+            // An empty change makes openraft leave the joint configuration.
             Step::Finish => ChangeMembers::AddVoterIds(BTreeSet::new()),
             Step::UpdateAddress(node) => ChangeMembers::SetNodes(placements(&[*node].into())),
             Step::AddLearners(nodes) => ChangeMembers::AddNodes(placements(nodes)),

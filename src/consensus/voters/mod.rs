@@ -1,8 +1,7 @@
-//! The choice of voters: the plan, the leader's task that carries it out, and planned leaves.
+//! Voter selection: the planner, the leader task that executes its steps, and graceful leaves.
 //!
-//! Makes every change to the Raft membership of a healthy cluster. `survival` handles a lost
-//! majority. Invariant: changes are made one at a time, each to the membership that its plan has
-//! seen.
+//! All Raft membership changes of a healthy cluster happen here; `survival` handles a lost
+//! majority. Changes are made one at a time, each to the membership it was planned for.
 
 pub(super) mod leave;
 pub(super) mod manager;

@@ -1,6 +1,6 @@
-//! Builds the view for `plan` from the engine's metrics, the sessions and the leader's clocks.
+//! Builds the planner's view from Raft metrics, sessions and the leader's timers.
 //!
-//! Changes nothing. Invariant: a node that has never answered this leader counts as silent.
+//! Invariant: a node that has never replied to this leader counts as silent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,25 +18,24 @@ use crate::consensus::replica::state::SessionPeers;
 use crate::host::Evidence;
 use crate::ids::{NodeId, Placement, SessionId};
 
-/// The silence of a node that has never answered this leader is at least this.
+/// The shortest silence that the planner treats as unresponsive.
 const SILENCE_THRESHOLD: Duration = Duration::from_millis(1_001);
-/// How many entries a node may be behind to get a vote: few enough to be made up within a moment.
+/// Maximum lag, in entries, at which a learner may be promoted.
 const PROMOTION_LAG_MAX: u64 = 256;
-/// How long a learner may take until another is preferred.
+/// How long a learner may lag before another candidate is preferred.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
-/// A learner without a session for this long will open none.
+/// A learner without a session for this long is considered abandoned.
 const SESSIONLESS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the leader sees at one moment.
+/// The leader's view of the cluster at one instant.
 pub(super) struct Observation {
     pub(super) view: View,
-    /// Where the membership stands that the view shows.
     pub(super) membership_log_id: Option<LogId>,
     sessions: SessionPeers,
 }
 
 impl Observation {
-    /// Looks around; none when this node does not lead.
+    /// Returns `None` if this node is not the leader or the manager is paused.
     pub(super) fn capture(shared: &Voters) -> Option<Self> {
         if !shared.replica.is_leader() || shared.tracker.is_paused() {
             return None;
@@ -50,7 +49,7 @@ impl Observation {
         Some(Self { view, membership_log_id: *metrics.membership_config.log_id(), sessions })
     }
 
-    /// Where a node is reached that has a session.
+    /// Returns the placement from the newest session of `node`.
     pub(super) fn placement(&self, node: NodeId) -> Option<(NodeId, Placement)> {
         let peers = self.sessions.values().rev();
         peers.map(|peer| (peer.node, peer.placement.clone())).find(|(id, _)| *id == node)
@@ -72,7 +71,8 @@ fn build_view(
     for (id, node) in &mut nodes {
         let last_ack = metrics.heartbeat.as_ref().and_then(|all| all.get(id)?.as_ref());
         let last_ack = last_ack.map(|last_ack| last_ack.elapsed());
-        // A voter must answer as a voter; for any other node, the session is a sign of life too.
+        // Only Raft acks count for a voter. For other nodes, a session renewal also proves
+        // liveness.
         let is_voter = membership.get_node(id).is_some() && !learners.contains(id);
         let renewed = node.session.filter(|_| !is_voter);
         let renewed = renewed.and_then(|session| shared.requests.session_clocks.idle_time(session));
@@ -132,7 +132,7 @@ fn build_view(
     Some(with_limits(shared, view))
 }
 
-/// Adapts the number of voters, and the time after which one is replaced, to the available nodes.
+/// Adapts the voter target and the replacement timeout to the available nodes.
 fn with_limits(shared: &Voters, mut view: View) -> View {
     let replica = &shared.replica;
     if !view.candidates().is_empty() {
@@ -145,7 +145,7 @@ fn with_limits(shared: &Voters, mut view: View) -> View {
     view
 }
 
-/// Notes who is far away, and who must not vote.
+/// Marks the nodes that are distant, unproven or not allowed to vote.
 fn apply_peer_traits(
     shared: &Voters,
     nodes: &mut BTreeMap<NodeId, NodeView>,
@@ -170,6 +170,8 @@ fn apply_peer_traits(
         node.is_outlying =
             distance(id, node).map_or(node.is_far, |rtt| rtt > shortest + REGION_RTT_MAX);
         if !peers.may_vote(*id) {
+            // Reuse the planner's rules: it never promotes a slow node, and replaces a leaving
+            // voter.
             node.is_slow = true;
             if membership.voter_ids().any(|voter| voter == *id) {
                 node.leaving = node.leaving.or(Some(Duration::ZERO));
@@ -178,7 +180,7 @@ fn apply_peer_traits(
     }
 }
 
-/// How many machines of the leader's region have a node that could vote.
+/// Counts the hosts in the leader's region that have a node eligible to vote.
 fn eligible_hosts(shared: &Voters, view: &View) -> usize {
     let is_eligible = |(id, node): &(&NodeId, &NodeView)| {
         let stays = node.session.is_some() && node.leaving.is_none();
@@ -188,7 +190,8 @@ fn eligible_hosts(shared: &Voters, view: &View) -> usize {
     hosts.collect::<BTreeSet<_>>().len()
 }
 
-/// See [`View::neighbours`]. The wait gives a restarted process the time to take the vote, and a calm cluster reads no file.
+/// Computes [`View::neighbours`]. Waiting for an overdue voter gives a restarted process time to
+/// take its vote, and spares a healthy cluster the file reads.
 fn neighbours(
     shared: &Voters,
     membership: &Membership,
@@ -208,13 +211,13 @@ fn neighbours(
     membership.voter_ids().filter(is_local).collect()
 }
 
-/// Every node in the group or with a session, and where it is.
+/// Returns an initial entry for every Raft member and every node with a session.
 fn node_views(membership: &Membership, sessions: &SessionPeers) -> BTreeMap<NodeId, NodeView> {
     let mut nodes: BTreeMap<NodeId, NodeView> = BTreeMap::new();
     for (node, placement) in membership.nodes() {
         nodes.insert(*node, node_view(placement));
     }
-    // The youngest session of a node comes last; it tells where the node is.
+    // Sessions are in ascending order, so a node's newest session wins.
     for (session, peer) in sessions {
         let entry = nodes.entry(peer.node).or_insert_with(|| node_view(&peer.placement));
         entry.session = Some(*session);
@@ -230,7 +233,7 @@ fn node_view(placement: &Placement) -> NodeView {
     NodeView { host, zone, ..NodeView::default() }
 }
 
-/// Tells whether another process has the address of this one, which is proof that this one has ended.
+/// Returns `true` if a newer process uses the address of `node`, which proves that `node` exited.
 fn is_address_reused(
     node: NodeId,
     session: Option<SessionId>,
@@ -243,7 +246,7 @@ fn is_address_reused(
 }
 
 impl Voters {
-    /// What this leader would do now; none when this node does not lead.
+    /// Returns the planner's current decision, or `None` if this node is not the leader.
     pub(super) fn plan(&self) -> Option<Decision> {
         Observation::capture(self).map(|observation| plan(&observation.view))
     }

@@ -1,7 +1,4 @@
-//! The shared state of the voter tasks: leaving nodes, dead nodes, and whether the others have let
-//! this node go.
-//!
-//! Invariant: a node that was let go has no vote.
+//! State shared by the voter tasks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,13 +11,13 @@ use crate::consensus::requests::shared::Requests;
 use crate::host::Evidence;
 use crate::ids::NodeId;
 
-/// The state that the tasks of this module share, and that of each lower layer.
+/// The state of this layer, with a handle to each lower layer.
 pub(crate) struct Voters {
     pub(crate) replica: Arc<Replica>,
     pub(crate) observers: Arc<Observers>,
     pub(crate) requests: Arc<Requests>,
     pub(crate) tracker: VoterTracker,
-    /// The others go on without this node, which is leaving.
+    /// Whether the leader has confirmed this node's leave.
     pub(crate) is_leave_confirmed: AtomicBool,
 }
 
@@ -35,19 +32,20 @@ impl Voters {
         }
     }
 
-    /// Who is known to leave, those not counted that have left and come back since.
+    /// Returns the leaving nodes, except those that have rejoined with a newer session.
     pub(crate) fn leavers(&self) -> BTreeSet<NodeId> {
         let sessions = self.replica.state.sessions().borrow().clone();
         self.tracker.leavers(&sessions)
     }
 
-    /// Tells whether a node is proven dead and can never come back: its place can be given away at once.
+    /// Returns `true` if `node` is proven dead and cannot return, so it can be replaced
+    /// immediately.
     pub(crate) fn is_gone(&self, node: NodeId) -> bool {
         let evidence = self.replica.links.host.evidence(node);
         evidence == Evidence::Dead { is_durable: false } || self.tracker.is_reported_dead(node)
     }
 
-    /// Tells whether the others go on without this node: a leader has said so, and it has no vote.
+    /// Returns `true` if the leader has confirmed this node's leave and the node no longer votes.
     pub(crate) fn is_leave_confirmed(&self) -> bool {
         self.is_leave_confirmed.load(Ordering::SeqCst) && !self.replica.votes()
     }

@@ -1,8 +1,6 @@
-//! What a node remembers for the choice of voters: leaving nodes, dead nodes, and on the leader
-//! when it first saw each node.
+//! State for voter selection: leaving and dead nodes, the leader's timers, and recent decisions.
 //!
-//! The clocks restart with each leader. Also keeps the last decision. Invariant: all of it is
-//! bounded in time or number.
+//! Timers restart with each leader. Every collection is bounded in age or size.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,74 +15,67 @@ use crate::consensus::replica::state::SessionPeers;
 use crate::ids::{NodeId, SessionId};
 use crate::time::Timestamp;
 
-/// A leader that has not looked for this long was stalled.
+/// A longer gap between polls means that the leader was stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(500);
-/// For how long it is remembered that a node leaves.
 const LEAVER_RETENTION: Duration = Duration::from_secs(60);
-/// How many of the gone are remembered.
 const DEAD_NODES_MAX: usize = 1024;
-/// How many changes are remembered.
 const DECISIONS_MAX: usize = 32;
 
-/// What the manager decided last, and why.
+/// A decision of the leader about the voter set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastDecision {
-    /// When it came to it, by this node's clock.
+    /// The time of the decision, by this node's clock.
     pub at: Timestamp,
-    /// What it does and why, for people.
+    /// A human-readable description of the step and its reason.
     pub text: String,
 }
 
-/// The clocks of a leader.
 #[derive(Debug)]
 pub(crate) struct LeaderTimers {
     pub(crate) since: Instant,
     last_poll: Instant,
     pub(crate) sessions: BTreeMap<SessionId, Instant>,
-    /// Learners that are not near, or have no session, and since when.
+    /// When each learner started lagging.
     pub(crate) lagging_since: BTreeMap<NodeId, Instant>,
     pub(crate) sessionless_since: BTreeMap<NodeId, Instant>,
 }
 
-/// The leader's part of the memory, and who leaves.
 #[derive(Debug, Default)]
 pub(crate) struct Inner {
-    /// Who leaves, since when, and with which session by its own word: a younger one is of another start.
+    /// Leaving nodes, with the time and session of their announcement. A newer session means a
+    /// restart.
     pub(crate) leavers: BTreeMap<NodeId, (Instant, Option<SessionId>)>,
-    /// The nodes that drain, and since when this node knows it.
+    /// When this node first saw each draining node.
     pub(crate) draining: BTreeMap<NodeId, Instant>,
-    /// None while this node does not lead.
+    /// `None` unless this node is the leader.
     pub(crate) timers: Option<LeaderTimers>,
     decision: Option<LastDecision>,
-    /// The latest that changed something, the oldest first; they outlast the lead.
+    /// Recent decisions that made a change, oldest first. Kept after stepping down.
     decisions: VecDeque<LastDecision>,
-    /// The step that was logged last: the reasons of one step differ by their figures alone.
+    /// The last step logged, to suppress repeats.
     last_logged: Option<Step>,
 }
 
-/// The manager's memory.
 #[derive(Debug, Default)]
 pub(crate) struct VoterTracker {
     inner: Mutex<Inner>,
-    /// The nodes that are known to be gone by the word of others.
+    /// Nodes that other nodes have reported permanently dead.
     reported_dead: Mutex<BTreeSet<NodeId>>,
     pub(crate) wake: Notify,
-    /// Set where a test moves the votes itself.
+    /// Set by tests that change the voter set manually.
     is_paused: AtomicBool,
 }
 
 impl VoterTracker {
-    /// Lets a leader look at its clocks.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock()
     }
 
-    /// Tells whether a test moves the votes itself.
     pub(crate) fn is_paused(&self) -> bool {
         self.is_paused.load(Ordering::SeqCst)
     }
 
-    /// Notes the word of another node that a process has ended and cannot come back.
+    /// Records another node's report that `node` has exited and cannot return.
     pub(crate) fn record_dead(&self, node: NodeId) {
         let mut reported_dead = self.reported_dead.lock();
         if reported_dead.len() < DEAD_NODES_MAX {
@@ -92,15 +83,14 @@ impl VoterTracker {
         }
     }
 
-    /// Tells whether a node is gone by the word of another.
     pub(crate) fn is_reported_dead(&self, node: NodeId) -> bool {
         self.reported_dead.lock().contains(&node)
     }
 
-    /// Notes that the process of a node leaves that has this session; none if it has none yet.
+    /// Records that `node` is leaving. `session` is `None` if it has none yet.
     pub(crate) fn record_leaver(&self, node: NodeId, session: Option<SessionId>) {
         let mut inner = self.inner.lock();
-        // Who never leads is told of leaves, too.
+        // Prune here too: a node that never leads does not call `update_timers`.
         inner.prune_leavers(Instant::now());
         let previous = inner.leavers.get(&node);
         if previous.is_none_or(|(_, announced)| *announced < session) {
@@ -110,26 +100,24 @@ impl VoterTracker {
         self.wake.notify_one();
     }
 
-    /// Replaces the set of nodes that drain.
     pub(crate) fn set_draining(&self, nodes: &[NodeId]) {
         let draining = &mut self.inner.lock().draining;
         let since = |node| draining.get(node).copied().unwrap_or_else(Instant::now);
         *draining = nodes.iter().map(|node| (*node, since(node))).collect();
     }
 
-    /// Leaves the votes to the test.
+    /// Pauses the voter manager.
     #[cfg(test)]
     pub(crate) fn pause(&self) {
         self.is_paused.store(true, Ordering::SeqCst);
     }
 
-    /// Takes the votes up again.
     #[cfg(test)]
     pub(crate) fn resume(&self) {
         self.is_paused.store(false, Ordering::SeqCst);
     }
 
-    /// Who is known to leave, those not counted that have left and come back since.
+    /// Returns the leaving nodes, except those that have rejoined with a newer session.
     pub(crate) fn leavers(&self, sessions: &SessionPeers) -> BTreeSet<NodeId> {
         let has_rejoined = |node: NodeId, announced: Option<SessionId>| {
             sessions.iter().any(|(session, peer)| peer.node == node && Some(*session) > announced)
@@ -140,17 +128,17 @@ impl VoterTracker {
         leavers.map(|(node, _)| *node).collect()
     }
 
-    /// What was decided last on this node, if it leads.
+    /// Returns the latest decision, if this node is the leader.
     pub(crate) fn decision(&self) -> Option<LastDecision> {
         self.inner.lock().decision.clone()
     }
 
-    /// The latest decisions that changed something, the oldest first.
+    /// Returns the recent decisions that made a change, oldest first.
     pub(crate) fn decisions(&self) -> Vec<LastDecision> {
         self.inner.lock().decisions.iter().cloned().collect()
     }
 
-    /// Notes the decision, if it is another one. Tells whether its step is another one than that of the last.
+    /// Records a decision. Returns `true` if its step differs from the previous one.
     pub(super) fn record_decision(
         &self,
         step: &Step,
@@ -175,14 +163,14 @@ impl VoterTracker {
         is_new
     }
 
-    /// Notes that the time since the last look was spent on its step.
+    /// Resets the stall timer, so that a slow step does not count as a stall.
     pub(crate) fn mark_polled(&self) {
         if let Some(timers) = &mut self.inner.lock().timers {
             timers.last_poll = Instant::now();
         }
     }
 
-    /// Forgets what a leader remembers.
+    /// Clears the leader-only state.
     pub(crate) fn step_down(&self) {
         let mut inner = self.inner.lock();
         inner.timers = None;
@@ -191,12 +179,11 @@ impl VoterTracker {
 }
 
 impl Inner {
-    /// Forgets who left long ago.
     fn prune_leavers(&mut self, now: Instant) {
         self.leavers.retain(|_, (since, _)| now.duration_since(*since) < LEAVER_RETENTION);
     }
 
-    /// Starts the clocks of a new leader, and those of one that was stalled: it cannot tell who was silent meanwhile.
+    /// Starts or updates the leader's timers.
     pub(crate) fn update_timers(&mut self, sessions: &SessionPeers) {
         let now = Instant::now();
         self.prune_leavers(now);
@@ -209,6 +196,7 @@ impl Inner {
         };
         let timers = self.timers.get_or_insert(fresh);
         if now.duration_since(timers.last_poll) > STALL_THRESHOLD {
+            // A stalled leader cannot tell which nodes were silent, so measure silence from now.
             timers.since = now;
         }
         timers.last_poll = now;

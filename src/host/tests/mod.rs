@@ -1,6 +1,4 @@
-//! Tests of the lock files, and the same tests on the host in memory.
-//!
-//! No test waits.
+//! Tests of the lock files and of the equivalent in-memory host.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -107,7 +105,7 @@ fn check_claims(place: &Place) {
     assert!(one.claim_over(over).unwrap().is_some(), "it was not made against that one");
     two.settle(over);
     assert_eq!(one.claim_over(over).unwrap(), None);
-    // Who went on alone and has shared nothing is dead for the one that it left, not gone without a trace.
+    // A claimant that never shared its state leaves proof of its death for the excluded node.
     two.release(true);
     assert_eq!(one.evidence(node(2)), DEAD);
     one.release(true);

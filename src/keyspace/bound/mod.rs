@@ -1,4 +1,4 @@
-//! Bound state: what a write binds, and what is removed when its owner ends.
+//! Bound state: data that is removed when its owner, a session or client, ends.
 //!
 //! A string or a field belongs to its last writer. A member of a set or sorted set stays while any
 //! owner holds it. A counter records each owner's share. A stream consumer belongs to its last
@@ -30,7 +30,7 @@ use crate::command::{BoundCommand, Error, Reply};
 use crate::ids::SessionId;
 
 impl Keyspace {
-    /// All that is bound to a session and its clients, owner by owner in their order: what would go if it ended now.
+    /// Returns the state that would be removed if `session` ended now, grouped by owner.
     #[must_use]
     pub fn bound_by(&self, session: SessionId) -> Vec<(Owner, Vec<Taken>)> {
         let owners = self.bound.owners_of(session);
@@ -41,7 +41,7 @@ impl Keyspace {
         owned.filter(|(_, items)| !items.is_empty()).collect()
     }
 
-    /// How much each session has bound; sessions with nothing are left out. Cost: O(owners).
+    /// Returns the number of bound values of each session that has any. Cost: O(owners).
     #[must_use]
     pub fn bound_counts(&self) -> BTreeMap<SessionId, usize> {
         let mut counts = BTreeMap::new();
@@ -52,15 +52,15 @@ impl Keyspace {
         counts
     }
 
-    /// Who owns what of a key: the key itself, or its fields and members. Empty when no part of it ends with an owner. Cost:
-    /// O(what is bound of the key).
+    /// Returns the owners of a key (`None`) or of its fields and members. Empty if nothing in the
+    /// key is bound. Cost: O(bound values in the key).
     #[must_use]
     pub fn owners(&self, database: u8, key: &[u8]) -> Vec<(Option<Bytes>, Vec<Owner>)> {
         let stakes = self.bound.for_key(database, key).into_iter().flatten();
         stakes.map(|(element, stake)| (element.clone(), stake.owners().collect())).collect()
     }
 
-    /// Removes all that is bound to a session and its clients, as one change.
+    /// Removes all state bound to a session and its clients, in one revision.
     pub(super) fn release_session(&mut self, session: SessionId, effects: &mut Effects) {
         self.release_held(|owner| owner.session == session);
         let owners: Vec<_> = self.bound.owners_of(session).collect();
@@ -74,13 +74,13 @@ impl Keyspace {
         self.emit_released(effects, first);
     }
 
-    /// Notes what happened to keys when what stands in `effects` from `first` on was taken.
+    /// Emits the notifications for `effects.taken[first..]`.
     fn emit_released(&mut self, effects: &Effects, first: usize) {
         let owners = effects.taken.get(first..).unwrap_or_default();
         self.notifications.emit_released(owners.iter().flat_map(|(_, items)| items));
     }
 
-    /// Removes all that is bound to one owner; gives how much it was.
+    /// Removes all state bound to `owner` and returns the number of values.
     fn release(&mut self, owner: Owner, effects: &mut Effects) -> usize {
         let paths: Vec<_> = self.bound.for_owner(owner).into_iter().flatten().cloned().collect();
         let mut items = Vec::with_capacity(paths.len());
@@ -99,12 +99,12 @@ impl Keyspace {
         count
     }
 
-    /// A writer for what no client asks: nothing that it writes is bound, and no client waits.
+    /// Returns a writer for internal changes, which neither binds nor blocks.
     pub(super) const fn writer(&mut self, database: u8) -> Writer<'_> {
         Writer { keyspace: self, database, session: None, owner: None, waiter: None }
     }
 
-    /// One owner's part of a value as it is told, unless its key is due.
+    /// Describes the stake of `owner` in a value. Returns `None` if the key has expired.
     fn describe_stake(&self, owner: Owner, path: &ValuePath) -> Option<Taken> {
         let ValuePath { database, key, element } = path;
         let record = self.live(*database, key)?;
@@ -159,7 +159,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Tells whether a write need not think of stakes: it binds nothing and nothing is bound.
+    /// Returns `true` if this write binds nothing and no bound state exists.
     pub(super) fn can_skip_stakes(&self) -> bool {
         self.owner.is_none() && self.keyspace.bound.is_empty()
     }
@@ -168,7 +168,7 @@ impl Writer<'_> {
         ValuePath { database: self.database, key: key.clone(), element: element.cloned() }
     }
 
-    /// The string or the field has just been written: it is the writer's now, or has no owner.
+    /// Binds a just written string or field to the writer's owner, or unbinds it if there is none.
     pub(super) fn bind_value(&mut self, key: &Bytes, field: Option<&Bytes>) {
         if self.can_skip_stakes() {
             return;
@@ -184,7 +184,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Puts a string behind a key, whatever stood there: it is the writer's now, or has no owner.
+    /// Overwrites `key` with a string and binds it to the writer's owner, if any.
     pub(super) fn put_text(&mut self, key: &Bytes, text: Text, deadline: Option<Deadline>) {
         let stakes = self.owner.and_then(|_| self.keyspace.bound.for_key(self.database, key));
         let stake = stakes.and_then(|stakes| stakes.get(&None));
@@ -199,7 +199,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Tells whether a field that is there is bound to another session, which lives: of another node.
+    /// Returns `true` if `field` is bound to another session.
     pub(super) fn is_bound_elsewhere(&self, key: &Bytes, field: &Bytes) -> bool {
         match self.keyspace.bound.get(&self.value_path(key, Some(field))) {
             Some(Stake::Owned(owner)) => Some(owner.session) != self.session,
@@ -207,7 +207,7 @@ impl Writer<'_> {
         }
     }
 
-    /// The field has just been written on behalf of its owner: it stays bound as a value is.
+    /// After a write on behalf of a field's owner, keeps a sole owner but drops counter shares.
     pub(super) fn keep_owner(&mut self, key: &Bytes, field: &Bytes) {
         let path = self.value_path(key, Some(field));
         if !matches!(self.keyspace.bound.get(&path), None | Some(Stake::Owned(_))) {
@@ -215,7 +215,7 @@ impl Writer<'_> {
         }
     }
 
-    /// The field or member has just been removed.
+    /// Drops the stake in a field or member that was just removed.
     pub(super) fn unbind(&mut self, key: &Bytes, element: &Bytes) {
         if !self.keyspace.bound.is_empty() {
             let path = self.value_path(key, Some(element));
@@ -223,7 +223,7 @@ impl Writer<'_> {
         }
     }
 
-    /// The value has just been written in a way that cannot be bound.
+    /// Drops the stake in a value after a write that cannot be bound.
     pub(super) fn unbind_value(&mut self, key: &Bytes, field: Option<&Bytes>) {
         if !self.keyspace.bound.is_empty() {
             let path = self.value_path(key, field);
@@ -231,7 +231,7 @@ impl Writer<'_> {
         }
     }
 
-    /// The counter has just been moved by `amount` from `before`, or made if that is none.
+    /// Updates the shares of a counter after adding `amount`. `before` is `None` if it is new.
     pub(super) fn bind_amount(
         &mut self,
         key: &Bytes,
@@ -244,7 +244,7 @@ impl Writer<'_> {
         }
         let path = self.value_path(key, field);
         let bound = &mut self.keyspace.bound;
-        // Who owns a number as a value has a share of all of it as soon as others add to it.
+        // Once others add to an owned number, its previous value becomes its owner's share.
         let (amounts, has_rest) = match (bound.get(&path), self.owner) {
             (Some(Stake::Owned(sole)), Some(owner)) if *sole == owner => return,
             (Some(Stake::Shares { .. }), Some(owner)) => {
@@ -271,7 +271,7 @@ impl Writer<'_> {
         bound.put(path, Stake::Shares { amounts, has_rest });
     }
 
-    /// The member has just been added, or was there already: the writer holds it too, or it stays.
+    /// Records the writer as a holder of a just added member. An unbound add makes it permanent.
     pub(super) fn bind_member(&mut self, key: &Bytes, member: &Bytes, is_new: bool) {
         if self.can_skip_stakes() {
             return;
@@ -293,12 +293,12 @@ impl Writer<'_> {
             (None, Some(owner)) if is_new => {
                 bound.put(path, Stake::Held(BTreeSet::from([owner])));
             }
-            // It stays, whichever owner ends.
+            // An existing unbound member stays unbound.
             (None, Some(_)) | (Some(Stake::Owned(_) | Stake::Shares { .. }) | None, _) => {}
         }
     }
 
-    /// The whole key has just been put: all that can be bound of it is the writer's.
+    /// Binds everything bindable in a just stored key to the writer's owner.
     pub(super) fn bind_all(&mut self, key: &Bytes) {
         if self.owner.is_none() {
             return;
@@ -318,14 +318,14 @@ impl Writer<'_> {
         }
     }
 
-    /// The key has come from elsewhere with its owners.
+    /// Attaches the stakes of a renamed or moved key to its new name.
     pub(super) fn attach(&mut self, key: &Bytes, stakes: Option<Arc<Stakes>>) {
         if let Some(stakes) = stakes {
             self.keyspace.bound.attach(self.database, key, stakes);
         }
     }
 
-    /// Takes one owner's part out of a value; the stake has left the table already.
+    /// Removes one owner's part from a value. The stake must already be out of the table.
     fn remove_part(&mut self, path: &ValuePath, part: OwnedPart) -> Left {
         match part {
             OwnedPart::CoOwned => Left::All,
@@ -387,7 +387,7 @@ impl Writer<'_> {
 }
 
 impl Reader<'_> {
-    /// The number that a text holds, for the stakes of a counter that is about to be moved.
+    /// Returns the integer value of a string key, if it has one.
     pub(super) fn number(&self, key: &[u8]) -> Option<i64> {
         parse_integer(self.text(key).ok()??)
     }

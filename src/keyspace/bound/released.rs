@@ -9,43 +9,43 @@ use crate::command::score::Score;
 use crate::ids::SessionId;
 use crate::time::Timestamp;
 
-/// Whose end takes a piece of bound state with it.
+/// The session or client whose end removes a piece of bound state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owner {
-    /// The session; when it ends, all that its clients own goes too.
+    /// The session. When it ends, the state of all its clients is removed too.
     pub session: SessionId,
-    /// One client of its node, or 0 for the node itself.
+    /// A client of the session's node, or 0 for the node itself.
     pub client: u64,
 }
 
-/// A piece of bound state that went with its owner, or would.
+/// A piece of bound state that was, or would be, removed with its owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Taken {
     /// The database of the key.
     pub database: u8,
     /// The key.
     pub key: Bytes,
-    /// What was bound, with what is needed to put it back.
+    /// The bound value, with everything needed to restore it.
     pub what: TakenWhat,
-    /// What is left of the key.
+    /// The state of the key after the removal.
     pub left: Left,
 }
 
-/// What was bound.
+/// The kind and contents of a bound value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TakenWhat {
-    /// A key with a string.
+    /// A string key.
     Key {
         /// The string.
         value: Bytes,
-        /// When it would have expired, if ever.
+        /// The key's deadline, if any.
         deadline: Option<Timestamp>,
     },
     /// A field of a hash.
     Field {
         /// The field.
         field: Bytes,
-        /// Its value.
+        /// The field's value.
         value: Bytes,
     },
     /// A member of a set.
@@ -53,45 +53,45 @@ pub enum TakenWhat {
         /// The member.
         member: Bytes,
     },
-    /// What the owner had added to a counter.
+    /// The owner's share of a counter.
     Share {
-        /// How much; the counter is less by so much now.
+        /// The amount subtracted from the counter.
         amount: i64,
     },
-    /// What the owner had added to a field of a hash.
+    /// The owner's share of a counter in a hash field.
     FieldShare {
         /// The field.
         field: Bytes,
-        /// How much; the field is less by so much now.
+        /// The amount subtracted from the field.
         amount: i64,
     },
     /// A member of a sorted set.
     Scored {
         /// The member.
         member: Bytes,
-        /// Its score.
+        /// The member's score.
         score: Score,
     },
-    /// A field of a hash that expires.
+    /// A hash field with a deadline.
     TimedField {
         /// The field.
         field: Bytes,
-        /// Its value.
+        /// The field's value.
         value: Bytes,
-        /// When it would have expired.
+        /// The field's deadline.
         deadline: Timestamp,
     },
 }
 
-/// What is left of a key after something bound was taken from it.
+/// The state of a key after a bound value was removed from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Left {
-    /// Nothing: the key is gone.
+    /// The key was deleted.
     Nothing,
-    /// Its other fields or members; this one is gone.
+    /// The field or member was removed, but others remain.
     Others,
-    /// The counter, or the field, is there with less.
+    /// The counter remains, minus the owner's share.
     Less,
-    /// All: others hold the same member, or nothing was taken yet.
+    /// The key is unchanged: other owners hold the member, or nothing was removed yet.
     All,
 }

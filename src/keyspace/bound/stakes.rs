@@ -16,35 +16,35 @@ use crate::keyspace::Owner;
 use crate::keyspace::cost::footprint::{STAKE_COST, cost_of};
 use crate::keyspace::records::shards::{SHARDS, shard_of};
 
-/// A value that can be bound.
+/// The location of a value that can be bound.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ValuePath {
     pub(crate) database: u8,
     pub(crate) key: Bytes,
-    /// The field of a hash or the member of a set; none for a string.
+    /// The hash field, set member or stream consumer. `None` for a string.
     pub(crate) element: Option<Bytes>,
 }
 
 impl ValuePath {
-    /// What each owner of it costs.
+    /// Returns the size charged per owner.
     fn footprint(&self) -> u64 {
         cost_of(1, STAKE_COST, self.key.len() + self.element.as_ref().map_or(0, Bytes::len))
     }
 }
 
-/// How owners stand to a value. The order of the variants is part of the snapshot's format.
+/// The ownership of a value. The order of the variants is part of the snapshot format.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Stake {
     /// A string or a field that one owner wrote.
     Owned(Owner),
-    /// A counter: how much each owner has added, and whether anything else made or moved it.
+    /// A counter, with each owner's contribution. `has_rest` is set if an unbound write
+    /// contributed.
     Shares { amounts: BTreeMap<Owner, i64>, has_rest: bool },
-    /// A member of a set, with all who hold it.
+    /// A member of a set, with all its holders.
     Held(BTreeSet<Owner>),
 }
 
 impl Stake {
-    /// All who have a part in it.
     pub(crate) fn owners(&self) -> impl Iterator<Item = Owner> {
         let (one, amounts, held) = match self {
             Self::Owned(owner) => (Some(*owner), None, None),
@@ -56,22 +56,21 @@ impl Stake {
     }
 }
 
-/// The stakes behind one key, by element.
+/// The stakes of one key, by element.
 pub(crate) type Stakes = BTreeMap<Option<Bytes>, Stake>;
 
-/// The stakes behind some of a database's keys.
+/// The stakes of one shard, by key.
 pub(crate) type StakeShard = BTreeMap<Bytes, Arc<Stakes>>;
 
-/// The stakes of one database: empty until the first, then [`SHARDS`] long.
+/// The stakes of one database: empty until first used, then [`SHARDS`] long.
 pub(crate) type DatabaseStakes = Vec<Arc<StakeShard>>;
 
-/// All stakes.
 #[derive(Clone, Debug)]
 pub(crate) struct StakeTable {
     databases: Vec<DatabaseStakes>,
-    /// What each owner has a stake in. Invariant: no set is empty.
+    /// The index from owners to their values. Invariant: no set is empty.
     owners: BTreeMap<Owner, BTreeSet<ValuePath>>,
-    /// The size of all that `owners` lists.
+    /// The total size of the entries in `owners`.
     footprint: u64,
 }
 
@@ -83,7 +82,6 @@ impl Default for StakeTable {
 }
 
 impl StakeTable {
-    /// Tells whether nothing at all is bound.
     pub(crate) fn is_empty(&self) -> bool {
         self.owners.is_empty()
     }
@@ -92,12 +90,11 @@ impl StakeTable {
         self.footprint
     }
 
-    /// The stakes by database, for a snapshot.
+    /// Returns the stakes by database, for a snapshot.
     pub(crate) fn databases(&self) -> &[DatabaseStakes] {
         &self.databases
     }
 
-    /// The stakes behind a key.
     pub(crate) fn for_key(&self, database: u8, key: &[u8]) -> Option<&Stakes> {
         let shard = self.databases.get(usize::from(database))?.get(shard_of(key))?;
         shard.get(key).map(|stakes| &**stakes)
@@ -107,7 +104,7 @@ impl StakeTable {
         self.for_key(path.database, &path.key)?.get(&path.element)
     }
 
-    /// Takes a stake out, with its owners.
+    /// Removes a stake from the table and the owner index.
     pub(crate) fn remove(&mut self, path: &ValuePath) -> Option<Stake> {
         let stake = self.remove_from_shard(path)?;
         for owner in stake.owners() {
@@ -116,7 +113,7 @@ impl StakeTable {
         Some(stake)
     }
 
-    /// Puts a stake in place of whatever stood there.
+    /// Inserts a stake, replacing any existing one.
     pub(crate) fn put(&mut self, path: ValuePath, stake: Stake) {
         self.remove(&path);
         for owner in stake.owners() {
@@ -127,8 +124,8 @@ impl StakeTable {
         }
     }
 
-    /// Gives one owner a part in what is there, or more of it. What `edit` makes of a stake keeps all its owners and has
-    /// `owner` too; it tells whether that is new.
+    /// Updates an existing stake. `edit` must keep all owners, add `owner`, and return `true` if
+    /// `owner` is new.
     pub(crate) fn add_owner(
         &mut self,
         path: &ValuePath,
@@ -144,7 +141,7 @@ impl StakeTable {
         }
     }
 
-    /// Takes one owner's part out of a stake: the whole stake if it was the last.
+    /// Removes `owner` from a stake, and the stake itself if no owner remains.
     pub(crate) fn remove_owner(&mut self, path: &ValuePath, owner: Owner) -> Option<OwnedPart> {
         self.remove_from_index(owner, path);
         let mut stake = self.remove_from_shard(path)?;
@@ -167,7 +164,7 @@ impl StakeTable {
         Some(part)
     }
 
-    /// Takes all stakes behind a key out, to be forgotten or put behind another key.
+    /// Removes and returns all stakes of a key.
     pub(crate) fn detach(&mut self, database: u8, key: &[u8]) -> Option<Arc<Stakes>> {
         if self.is_empty() {
             return None;
@@ -184,7 +181,7 @@ impl StakeTable {
         Some(stakes)
     }
 
-    /// Puts what was detached behind a key that has no stakes.
+    /// Attaches detached stakes to a key that has none.
     pub(crate) fn attach(&mut self, database: u8, key: &Bytes, stakes: Arc<Stakes>) {
         for (element, stake) in &*stakes {
             let path = ValuePath { database, key: key.clone(), element: element.clone() };
@@ -197,7 +194,7 @@ impl StakeTable {
         }
     }
 
-    /// Forgets all stakes of a database. Cost: O(stakes).
+    /// Removes all stakes of a database. Cost: O(stakes).
     pub(crate) fn flush(&mut self, database: u8) {
         if self.is_empty() {
             return;
@@ -213,7 +210,7 @@ impl StakeTable {
         });
     }
 
-    /// Swaps the stakes of two databases. Cost: O(stakes of all).
+    /// Swaps the stakes of two databases. Cost: O(stakes in all databases).
     pub(crate) fn swap(&mut self, one: u8, other: u8) {
         if self.is_empty() {
             return;
@@ -232,24 +229,23 @@ impl StakeTable {
         }
     }
 
-    /// What an owner has a stake in.
+    /// Returns the values in which `owner` has a stake.
     pub(crate) fn for_owner(&self, owner: Owner) -> Option<&BTreeSet<ValuePath>> {
         self.owners.get(&owner)
     }
 
-    /// The owners of a session in their order.
+    /// Returns the owners within a session, ordered by client.
     pub(crate) fn owners_of(&self, session: SessionId) -> impl Iterator<Item = Owner> {
         let first = Owner { session, client: 0 };
         let last = Owner { session, client: u64::MAX };
         self.owners.range(first..=last).map(|(owner, _)| *owner)
     }
 
-    /// All owners with what they have a stake in.
     pub(crate) fn owners(&self) -> &BTreeMap<Owner, BTreeSet<ValuePath>> {
         &self.owners
     }
 
-    /// Takes a stake out and leaves the index as it is.
+    /// Removes a stake without updating the owner index.
     fn remove_from_shard(&mut self, path: &ValuePath) -> Option<Stake> {
         self.get(path)?;
         let shard = self.shard(path.database, &path.key)?;
@@ -292,13 +288,13 @@ impl StakeTable {
     }
 }
 
-/// What one owner had of a value.
+/// One owner's part of a value, which decides what its release does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OwnedPart {
-    /// All of it: the value goes.
+    /// The sole owner: the value is removed.
     Whole,
-    /// A share of a counter; the counter goes if there was nothing else in it.
+    /// A share of a counter. The counter is removed if `is_whole`, and decremented otherwise.
     Share { amount: i64, is_whole: bool },
-    /// One hold of several: the value stays.
+    /// One of several holders: the value stays.
     CoOwned,
 }

@@ -1,24 +1,21 @@
 //! A chunked deque: no change moves or copies more than a few chunks.
 //!
-//! Stores the elements of lists, and the entries of sets and hashes. A snapshot shares each chunk
-//! until it is written. Invariants: no chunk is empty and all inner chunks are full, so a position
-//! gives its chunk without a search; there are several chunks only while the elements do not fit
-//! into one.
+//! Stores the elements of lists, sets and hashes. Chunks are copy-on-write. Invariant: no chunk is
+//! empty and all inner chunks are full, so an index maps to its chunk without a search.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// How many elements a chunk has at most. A larger one makes the first write behind a snapshot dearer, a smaller one the
-/// copy of the list of chunks.
+/// Maximum elements per chunk. Trades the cost of copying a chunk against that of the chunk list.
 const CHUNK_LEN: usize = 512;
 
 type Chunk<T> = VecDeque<T>;
 
-/// Elements in a row.
+/// A deque of copy-on-write chunks.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Chunks<T> {
-    /// All of them.
+    /// A single unshared chunk.
     One(Chunk<T>),
     /// At least two chunks.
     Many(VecDeque<Arc<Chunk<T>>>),
@@ -31,7 +28,6 @@ impl<T> Default for Chunks<T> {
 }
 
 impl<T: Clone> Chunks<T> {
-    /// How many elements there are.
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::One(chunk) => chunk.len(),
@@ -43,7 +39,7 @@ impl<T: Clone> Chunks<T> {
         }
     }
 
-    /// The chunk of a place, and the place within it.
+    /// Returns the chunk number and the offset within it for `pos`.
     fn locate(chunks: &VecDeque<Arc<Chunk<T>>>, pos: usize) -> (usize, usize) {
         let first = chunks.front().map_or(0, |chunk| chunk.len());
         match pos.checked_sub(first) {
@@ -62,7 +58,7 @@ impl<T: Clone> Chunks<T> {
         }
     }
 
-    /// An element to be written; a chunk that is shared is copied.
+    /// Returns a mutable element, first copying its chunk if that is shared.
     pub(crate) fn get_mut(&mut self, pos: usize) -> Option<&mut T> {
         match self {
             Self::One(chunk) => chunk.get_mut(pos),
@@ -143,7 +139,7 @@ impl<T: Clone> Chunks<T> {
         element
     }
 
-    /// Holds the invariant after a chunk has gone.
+    /// Switches to [`Self::One`] if fewer than two chunks remain.
     fn collapse(&mut self) {
         if let Self::Many(chunks) = self
             && chunks.len() < 2
@@ -152,7 +148,7 @@ impl<T: Clone> Chunks<T> {
         }
     }
 
-    /// Puts an element before the one at `place`, or behind all others. Cost: O(chunks) moves of one element.
+    /// Inserts an element at `pos`, or at the end if out of range. Cost: O(chunks).
     pub(crate) fn insert(&mut self, pos: usize, element: T) {
         let chunks = match self {
             _ if pos >= self.len() => return self.push_back(element),
@@ -170,7 +166,7 @@ impl<T: Clone> Chunks<T> {
         };
         let (number, pos) = Self::locate(chunks, pos);
         let mut carry = Some((pos, element));
-        // What a full chunk has no space for goes to the front of the next one.
+        // A full chunk passes its last element on to the front of the next one.
         for chunk in chunks.range_mut(number..) {
             let Some((pos, element)) = carry.take() else { return };
             let chunk = Arc::make_mut(chunk);
@@ -184,14 +180,14 @@ impl<T: Clone> Chunks<T> {
         }
     }
 
-    /// Keeps the elements at `kept` alone; gives the others, those before and those behind.
+    /// Keeps only the range `kept`, and returns the elements before and after it.
     pub(crate) fn trim(&mut self, kept: Range<usize>) -> [Self; 2] {
         let tail = self.split_off(kept.end);
         let rest = self.split_off(kept.start);
         [std::mem::replace(self, rest), tail]
     }
 
-    /// Takes out what stands at `place` and behind it.
+    /// Removes and returns the elements from `pos` on.
     fn split_off(&mut self, pos: usize) -> Self {
         let mut tail = match self {
             Self::One(chunk) => return Self::One(chunk.split_off(pos.min(chunk.len()))),
@@ -218,7 +214,7 @@ impl<T: Clone> Chunks<T> {
         tail
     }
 
-    /// Keeps the elements that are wanted. Cost: O(n).
+    /// Retains only the elements for which `keep` returns `true`. Cost: O(n).
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
         match self {
             Self::One(chunk) => chunk.retain(keep),
@@ -229,12 +225,10 @@ impl<T: Clone> Chunks<T> {
         }
     }
 
-    /// All elements in their order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.range(0..usize::MAX)
     }
 
-    /// Those at some places.
     pub(crate) fn range(&self, range: Range<usize>) -> impl Iterator<Item = &T> {
         let (one, many, first) = match self {
             Self::One(chunk) => (Some(chunk), None, range.start),
@@ -250,8 +244,8 @@ impl<T: Clone> Chunks<T> {
     }
 }
 
-/// Makes space for one more element, and for no more than a chunk has. Most collections are small, and what is reserved for
-/// elements that never come counts.
+/// Grows a full chunk by half, up to [`CHUNK_LEN`]. Most collections are small, so doubling would
+/// waste memory.
 fn reserve_one<T>(chunk: &mut Chunk<T>) {
     let len = chunk.len();
     if len == chunk.capacity() {

@@ -1,22 +1,22 @@
 //! A hash index from a key to its position in a large set or hash.
 //!
-//! The slots are in many small tables, the parts. As the entries grow, one part at a time is split
-//! (linear hashing, Litwin 1980). So no change rehashes everything, and a snapshot shares each part
-//! until it is written. The index holds no keys; the caller compares them. Invariant: each entry
-//! has one slot.
+//! The slots are spread over many small tables, the *buckets*, which are split one at a time
+//! (linear hashing, Litwin 1980). So no change rehashes everything, and a snapshot shares each
+//! bucket until it is written. The index holds no keys; the caller compares them. Invariant: each
+//! entry has one slot.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, LazyLock};
 
 use hashbrown::HashTable;
 
-/// How many entries there are for each part. A part has up to twice as many, which is what 1,024 places of a table hold.
+/// Average entries per bucket. A bucket holds up to twice as many, which fits 1,024 slots.
 const BUCKET_LEN: usize = 384;
 
-/// The seed of all hashes of this process, which clients must not know.
+/// Per-process hash seed. Random, so that clients cannot force collisions.
 static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
-/// Some bits of the hash of a key.
+/// The truncated hash of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyHash(u64);
 
@@ -27,14 +27,14 @@ impl KeyHash {
         Self(SEED.hash_one(key) >> (u64::BITS - Self::BITS))
     }
 
-    /// What a part takes for a hash. The marks of a part end alike, and tables look at the last bits first.
+    /// Remixes the hash for use within a bucket, where all hashes share their low bits.
     const fn remix(self) -> u64 {
         let hash = self.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         hash ^ (hash >> 32)
     }
 
-    /// Which of so many parts it belongs to. What belongs to a part that is not there yet is in the one that will be split
-    /// for it.
+    /// Returns this hash's bucket among `count`, or that bucket's parent if it is not split off
+    /// yet.
     fn bucket(self, count: usize) -> usize {
         let hash = usize::try_from(self.0).unwrap_or(0);
         let mask = count.next_power_of_two().saturating_sub(1);
@@ -43,7 +43,7 @@ impl KeyHash {
     }
 }
 
-/// A mark, and the place of its entry. There is space for 2^36 places, whose entries would take over 2 TiB.
+/// A hash and its entry's position, packed. The 36 position bits suffice for over 2 TiB of entries.
 #[derive(Clone, Copy, Debug)]
 struct Slot(u64);
 
@@ -65,14 +65,14 @@ impl Slot {
 
 type Bucket = HashTable<Slot>;
 
-/// Where entries are, by the marks of their keys.
+/// Maps key hashes to entry positions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Index {
     buckets: Vec<Arc<Bucket>>,
 }
 
 impl Index {
-    /// Makes an index of the entries with these marks.
+    /// Builds an index from the hashes of all entries, in order.
     pub(crate) fn from_hashes(hashes: impl ExactSizeIterator<Item = KeyHash>) -> Self {
         let mut bucket = Bucket::with_capacity(hashes.len());
         for (pos, hash) in hashes.enumerate() {
@@ -81,7 +81,7 @@ impl Index {
         Self { buckets: vec![Arc::new(bucket)] }
     }
 
-    /// Finds the place of an entry. `is_it` tells whether the one at a place is meant.
+    /// Returns the position with this hash for which `is_match` returns `true`.
     pub(crate) fn find(&self, hash: KeyHash, is_match: impl Fn(usize) -> bool) -> Option<usize> {
         let bucket = self.buckets.get(hash.bucket(self.buckets.len()))?;
         let slot =
@@ -89,14 +89,13 @@ impl Index {
         slot.map(|slot| slot.position())
     }
 
-    /// Takes note of an entry.
     pub(crate) fn insert(&mut self, hash: KeyHash, pos: usize) {
         if let Some(bucket) = self.bucket_mut(hash) {
             add(bucket, Slot::new(hash, pos));
         }
     }
 
-    /// Takes note that an entry is at another place.
+    /// Updates the position of a moved entry.
     pub(crate) fn relocate(&mut self, hash: KeyHash, from: usize, to: usize) {
         let slot = self.bucket_mut(hash).and_then(|bucket| {
             bucket.find_mut(hash.remix(), |slot| slot.key_hash() == hash && slot.position() == from)
@@ -106,7 +105,6 @@ impl Index {
         }
     }
 
-    /// Forgets an entry.
     pub(crate) fn remove(&mut self, hash: KeyHash, pos: usize) {
         let slot = self.bucket_mut(hash).map(|bucket| {
             bucket
@@ -122,7 +120,7 @@ impl Index {
         self.buckets.get_mut(number).map(Arc::make_mut)
     }
 
-    /// Splits a part if there are too few for `len` entries, or unites two if there are too many.
+    /// Splits one bucket or merges two, if needed for `len` entries.
     pub(crate) fn rebalance(&mut self, len: usize) {
         let count = self.buckets.len();
         if len > count * BUCKET_LEN {

@@ -6,20 +6,20 @@
 
 use std::sync::Arc;
 
-/// How many items a leaf has at most. A larger one makes each change dearer, a smaller one the way to it longer.
+/// Maximum items per leaf. Trades the cost of a change against the depth of the tree.
 const LEAF_MAX: usize = 256;
 
-/// How many branches a fork has at most.
+/// Maximum branches per inner node.
 const FANOUT: usize = 64;
 
-/// Items in a row, each at a rank.
+/// A sequence of items, indexed by rank.
 #[derive(Clone, Debug)]
 pub(crate) enum RankTree<T> {
     Leaf(Vec<T>),
     Inner(Vec<Branch<T>>),
 }
 
-/// A part of the row.
+/// A subtree with its cached first item and length.
 #[derive(Clone, Debug)]
 pub(crate) struct Branch<T> {
     first: T,
@@ -40,7 +40,6 @@ impl<T: Copy> Branch<T> {
 }
 
 impl<T: Copy> RankTree<T> {
-    /// How many items there are.
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Leaf(items) => items.len(),
@@ -55,7 +54,7 @@ impl<T: Copy> RankTree<T> {
         }
     }
 
-    /// How many items come before a point of the row; `is_before` tells it of each. Cost: O(log n) questions.
+    /// Returns the number of leading items for which `is_before` holds. Cost: O(log n) calls.
     pub(crate) fn count_before(&self, is_before: impl Fn(&T) -> bool) -> usize {
         let (mut node, mut skipped) = (self, 0);
         loop {
@@ -74,7 +73,7 @@ impl<T: Copy> RankTree<T> {
         }
     }
 
-    /// The leaf with the item at `rank`, and the item's place in it.
+    /// Returns the leaf that holds `rank`, and the item's offset in it.
     pub(crate) fn leaf(&self, mut rank: usize) -> Option<(&[T], usize)> {
         let mut node = self;
         loop {
@@ -88,7 +87,7 @@ impl<T: Copy> RankTree<T> {
         }
     }
 
-    /// The items from `rank` on.
+    /// Returns the items from `rank` on.
     pub(crate) fn iter_from(&self, mut rank: usize) -> impl Iterator<Item = T> {
         let mut rest = &[][..];
         std::iter::from_fn(move || {
@@ -103,7 +102,7 @@ impl<T: Copy> RankTree<T> {
         })
     }
 
-    /// Puts an item before the one at `rank`, or behind all others. Cost: O(log n).
+    /// Inserts an item at `rank`, or at the end if out of range. Cost: O(log n).
     pub(crate) fn insert(&mut self, rank: usize, item: T) {
         if let Some(right) = self.insert_within(rank, item) {
             let left = std::mem::take(self);
@@ -111,7 +110,7 @@ impl<T: Copy> RankTree<T> {
         }
     }
 
-    /// The same; gives the part behind if this one had to be divided.
+    /// Inserts into this subtree. Returns the new right sibling if the node had to be split.
     fn insert_within(&mut self, rank: usize, item: T) -> Option<Self> {
         match self {
             Self::Leaf(items) if items.len() < LEAF_MAX => {
@@ -120,7 +119,7 @@ impl<T: Copy> RankTree<T> {
                 None
             }
             Self::Leaf(items) => {
-                // Inserts in ascending order leave full leaves behind.
+                // Split at the end when appending, so that ascending inserts leave full leaves.
                 let half = if rank >= LEAF_MAX { LEAF_MAX } else { LEAF_MAX / 2 };
                 let mut right = Self::Leaf(items.split_off(half));
                 let (node, rank) =
@@ -145,7 +144,7 @@ impl<T: Copy> RankTree<T> {
         }
     }
 
-    /// Takes the item at `rank` out. Cost: O(log n).
+    /// Removes and returns the item at `rank`. Cost: O(log n).
     pub(crate) fn remove(&mut self, rank: usize) -> Option<T> {
         let item = self.remove_within(rank)?;
         while let Self::Inner(branches) = self
@@ -177,7 +176,7 @@ impl<T: Copy> RankTree<T> {
         Some(item)
     }
 
-    /// Puts an item in place of the one at `rank`.
+    /// Replaces the item at `rank`.
     pub(crate) fn replace(&mut self, rank: usize, item: T) {
         match self {
             Self::Leaf(items) => {
@@ -198,7 +197,7 @@ impl<T: Copy> RankTree<T> {
         }
     }
 
-    /// How full it is, in parts of 64.
+    /// Returns the node's occupancy, from 0 to 64.
     fn occupancy(&self) -> usize {
         match self {
             Self::Leaf(items) => items.len() * 64 / LEAF_MAX,
@@ -206,7 +205,7 @@ impl<T: Copy> RankTree<T> {
         }
     }
 
-    /// Takes all that stands behind it.
+    /// Merges the right sibling into this node.
     fn append(&mut self, right: Self) {
         match (self, right) {
             (Self::Leaf(items), Self::Leaf(mut more)) => {
@@ -219,7 +218,8 @@ impl<T: Copy> RankTree<T> {
     }
 }
 
-/// The branch with a rank, and the rank within it. With an `end` of 1, the rank behind the last item of a branch is in it too.
+/// Returns the branch that holds `rank`, and the offset in it. With `end` set to 1, the rank just
+/// past a branch's last item also belongs to that branch.
 fn locate<T>(branches: &[Branch<T>], mut rank: usize, end: usize) -> Option<(usize, usize)> {
     branches.iter().enumerate().find_map(|(number, branch)| {
         if rank < branch.len + end {
@@ -230,7 +230,7 @@ fn locate<T>(branches: &[Branch<T>], mut rank: usize, end: usize) -> Option<(usi
     })
 }
 
-/// Unites a branch that has become small with a neighbour, if there is space for both.
+/// Merges a branch below 1/4 occupancy with a neighbour, if together they fill at most 3/4.
 fn merge_if_small<T: Copy>(branches: &mut Vec<Branch<T>>, number: usize) {
     let fill = |number: usize| branches.get(number).map(|branch| branch.node.occupancy());
     if fill(number).is_none_or(|fill| fill >= 16) {
@@ -246,7 +246,7 @@ fn merge_if_small<T: Copy>(branches: &mut Vec<Branch<T>>, number: usize) {
     }
 }
 
-/// Makes space for one more, and for no more than there may be.
+/// Grows a full vector by half, up to `max` items.
 fn reserve_one<T>(items: &mut Vec<T>, max: usize) {
     let len = items.len();
     if len == items.capacity() {
@@ -260,10 +260,9 @@ mod tests {
 
     use super::*;
 
-    /// One kind of change, many times.
     #[derive(Clone, Debug)]
     enum Step {
-        /// Puts items, one behind the other or each before the one before it.
+        /// Inserts a run of items, at ascending ranks or all at the same rank.
         Insert(prop::sample::Index, u16, bool),
         Remove(prop::sample::Index, u16),
         Replace(prop::sample::Index),
@@ -283,7 +282,7 @@ mod tests {
         prop::collection::vec(step, 1..25)
     }
 
-    /// Checks the invariants of a part; gives its depth.
+    /// Checks the invariants of a subtree and returns its depth.
     fn check_node(node: &RankTree<u32>, is_root: bool) -> usize {
         let branches = match node {
             RankTree::Leaf(items) => {

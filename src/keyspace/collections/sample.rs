@@ -9,12 +9,12 @@ use crate::command::random::REPEATS_MAX;
 use crate::command::{Error, Reply};
 use crate::keyspace::random::Random;
 
-/// The most bytes that an answer with repeated elements may have. Without repetition the collection is the bound.
+/// Maximum size of a reply with repetition. Other replies are bounded by the collection.
 const REPEATED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Picks `count` places of `len`, each at most once; all of them, in order, if there are no more than that.
+/// Picks `count` distinct positions in `0..len`, or all of them in order if `count >= len`.
 ///
-/// Shuffles the numbers below `len` (Fisher and Yates) as far as they are wanted, and keeps only those that moved.
+/// Uses a partial Fisher-Yates shuffle that stores only the displaced positions.
 pub(crate) fn distinct(
     mut random: Random,
     len: usize,
@@ -32,8 +32,8 @@ pub(crate) fn distinct(
     })
 }
 
-/// Draws `count` places of `len`, any of them again and again. `show` gives what is answered for a place. The answer is an error
-/// instead if it would have more than [`REPEATED_BYTES_MAX`] bytes. Redis has no such limit.
+/// Picks `count` positions in `0..len` with repetition and maps each with `to_reply`. Yields an
+/// error beyond [`REPEATED_BYTES_MAX`] bytes, a limit that Redis does not have.
 pub(crate) fn repeated(
     mut random: Random,
     len: usize,

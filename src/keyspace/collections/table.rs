@@ -11,16 +11,16 @@ use bytes::Bytes;
 use super::chunks::Chunks;
 use super::index::{Index, KeyHash};
 
-/// How many entries are searched one by one, without an index.
+/// Tables up to this size are searched linearly, without an index.
 const LINEAR_SEARCH_MAX: usize = 16;
 
-/// Keys with values, each at a place.
+/// A map whose entries can also be accessed by position.
 #[derive(Clone, Debug)]
 pub(crate) struct Table<V, K = Bytes> {
     entries: Chunks<(K, V)>,
-    /// None while there are few entries.
+    /// `None` while the table is small.
     index: Option<Box<Index>>,
-    /// How many bytes the keys have together.
+    /// The total length of all keys.
     key_bytes: usize,
 }
 
@@ -30,7 +30,7 @@ impl<V, K> Default for Table<V, K> {
     }
 }
 
-/// Equal if the same entries stand in the same order.
+/// Tables are equal if they have the same entries in the same order.
 impl<V: Clone + PartialEq, K: Clone + PartialEq + Deref<Target = [u8]>> PartialEq for Table<V, K> {
     fn eq(&self, other: &Self) -> bool {
         self.len() == other.len() && self.iter().eq(other.iter())
@@ -38,12 +38,10 @@ impl<V: Clone + PartialEq, K: Clone + PartialEq + Deref<Target = [u8]>> PartialE
 }
 
 impl<V: Clone, K: Clone + Deref<Target = [u8]>> Table<V, K> {
-    /// How many entries there are.
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// How many bytes the keys have together.
     pub(crate) const fn key_bytes(&self) -> usize {
         self.key_bytes
     }
@@ -57,17 +55,15 @@ impl<V: Clone, K: Clone + Deref<Target = [u8]>> Table<V, K> {
         self.position_of(key).is_some()
     }
 
-    /// The entry at a place, counted from 0.
     pub(crate) fn get_index(&self, pos: usize) -> Option<(&K, &V)> {
         self.entries.get(pos).map(|(key, value)| (key, value))
     }
 
-    /// All entries in their order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.entries.iter().map(|(key, value)| (key, value))
     }
 
-    /// Gives a key a value, and gives back the value that it had. A new key goes to the end.
+    /// Inserts a value and returns the previous one. A new key goes to the end.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let hash = self.index_hash(&key);
         if let Some(pos) = self.find(hash, &key) {
@@ -88,13 +84,13 @@ impl<V: Clone, K: Clone + Deref<Target = [u8]>> Table<V, K> {
         None
     }
 
-    /// Removes a key and gives its value; the last key takes its place.
+    /// Removes a key and returns its value. The last entry moves into its position.
     pub(crate) fn swap_remove(&mut self, key: &[u8]) -> Option<V> {
         let pos = self.position_of(key)?;
         self.swap_remove_index(pos).map(|(_, value)| value)
     }
 
-    /// Removes the entry at a place and gives it; the last one takes its place.
+    /// Removes and returns the entry at `pos`. The last entry moves into its position.
     pub(crate) fn swap_remove_index(&mut self, pos: usize) -> Option<(K, V)> {
         let last = self.len().checked_sub(1).filter(|last| pos <= *last)?;
         let mut entry = self.entries.pop_back()?;
@@ -117,17 +113,15 @@ impl<V: Clone, K: Clone + Deref<Target = [u8]>> Table<V, K> {
         Some(entry)
     }
 
-    /// The value at a place, to be written.
     pub(crate) fn value_mut(&mut self, pos: usize) -> Option<&mut V> {
         self.entries.get_mut(pos).map(|(_, value)| value)
     }
 
-    /// The place of a key, counted from 0.
     pub(crate) fn position_of(&self, key: &[u8]) -> Option<usize> {
         self.find(self.index_hash(key), key)
     }
 
-    /// The mark of a key, if there is an index to look it up in.
+    /// Hashes `key`, unless there is no index to look it up in.
     fn index_hash(&self, key: &[u8]) -> Option<KeyHash> {
         self.index.as_ref().map(|_| KeyHash::of(key))
     }
@@ -147,10 +141,9 @@ mod tests {
 
     use super::*;
 
-    /// One kind of change, many times.
     #[derive(Clone, Debug)]
     enum Step {
-        /// Sets keys from one number on, old ones or new ones.
+        /// Inserts or overwrites a run of numbered keys, given as start and count.
         Insert(u16, u16),
         Remove(u16, u16),
         RemoveAt(prop::sample::Index, u16),

@@ -1,8 +1,8 @@
 //! A compact byte string for key names and string values.
 //!
-//! Clients' data are `Bytes`, whose 32-byte handle and separate counter cost more than most keys.
-//! Short strings are therefore copied in and out, which costs no more than sharing them. Long ones
-//! are shared. Invariant: only the length decides the representation.
+//! Client data arrives as `Bytes`, whose 32-byte handle and separate reference count are larger
+//! than most keys. Short strings are therefore copied in and out, which is as cheap as sharing
+//! them. Long ones are shared. Invariant: only the length decides the representation.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// How many bytes lie in place, without memory of their own. With them a text takes 24 bytes.
+/// Maximum length stored inline, chosen so that a `Text` takes 24 bytes.
 const INLINE_MAX: usize = 22;
 
-/// From how many bytes on the client's own memory is kept and given out.
+/// From this length on, the client's buffer is shared instead of copied.
 const LONG_MIN: usize = 1024;
 
-/// Some bytes. A clone copies a few of them at most: a snapshot shares the rest.
+/// An immutable byte string that is cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Text(Repr);
 
@@ -27,14 +27,14 @@ enum Repr {
         len: u8,
         bytes: [u8; INLINE_MAX],
     },
-    /// In one piece of memory with its counter.
+    /// One allocation for both the bytes and the reference count.
     Short(Arc<[u8]>),
-    /// Behind a pointer, so that the others need not be as large as `Bytes`.
+    /// Boxed to keep the enum smaller than `Bytes`.
     Long(Arc<Bytes>),
 }
 
 impl Text {
-    /// The bytes for a reply. Cost: a copy if they are short.
+    /// Returns the contents as `Bytes`, copying them unless they are long.
     pub(crate) fn bytes(&self) -> Bytes {
         if let Repr::Long(bytes) = &self.0 {
             Bytes::clone(bytes)
@@ -43,7 +43,7 @@ impl Text {
         }
     }
 
-    /// The bytes to be changed: long ones that are not shared can be written in place.
+    /// Converts into `Bytes`. A long, unshared text stays unique, so it can be edited in place.
     pub(crate) fn into_bytes(self) -> Bytes {
         if let Repr::Long(bytes) = self.0 { Arc::unwrap_or_clone(bytes) } else { self.bytes() }
     }
@@ -71,7 +71,7 @@ impl From<Bytes> for Text {
 
 impl From<&Bytes> for Text {
     fn from(bytes: &Bytes) -> Self {
-        // To clone short ones would give them a needless counter.
+        // Cloning a short `Bytes` could allocate a needless reference count.
         if bytes.len() < LONG_MIN { bytes[..].into() } else { bytes.clone().into() }
     }
 }

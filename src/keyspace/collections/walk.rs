@@ -11,11 +11,12 @@ use crate::command::glob::Glob;
 use crate::command::scan::Page;
 use crate::keyspace::answer::LazyReply;
 
-/// The largest collection that comes in one page whatever the count. Source: Redis 7.2, `hash-max-listpack-entries`,
-/// `set-max-listpack-entries`.
+/// Collections up to this size are returned in one page regardless of `COUNT`. Source: Redis 7.2,
+/// `hash-max-listpack-entries`, `set-max-listpack-entries`.
 pub(crate) const ONE_PAGE_MAX: usize = 128;
 
-/// Gives one page of `len` elements. `element` gives what is matched against the pattern, and what is shown.
+/// Returns one page of a collection of `len` elements. `element` returns the reply items for a
+/// position; the first one is matched against the pattern.
 pub(crate) fn scan_page<const N: usize>(
     request: &Page,
     len: usize,
@@ -42,7 +43,7 @@ pub(crate) fn scan_page<const N: usize>(
     page(from as u64, elements)
 }
 
-/// A page with what was found, and the cursor that leads to the next.
+/// Builds a scan reply from the next cursor and the items of this page.
 pub(crate) fn page(
     next: u64,
     items: impl Iterator<Item = Option<Reply>> + Send + 'static,

@@ -30,14 +30,14 @@ use crate::keyspace::records::value::List;
 use crate::keyspace::sorted_sets::members::SortedSet;
 use crate::keyspace::strings::{hyperloglog, lcs};
 
-/// How many elements of a list are compared in the time that it takes to write one.
+/// List elements compared per unit of effort. One unit is the time to write one element.
 pub(crate) const COMPARES_PER_UNIT: usize = 16;
 
-/// How many bytes of two strings are compared in that time.
+/// LCS table cells computed per unit of effort.
 const LCS_CELLS_PER_UNIT: usize = 512;
 
 impl Keyspace {
-    /// About how many elements applying an entry looks at, writes or answers.
+    /// Estimates how many elements applying `entry` reads, writes or returns.
     #[must_use]
     pub fn effort(&self, entry: &Entry) -> usize {
         match &entry.action {
@@ -52,7 +52,7 @@ impl Keyspace {
         }
     }
 
-    /// All that ends with a session.
+    /// Estimates the effort of ending a session.
     fn effort_of_end(&self, session: SessionId) -> usize {
         let owners = self.bound.owners_of(session);
         owners
@@ -60,10 +60,10 @@ impl Keyspace {
             .fold(1, usize::saturating_add)
     }
 
-    /// The same for requests of a session.
+    /// Like [`Self::effort`], for the requests of a session.
     #[must_use]
     pub fn effort_of<'r>(&self, session: SessionId, requests: &'r [Request]) -> usize {
-        // The first change of a long string may copy it; those behind it find it their own.
+        // Only the first edit of a long string may have to copy it.
         let mut copied = BTreeSet::new();
         let mut effort = |operation: &'r Operation| {
             let Operation { database, command, .. } = operation;
@@ -84,7 +84,7 @@ impl Keyspace {
     }
 }
 
-/// The key of a string that a command changes in its place.
+/// Returns the key of the string that `command` edits in place, if any.
 const fn edited_string(command: &Command) -> Option<&Bytes> {
     if let Command::String(
         StringCommand::Append { key, .. } | StringCommand::SetRange { key, .. },
@@ -138,17 +138,17 @@ impl Reader<'_> {
         }
     }
 
-    /// How many elements stand behind a key.
+    /// Returns the number of elements in the value at `key`.
     pub(crate) fn size(&self, key: &[u8]) -> usize {
         self.peek(key).map_or(0, |record| elements(&record.value))
     }
 
-    /// The same, as far as they are wanted.
+    /// Like [`Self::size`], but capped at `max`.
     pub(crate) fn size_up_to(&self, key: &[u8], max: u64) -> usize {
         self.size(key).min(usize::try_from(max).unwrap_or(usize::MAX))
     }
 
-    /// Picked at random: each once, or as often as is wanted.
+    /// Returns the size of a random sample. A negative `count` allows repetition.
     fn sample_size(&self, key: &[u8], count: Option<i64>) -> usize {
         match count {
             None => 1,
@@ -157,7 +157,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Taken from the first key that has any.
+    /// Returns the number of elements popped from the first non-empty key.
     fn pop_size(&self, keys: &[Bytes], count: u64) -> usize {
         keys.iter().map(|key| self.size_up_to(key, count)).find(|size| *size > 0).unwrap_or(1)
     }
@@ -170,7 +170,7 @@ impl Reader<'_> {
         keys.iter().map(|key| self.size(key))
     }
 
-    /// In how many elements of a value owners have a stake.
+    /// Returns the number of bound elements in the value at `key`.
     fn stakes(&self, key: &[u8]) -> usize {
         let bound = &self.keyspace.bound;
         if bound.is_empty() { 0 } else { bound.for_key(self.database, key).map_or(0, Stakes::len) }
@@ -182,7 +182,7 @@ impl Reader<'_> {
             StringCommand::SetMany { pairs } | StringCommand::SetManyNew { pairs } => pairs.len(),
             StringCommand::Conditional(command) => self.effort_of_conditional(command),
             StringCommand::HyperLogLog(command) => hyperloglog::effort(command),
-            // They copy the value.
+            // These commands may copy the value.
             StringCommand::Append { key, .. } => self.size(key).saturating_add(1),
             StringCommand::SetRange { key, offset, .. } => self.effort_of_edit(key, *offset),
             StringCommand::Common(Common { keys, .. }) => {
@@ -201,7 +201,7 @@ impl Reader<'_> {
         }
     }
 
-    /// A string that is copied or lengthened up to a byte.
+    /// Estimates the effort of copying a string or extending it to `end` bytes.
     fn effort_of_edit(&self, key: &[u8], end: u64) -> usize {
         let end = end.min(self.keyspace.limits.value_max);
         let pages = usize::try_from(end).unwrap_or(usize::MAX) / PAGE_SIZE;

@@ -14,7 +14,7 @@ use crate::keyspace::Keyspace;
 use crate::keyspace::records::shards::Database;
 use crate::keyspace::records::value::{Record, Set, Value};
 
-/// What each part costs beside its bytes.
+/// Fixed overheads in bytes, charged on top of each item's contents.
 pub(crate) const KEY_COST: u64 = 112;
 pub(crate) const DEADLINE_COST: u64 = 72;
 pub(crate) const COLLECTION_COST: u64 = 160;
@@ -29,12 +29,12 @@ pub(crate) const STAKE_COST: u64 = 512;
 pub(crate) const CLAIM_COST: u64 = 384;
 pub(crate) const FUNCTION_COST: u64 = 384;
 
-/// What `count` parts cost that have `bytes` together.
+/// Returns the size of `count` items with `overhead` each and `bytes` of contents in total.
 pub(crate) const fn cost_of(count: usize, overhead: u64, bytes: usize) -> u64 {
     (count as u64).saturating_mul(overhead).saturating_add(bytes as u64)
 }
 
-/// Tells whether Colyseus needs a key to list rooms and to match players. Such keys may use the reserve.
+/// Returns `true` for Colyseus' room listing and matchmaking keys, which may use the reserve.
 pub(crate) fn is_reserved(key: &[u8]) -> bool {
     matches!(key, b"roomcaches" | b"roomcount")
         || key.starts_with(b"colyseus:")
@@ -45,17 +45,17 @@ pub(crate) fn is_reserved(key: &[u8]) -> bool {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Footprint {
     pub(crate) total: u64,
-    /// The part of it in keys that may use the reserve.
+    /// The part of `total` in keys that may use the reserve.
     pub(crate) reserved: u64,
 }
 
 impl Footprint {
-    /// So many bytes in one key.
+    /// Returns the footprint of `bytes` stored under `key`.
     pub(crate) fn of(key: &[u8], bytes: u64) -> Self {
         Self { total: bytes, reserved: if is_reserved(key) { bytes } else { 0 } }
     }
 
-    /// Notes that a key, or a part of it, has another size than before.
+    /// Accounts for a size change of `key` or a part of it.
     pub(crate) fn change(&mut self, key: &[u8], before: u64, after: u64) {
         if before == after {
             return;
@@ -83,7 +83,7 @@ impl Sum for Footprint {
 }
 
 impl Value {
-    /// Its size. Cost: O(1).
+    /// Returns the size of the value. Cost: O(1).
     pub(crate) fn footprint(&self) -> u64 {
         let elements = match self {
             Self::String(text) => return text.len() as u64,
@@ -101,7 +101,7 @@ impl Value {
 }
 
 impl Record {
-    /// Its size with its key. Cost: O(1).
+    /// Returns the size of the record, including its key. Cost: O(1).
     pub(crate) fn footprint(&self, key: &[u8]) -> u64 {
         let deadline = self.deadline().map_or(0, |_| cost_of(1, DEADLINE_COST, key.len()));
         cost_of(1, KEY_COST, key.len())
@@ -119,16 +119,16 @@ pub(crate) struct KeySize {
     pub(crate) bytes: u64,
 }
 
-/// All keys of one moment, to be searched after the state's lock is released.
+/// A snapshot of all keys, which can be searched without the state's lock.
 #[derive(Debug)]
 pub(crate) struct AllKeys(Vec<Database>);
 
 impl AllKeys {
-    /// The largest keys, the largest first. Cost: O(keys).
+    /// Returns the `count` largest keys in descending order. Cost: O(keys).
     pub(crate) fn largest(self, count: usize) -> Vec<KeySize> {
         let mut largest: Vec<KeySize> = Vec::new();
         for (database, db) in (0_u8..).zip(self.0) {
-            // A shard is dropped when it was searched, so that writes need not copy it.
+            // Drop each shard after searching it, so that writes need not copy it.
             for shard in db.shards {
                 for (key, record) in shard.iter() {
                     let bytes = record.footprint(key);
@@ -153,7 +153,7 @@ impl Keyspace {
         self.databases.iter().map(|db| db.footprint).fold(others, Add::add)
     }
 
-    /// Shares all keys. Cost: O(shards).
+    /// Returns a snapshot of all keys. Cost: O(shards).
     pub(crate) fn all_keys(&self) -> AllKeys {
         AllKeys(self.databases.iter().map(Database::without_deadlines).collect())
     }

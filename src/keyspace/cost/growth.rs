@@ -23,23 +23,23 @@ use crate::keyspace::records::access::Reader;
 use crate::keyspace::records::value::{Record, Value};
 use crate::keyspace::streams::entries::Stream;
 
-/// The bytes of a counter. An integer has 20 at most, and few floats have more.
+/// Assumed length of a counter. An integer has at most 20 bytes, and few floats have more.
 const COUNTER_LEN: usize = 20;
 
-/// The most bytes that a stream needs for the ID of an entry, or for the lengths of a field and its value.
+/// Maximum encoded size of a stream entry's ID, or of the lengths of one field and its value.
 const ENTRY_OVERHEAD: u64 = 32;
 
-/// Estimates commands.
+/// Estimates how many bytes a command adds to the state.
 #[derive(Clone, Copy)]
 pub(crate) struct Growth<'a> {
-    /// The state, if what a command replaces is to be subtracted. That takes a search for each key and field.
+    /// If set, overwritten data is subtracted, at the cost of a lookup per key and field.
     pub(crate) state: Option<Reader<'a>>,
     /// Whether the command binds what it writes.
     pub(crate) is_bound: bool,
 }
 
 impl<'a> Growth<'a> {
-    /// What a command needs that adds data.
+    /// Returns the space needed by a command that adds data.
     pub(crate) fn added(self, command: &Command) -> Footprint {
         let needed = match command {
             Command::String(command) => return self.string(command),
@@ -68,7 +68,7 @@ impl<'a> Growth<'a> {
                 Some(Self { is_bound: false, ..self }.elements(key, elements))
             }
             Command::Stream(command) => self.stream(command),
-            // These check their result.
+            // These commands check the size of their result themselves.
             Command::SortedSet(SortedSetCommand::Geo(command)) => {
                 command.written().map(|key| (key, self.key(key)))
             }
@@ -86,7 +86,7 @@ impl<'a> Growth<'a> {
                 | BitCommand::Fields { key, .. }
                 | BitCommand::Combine { destination: key, .. },
             ) => Some((key, self.key(key))),
-            // The calls of a script, and the commands of a step of the bridge, are judged one by one. Claims check themselves.
+            // Script calls and bridged commands are checked one by one. Claims check themselves.
             Command::Script(_)
             | Command::Bridge(_)
             | Command::Key(_)
@@ -106,7 +106,7 @@ impl<'a> Growth<'a> {
         needed.map_or_else(Footprint::default, |(key, bytes)| Footprint::of(key, bytes))
     }
 
-    /// What a command needs that moves data or hands them to a consumer. Workers empty their queues with these.
+    /// Returns the space needed by a command that moves or claims data, as queue workers do.
     pub(crate) fn moved(state: Reader<'a>, command: &Command) -> Footprint {
         let growth = Self { state: Some(state), is_bound: false };
         let (key, bytes) = if let Command::List(
@@ -136,7 +136,7 @@ impl<'a> Growth<'a> {
         Footprint::of(key, bytes)
     }
 
-    /// What a consumer needs if it is new to its group.
+    /// Returns the space needed for a consumer, or 0 if it already exists.
     pub(crate) fn consumer(self, key: &Bytes, group: &Bytes, name: &Bytes) -> u64 {
         let stream = self.state.and_then(|state| state.collection::<Stream>(key).ok()?);
         let group = stream.and_then(|stream| stream.groups.get(group));
@@ -221,7 +221,7 @@ impl<'a> Growth<'a> {
         self.state?.peek(key)
     }
 
-    /// What a key needs before it holds anything, unless it is there.
+    /// Returns the space needed for an empty key, or 0 if it already exists.
     fn key(self, key: &[u8]) -> u64 {
         if self.record(key).is_some() {
             0
@@ -230,12 +230,12 @@ impl<'a> Growth<'a> {
         }
     }
 
-    /// What it takes to bind a new value.
+    /// Returns the space needed to bind a new value, or 0 if the command does not bind.
     pub(crate) const fn stake(self, key: &[u8], element_len: usize) -> u64 {
         if self.is_bound { cost_of(1, STAKE_COST, key.len() + element_len) } else { 0 }
     }
 
-    /// What a value of `size` bytes needs in place of the one behind a key.
+    /// Returns the space needed to overwrite `key` with a value of `size` bytes.
     pub(crate) fn text(self, key: &[u8], size: u64) -> Footprint {
         let bytes = match self.record(key) {
             Some(old) => size.saturating_sub(old.value.footprint()),

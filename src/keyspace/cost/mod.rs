@@ -1,4 +1,4 @@
-//! What the state and its commands cost: size, growth, the size limit, and work per entry.
+//! Cost accounting: the state's size, its growth and limit, and the work per entry.
 
 pub(super) mod effort;
 pub(super) mod footprint;

@@ -19,13 +19,13 @@ use crate::keyspace::records::value::Value;
 use crate::keyspace::streams::entries::Stream;
 use crate::keyspace::streams::stream::count_limit;
 
-/// The keys of matchmaking may always take this part of the limit, however large the others are.
+/// Matchmaking keys may always use `limit / RESERVE_DIVISOR` bytes, even if the state is full.
 pub(in crate::keyspace) const RESERVE_DIVISOR: u64 = 8;
 
-/// Work that empties queues may exceed the limit by this part of it.
+/// Commands that drain queues may exceed the limit by `limit / MARGIN_DIVISOR`.
 const MARGIN_DIVISOR: u64 = 16;
 
-/// How Redis begins the error.
+/// The prefix of the out-of-memory error, as in Redis.
 const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
 /// The size of the state and its limit, in bytes.
@@ -34,25 +34,25 @@ const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 pub struct Usage {
     /// The size, by a formula that is the same on all nodes.
     pub used: u64,
-    /// The limit. There is none before the cluster has agreed on one.
+    /// The limit, or `None` until the cluster has agreed on one.
     pub limit: Option<u64>,
 }
 
-/// How far the operation that is applied now may grow the state.
+/// How far the current operation may grow the state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Allowance {
     /// Up to the limit.
     #[default]
     Limit,
-    /// The same, in a transaction whose words were judged together.
+    /// Up to the limit, in a transaction whose arguments have already been checked.
     Admitted,
-    /// Up to this size: a script that has begun to write.
+    /// Up to this total size, for a script that has already written.
     UpTo(u64),
-    /// Without a limit: the writes of a script, which were judged when it ran.
+    /// Unlimited, for replaying a script's writes, which were checked when it ran.
     Unlimited,
 }
 
-/// The error, if a reply says that the state is full.
+/// Returns the error in `reply` if it is an out-of-memory error.
 pub(crate) fn oom_error(reply: &Reply) -> Option<&Error> {
     let Reply::Error(error @ Error::Text(text)) = reply else { return None };
     text.starts_with(OOM).then_some(error)
@@ -63,7 +63,7 @@ const fn with_margin(limit: u64) -> u64 {
 }
 
 impl Keyspace {
-    /// The size of the state and its limit. Cost: O(1).
+    /// Returns the size of the state and its limit. Cost: O(1).
     #[must_use]
     pub fn usage(&self) -> Usage {
         Usage { used: self.footprint().total, limit: self.state_max() }
@@ -75,7 +75,6 @@ impl Keyspace {
         configured.or(Some(shared.capacity.state_max)).filter(|bytes| *bytes < u64::MAX)
     }
 
-    /// Does something with another allowance.
     pub(in crate::keyspace) fn with_allowance<R>(
         &mut self,
         allowance: Allowance,
@@ -87,14 +86,15 @@ impl Keyspace {
         result
     }
 
-    /// The allowance of a script that begins now, for the calls after its first write. It may always put back what it has removed.
+    /// Returns the allowance for a script's calls after its first write. It is at least the current
+    /// size, so the script can always put back what it removed.
     pub(in crate::keyspace) fn allowance_of_script(&self) -> Allowance {
         let Usage { used, limit } = self.usage();
         Allowance::UpTo(limit.map_or(u64::MAX, with_margin).max(used))
     }
 
-    /// Refuses a transaction whose commands do not fit together. Nothing is subtracted: an earlier command may move what a later
-    /// one would replace.
+    /// Checks that all commands of a transaction fit together. Overwritten data is not subtracted,
+    /// because an earlier command may move it away.
     pub(in crate::keyspace) fn check_transaction(
         &self,
         operations: &[Operation],
@@ -105,7 +105,7 @@ impl Keyspace {
         self.check_growth(sizes.sum(), |limit| limit)
     }
 
-    /// Refuses growth beyond what `ceiling` makes of the limit.
+    /// Fails if `needed` would grow the state beyond `ceiling(limit)`.
     pub(in crate::keyspace) fn check_growth(
         &self,
         needed: Footprint,
@@ -139,29 +139,29 @@ impl Writer<'_> {
         Growth { state: Some(self.reader()), is_bound: self.owner.is_some() }
     }
 
-    /// Refuses a command whose words do not fit.
+    /// Checks that `command` fits, judging by its arguments.
     pub(crate) fn check_command(&self, command: &Command) -> Result<(), Error> {
         if self.keyspace.shared.is_none() {
             return Ok(());
         }
         let check = |growth: Growth<'_>| self.keyspace.check_growth(growth.added(command), |it| it);
         if self.keyspace.allowance != Allowance::Admitted {
-            // Most commands fit without a look at what they replace.
+            // Try the cheap estimate first: most commands fit without subtracting old data.
             check(Growth { state: None, ..self.growth() }).or_else(|_| check(self.growth()))?;
         }
         self.keyspace.check_growth(Growth::moved(self.reader(), command), with_margin)
     }
 
-    /// Refuses a string of `length` bytes behind a key, if it does not fit.
+    /// Checks that a string of `length` bytes fits under `key`.
     pub(crate) fn check_text(&self, key: &[u8], length: u64) -> Result<(), Error> {
         self.keyspace.check_growth(self.growth().text(key, length), |limit| limit)
     }
 
-    /// Refuses a value behind a key, if it does not fit.
+    /// Checks that `value` fits under `key`.
     pub(crate) fn check_value(&self, key: &[u8], value: &Value) -> Result<(), Error> {
         let (growth, size) = (self.growth(), value.footprint());
         let can_be_bound = matches!(value, Value::Set(_) | Value::Sorted(_) | Value::Hash(_));
-        // Each stake has the name of its element once more.
+        // Each stake is charged for the name of its element again.
         let stakes = match growth.is_bound && can_be_bound {
             true => cost_of(deferred_drop::elements(value), growth.stake(key, 0), 0)
                 .saturating_add(size),
@@ -170,7 +170,7 @@ impl Writer<'_> {
         self.check_text(key, size.saturating_add(stakes))
     }
 
-    /// Refuses a read for a group, if the entries that become pending do not fit.
+    /// Checks that the pending entries created by a group read fit.
     pub(crate) fn check_group_read(&self, read: &GroupRead) -> Result<(), Error> {
         let sizes = read.keys.iter().zip(&read.after).map(|(key, after)| {
             let adds_pending = after.is_none() && !read.no_ack;
@@ -183,7 +183,7 @@ impl Writer<'_> {
 }
 
 impl Reader<'_> {
-    /// About how many new entries a read gets of one stream.
+    /// Estimates how many undelivered entries `read` gets from one stream.
     fn count_new(&self, key: &Bytes, read: &GroupRead) -> usize {
         let Ok(Some(stream)) = self.collection::<Stream>(key) else { return 0 };
         let group = stream.groups.get(&read.group);

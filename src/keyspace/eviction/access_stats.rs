@@ -1,8 +1,8 @@
 //! When and how often each key was used, for the LRU and LFU policies and for OBJECT.
 //!
 //! Every node sees the writes. A node collects its own reads, and `node/cache.rs` logs them in
-//! batches, so the next leader knows them too. Invariants: the table is no part of the state or of
-//! a snapshot, and no reply inside the log depends on it; it has only keys that exist.
+//! batches, so the next leader knows them too. Invariants: the table is not replicated or
+//! snapshotted, and no logged reply depends on it; it contains only existing keys.
 
 use std::collections::BTreeMap;
 
@@ -24,14 +24,14 @@ const INITIAL_FREQUENCY: u8 = 5;
 const LOG_FACTOR: usize = 10;
 const DECAY_MILLIS: u64 = 60_000;
 
-/// A key is reported once in this time, and whenever its counter rises under an LFU policy.
+/// A key is reported once per interval, and whenever its LFU counter increases.
 const REPORT_MILLIS: u64 = 500;
 
-/// How many bytes a report has at most, and what a key takes beside its own. Further keys wait for a later read.
+/// Maximum report size, counting [`KEY_OVERHEAD`] per key. Further keys wait for a later read.
 const REPORT_MAX: usize = 256 * 1024;
 const KEY_OVERHEAD: usize = 16;
 
-/// The last use of a key in milliseconds of the cluster's clock, and in the lowest byte its counter at that time.
+/// A key's last access time (cluster milliseconds), with its LFU counter in the low byte.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LastAccess(u64);
 
@@ -44,14 +44,14 @@ impl LastAccess {
         self.0 >> 8
     }
 
-    /// The counter, which falls by one with each minute.
+    /// Returns the LFU counter, decayed by one per elapsed minute.
     pub(super) fn frequency(self, now: Timestamp) -> u8 {
         let minutes = (now.as_millis() / DECAY_MILLIS).saturating_sub(self.at() / DECAY_MILLIS);
         u8::try_from((self.0 & 0xff).saturating_sub(minutes)).unwrap_or(u8::MAX)
     }
 }
 
-/// The uses of all keys, as far as this node knows them.
+/// This node's view of the accesses to all keys.
 #[derive(Debug)]
 pub(crate) struct AccessStats {
     pub(super) criterion: Criterion,
@@ -60,20 +60,20 @@ pub(crate) struct AccessStats {
 
 #[derive(Debug)]
 struct Table {
-    /// For each database, by the hash of the key.
+    /// One map per database, keyed by the hash of the key.
     dbs: Vec<HashMap<u64, LastAccess>>,
     unreported: BTreeMap<(u8, Bytes), u8>,
     unreported_bytes: usize,
     random: Random,
 }
 
-/// Who learns of a use.
+/// Where an access is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RecordMode {
-    /// All nodes see it by themselves.
+    /// Only locally, because every node sees the access in the log.
     Local,
     LocalAndReport,
-    /// It is on a fork, whose keys may never come to exist.
+    /// Only in the report, because the keys of a speculative fork may never be committed.
     Report,
 }
 
@@ -113,13 +113,13 @@ impl AccessStats {
     }
 }
 
-/// Tells whether a command that reads a key counts as a use of it. As in Redis, TYPE and TTL do not.
+/// Returns `true` if a read counts as an access. As in Redis, `TYPE` and `TTL` do not.
 pub(in crate::keyspace) const fn is_access(command: &Command) -> bool {
     !matches!(command, Command::Key(KeyCommand::Type { .. }) | Command::Expire(_))
 }
 
 impl Keyspace {
-    /// Changes the table of each database, unless this is a fork that is ahead.
+    /// Edits the per-database maps, unless this is a speculative fork.
     #[inline]
     fn edit_accesses(&self, edit: impl FnOnce(&mut [HashMap<u64, LastAccess>])) {
         if let Some(stats) =
@@ -134,7 +134,7 @@ impl Keyspace {
         table.dbs.get(usize::from(database))?.get(&hash_of(key)).copied()
     }
 
-    /// Notes that an entry writes to a key that exists.
+    /// Records a write access to an existing key.
     #[inline]
     pub(in crate::keyspace) fn track_write(&self, database: u8, key: &[u8]) {
         if let Some(stats) =
@@ -169,7 +169,7 @@ impl Keyspace {
         keys.map(|((database, key), frequency)| UsedKey { database, key, frequency }).collect()
     }
 
-    /// Takes in the report of a node.
+    /// Merges the accesses reported by a node.
     pub(in crate::keyspace) fn merge_accesses(&self, keys: &[UsedKey]) {
         self.edit_accesses(|dbs| {
             for UsedKey { database, key, frequency } in keys {
@@ -185,7 +185,7 @@ impl Keyspace {
 }
 
 impl Reader<'_> {
-    /// Notes that a command has read a key that exists.
+    /// Records a read access to an existing key.
     #[inline]
     pub(in crate::keyspace) fn track_read(&self, key: &[u8]) {
         let eviction = &self.keyspace.eviction;
@@ -201,12 +201,12 @@ impl Reader<'_> {
         }
     }
 
-    /// The reply to OBJECT IDLETIME or OBJECT FREQ for a key that exists.
+    /// Answers `OBJECT IDLETIME` or `OBJECT FREQ` for an existing key.
     pub(in crate::keyspace) fn access_reply(&self, key: &[u8], requested: Criterion) -> Reply {
         let is_logged = self.context.is_none_or(|context| context.is_logged);
         let is_idle_time = requested == Criterion::Recency;
         if is_idle_time && is_logged && self.keyspace.level < Level::V0_3 {
-            // What the nodes of release 0.2.0 reply to the same entry.
+            // Must match the reply of release 0.2.0 to the same entry.
             return Reply::Integer(0);
         }
         let criterion = self.keyspace.eviction_policy().criterion();

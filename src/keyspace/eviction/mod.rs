@@ -1,10 +1,11 @@
-//! Eviction: which keys may go when the state is at its limit, and their removal.
+//! Evicts keys when the state reaches its size limit.
 //!
-//! The leader chooses keys ahead of the writes (`victims.rs`) by their use (`access_stats.rs`), and logs
-//! them. If a request still ends above the limit, every node evicts the same further keys, chosen
-//! by the state alone. Invariants: no key with bound state is evicted; keys are evicted between
-//! requests, never inside a transaction or a script; the recorded uses never decide what an entry
-//! does.
+//! The leader picks victims ahead of the writes (`victims.rs`) from access statistics
+//! (`access_stats.rs`) and logs them. If a request still ends above the limit, every node evicts
+//! the same further keys, chosen from the state alone.
+//!
+//! Invariants: no key with bound state is evicted; eviction happens between requests, never inside
+//! a transaction or script; access statistics never affect what an entry does.
 
 pub(super) mod access_stats;
 mod victims;
@@ -24,19 +25,19 @@ use crate::command::settings::Setting;
 use crate::command::{Level, Reply, Request};
 use crate::ids::SessionId;
 
-/// Among how many keys the state itself chooses one.
+/// Keys sampled per victim when evicting at the end of a request.
 const SAMPLES: usize = 16;
 
-/// What eviction keeps beside the state.
+/// Node-local eviction state.
 #[derive(Debug, Default)]
 pub(super) struct Eviction {
-    /// When and how often keys were used, while the policy needs that. Forks share it.
+    /// Access statistics, if the policy needs them. Shared with forks.
     pub(super) accesses: Option<Arc<AccessStats>>,
-    /// Whether this is a fork that tries entries before they are committed.
+    /// Whether this is a fork that applies entries before they are committed.
     pub(super) is_speculative: bool,
     /// The size of the state when the current request began, if keys will be evicted at its end.
     size_before: Option<u64>,
-    /// How many keys were evicted since the number was last taken.
+    /// Keys evicted since the last [`Keyspace::take_evicted`].
     count: u64,
 }
 
@@ -47,20 +48,19 @@ impl Eviction {
 }
 
 impl Keyspace {
-    /// The policy in effect.
     pub(crate) fn eviction_policy(&self) -> EvictionPolicy {
         let shared = self.shared.as_ref().filter(|_| self.level >= Level::V0_3);
         let number = shared.map(|shared| shared.in_effect.get(Setting::EvictionPolicy));
         number.and_then(EvictionPolicy::from_number).unwrap_or_default()
     }
 
-    /// The limit, if keys are evicted at it. The replica of a Redis evicts only what that Redis deletes.
+    /// Returns the size limit if eviction is enabled. A replica leaves eviction to its primary.
     pub(crate) fn eviction_limit(&self) -> Option<u64> {
         self.eviction_policy().criterion().filter(|_| !self.is_replica())?;
         self.state_max()
     }
 
-    /// Tells whether a key could be evicted now.
+    /// Returns `true` if any key could be evicted now.
     pub(crate) fn is_evictable(&self) -> bool {
         self.eviction_limit().is_some() && self.can_free(1)
     }
@@ -70,7 +70,7 @@ impl Keyspace {
         std::mem::take(&mut self.eviction.count)
     }
 
-    /// Begins or ends the recording of uses, as the policy needs it.
+    /// Starts, resets or stops the access statistics to match the policy.
     pub(super) fn sync_access_stats(&mut self) {
         let by = self.eviction_policy().criterion();
         let by = by.filter(|by| matches!(by, Criterion::Recency | Criterion::Frequency));
@@ -79,7 +79,7 @@ impl Keyspace {
         }
     }
 
-    /// Tells whether the policy lets a key go. The keys of matchmaking stay while they fit their reserve.
+    /// Returns `true` if `key` may be evicted. Matchmaking keys stay while they fit their reserve.
     fn may_evict(&self, database: u8, key: &[u8], record: &Record) -> bool {
         let is_in_reserve =
             || self.footprint().reserved <= self.state_max().unwrap_or(0) / RESERVE_DIVISOR;
@@ -89,8 +89,8 @@ impl Keyspace {
         !is_exempt
     }
 
-    /// Tells whether a write that needs so many bytes may bring the state above the limit, to the size `after`, because keys will
-    /// be evicted at the end of its request.
+    /// Returns `true` if eviction at the end of the request can make room for a write of `needed`
+    /// bytes that grows the state to `after`.
     pub(super) fn can_evict_for(&self, needed: u64, after: u64) -> bool {
         self.eviction.size_before.zip(self.eviction_limit()).is_some_and(|(before, limit)| {
             let excess = after.saturating_sub(limit.max(before));
@@ -106,7 +106,7 @@ impl Keyspace {
         })
     }
 
-    /// Applies a request, and then evicts what it has added beyond the limit.
+    /// Applies a request, then evicts keys to offset any growth beyond the limit.
     pub(super) fn request_within_limit(
         &mut self,
         session: Option<SessionId>,
@@ -118,13 +118,14 @@ impl Keyspace {
         let reply = self.request(session, request, effects);
         self.changes.request = None;
         if let Some((before, limit)) = self.eviction.size_before.take().zip(self.eviction_limit()) {
-            // The leader removes an excess from before, which comes of a lower limit.
+            // An earlier excess comes from a lowered limit and is left to the leader.
             self.evict_down_to(limit.max(before), revision);
         }
         reply
     }
 
-    /// Evicts keys that were written long ago, or that expire first. Those that were written after `revision` go last.
+    /// Evicts the least recently written or soonest expiring keys. Those written after `revision`
+    /// are evicted last.
     fn evict_down_to(&mut self, size: u64, revision: u64) {
         let mut random = Random::new(revision);
         let by_deadline = self.eviction_policy() == EvictionPolicy::VolatileTtl;

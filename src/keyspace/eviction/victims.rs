@@ -22,21 +22,21 @@ use crate::keyspace::records::shards::Database;
 use crate::keyspace::records::value::Record;
 use crate::time::Timestamp;
 
-/// How many keys the leader samples for each one that it evicts, and at least and at most for one round.
+/// Keys that the leader samples per victim. Each round is clamped to the bounds below.
 const SAMPLES_PER_VICTIM: u64 = 10;
 const SAMPLES_MIN: u64 = 64;
 const SAMPLES_MAX: u64 = 32_768;
 
-/// How many samples one choice takes at most.
+/// Maximum sampling rounds in [`Keyspace::choose_victims`].
 const ROUNDS_MAX: usize = 16;
 
-/// Among how many keys one with a deadline is looked for, before it is taken from the list of deadlines.
+/// Keys probed per wanted volatile key before falling back to the deadline index.
 const PROBES_PER_VOLATILE: usize = 16;
 
 /// A key with its database and its record.
 type Candidate<'a> = (u8, &'a Text, &'a Record);
 
-/// All keys of a database, from a random one on. The hash that selects a shard makes neighbours unrelated.
+/// Iterates over all keys from a random start. Sharding by hash makes neighbours unrelated.
 fn iter_from_random(db: &Database, rng_seed: u64) -> impl Iterator<Item = (&Text, &Record)> {
     let mut random = Random::new(rng_seed);
     let (before, after) = db.shards().split_at(random.below(db.shards().len()));
@@ -46,7 +46,7 @@ fn iter_from_random(db: &Database, rng_seed: u64) -> impl Iterator<Item = (&Text
     })
 }
 
-/// The keys of each kind of deadlines, the earliest first.
+/// Returns the keys with monotonic deadlines and those with Unix deadlines, each earliest first.
 fn by_deadline(db: &Database) -> [impl Iterator<Item = (&Text, &Record)>; 2] {
     let first_unix = (Deadline::Unix(Timestamp::ZERO), Text::default());
     let kinds = [db.deadlines.range(..&first_unix), db.deadlines.range(&first_unix..)];
@@ -54,7 +54,7 @@ fn by_deadline(db: &Database) -> [impl Iterator<Item = (&Text, &Record)>; 2] {
 }
 
 impl Keyspace {
-    /// All keys that the policy lets go.
+    /// Returns all keys that may be evicted.
     pub(super) fn evictable(&self) -> impl Iterator<Item = Candidate<'_>> {
         let is_volatile = self.eviction_policy().is_volatile();
         let keys = (0_u8..).zip(&self.databases).flat_map(move |(number, db)| {
@@ -65,7 +65,8 @@ impl Keyspace {
         keys.filter(move |(number, key, record)| self.may_evict(*number, key, record))
     }
 
-    /// About `count` evictable keys, of each database by its share; none only if there are none. Cost: O(count + bound keys).
+    /// Samples about `count` evictable keys, in proportion to each database's size. Empty only if
+    /// there are none. Cost: O(count + bound keys).
     pub(super) fn sample(
         &self,
         count: usize,
@@ -97,8 +98,8 @@ impl Keyspace {
         sample
     }
 
-    /// Chooses keys of `wanted` bytes together, or fewer if it finds no more. Leaves out the names in `chosen`, and adds its own.
-    /// Gives the keys and their size.
+    /// Chooses victims that free `wanted` bytes if possible, and returns them with their size.
+    /// Skips the keys in `chosen` and adds the new ones to it.
     pub(crate) fn choose_victims(
         &self,
         wanted: u64,
@@ -119,7 +120,7 @@ impl Keyspace {
                 break;
             }
             sample.sort_by_cached_key(|it| (self.eviction_rank(it, &mut random), it.2.revision));
-            // Where the keys are smaller than usual, another sample is better than the rest of this one.
+            // Use only the coldest fifth. If that is too little, a fresh sample is better.
             for (database, key, record) in sample.into_iter().take(count / 5) {
                 if freed < wanted {
                     freed = freed.saturating_add(record.footprint(key));
@@ -132,7 +133,7 @@ impl Keyspace {
         (victims, freed)
     }
 
-    /// The key with the lowest number goes first. One without a recorded use has not been used since the recording began.
+    /// Returns a key's sort rank; the lowest is evicted first. An untracked key counts as coldest.
     fn eviction_rank(
         &self,
         (database, key, record): &Candidate<'_>,
@@ -152,18 +153,19 @@ impl Keyspace {
         }
     }
 
-    /// Tells whether a key is still as it was when it was chosen.
+    /// Returns `true` if the victim still exists unchanged.
     pub(crate) fn still_has(&self, victim: &Victim) -> bool {
         self.live(victim.database, &victim.key).is_some_and(|it| it.revision == victim.revision)
     }
 
-    /// About how much requests will add to the state. One that is larger than `limit` will be refused, and adds nothing.
+    /// Estimates how much `requests` grow the state. Skips any above `limit`, which will be
+    /// refused.
     pub(crate) fn growth_of(&self, requests: &[Request], limit: u64) -> u64 {
         let estimate = |Operation { database, binding, command }: &Operation| {
             let reader =
                 Reader { keyspace: self, database: *database, at: self.now, context: None };
             let growth = Growth { state: Some(reader), is_bound: *binding != Binding::None };
-            // These are judged by their results, which are usually about as large as their words.
+            // These commands are charged by result, which is usually about their own size.
             let is_opaque =
                 matches!(command, Command::Script(_) | Command::Key(KeyCommand::Restore { .. }));
             let extra = if is_opaque { KEY_COST + codec::size_of(command) as u64 } else { 0 };

@@ -9,17 +9,17 @@ use std::time::Duration;
 use crate::command::expire::Expiry;
 use crate::time::{Timestamp, UnixOffset};
 
-/// When a key is due. In a set, all of one kind stand together, the earliest first.
+/// The time at which a key or field expires. Sorts by kind, then by time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Deadline {
-    /// When the replicated clock says so.
+    /// An instant of the replicated clock.
     Steady(Timestamp),
-    /// At this instant of Unix time.
+    /// An instant of Unix time.
     Unix(Timestamp),
 }
 
-/// A deadline or none in eight bytes instead of sixteen, for records: twice its time, and one more if that is Unix time. Deadlines
-/// that clients can give fit 63 bits, and later ones are taken for the last one that does.
+/// An `Option<Deadline>` in 8 bytes: `time << 1`, with the low bit set for Unix time. Times
+/// saturate at 63 bits, which covers every deadline that a client can set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PackedDeadline(u64);
 
@@ -40,21 +40,21 @@ impl From<Option<Deadline>> for PackedDeadline {
     fn from(deadline: Option<Deadline>) -> Self {
         Self(match deadline {
             None => 0,
-            // The first instant of the replicated clock stands for none.
+            // Clamp to at least 1, because 0 encodes `None`.
             Some(Deadline::Steady(at)) => at.as_millis().clamp(1, Self::TIME_MAX) << 1,
             Some(Deadline::Unix(at)) => (at.as_millis().min(Self::TIME_MAX) << 1) | 1,
         })
     }
 }
 
-/// What the clocks of the state say at one moment.
+/// A reading of the state's clocks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clocks {
     /// The replicated clock, or the leader's when a read was confirmed.
     pub(crate) steady: Timestamp,
-    /// None as long as the log has not told it: then Unix time is taken for the steady one, as it was before there were two.
+    /// `None` until an entry sets it. Unix time then equals `steady`, as in older logs.
     pub(crate) offset: Option<UnixOffset>,
-    /// Whether deadlines pass. In the replica of a Redis none does.
+    /// Whether keys expire. `false` in a replica of Redis.
     pub(crate) expires: bool,
 }
 
@@ -63,12 +63,11 @@ impl Clocks {
         self.offset.unwrap_or_default().to_unix(steady)
     }
 
-    /// The replicated clock and Unix time.
+    /// Returns the replicated clock and Unix time.
     pub(crate) fn steady_and_unix(self) -> (Timestamp, Timestamp) {
         (self.steady, self.to_unix(self.steady))
     }
 
-    /// Tells whether a deadline has passed.
     pub(crate) fn has_passed(self, deadline: Deadline) -> bool {
         self.expires
             && match deadline {
@@ -77,13 +76,13 @@ impl Clocks {
             }
     }
 
-    /// The earliest deadlines of both kinds that have not passed.
+    /// Returns the earliest possible deadline of each kind that has not passed.
     pub(crate) fn first_to_pass(self) -> (Deadline, Deadline) {
         let next = |at: Timestamp| at.saturating_add(Duration::from_millis(1));
         (Deadline::Steady(next(self.steady)), Deadline::Unix(next(self.to_unix(self.steady))))
     }
 
-    /// The deadline that is meant by what a client asks for now.
+    /// Converts a client's expiry argument to a deadline.
     pub(crate) fn deadline(self, expiry: Expiry) -> Deadline {
         let at = expiry.deadline(self.steady);
         match (expiry, self.offset) {
@@ -92,7 +91,7 @@ impl Clocks {
         }
     }
 
-    /// The instant of Unix time at which a deadline passes, unless a clock is set before.
+    /// Converts a deadline to Unix time at the current offset.
     pub(crate) fn instant(self, deadline: Deadline) -> Timestamp {
         match deadline {
             Deadline::Steady(at) => self.to_unix(at),
@@ -100,7 +99,7 @@ impl Clocks {
         }
     }
 
-    /// What the replicated clock says then.
+    /// Converts a deadline to the replicated clock at the current offset.
     pub(crate) fn due(self, deadline: Deadline) -> Timestamp {
         match deadline {
             Deadline::Steady(at) => at,

@@ -57,7 +57,7 @@ impl Writer<'_> {
     }
 }
 
-/// Tells whether a deadline, or none, is one that another replaces.
+/// Returns `true` if the condition `replace` allows `new` to replace `old`.
 pub(crate) fn may_replace(
     clocks: Clocks,
     replace: Replace,
@@ -77,7 +77,7 @@ pub(crate) fn may_replace(
     }
 }
 
-/// What is said of a key's deadline in milliseconds: -2 without a key, -1 without a deadline, seconds to the nearest.
+/// Returns a TTL-style reply: -2 without a key, -1 without a deadline, else the rounded time.
 fn ttl_reply(record: Option<&Record>, unit: Unit, to_millis: impl FnOnce(Deadline) -> u128) -> i64 {
     let Some(record) = record else {
         return -2;

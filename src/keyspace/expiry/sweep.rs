@@ -14,10 +14,9 @@ use crate::keyspace::records::value::{Record, Value};
 use crate::keyspace::{Keyspace, What};
 use crate::time::{Timestamp, UnixOffset};
 
-/// The most due keys and fields that one entry removes; the rest stay hidden until the next.
+/// Maximum expired keys and fields that one entry removes. The rest stay hidden until later.
 const EXPIRED_PER_ENTRY: usize = 1000;
 
-/// What is due next.
 enum ExpiredItem {
     Key(u8, Bytes),
     /// Fields of a hash.
@@ -25,7 +24,7 @@ enum ExpiredItem {
 }
 
 impl Keyspace {
-    /// When the next key, field or vacant name is due by the replicated clock, if any is.
+    /// Returns when the next key, field or vacant name expires, by the replicated clock.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Timestamp> {
         let claims = self.claims.next_deadline();
@@ -37,7 +36,7 @@ impl Keyspace {
         keys.chain(fields).map(|(deadline, _)| self.clocks().due(*deadline)).chain(claims).min()
     }
 
-    /// How far Unix time is ahead of the replicated clock, once an entry has told it.
+    /// Returns Unix time minus the replicated clock, once an entry has set it.
     #[must_use]
     pub const fn offset(&self) -> Option<UnixOffset> {
         self.offset
@@ -47,12 +46,12 @@ impl Keyspace {
         Clocks { steady: self.now, offset: self.offset, expires: !self.is_replica() }
     }
 
-    /// Tells whether the log lets a record live: what it has once declared gone never comes back.
+    /// Returns `true` if `record` has not expired by the replicated clock. Such expiry is final.
     pub(in crate::keyspace) fn is_live(&self, record: &Record) -> bool {
         record.is_live(self.clocks())
     }
 
-    /// Removes what is due, the earliest first, at most [`EXPIRED_PER_ENTRY`] keys and fields.
+    /// Removes up to [`EXPIRED_PER_ENTRY`] expired keys and fields, earliest first.
     pub(in crate::keyspace) fn remove_expired(&mut self) {
         self.remove_due_claims();
         let mut budget = EXPIRED_PER_ENTRY;
@@ -72,11 +71,11 @@ impl Keyspace {
         }
     }
 
-    /// What has been due for the longest time, if anything is.
+    /// Returns the item that expired first, if any.
     fn next_due(&self) -> Option<ExpiredItem> {
         let clocks = self.clocks();
         let is_due = |(deadline, _): &&(Deadline, Text)| clocks.has_passed(*deadline);
-        // Every entry looks here, and most databases are empty.
+        // Skip databases without deadlines early, since this runs for every entry.
         let databases = (0..DATABASES).zip(&self.databases).filter(|(_, it)| it.has_deadlines());
         let due = databases.flat_map(|(number, database)| {
             let keys = database.first_due().map(|due| (due, false));
@@ -91,7 +90,7 @@ impl Keyspace {
         })
     }
 
-    /// Removes so many fields of a hash that are due, and the hash if none is left. Tells how many.
+    /// Removes up to `limit` expired fields, and the hash if it becomes empty. Returns their count.
     fn remove_due_fields(&mut self, number: u8, key: &Bytes, limit: usize) -> usize {
         let (clocks, revision) = (self.clocks(), self.revision);
         let Some(database) = self.databases.get_mut(usize::from(number)) else { return 0 };
@@ -118,7 +117,7 @@ impl Keyspace {
         self.changes.record(key);
         self.notifications.emit(number, key, What::FieldsExpired);
         if is_empty && let Some(record) = self.take(number, key) {
-            // A key whose own time has passed as well has expired, as was noted.
+            // If the key itself has expired too, `take` has already emitted `expired`.
             if self.is_live(&record) {
                 self.notifications.emit(number, key, What::Delete);
             }
@@ -127,15 +126,15 @@ impl Keyspace {
         expired.len()
     }
 
-    /// Tells whether something in a database is due that no entry has removed yet.
+    /// Returns `true` if `database` has expired fields that are not removed yet.
     pub(in crate::keyspace) fn has_due_fields(&self, database: u8) -> bool {
         let db = self.databases.get(usize::from(database));
         let mut first = db.into_iter().flat_map(Database::first_due_fields);
         first.any(|(deadline, _)| self.clocks().has_passed(*deadline))
     }
 
-    /// Takes another difference to Unix time. As long as something is due that no entry has removed yet, it waits for that, since one
-    /// that goes back would let it live again; the leader tells it again.
+    /// Sets the Unix offset. Ignored while expired items await removal, because a smaller offset
+    /// would revive them; the leader then sends it again.
     pub(in crate::keyspace) fn set_offset(&mut self, offset: UnixOffset) {
         if self.next_due().is_none() {
             self.offset = Some(offset);

@@ -15,13 +15,11 @@ use crate::keyspace::expiry::expire::may_replace;
 use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
 use crate::keyspace::records::value::Hash;
 
-/// What is said of a field that is not there.
 const NO_FIELD: Reply = Reply::Integer(-2);
 
-/// What is said of a field that has no deadline.
 const NO_DEADLINE: Reply = Reply::Integer(-1);
 
-/// What became of fields.
+/// The results of changing the deadlines of several fields.
 #[derive(Default)]
 struct Outcome {
     replies: Vec<Reply>,
@@ -50,7 +48,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Tells of the deadline of each field in milliseconds, or in seconds, rounded up.
+    /// Replies with the deadline of each field in `unit`, rounded up.
     fn field_deadlines(
         &self,
         key: &Bytes,
@@ -76,7 +74,7 @@ impl Reader<'_> {
 }
 
 impl Writer<'_> {
-    /// Removes the fields that a command names, as far as they are due and wait for an entry that removes them.
+    /// Removes the expired fields that `command` names, if the sweep has not reached them yet.
     pub(crate) fn expire_named(&mut self, command: &HashCommand) {
         if !self.keyspace.has_due_fields(self.database) {
             return;
@@ -125,7 +123,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Gives fields another deadline, or none, where the condition holds; replies for each.
+    /// Sets or clears the deadlines of `fields` where `replace` allows it, with one reply each.
     fn fields_expire(
         &mut self,
         key: &Bytes,
@@ -160,7 +158,7 @@ impl Writer<'_> {
         Ok(Reply::Array(outcome.replies))
     }
 
-    /// Notes what became of fields, and forgets whose those were that went.
+    /// Emits the notifications for `outcome` and unbinds the removed fields.
     fn notify_fields(&mut self, key: &Bytes, outcome: &Outcome, changed: What) {
         if !outcome.removed.is_empty() {
             self.notify(key, What::DeleteFields);
@@ -198,7 +196,7 @@ impl Writer<'_> {
         };
         let is_due = deadline.is_some_and(|deadline| clocks.has_passed(deadline));
         if is_due && is_new {
-            // Then it is there for no moment here, and for one in Redis.
+            // Redis briefly creates the key, so emit `new` although nothing is stored here.
             self.notify(key, What::New);
         }
         self.edit(key, IfMissing::Create, None, |hash: &mut Hash| {
@@ -241,7 +239,7 @@ impl Writer<'_> {
     }
 }
 
-/// Gives one field another deadline, or none, and tells what became of it.
+/// Sets or clears the deadline of one field and returns its reply code.
 fn set_field_deadline(
     hash: &mut Hash,
     field: &Bytes,

@@ -18,24 +18,23 @@ use crate::time::Timestamp;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hash {
     fields: Table<Bytes>,
-    /// How many bytes the values have together.
+    /// The total length of all values.
     value_bytes: usize,
-    /// None while no field expires.
+    /// `None` while no field has a deadline.
     deadlines: Option<Box<FieldDeadlines>>,
 }
 
-/// Which fields are due when: those by the replicated clock, and those by Unix time. A sorted set shares what is not written, as the
-/// fields do.
+/// Fields scored by deadline, one set per clock. Sorted sets are copy-on-write, like the fields.
 #[derive(Clone, Debug, Default)]
 struct FieldDeadlines {
     steady: SortedSet,
     unix: SortedSet,
 }
 
-/// The earliest deadlines of both kinds.
+/// The earliest monotonic deadline and the earliest Unix deadline.
 pub(crate) type FirstDue = [Option<Deadline>; 2];
 
-/// Equal if the same fields with the same deadlines stand in the same order.
+/// Hashes are equal if they have the same fields, values and deadlines in the same order.
 impl PartialEq for Hash {
     fn eq(&self, other: &Self) -> bool {
         let deadlines = |hash: &Self| {
@@ -48,7 +47,7 @@ impl PartialEq for Hash {
     }
 }
 
-/// A time as the score of a field: exact for the next 280,000 years.
+/// Converts a timestamp to a score. Exact for the next 280,000 years.
 #[expect(clippy::cast_precision_loss, reason = "it is exact below 2^53 ms")]
 const fn score(at: Timestamp) -> f64 {
     at.as_millis() as f64
@@ -75,7 +74,6 @@ impl FieldDeadlines {
         [first(&self.steady).map(Deadline::Steady), first(&self.unix).map(Deadline::Unix)]
     }
 
-    /// How many fields have expired by these clocks.
     fn expired_count(&self, clocks: Clocks) -> usize {
         if !clocks.expires {
             return 0;
@@ -89,7 +87,7 @@ impl FieldDeadlines {
 }
 
 impl Hash {
-    /// How many fields there are, those included that have expired but are not removed yet.
+    /// Returns the number of fields, including expired ones that are not removed yet.
     pub(crate) fn len(&self) -> usize {
         self.fields.len()
     }
@@ -101,12 +99,12 @@ impl Hash {
             .saturating_add(due)
     }
 
-    /// All fields that are there, expired ones included.
+    /// Iterates over all fields, including expired ones.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Bytes, &Bytes)> {
         self.fields.iter()
     }
 
-    /// The value of a field that is there, expired or not.
+    /// Returns the value of a field, even if it has expired.
     pub(crate) fn get(&self, field: &[u8]) -> Option<&Bytes> {
         self.fields.get(field)
     }
@@ -115,7 +113,7 @@ impl Hash {
         self.fields.contains_key(field)
     }
 
-    /// Sets a field, which then has no deadline, and gives back the value that it had.
+    /// Sets a field, clears its deadline and returns the previous value.
     pub(crate) fn insert(&mut self, field: Bytes, value: Bytes) -> Option<Bytes> {
         if self.has_deadlines() {
             self.set_deadline(&field, None);
@@ -123,13 +121,13 @@ impl Hash {
         self.replace(field, value)
     }
 
-    /// Sets a field and leaves it its deadline.
+    /// Like [`Self::insert`], but keeps the field's deadline.
     pub(crate) fn replace(&mut self, field: Bytes, value: Bytes) -> Option<Bytes> {
         self.value_bytes += value.len();
         self.fields.insert(field, value).inspect(|old| self.value_bytes -= old.len())
     }
 
-    /// Removes a field and gives its value; the last field takes its place.
+    /// Removes a field and returns its value. The last field moves into its position.
     pub(crate) fn swap_remove(&mut self, field: &[u8]) -> Option<Bytes> {
         if self.has_deadlines() {
             self.set_deadline(field, None);
@@ -137,7 +135,6 @@ impl Hash {
         self.fields.swap_remove(field).inspect(|old| self.value_bytes -= old.len())
     }
 
-    /// Tells whether any field expires.
     pub(crate) const fn has_deadlines(&self) -> bool {
         self.deadlines.is_some()
     }
@@ -148,7 +145,7 @@ impl Hash {
         steady.or_else(|| due.unix.score(field).map(|score| Deadline::Unix(time(score))))
     }
 
-    /// Gives a field another deadline, or none. One that is not there gets none.
+    /// Sets or clears the deadline of a field. Does nothing if the field does not exist.
     pub(crate) fn set_deadline(&mut self, field: &[u8], deadline: Option<Deadline>) {
         if let Some(due) = &mut self.deadlines {
             due.remove(field);
@@ -165,17 +162,16 @@ impl Hash {
         }
     }
 
-    /// The earliest deadlines of its fields.
+    /// Returns the earliest field deadline of each kind.
     pub(crate) fn first_due(&self) -> FirstDue {
         self.deadlines.as_ref().map_or([None; 2], |due| due.first())
     }
 
-    /// How many fields have expired by these clocks.
     pub(crate) fn expired_count(&self, clocks: Clocks) -> usize {
         self.deadlines.as_ref().map_or(0, |due| due.expired_count(clocks))
     }
 
-    /// One of the fields that have expired, the earliest of its kind.
+    /// Returns an expired field, the earliest of its deadline kind.
     pub(crate) fn next_expired(&self, clocks: Clocks) -> Option<Bytes> {
         let due = self.deadlines.as_ref()?;
         let sets = [&due.steady, &due.unix].into_iter().zip(due.first());
@@ -184,24 +180,22 @@ impl Hash {
         set.at_rank(0).map(|(field, _)| Bytes::copy_from_slice(field))
     }
 
-    /// Tells whether a field has expired by these clocks.
     pub(crate) fn has_expired(&self, field: &[u8], clocks: Clocks) -> bool {
         self.has_deadlines() && self.deadline(field).is_some_and(|at| clocks.has_passed(at))
     }
 
-    /// Tells whether all fields have expired, so that nothing is there.
     pub(crate) fn is_all_expired(&self, clocks: Clocks) -> bool {
         self.deadlines.as_ref().is_some_and(|due| {
             due.len() == self.fields.len() && due.expired_count(clocks) == self.fields.len()
         })
     }
 
-    /// The value of a field that has not expired.
+    /// Returns the value of a field unless it has expired.
     pub(crate) fn live(&self, field: &[u8], clocks: Clocks) -> Option<&Bytes> {
         self.get(field).filter(|_| !self.has_expired(field, clocks))
     }
 
-    /// The field at a place, counted from 0, unless it has expired.
+    /// Returns the field and value at `pos` unless the field has expired.
     pub(crate) fn live_at(&self, pos: usize, clocks: Clocks) -> Option<(&Bytes, &Bytes)> {
         self.fields.get_index(pos).filter(|(field, _)| !self.has_expired(field, clocks))
     }

@@ -64,7 +64,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The hash behind a key. It is noted if a field has expired that the log has not yet declared gone.
+    /// Returns the hash at `key`. Marks the read overdue if it hides a field ahead of the log.
     pub(crate) fn hash_at(&self, key: &[u8]) -> Result<Option<&'a Arc<Hash>>, Error> {
         let hash = self.shared::<Hash>(key)?;
         let expired = |clocks| hash.map_or(0, |hash| hash.expired_count(clocks));
@@ -76,7 +76,7 @@ impl<'a> Reader<'a> {
         Ok(hash)
     }
 
-    /// The same to be read later, with what the clocks say now.
+    /// Returns a snapshot of the hash (empty if missing) and the clocks, for a lazy reply.
     fn hash_snapshot(&self, key: &[u8]) -> Result<(Arc<Hash>, Clocks), Error> {
         Ok((self.hash_at(key)?.cloned().unwrap_or_default(), self.clocks()))
     }
@@ -97,7 +97,7 @@ impl<'a> Reader<'a> {
         Ok(walk::scan_page(page, len, len <= walk::ONE_PAGE_MAX, field))
     }
 
-    /// The answer to a command with as many elements as the client likes.
+    /// Returns a lazy reply if the result of `command` is unbounded.
     pub(crate) fn lazy_hash_reply(
         &self,
         command: &HashCommand,
@@ -145,7 +145,7 @@ impl<'a> Reader<'a> {
     fn hash_random(&self, key: &Bytes) -> Result<Reply, Error> {
         let (hash, clocks) = self.hash_snapshot(key)?;
         let (start, len) = (self.random().below(hash.len()), hash.len());
-        // The next one if that has expired.
+        // Skip forward over expired fields.
         let mut fields = (start..len).chain(0..start).filter_map(|pos| hash.live_at(pos, clocks));
         Ok(Reply::bulk_or_nil(fields.next().map(|(field, _)| field.clone())))
     }
@@ -210,14 +210,14 @@ impl Writer<'_> {
         Ok(if reply_ok { Reply::Ok } else { Reply::count(added) })
     }
 
-    /// Sets fields and leaves it to the caller to whom they are bound; gives how many are new.
+    /// Sets fields and returns how many are new. The caller must update their stakes.
     fn hash_put(
         &mut self,
         key: &Bytes,
         pairs: &[(Bytes, Bytes)],
         what: What,
     ) -> Result<usize, Error> {
-        // A number that is changed by an amount keeps its deadline.
+        // An increment keeps the field's deadline.
         let keep_ttl = what != What::SetFields;
         let added = self.edit(key, IfMissing::Create, Some(what), |hash: &mut Hash| {
             let mut added = 0;
@@ -245,7 +245,7 @@ impl Writer<'_> {
         self.hash_set(key, &[(field.clone(), value.clone())], false)
     }
 
-    /// Sets a field, unless it is another node's.
+    /// Sets a field unless it is bound to another node's session.
     pub(crate) fn hash_set_unless_foreign(
         &mut self,
         key: &Bytes,
@@ -261,7 +261,7 @@ impl Writer<'_> {
         self.hash_set(key, &[(field.clone(), value.clone())], false)
     }
 
-    /// Writes or removes the fields that hold what is expected, and leaves those that are written to their owners.
+    /// Compare-and-swap: sets or removes each field that has the expected value. Owners are kept.
     pub(crate) fn hash_exchange(
         &mut self,
         key: &Bytes,
@@ -274,7 +274,7 @@ impl Writer<'_> {
         let mut pairs = IndexMap::new();
         let mut deleted = IndexSet::new();
         for Exchange { field, value, .. } in fields.iter().filter(is_match) {
-            // Each field once: what it holds afterwards is not what was expected.
+            // Only the first match per field counts, since it changes the value.
             if !pairs.contains_key(field) && !deleted.contains(field) {
                 match value {
                     Some(value) => drop(pairs.insert(field.clone(), value.clone())),

@@ -19,7 +19,7 @@ use crate::keyspace::records::access::{Reader, Writer};
 use crate::keyspace::records::deletions::DELETIONS_MAX;
 use crate::keyspace::records::shards::{Database, SHARDS};
 
-/// How often RANDOMKEY draws again when it has drawn a key that is due.
+/// Attempts by `RANDOMKEY` to hit an unexpired key before it falls back to a scan.
 const RANDOM_ATTEMPTS_MAX: usize = 100;
 
 impl<'a> Reader<'a> {
@@ -57,7 +57,7 @@ impl<'a> Reader<'a> {
         self.keyspace.databases.get(usize::from(self.database))
     }
 
-    /// What the clocks say to a read of all keys, which is noted if it hides one that the log has not yet declared gone.
+    /// Returns the clocks for a read of all keys, and marks it overdue if it hides any too early.
     pub(crate) fn clocks_for_scan(&self) -> Clocks {
         let clocks = self.clocks();
         if self.current_db().is_some_and(|db| db.is_overdue(self.keyspace.clocks(), clocks)) {
@@ -71,9 +71,11 @@ impl<'a> Reader<'a> {
         records.filter(|(_, record)| self.is_visible(record)).map(|(key, _)| key)
     }
 
-    /// One page of a walk. The cursor is a shard in its low ten bits, and above them how many of its keys are left plus
-    /// one, or 0 if it has not been begun. A shard is walked from the back: keys come in at the back, and a removal
-    /// moves the last key to the front of where the walk stands, or leaves it behind, where it has been given already.
+    /// Returns one page of `SCAN`.
+    ///
+    /// The cursor's low ten bits select a shard. The other bits hold the number of its unvisited
+    /// keys plus one, or 0 if it is not started. A shard is walked backwards: inserts append, and a
+    /// removal only moves the last key forward, so no key is missed.
     pub(crate) fn scan(&self, page: &Page, kind: Option<&Bytes>) -> LazyReply {
         const SHARD_BITS: u32 = SHARDS.trailing_zeros();
         let first = usize::try_from(page.cursor % SHARDS as u64).unwrap_or(0);
@@ -165,7 +167,7 @@ impl Writer<'_> {
     }
 
     fn swap(&mut self, one: u8, other: u8) {
-        // Watchers of a key see it gone from one database, and whatever took its place as changed.
+        // For `WATCH`, every key is deleted from one database and changed in the other.
         self.record_deletions(&[one, other]);
         self.keyspace.databases.swap(usize::from(one), usize::from(other));
         self.keyspace.bound.swap(one, other);
@@ -183,7 +185,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Notes the deletion of all keys of the databases; of any key at all if these are too many to remember.
+    /// Records the deletion of every key in `databases`, or of all keys if there are too many.
     fn record_deletions(&mut self, databases: &[u8]) {
         let lookup = |number: &u8| self.keyspace.databases.get(usize::from(*number));
         let count: usize = databases.iter().filter_map(lookup).map(Database::len).sum();

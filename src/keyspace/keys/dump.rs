@@ -18,20 +18,20 @@ use crate::keyspace::sorted_sets::members::SortedSet;
 use crate::keyspace::{Keyspace, streams};
 use crate::rdb::{self, FileEntry, FileWriter, Kind, put_count, put_field, put_score, put_text};
 
-/// How many elements are written at once.
+/// Elements encoded per piece.
 const PIECE_ELEMENTS: usize = 64;
 
-/// A file is given out in pieces of about so many bytes.
+/// Approximate size of each piece of an RDB file.
 const FILE_PIECE_BYTES: usize = 256 * 1024;
 
-/// A value on its way out.
+/// A value that is encoded lazily, piece by piece.
 struct EncodedValue {
     kind: Kind,
     pieces: Box<dyn Iterator<Item = Vec<u8>> + Send>,
 }
 
 impl EncodedValue {
-    /// A collection that counts `count` elements, each of which stands at one of `places` or has expired.
+    /// Encodes `count` live elements by calling `put` for each position in `0..len`.
     fn elements(
         kind: Kind,
         (mut head, count): (Vec<u8>, usize),
@@ -112,13 +112,13 @@ impl EncodedValue {
 }
 
 impl Reader<'_> {
-    /// The answer to `DUMP`.
+    /// Answers `DUMP`.
     pub(crate) fn dump(&self, key: &[u8]) -> LazyReply {
         let Some(record) = self.record(key) else {
             return LazyReply::new(|_| Reply::Nil, std::iter::empty());
         };
         if let Value::Hash(_) = record.value {
-            // It notes whether a field has expired that the log has not yet declared gone.
+            // Called only to mark the read overdue if it hides a field ahead of the log.
             let _hash = self.hash_at(key);
         }
         let EncodedValue { kind, pieces } = EncodedValue::new(&record.value, self.clocks());
@@ -132,7 +132,7 @@ impl Reader<'_> {
             Reply::Bulk(payload.into())
         };
         let pieces = pieces.map(|piece| Some(Reply::Bulk(piece.into())));
-        // A stream is one piece, which is made once the state's lock is given back.
+        // A stream is a single piece. The maximum weight defers it until the lock is released.
         let is_stream = matches!(record.value, Value::Stream(_));
         LazyReply::new(join, pieces).with_weight(if is_stream {
             usize::MAX
@@ -142,7 +142,7 @@ impl Reader<'_> {
     }
 }
 
-/// What `DUMP` gives for a value, in one step.
+/// Returns the `DUMP` payload of a value, encoded eagerly.
 pub(crate) fn payload(value: &Value, clocks: Clocks) -> Vec<u8> {
     let EncodedValue { kind, pieces } = EncodedValue::new(value, clocks);
     let mut payload = vec![kind.number()];
@@ -151,10 +151,10 @@ pub(crate) fn payload(value: &Value, clocks: Clocks) -> Vec<u8> {
     payload
 }
 
-/// Makes a value of the keyspace.
+/// Converts an RDB value to a keyspace value.
 ///
 /// # Errors
-/// For a stream that makes no sense.
+/// Fails if a stream is inconsistent.
 pub(crate) fn load(value: &rdb::Value, clocks: Clocks) -> Result<Value, Error> {
     Ok(match value {
         rdb::Value::String(text) => Value::String(text.into()),
@@ -195,10 +195,10 @@ pub(crate) fn load(value: &rdb::Value, clocks: Clocks) -> Result<Value, Error> {
 }
 
 impl Keyspace {
-    /// Puts a key of an RDB file, whatever stood there.
+    /// Inserts a key from an RDB file, replacing any existing value.
     ///
     /// # Errors
-    /// When there is no such database, or the value is larger than the limits allow.
+    /// Fails if the database does not exist or the value exceeds the limits.
     pub fn load(&mut self, entry: FileEntry) -> Result<(), Error> {
         let FileEntry { database, key, deadline, value } = entry;
         let database = u8::try_from(database).map_err(|_| Error::DatabaseOutOfRange)?;
@@ -216,13 +216,13 @@ impl Snapshot {
         Clocks { steady: self.now, offset: self.offset, expires: true }
     }
 
-    /// Encodes all keys and functions as an RDB file, piece by piece, which Redis loads. What is bound to a process is in it like
-    /// everything else.
+    /// Encodes all keys and functions as an RDB file, in pieces. Bound state is written as plain
+    /// data.
     pub fn redis_file(&self) -> impl Iterator<Item = Bytes> + use<'_> {
         wrap_in_file(self.library_pieces().chain(self.pieces_of(&|_, _| true)))
     }
 
-    /// The same with only the functions.
+    /// Like [`Self::redis_file`], but with only the functions.
     pub(crate) fn libraries_file(&self) -> impl Iterator<Item = Bytes> + use<'_> {
         wrap_in_file(self.library_pieces())
     }
@@ -235,7 +235,7 @@ impl Snapshot {
         })
     }
 
-    /// The same with only some keys, each asked for by its database and its name.
+    /// Like [`Self::redis_file`], but with only the keys that `include(database, key)` accepts.
     pub(crate) fn redis_file_of<'a>(
         &'a self,
         include: &'a (dyn Fn(u8, &[u8]) -> bool + Sync),
@@ -263,7 +263,7 @@ impl Snapshot {
     }
 }
 
-/// Puts the beginning and the end of a file around its content.
+/// Wraps `content` in the header and trailer of an RDB file.
 fn wrap_in_file(content: impl Iterator<Item = Vec<u8>>) -> impl Iterator<Item = Bytes> {
     let mut writer = Some(FileWriter::default());
     let mut content = std::iter::once(FileWriter::begin()).chain(content).fuse();

@@ -1,7 +1,7 @@
 //! Executes OBJECT and MEMORY USAGE: names of encodings, and memory estimates.
 //!
-//! `eviction/access_stats.rs` answers IDLETIME and FREQ. Invariant: any other reply depends only on the
-//! value, so it is the same on every node.
+//! `eviction/access_stats.rs` answers IDLETIME and FREQ. Invariant: any other reply depends only on
+//! the value, so it is the same on every node.
 
 use bytes::Bytes;
 
@@ -12,31 +12,28 @@ use crate::command::{Error, InspectCommand, Level, Reply};
 use crate::keyspace::records::access::{Reader, Writer};
 use crate::keyspace::records::value::{Record, Set, Value};
 
-/// The longest string that Redis keeps together with its header. Source: Redis 7.2, `OBJ_ENCODING_EMBSTR_SIZE_LIMIT`.
+/// Maximum length of an `embstr`. Source: Redis 7.2, `OBJ_ENCODING_EMBSTR_SIZE_LIMIT`.
 const EMBEDDED_MAX: usize = 44;
 
-/// The most fields, and the longest field or value, of a hash that Redis keeps flat. Source: Redis 7.0,
-/// `hash-max-listpack-entries` and `hash-max-listpack-value`.
+/// Limits of a `listpack` hash. Source: Redis 7.0, `hash-max-listpack-entries` and
+/// `hash-max-listpack-value`.
 const LISTPACK_FIELDS_MAX: usize = 512;
 const LISTPACK_LEN_MAX: usize = 64;
 
-/// The most members of a sorted set that Redis keeps flat. Source: Redis 7.2, `zset-max-listpack-entries`.
+/// Maximum size of a `listpack` sorted set. Source: Redis 7.2, `zset-max-listpack-entries`.
 const LISTPACK_MEMBERS_MAX: usize = 128;
 
-/// Integers below it are shared by Redis. Source: Redis 7.2, `OBJ_SHARED_INTEGERS`.
+/// Redis shares the integers below this value. Source: Redis 7.2, `OBJ_SHARED_INTEGERS`.
 const SHARED_INTEGERS: i64 = 10_000;
 
-/// What a key costs beside its bytes: its place in a shard, its record, a share of the table.
+/// Overheads in bytes for `MEMORY USAGE`. A key's covers its shard entry, record and index slot.
 const KEY_COST: u64 = 128;
 
-/// What an element costs beside its bytes, and what a number in a set of integers costs altogether.
 const ELEMENT_COST: u64 = 48;
 const INTEGER_COST: u64 = 8;
 
-/// What a member of a sorted set costs beside its bytes.
 const SORTED_COST: u64 = 72;
 
-/// What a block of entries costs beside its bytes, and what a pending entry costs.
 const BLOCK_COST: u64 = 96;
 const PENDING_COST: u64 = 72;
 
@@ -78,7 +75,7 @@ impl Writer<'_> {
     }
 }
 
-/// The name of the form in which Redis 7.0 would keep a value that was written at once.
+/// Returns the encoding that Redis 7.0 would report for `value` if written in one command.
 fn encoding(value: &Value) -> &'static str {
     match value {
         Value::String(text) if parse_integer(text).is_some() => "int",
@@ -115,7 +112,7 @@ fn is_shared(value: &Value) -> bool {
     parse_integer(text).is_some_and(|number| (0..SHARED_INTEGERS).contains(&number))
 }
 
-/// The bytes of a value, estimated from its first `samples` elements, or all of them for 0.
+/// Estimates the bytes of a value from its first `samples` elements, or all of them if 0.
 fn memory(value: &Value, samples: u64) -> u64 {
     let measured = usize::try_from(samples).ok().filter(|samples| *samples > 0);
     let measured = measured.unwrap_or(usize::MAX);
@@ -149,7 +146,7 @@ fn memory(value: &Value, samples: u64) -> u64 {
     }
 }
 
-/// What all elements cost if they are like the measured ones.
+/// Scales the sampled `costs` up to a collection of `elements` elements.
 fn extrapolate(costs: impl Iterator<Item = u64>, elements: usize) -> u64 {
     let (count, sum) = costs.fold((0_u64, 0_u64), |(count, sum), cost| {
         (count.saturating_add(1), sum.saturating_add(cost))

@@ -147,7 +147,7 @@ impl Writer<'_> {
         Ok(Reply::Ok)
     }
 
-    /// A key that is about to be replaced by another counts as new.
+    /// Emits `new` for a key that is about to be replaced by another.
     fn notify_replaced(&mut self, key: &Bytes) {
         let is_enabled = self.keyspace.notifications.is_enabled(What::New);
         if is_enabled && self.reader().record(key).is_some() {

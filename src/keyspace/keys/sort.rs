@@ -21,12 +21,12 @@ use crate::keyspace::records::shards::{Database, Shard, shard_of};
 use crate::keyspace::records::value::{Collection, List, Value};
 use crate::keyspace::sorted_sets::members::RankIter;
 
-/// How much work it is to put one element into its place, and to look behind a key.
+/// The relative cost of sorting one element or looking up one key.
 const ELEMENT_WEIGHT: usize = 8;
 
 type Elements = Box<dyn Iterator<Item = Bytes> + Send>;
 
-/// The elements that are wanted, and nothing for each step of work before one is found.
+/// Yields the result elements, and `None` for each step that produces no output.
 type SortSteps = Box<dyn Iterator<Item = Option<Result<Bytes, Error>>> + Send>;
 
 impl Reader<'_> {
@@ -37,7 +37,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The answer, or what is to be kept.
+    /// Returns the result of `SORT`, either for the client or, if `is_stored`, for `STORE`.
     pub(crate) fn sorted(&self, query: &SortQuery, is_stored: bool) -> Result<LazyReply, Error> {
         let value = self.record(&query.key).map(|record| record.value.clone());
         let len = match &value {
@@ -59,7 +59,7 @@ impl Reader<'_> {
         }
         let by = query.by.as_ref().map(Pattern::new);
         let is_sorted = !matches!(by, Some(Pattern::Element | Pattern::Nothing));
-        // A set has no order of its own that could be kept.
+        // A set has no defined order, so a stored result is sorted regardless.
         let is_set = is_stored && matches!(value, Some(Value::Set(_)));
         let weights = match by {
             _ if !is_sorted && is_set => Some((None, true)),
@@ -100,7 +100,7 @@ impl Reader<'_> {
         Ok(reply.with_weight(weight).with_len(count))
     }
 
-    /// What is needed to look behind keys, if a pattern names any.
+    /// Takes a snapshot of the database if any pattern refers to a key.
     fn key_lookup<'p>(&self, mut patterns: impl Iterator<Item = &'p Pattern>) -> KeyLookup {
         if !patterns.any(|pattern| matches!(pattern, Pattern::Key { .. })) {
             return KeyLookup { shards: Vec::new(), clocks: self.clocks() };
@@ -135,14 +135,14 @@ impl Writer<'_> {
     }
 }
 
-/// The places of the elements that a query wants, counted in its order.
+/// Returns the range of the sorted result that `LIMIT` selects.
 fn limit_range(query: &SortQuery, len: usize) -> Range<usize> {
     let start = usize::try_from(query.offset.max(0)).unwrap_or(usize::MAX).min(len);
     let count = usize::try_from(query.count).unwrap_or(usize::MAX);
     start..start.saturating_add(count).min(len)
 }
 
-/// Elements in the order that the value has; that of a set cannot be reversed.
+/// Returns the elements in `range` in stored order. `is_reversed` is ignored for sets.
 fn elements(value: Option<Value>, range: Range<usize>, is_reversed: bool) -> Elements {
     match value {
         Some(Value::List(list)) => {
@@ -162,14 +162,14 @@ fn elements(value: Option<Value>, range: Range<usize>, is_reversed: bool) -> Ele
     }
 }
 
-/// Puts elements in order by their weights, one at a step, and then gives those at the places that are wanted.
+/// Sorts `elements` by weight, one per step, and then yields those in `range`.
 fn heap_sort(
     mut elements: Elements,
     weigh: impl Fn(&Bytes) -> Result<Weight, Error> + Send + 'static,
     range: Range<usize>,
     is_descending: bool,
 ) -> SortSteps {
-    // To make space later would copy all that is there at once.
+    // Preallocate, because growing would copy the whole heap in a single step.
     let mut heap = BinaryHeap::with_capacity(elements.size_hint().1.unwrap_or(0));
     let (mut pushed, mut popped) = (0_usize, 0_usize);
     let mut rest = Vec::new();
@@ -187,7 +187,7 @@ fn heap_sort(
             rest = std::mem::take(&mut heap).into_vec();
         }
         let Some(first) = heap.pop() else {
-            // To free all of them at once would take long.
+            // Free the rest one per step, since dropping them all at once is slow.
             return rest.pop().map(|_| None);
         };
         popped = popped.saturating_add(1);
@@ -195,11 +195,11 @@ fn heap_sort(
     }))
 }
 
-/// What elements are compared by.
+/// The sort key of an element.
 #[derive(Debug)]
 enum Weight {
     Number(f64),
-    /// None comes first.
+    /// `None` sorts first.
     Text(Option<Bytes>),
 }
 
@@ -215,7 +215,7 @@ impl Weight {
     }
 }
 
-/// An element on its way into the order. The greatest comes first.
+/// An element in the sort heap, ordered so that the next one to output is the greatest.
 #[derive(Debug)]
 struct HeapEntry {
     weight: Weight,
@@ -255,12 +255,12 @@ impl PartialEq for HeapEntry {
 
 impl Eq for HeapEntry {}
 
-/// What BY or GET names.
+/// A parsed `BY` or `GET` pattern.
 #[derive(Debug)]
 enum Pattern {
     /// The element itself: `#`.
     Element,
-    /// No key, because nothing stands for the element.
+    /// A pattern without `*`, which refers to no key.
     Nothing,
     /// A string, or a field of a hash.
     Key { prefix: Bytes, suffix: Bytes, field: Option<Bytes> },
@@ -286,14 +286,14 @@ impl Pattern {
     }
 }
 
-/// The other keys of the database, as they were at the instant of the read.
+/// A snapshot of the database for resolving patterns.
 struct KeyLookup {
     shards: Vec<Arc<Shard>>,
     clocks: Clocks,
 }
 
 impl KeyLookup {
-    /// The value that a pattern means for an element.
+    /// Resolves `pattern` for `element`.
     fn value(&self, pattern: &Pattern, element: &Bytes) -> Option<Bytes> {
         let (prefix, suffix, field) = match pattern {
             Pattern::Element => return Some(element.clone()),

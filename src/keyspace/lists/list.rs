@@ -71,8 +71,8 @@ impl Reader<'_> {
 }
 
 impl Writer<'_> {
-    /// Applies a list command. A blocking one that finds nothing waits if this writer has a waiter. `served` takes a
-    /// client whose wait the command itself ends (`CLIENT UNBLOCK`, a time-out).
+    /// Applies a list command. A blocking command waits only if this writer has a waiter. Waits
+    /// that the command itself ends (`CLIENT UNBLOCK`, a timeout) are pushed to `served`.
     pub(crate) fn list(
         &mut self,
         command: &ListCommand,
@@ -138,7 +138,7 @@ impl Writer<'_> {
         })
     }
 
-    /// Takes up to `count` elements off one end.
+    /// Pops up to `count` elements from one end.
     fn list_take(&mut self, key: &Bytes, end: End, count: u64) -> Result<Vec<Reply>, Error> {
         if count == 0 {
             return Ok(Vec::new());
@@ -151,7 +151,7 @@ impl Writer<'_> {
         Ok(items.unwrap_or_default())
     }
 
-    /// Takes up to `count` elements off the first list that there is; gives its key with them, or `None`.
+    /// Pops up to `count` elements from the first existing list and returns them with its key.
     pub(crate) fn list_pop_first(
         &mut self,
         keys: &[Bytes],
@@ -167,7 +167,7 @@ impl Writer<'_> {
         Ok(None)
     }
 
-    /// Takes one element off the first list that there is; gives its key with it, or `None`.
+    /// Pops one element from the first existing list and returns it with its key.
     pub(crate) fn list_pop_one(
         &mut self,
         keys: &[Bytes],
@@ -183,7 +183,8 @@ impl Writer<'_> {
         Ok(None)
     }
 
-    /// Moves one element; as in Redis, a missing source is found before the type of the destination is looked at.
+    /// Moves one element. As in Redis, a missing source is detected before a wrong destination
+    /// type.
     pub(crate) fn list_move(
         &mut self,
         source: &Bytes,
@@ -261,7 +262,7 @@ impl Writer<'_> {
         }
         let limit = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
         let removed = if limit == 0 { equal } else { equal.min(limit) };
-        // From the right, the first matches are passed over.
+        // A negative count removes from the right, so skip the leading matches.
         let mut to_skip = if count < 0 { equal.saturating_sub(removed) } else { 0 };
         let mut to_remove = removed;
         self.edit(key, IfMissing::Skip, Some(What::RemoveElements), |list: &mut List| {
@@ -299,7 +300,6 @@ impl Writer<'_> {
     }
 }
 
-/// What elements that came in at an end are told as.
 const fn push_event(end: End) -> What {
     match end {
         End::Left => What::PushLeft,
@@ -307,7 +307,6 @@ const fn push_event(end: End) -> What {
     }
 }
 
-/// What elements that were taken off an end are told as.
 const fn pop_event(end: End) -> What {
     match end {
         End::Left => What::PopLeft,
@@ -329,7 +328,7 @@ fn pop(list: &mut List, end: End) -> Option<Bytes> {
     }
 }
 
-/// The place of an index, which may count from the right; `None` outside the list.
+/// Converts a possibly negative index to a position, or `None` if it is out of range.
 fn resolve_index(index: i64, len: usize) -> Option<usize> {
     let pos = if index < 0 {
         len.checked_sub(usize::try_from(index.unsigned_abs()).ok()?)?
@@ -339,7 +338,7 @@ fn resolve_index(index: i64, len: usize) -> Option<usize> {
     (pos < len).then_some(pos)
 }
 
-/// The places from one index to another, both included, as far as they are in the list.
+/// Converts inclusive, possibly negative indexes to a range within `0..len`.
 pub(crate) fn range(start: i64, stop: i64, len: usize) -> Range<usize> {
     let from_left = |index: i64| {
         let offset = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
@@ -350,7 +349,7 @@ pub(crate) fn range(start: i64, stop: i64, len: usize) -> Range<usize> {
     start.min(end)..end
 }
 
-/// The places of an element, from the `rank`th match on; from the right if `rank` is negative.
+/// Returns the positions of `element` from the `rank`th match on, from the right if negative.
 fn positions<'a>(
     list: &'a List,
     element: &'a Bytes,

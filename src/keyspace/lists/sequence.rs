@@ -34,7 +34,7 @@ impl List {
         self.elements.iter()
     }
 
-    /// Replaces the element at a place, and gives the one that stood there.
+    /// Replaces the element at `pos` and returns the old one.
     pub(crate) fn replace(&mut self, pos: usize, element: Bytes) -> Option<Bytes> {
         let slot = self.elements.get_mut(pos)?;
         self.bytes = self.bytes + element.len() - slot.len();
@@ -59,17 +59,18 @@ impl List {
         self.elements.pop_front().inspect(|element| self.bytes -= element.len())
     }
 
-    /// Puts an element before the one at `place`, or behind all others.
+    /// Inserts an element at `pos`, or at the end if out of range.
     pub(crate) fn insert(&mut self, pos: usize, element: Bytes) {
         self.bytes += element.len();
         self.elements.insert(pos, element);
     }
 
-    /// Keeps the elements at `kept` alone; gives those before and those behind. Measures all but the longest of the three parts.
+    /// Keeps only the range `kept`, and returns the elements before and after it.
     pub(crate) fn trim(&mut self, kept: Range<usize>) -> [Self; 2] {
         let ends = self.elements.trim(kept).map(|elements| Self { elements, bytes: 0 });
         let ([mut before, mut after], mut remaining) = (ends, self.bytes);
         let mut all = [&mut before, &mut after, self];
+        // Sum only the two shorter parts; the longest gets the remaining bytes.
         all.sort_by_key(|part| part.len());
         let [short @ .., longest] = all;
         for part in short {
@@ -80,7 +81,7 @@ impl List {
         [before, after]
     }
 
-    /// Keeps the elements that are wanted. Cost: O(n).
+    /// Retains only the elements for which `keep` returns `true`. Cost: O(n).
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&Bytes) -> bool) {
         self.elements.retain(|element| {
             let stays = keep(element);

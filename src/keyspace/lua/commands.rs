@@ -1,6 +1,6 @@
 //! Applies the script commands to the replicated state.
 //!
-//! Replays the writes of a script that the leader has run in `speculative_run.rs`. Runs no Lua.
+//! Replays the writes of a script that the leader ran in `speculative_run.rs`, without Lua.
 //! Invariant: a script's writes take effect on the state on which it ran, or not at all.
 
 use super::store::ScriptStore;
@@ -46,7 +46,7 @@ impl Writer<'_> {
             | ScriptCommand::Function(_)
             | ScriptCommand::Subscribers(_) => {
                 let Some(mut runner) = effects.speculative_run.take() else {
-                    // It came into the log by a way on which no leader runs scripts.
+                    // The script reached the log without a leader having run it.
                     return Error::text("TRYAGAIN the script was not run; it had no effect").into();
                 };
                 let reply = runner.run(self, command, effects);
@@ -56,7 +56,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Does what a script did.
+    /// Replays the recorded effects of a script.
     fn replay(&mut self, ran: &Ran, effects: &mut Effects) -> Reply {
         let Some(revision) = ran.revision else { return ran.reply.clone() };
         if revision != self.keyspace.revision {
@@ -64,6 +64,7 @@ impl Writer<'_> {
                 .into();
         }
         for write in &ran.writes {
+            // Reads are not logged but advanced the revision, which seeds random commands.
             self.keyspace.revision = revision.saturating_add(write.after);
             self.replay_write(write, effects);
         }
@@ -75,7 +76,7 @@ impl Writer<'_> {
     }
 
     fn replay_write(&mut self, write: &Write, effects: &mut Effects) {
-        // The reply was for the script, and is not kept until the entry is answered.
+        // The reply is discarded, so exclude it from the entry's element limit.
         let elements = std::mem::take(&mut self.keyspace.reply_elements);
         self.keyspace.with_allowance(Allowance::Unlimited, |state| {
             state.operation(self.session, None, &write.operation(), effects)
@@ -101,7 +102,7 @@ mod tests {
         keyspace.apply_request(Timestamp::from_millis(1), &request)
     }
 
-    /// What a script did that began at `revision`: it called three commands, of which the last one wrote.
+    /// Returns the effects of a script that started at `revision`, read twice and then wrote.
     fn script_effects(revision: u64) -> Command {
         let command = Written(command("INCR n"));
         let write = Write { after: 2, database: 0, binding: Default::default(), command };

@@ -15,74 +15,76 @@ use crate::command::{Error, Reply};
 
 /// Runs Lua.
 pub trait Interpreter: std::fmt::Debug + Send {
-    /// Checks that a text is a script.
+    /// Checks that `body` compiles.
     ///
     /// # Errors
-    /// With Redis' text when it is none.
+    /// Returns Redis' error if it does not.
     fn check(&mut self, name: ScriptName, body: &Bytes) -> Result<(), Error>;
 
-    /// Tells whether the scripts of the entry have had their time, so that those which were not run yet should not be.
+    /// Returns `true` if the entry's time budget is used up, so that no further script should run.
     fn is_late(&self) -> bool;
 
-    /// Runs a script, or a function of the library `body`. What it has written when it fails stays, as in Redis.
+    /// Runs a script, or a function of the library `body`. As in Redis, a script error does not
+    /// undo earlier writes.
     ///
     /// # Errors
-    /// When it was stopped: then nothing of it may stay.
+    /// Fails if the script was aborted. All its writes must then be discarded.
     fn run(&mut self, script: &Run, body: &Bytes, calls: &mut dyn Calls) -> Result<Reply, Stopped>;
 
-    /// Runs the code of a library, and gives it with its functions, or Redis' error.
+    /// Runs a library's code and returns the library with its functions, or Redis' error.
     ///
     /// # Errors
-    /// When it was stopped.
+    /// Fails if the code was aborted.
     fn load_library(&mut self, _code: &Bytes) -> Result<Result<Library, Error>, Stopped> {
         Ok(Err(Error::text("ERR this interpreter has no functions")))
     }
 }
 
-/// Why a script was stopped.
+/// The reason why a script was aborted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stopped {
-    /// What its caller gets.
+    /// The error sent to the caller.
     pub error: Error,
-    /// Whether its time was up: then those behind it in the same entry are not run at all, so that others wait no longer.
+    /// Whether the script timed out. Later scripts of the entry are then skipped to bound the
+    /// delay.
     pub is_late: bool,
 }
 
-/// What a script can call.
+/// The interface through which a running script accesses the keyspace.
 pub trait Calls {
-    /// A number that differs from script to script, for what scripts draw at random.
+    /// Returns a per-script seed for Lua's random number generator.
     fn rng_seed(&self) -> u64;
 
-    /// The user for whom the script runs, if that lacks any right.
+    /// Returns the script's user, unless it is unrestricted.
     fn user(&self) -> Option<Arc<User>> {
         None
     }
 
-    /// Forbids the script to write.
+    /// Makes the script read-only.
     fn forbid_writes(&mut self);
 
-    /// Executes a command, its name first.
+    /// Executes the command named by `words[0]`.
     ///
     /// # Errors
-    /// When the script has written more than a log entry takes, and is to be stopped.
+    /// Fails if the script must be aborted, e.g. because its writes exceed the size of a log entry.
     fn call(&mut self, words: &[Bytes]) -> Result<Reply, Stopped>;
 }
 
-/// The bounds of what scripts do to the log.
+/// Size limits for scripts.
 #[derive(Clone, Copy, Debug)]
 pub struct ScriptLimits {
-    /// The most bytes of what the scripts of an entry write and reply.
+    /// Maximum total size of the writes and replies of one entry's scripts.
     pub bytes_max: usize,
-    /// The longest key.
+    /// Maximum length of a key.
     pub key_max: usize,
 }
 
-/// The scripts of one entry while they are run.
+/// The state of running one entry's scripts on a fork.
 #[derive(Debug)]
 pub(crate) struct SpeculativeRun {
     pub(crate) interpreter: Box<dyn Interpreter>,
     pub(crate) limits: ScriptLimits,
-    /// What each script did, in their order; none for one that has yet to be run.
+    /// The result of each script in order, or `None` if it has not run.
     pub(crate) results: VecDeque<Option<Ran>>,
     pub(crate) stopped: Option<Stopped>,
     pub(crate) pubsub: ScriptPubSub,

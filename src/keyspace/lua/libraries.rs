@@ -1,8 +1,7 @@
 //! The replicated libraries of Lua functions, and what the `FUNCTION` commands do to them.
 //!
-//! The leader has run their code, in [`Rehearsal::load_libraries`]; applying runs no Lua.
-//! Invariants: no two functions have the same name, whatever its case; a refused command changes
-//! nothing.
+//! The leader runs their code in [`SpeculativeRun::load_libraries`]; applying runs no Lua.
+//! Invariants: function names are unique ignoring case; a refused command changes nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +28,7 @@ pub(crate) struct Libraries(Arc<Inner>);
 #[derive(Clone, Debug, Default)]
 struct Inner {
     by_name: BTreeMap<Bytes, Arc<StoredLibrary>>,
-    /// By the name of each function, in lower case.
+    /// Keyed by lowercase function name.
     by_function: BTreeMap<Vec<u8>, Arc<StoredLibrary>>,
     bytes: usize,
 }
@@ -41,7 +40,7 @@ struct StoredLibrary {
 }
 
 impl Libraries {
-    /// All, in the order of their names.
+    /// Returns all libraries, sorted by name.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Library> {
         self.0.by_name.values().map(|stored| &stored.library)
     }
@@ -50,7 +49,7 @@ impl Libraries {
         self.0.by_name.get(name).map(|stored| &stored.library)
     }
 
-    /// Tells whether both are clones of one value, so that they are equal.
+    /// Returns `true` if both share one allocation, which implies equality.
     pub(crate) fn is_shared_with(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -59,7 +58,7 @@ impl Libraries {
         cost_of(self.0.by_function.len(), FUNCTION_COST, self.0.bytes)
     }
 
-    /// Tells whether the library of a function has the word `pubsub`. None if there is no such function.
+    /// Returns whether the function's library contains `pubsub`, or `None` if it is unknown.
     pub(super) fn mentions_pubsub(&self, function: &[u8]) -> Option<bool> {
         self.library_of(function).map(|stored| stored.mentions_pubsub)
     }
@@ -68,12 +67,12 @@ impl Libraries {
         self.0.by_function.get(&name.to_ascii_lowercase()).map(|stored| &**stored)
     }
 
-    /// Adds a library of a snapshot.
+    /// Adds a library from a snapshot.
     pub(in crate::keyspace) fn restore(&mut self, library: Library) -> Result<(), &'static str> {
         self.add(library).map_err(|_| "holds libraries that do not fit together")
     }
 
-    /// Adds a library. After an error this value must be dropped.
+    /// Adds a library. After an error, `self` is inconsistent and must be dropped.
     fn add(&mut self, library: Library) -> Result<(), Error> {
         let inner = Arc::make_mut(&mut self.0);
         let mentions_pubsub = subscribers::is_mentioned(&library.code);
@@ -92,7 +91,7 @@ impl Libraries {
         if count > FUNCTIONS_MAX || inner.bytes > BYTES_MAX { Err(too_many()) } else { Ok(()) }
     }
 
-    /// Removes a library; tells whether it was there.
+    /// Removes a library. Returns `true` if it existed.
     fn remove(&mut self, name: &[u8]) -> bool {
         let inner = Arc::make_mut(&mut self.0);
         let Some(stored) = inner.by_name.remove(name) else { return false };
@@ -119,7 +118,7 @@ impl Libraries {
             ("libraries_count", Reply::count(self.0.by_name.len())),
             ("functions_count", Reply::count(self.0.by_function.len())),
         ]);
-        // A read does not wait for the leader's scripts, and is ordered before the one that runs.
+        // `running_script` is always nil: a read is ordered before any script in progress.
         map([("running_script", Reply::Nil), ("engines", map([("LUA", counts)]))])
     }
 }
@@ -148,7 +147,7 @@ fn describe(library: &Library, with_code: bool) -> Reply {
 }
 
 impl Keyspace {
-    /// The text that a script or a function runs, and whether it is to be kept for `EVALSHA`.
+    /// Returns the source of a script or function, and whether to cache it for `EVALSHA`.
     pub(super) fn source_of(&self, run: &Run) -> Result<(Bytes, bool), Error> {
         if let Some(name) = run.function() {
             let stored = self.libraries.library_of(name).ok_or_else(not_found)?;
@@ -158,7 +157,7 @@ impl Keyspace {
         Ok((body.clone(), self.scripts.should_keep(run.name)))
     }
 
-    /// Adds a library of an RDB file, before the state has a log. The state is at level 3 then.
+    /// Adds a library from an RDB file before the log starts. Raises the feature level to 3.
     pub(crate) fn load_library(&mut self, library: Library) -> Result<(), Error> {
         self.level = self.level.max(Level::V0_3);
         self.install(&[library], Policy::Append)
@@ -217,7 +216,7 @@ impl Keyspace {
 }
 
 impl SpeculativeRun {
-    /// Runs the code of the libraries that a command brings, and installs them.
+    /// Runs the code of the libraries in `command` and installs them.
     pub(super) fn load_libraries(
         &mut self,
         keyspace: &mut Keyspace,

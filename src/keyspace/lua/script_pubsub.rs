@@ -1,9 +1,8 @@
-//! Answers a script's `PUBSUB` calls from what its node has sent along, and collects the questions
-//! that are still open.
+//! Answers a script's `PUBSUB` calls from data sent by its node, and collects unanswered queries.
 //!
-//! `command/subscribers.rs` describes the exchange. A script that lacks an answer goes on as if
-//! no subscriber listened, so that one run finds many questions. Invariant: such a run is undone,
-//! with the whole request that it belongs to.
+//! `command/subscribers.rs` describes the exchange. A script that lacks an answer continues as if
+//! there were no subscribers, so that one run collects many queries. Invariant: such a run is
+//! rolled back, along with its whole request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,20 +22,20 @@ use crate::keyspace::{Event, Keyspace, Outcome};
 const NOT_RUN: Error =
     Error::text("TRYAGAIN PUBSUB in a script was not answered; the script had no effect");
 
-/// What the scripts of one entry know about subscribers.
+/// The `PUBSUB` answers and open queries of one entry's scripts.
 #[derive(Debug, Default)]
 pub(crate) struct ScriptPubSub {
-    /// None outside a request that may ask.
+    /// `None` outside a `Begin`/`End` pair.
     answers: Option<BTreeMap<Question, Reply>>,
-    /// How many such requests have begun.
+    /// The number of `Begin` markers so far.
     begin_count: usize,
     unanswered: BTreeSet<Question>,
-    /// The size of the open questions.
+    /// The encoded size of `unanswered`.
     bytes: usize,
 }
 
 impl ScriptPubSub {
-    /// Takes the answers for the next request, or drops them.
+    /// Installs the answers for the next request on `Begin`, and clears them on `End`.
     pub(super) fn apply_marker(&mut self, command: &SubscribersCommand, revision: u64) -> Ran {
         self.answers = match command {
             SubscribersCommand::Begin(answers) => {
@@ -48,7 +47,7 @@ impl ScriptPubSub {
         Ran { revision: Some(revision), reply: Reply::Nil, ..Ran::nothing(NOT_RUN) }
     }
 
-    /// Answers the subcommand of `PUBSUB` that has this name in the table.
+    /// Answers a `PUBSUB` subcommand, given its name in the command table.
     pub(super) fn call(&mut self, name: &str, args: &[Bytes]) -> Reply {
         let is_sharded = name.starts_with("pubsub|shard");
         Reply::from_result(match (name, args) {
@@ -98,7 +97,7 @@ impl ScriptPubSub {
         Ok(placeholder)
     }
 
-    /// Stops a script that has lacked an answer, however it has ended.
+    /// Aborts a script that has unanswered queries, whatever its result.
     pub(super) fn check(&self, result: Result<Ran, Stopped>) -> Result<Ran, Stopped> {
         if self.unanswered.is_empty() {
             return result;
@@ -106,8 +105,8 @@ impl ScriptPubSub {
         Err(Stopped { error: NOT_RUN, is_late: result.is_err_and(|stopped| stopped.is_late) })
     }
 
-    /// Takes the request with open questions out of `told`, and makes them the reply of its `Begin`. `sent` has the same requests as
-    /// they came.
+    /// Replaces the request with unanswered queries by an error, and returns the queries as the
+    /// reply to its `Begin`. `original` holds the requests before their scripts were replaced.
     pub(super) fn withdraw(
         &self,
         original: &[Request],
@@ -122,7 +121,7 @@ impl ScriptPubSub {
                 if matches!(command, ScriptCommand::Subscribers(SubscribersCommand::Begin(_))))
         };
         let Event::Replied { replies, .. } = &outcome.event else { return rewritten };
-        // One that was refused is not counted.
+        // A refused `Begin` is not in `begin_count`.
         let mut begins = original
             .iter()
             .zip(&**replies)
@@ -142,7 +141,7 @@ impl ScriptPubSub {
 }
 
 impl Keyspace {
-    /// Tells whether a script may call `PUBSUB`. One that this node does not know yet may.
+    /// Returns `true` if a script might call `PUBSUB`, which is assumed for unknown scripts.
     pub(crate) fn may_ask_pubsub(&self, run: &Run) -> bool {
         let is_in_text = match run.function() {
             Some(name) => self.libraries.mentions_pubsub(name),

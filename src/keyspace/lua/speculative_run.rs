@@ -32,19 +32,17 @@ use crate::keyspace::records::value::Value;
 use crate::keyspace::{Effects, Event, Keyspace, Outcome};
 use crate::time::Timestamp;
 
-/// What an entry with scripts has become.
+/// The result of speculatively running an entry's scripts.
 #[derive(Debug)]
 pub enum Rehearsed {
-    /// The requests to be logged, with what each script did in its place.
+    /// The requests to log, with each script replaced by its effects.
     Done(Arc<[Request]>),
-    /// A script was stopped; in these requests an error stands in its place. They are to be rehearsed anew, on a state that
-    /// does not have what it wrote.
+    /// A script was aborted and replaced by its error. Run these requests again on a fresh fork.
     Again(Arc<[Request]>),
 }
 
 impl Keyspace {
-    /// Applies an entry whose scripts have yet to be run, and runs them. Gives the interpreter back, and the entry's requests as they are
-    /// to be logged.
+    /// Applies an entry and runs its scripts. Returns the interpreter and the requests to log.
     pub fn rehearse(
         &mut self,
         entry: &Entry,
@@ -63,7 +61,7 @@ impl Keyspace {
         let SpeculativeRun { interpreter, mut results, stopped, pubsub, .. } =
             effects.take_speculative_run();
         if stopped.is_some() {
-            // What had an effect is run again.
+            // The fork is discarded, so scripts that had effects must run again.
             let has_effect = |ran: &Ran| ran.revision.is_some();
             results.iter_mut().for_each(|ran| drop(ran.take_if(|ran| has_effect(ran))));
         }
@@ -88,8 +86,7 @@ impl Keyspace {
 }
 
 impl Keyspace {
-    /// Applies one request outside the log, as [`Keyspace::apply_request`] does, and runs its scripts: for tests and tools on the bare
-    /// keyspace. Gives the interpreter back.
+    /// Like [`Keyspace::apply_request`], but also runs scripts. For tests and tools.
     pub fn run_request(
         &mut self,
         at: Timestamp,
@@ -99,6 +96,7 @@ impl Keyspace {
     ) -> (Box<dyn Interpreter>, Reply) {
         let before = self.fork();
         let no_op = Request::Transaction { watched: Vec::new(), operations: Vec::new() };
+        // Advance the clock and remove expired keys first.
         self.apply_request(at, &no_op);
         let run = SpeculativeRun {
             interpreter,
@@ -126,7 +124,7 @@ impl Effects {
     }
 }
 
-/// Puts what scripts did in their places.
+/// Replaces each script in `requests` with its recorded effects.
 fn replace_scripts(
     requests: &Arc<[Request]>,
     outcome: &Outcome,
@@ -150,7 +148,7 @@ fn replace_scripts(
     };
     let rewrite_request = |(request, reply): (&Request, &Reply)| match request {
         Request::One(operation) => Request::One(rewrite(operation)),
-        // A watched key has changed, or the state is full: none of it was run.
+        // The transaction did not run: a watched key changed, or the state is full.
         Request::Transaction { .. } if !matches!(reply, Reply::Array(_)) => request.clone(),
         Request::Transaction { watched, operations } => {
             let operations = operations.iter().map(&mut rewrite).collect();
@@ -161,7 +159,7 @@ fn replace_scripts(
 }
 
 impl SpeculativeRun {
-    /// Runs a script, or checks the one that is to be kept.
+    /// Executes a command that needs Lua and records its result.
     pub(crate) fn run(
         &mut self,
         writer: &mut Writer<'_>,
@@ -169,7 +167,7 @@ impl SpeculativeRun {
         effects: &mut Effects,
     ) -> Reply {
         if let Some(stopped) = &self.stopped {
-            // The state has what should not be there.
+            // The fork contains the writes of an aborted script, so run nothing more.
             self.results.push_back(stopped.is_late.then(|| Ran::nothing(busy())));
             return Reply::Nil;
         }
@@ -280,9 +278,9 @@ pub(super) fn entry_too_large(size: usize, limit: usize) -> Stopped {
     Stopped { error: Error::Text(text.into()), is_late: false }
 }
 
-/// The calls of one script.
+/// Executes and records the calls of one script.
 struct ScriptCalls<'a> {
-    /// How far it may grow the state once it has written.
+    /// How far the script may grow the state after its first write.
     allowance: Allowance,
     keyspace: &'a mut Keyspace,
     effects: &'a mut Effects,
@@ -296,14 +294,14 @@ struct ScriptCalls<'a> {
     revision: u64,
     writes: Vec<Write>,
     messages: Vec<Message>,
-    /// How many bytes it has written.
+    /// The total argument size of the script's writes.
     bytes: usize,
     pubsub: &'a mut ScriptPubSub,
 }
 
 impl Calls for ScriptCalls<'_> {
     fn rng_seed(&self) -> u64 {
-        // Mixed: Lua's generator takes 32 bits, and begins alike for seeds that are close.
+        // Mix the seed: Lua's generator uses 32 bits, and close seeds give similar first values.
         Random::new(self.revision ^ self.keyspace.now.as_millis().rotate_left(32)).bits()
     }
 
@@ -359,7 +357,7 @@ impl Calls for ScriptCalls<'_> {
         {
             (query.by, query.is_alphabetic) = (None, true);
         }
-        // Not as one of its writes: an older node could not read the entry.
+        // Reject before recording the write, or an older node could not decode the entry.
         if let Some(error) = self.keyspace.level_error(&command) {
             return Ok(error.into());
         }
@@ -372,13 +370,13 @@ impl ScriptCalls<'_> {
         if self.is_read_only || self.keyspace.level >= Level::V0_3 {
             return self.execute(Command::Publish(PublishCommand::Send(message)), args);
         }
-        // The node that was asked sends it when the script has taken effect.
+        // Below level 3, the client's node publishes the message once the script takes effect.
         self.messages.push(message);
         self.charge_bytes(args)?;
         Ok(Reply::Integer(0))
     }
 
-    /// Applies a command, and notes it if it writes.
+    /// Applies a command, and records it if it is a write.
     fn execute(&mut self, command: Command, args: &[Bytes]) -> Result<Reply, Stopped> {
         let is_write = command.is_write();
         if is_write && self.is_read_only {
@@ -387,7 +385,7 @@ impl ScriptCalls<'_> {
         let binding = if is_write { self.binding_of(&command) } else { Binding::None };
         let operation = Operation { database: self.database, binding, command };
         let after = self.keyspace.revision.saturating_sub(self.revision);
-        // What it reads is not kept until the entry is answered.
+        // A script's read replies are short-lived, so exclude them from the entry's limit.
         let elements = std::mem::take(&mut self.keyspace.reply_elements);
         let allowance = if self.writes.is_empty() { Allowance::Limit } else { self.allowance };
         let reply = self.keyspace.with_allowance(allowance, |state| {
@@ -395,7 +393,7 @@ impl ScriptCalls<'_> {
         });
         self.keyspace.reply_elements = elements;
         if let Some(error) = quota::oom_error(&reply).cloned() {
-            // No script expects an error between its writes, so all of them are undone.
+            // Scripts do not expect an OOM error between writes, so abort and undo them all.
             let stopped = Stopped { error, is_late: false };
             return if self.writes.is_empty() { Ok(reply) } else { Err(stopped) };
         }
@@ -413,7 +411,7 @@ impl ScriptCalls<'_> {
         if self.bytes > limit { Err(entry_too_large(self.bytes, limit)) } else { Ok(()) }
     }
 
-    /// With whose end goes what a command writes.
+    /// Returns the binding for the data that `command` writes.
     fn binding_of(&self, command: &Command) -> Binding {
         if self.binding != Binding::None || self.bindings.is_empty() {
             return self.binding;
@@ -422,7 +420,7 @@ impl ScriptCalls<'_> {
         made::matching(command, patterns).unwrap_or_default()
     }
 
-    /// Executes what is no command on the keyspace, as far as scripts may.
+    /// Executes the few non-keyspace commands that scripts may call.
     fn call_port_command(&mut self, spec: &Spec, args: &[Bytes]) -> Reply {
         match (spec.name, args) {
             ("ping", [_]) => Reply::Text("PONG".to_owned()),

@@ -9,14 +9,14 @@ use bytes::Bytes;
 
 use crate::command::script::ScriptName;
 
-/// The most scripts that are kept.
 const SCRIPTS_MAX: usize = 10_000;
-/// The most bytes that they have together.
+/// Maximum total size of all stored scripts.
 const STORE_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// A script that is used is kept anew when new scripts of this weight have come since: well before a tenth of the store has.
+/// A script in use is refreshed once newer scripts of this total weight have been added. This is
+/// well below the tenth of the store at which it could be evicted.
 const AGE_MAX: usize = STORE_BYTES_MAX / 32;
 
-/// The scripts that are kept. Cheap to clone.
+/// The script cache. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ScriptStore(Arc<Inner>);
 
@@ -26,7 +26,7 @@ struct Inner {
     evaluated: Queue,
     /// Empty below level 3, where `SCRIPT LOAD` counts as `EVAL`.
     loaded: Queue,
-    /// The weight of all new scripts so far. It differs between nodes, and only the leader's choices depend on it.
+    /// Total weight of all scripts ever added. Node-local; affects only the leader's choices.
     added_weight: usize,
 }
 
@@ -34,15 +34,15 @@ struct Inner {
 struct StoredScript {
     body: Bytes,
     is_loaded: bool,
-    /// Its place in its queue.
+    /// The script's key in [`Queue::order`].
     position: u64,
-    /// [`Inner::arrived`] when it got that place.
+    /// The value of [`Inner::added_weight`] when the script was last stored.
     stored_at: usize,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Queue {
-    /// The oldest first.
+    /// Script names, oldest first.
     order: BTreeMap<u64, ScriptName>,
     bytes: usize,
 }
@@ -52,7 +52,7 @@ impl ScriptStore {
         self.0.bodies.get(&name).map(|script| &script.body)
     }
 
-    /// Tells whether a script that is used now should be kept: it is unknown, or on its way to eviction.
+    /// Returns `true` if a script in use should be stored, because it is unknown or near eviction.
     pub(crate) fn should_keep(&self, name: ScriptName) -> bool {
         self.0
             .bodies
@@ -60,27 +60,26 @@ impl ScriptStore {
             .is_none_or(|script| self.0.added_weight.wrapping_sub(script.stored_at) > AGE_MAX)
     }
 
-    /// Keeps a script as the youngest one. One that was loaded stays so.
+    /// Stores a script as the newest of its queue. A loaded script stays loaded.
     pub(crate) fn keep(&mut self, body: Bytes) {
         Arc::make_mut(&mut self.0).put(body, false);
     }
 
-    /// Keeps a script as the youngest of the loaded ones.
+    /// Stores a script as the newest loaded one.
     pub(crate) fn load(&mut self, body: Bytes) {
         Arc::make_mut(&mut self.0).put(body, true);
     }
 
-    /// The texts of all.
     pub(crate) fn bodies(&self) -> impl Iterator<Item = &Bytes> {
         self.evaluated().chain(self.loaded())
     }
 
-    /// The texts of those that were not loaded, the oldest first.
+    /// Returns the scripts stored by `EVAL`, oldest first.
     pub(crate) fn evaluated(&self) -> impl Iterator<Item = &Bytes> {
         self.0.evaluated.order.values().filter_map(|name| self.get(*name))
     }
 
-    /// The texts of those that were loaded, the oldest first.
+    /// Returns the scripts stored by `SCRIPT LOAD`, oldest first.
     pub(crate) fn loaded(&self) -> impl Iterator<Item = &Bytes> {
         self.0.loaded.order.values().filter_map(|name| self.get(*name))
     }
@@ -110,7 +109,7 @@ impl Inner {
         }
     }
 
-    /// The script that must go next, if the store is too full. Never `newest`.
+    /// Returns the next script to evict if the store is over its limits. Never returns `newest`.
     fn next_evicted(&self, newest: ScriptName) -> Option<ScriptName> {
         let Self { evaluated, loaded, .. } = self;
         let is_over_share = if self.bodies.len() > SCRIPTS_MAX {
@@ -143,7 +142,7 @@ mod tests {
         let body = |number: usize| Bytes::from(format!("return {number}"));
         for number in 0..SCRIPTS_MAX + 10 {
             scripts.keep(body(number));
-            // One that is loaded again is young again.
+            // Storing a script again refreshes it.
             scripts.keep(body(0));
         }
         assert_eq!(scripts.0.bodies.len(), SCRIPTS_MAX);

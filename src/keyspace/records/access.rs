@@ -22,31 +22,30 @@ use crate::time::Timestamp;
 pub(crate) struct Reader<'a> {
     pub(crate) keyspace: &'a Keyspace,
     pub(crate) database: u8,
-    /// The leader's clock when the read was confirmed, at least the replicated one.
+    /// The leader's clock when the read was confirmed. Never behind the replicated clock.
     pub(crate) at: Timestamp,
-    /// Where it is noted what the read comes across; nowhere for a command that writes.
+    /// `None` for the lookups of a write command.
     pub(crate) context: Option<&'a ReadContext>,
 }
 
-/// What a read comes across, beside its reply.
+/// The options of one read and the observations that it collects.
 #[derive(Debug, Default)]
 pub(crate) struct ReadContext {
-    /// Keys that were looked for and were not there, if that is wanted.
+    /// The keys that were not found. `None` disables their collection.
     pub(crate) misses: Option<RefCell<Vec<Bytes>>>,
-    /// Whether a key was hidden whose time has passed, but not yet by the replicated clock.
+    /// Whether a key was hidden that has expired by [`Reader::at`] but not by the replicated clock.
     pub(crate) is_overdue: Cell<bool>,
-    /// Makes what this read draws differ from other reads of the same state.
+    /// Varies the random replies between reads of the same state.
     pub(crate) rng_seed: u64,
-    /// Its hits and misses.
     pub(crate) stats: Cell<KeyStats>,
-    /// Whether the keys that it finds count as used, for eviction.
+    /// Whether hits count as accesses for eviction.
     pub(crate) is_access: bool,
-    /// Whether it is part of an entry after all.
+    /// Whether the read is part of a log entry.
     pub(crate) is_logged: bool,
 }
 
 impl<'a> Reader<'a> {
-    /// The record of a key that is alive.
+    /// Returns the record of a live key, and counts the hit or miss.
     pub(crate) fn record(&self, key: &[u8]) -> Option<&'a Record> {
         let record = self.peek(key);
         if let Some(context) = self.context {
@@ -62,19 +61,18 @@ impl<'a> Reader<'a> {
         record
     }
 
-    /// The same, for commands that look behind a key and do not count as reads of it.
+    /// Like [`Self::record`], but does not count as an access.
     pub(crate) fn peek(&self, key: &[u8]) -> Option<&'a Record> {
         let record = self.keyspace.databases.get(usize::from(self.database))?.get(key)?;
         self.is_visible(record).then_some(record)
     }
 
-    /// What the clocks say to this read.
     pub(crate) const fn clocks(&self) -> Clocks {
         Clocks { steady: self.at, ..self.keyspace.clocks() }
     }
 
-    /// Tells whether a record is alive for this read. A key is gone when the log says so: that this read hides one earlier is
-    /// noted, so that the reply is not given before.
+    /// Returns `true` if `record` is live for this read. Hiding a record that the log has not
+    /// expired yet marks the read as overdue.
     pub(crate) fn is_visible(&self, record: &Record) -> bool {
         let is_live = record.is_live(self.clocks());
         if !is_live && self.keyspace.is_live(record) {
@@ -83,17 +81,17 @@ impl<'a> Reader<'a> {
         is_live
     }
 
-    /// Notes that something was hidden that the log has not yet declared gone.
+    /// Records that this read hid data that the log has not expired yet.
     pub(crate) fn mark_overdue(&self) {
         if let Some(context) = self.context {
             context.is_overdue.set(true);
         }
     }
 
-    /// The collection behind a key, if there is one.
+    /// Returns the collection at `key`, if any.
     ///
     /// # Errors
-    /// [`Error::WrongType`] when the key holds another type.
+    /// Returns [`Error::WrongType`] if the key holds another type.
     pub(crate) fn collection<C: Collection + 'a>(
         &self,
         key: &[u8],
@@ -101,10 +99,11 @@ impl<'a> Reader<'a> {
         Ok(self.shared(key)?.map(|collection| &**collection))
     }
 
-    /// The same, to be read when the state's lock is given back. Until it is dropped, writes copy what they change of it.
+    /// Like [`Self::collection`], but the `Arc` can be cloned and read without the state's lock.
+    /// Writes are copy-on-write while such a clone exists.
     ///
     /// # Errors
-    /// [`Error::WrongType`] when the key holds another type.
+    /// Returns [`Error::WrongType`] if the key holds another type.
     pub(crate) fn shared<C: Collection + 'a>(
         &self,
         key: &[u8],
@@ -116,14 +115,14 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Whether to make a key that does not exist.
+/// Whether an edit creates a missing key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IfMissing {
     Create,
     Skip,
 }
 
-/// Whether an edit changed anything; only a change moves the revision of a key.
+/// Whether an edit changed anything. Only a change updates the revision of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     Changed,
@@ -136,44 +135,42 @@ impl Change {
     }
 }
 
-/// Changes the keys of one database, within the application of one log entry.
+/// Modifies the keys of one database while an entry is applied.
 pub(crate) struct Writer<'a> {
     pub(crate) keyspace: &'a mut Keyspace,
     pub(crate) database: u8,
     /// The session that submitted the operation.
     pub(crate) session: Option<SessionId>,
-    /// With whose end goes what the operation writes; none if it stays.
+    /// The owner to which written data is bound, if any.
     pub(crate) owner: Option<Owner>,
-    /// The session for which a blocking command may wait; none inside a transaction.
+    /// The session for which a blocking command may wait. `None` inside a transaction.
     pub(crate) waiter: Option<SessionId>,
 }
 
 impl Writer<'_> {
-    /// Reads as the state stands in the middle of this entry.
+    /// Returns a reader that sees this entry's writes so far.
     pub(crate) fn reader(&self) -> Reader<'_> {
         let Self { ref keyspace, database, .. } = *self;
         Reader { keyspace, database, at: keyspace.now, context: None }
     }
 
-    /// The same, in another database.
+    /// Returns a writer for another database.
     pub(crate) fn in_database(&mut self, database: u8) -> Writer<'_> {
         let Self { session, owner, waiter, .. } = *self;
         Writer { keyspace: self.keyspace, database, session, owner, waiter }
     }
 
-    /// What the clocks say to this entry.
     pub(crate) const fn clocks(&self) -> Clocks {
         self.keyspace.clocks()
     }
 
-    /// Notes what happened to a key of this database.
+    /// Emits a keyspace notification.
     #[inline]
     pub(crate) fn notify(&mut self, key: &Bytes, what: What) {
         self.keyspace.notifications.emit(self.database, key, what);
     }
 
-    /// Puts a value behind a key, whatever stood there, with the given deadline; it is bound to no owner. A deadline
-    /// that has passed leaves the key absent.
+    /// Overwrites `key` with an unbound value. A deadline in the past deletes the key instead.
     pub(crate) fn put(&mut self, key: &Bytes, value: Value, deadline: Option<Deadline>) {
         if deadline.is_some_and(|deadline| self.clocks().has_passed(deadline)) {
             self.delete_quietly(key);
@@ -183,7 +180,7 @@ impl Writer<'_> {
         self.put_keeping_stakes(key, value, deadline);
     }
 
-    /// The same for a deadline that has not passed, and who owns the value stays.
+    /// Like [`Self::put`], but keeps the key's stakes. `deadline` must not have passed.
     pub(crate) fn put_keeping_stakes(
         &mut self,
         key: &Bytes,
@@ -216,7 +213,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Takes a key away; gives its record if it was alive.
+    /// Removes a key and returns its record if it was live.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Record> {
         let record = self.keyspace.take(self.database, key)?;
         if self.keyspace.is_live(&record) {
@@ -226,7 +223,7 @@ impl Writer<'_> {
         None
     }
 
-    /// Removes a key on demand. Tells whether it was alive.
+    /// Deletes a key and emits `del`. Returns `true` if it was live.
     pub(crate) fn delete(&mut self, key: &Bytes) -> bool {
         let existed = self.delete_quietly(key);
         if existed {
@@ -242,7 +239,7 @@ impl Writer<'_> {
         existed
     }
 
-    /// Gives a live key another deadline, or none. One that has passed removes the key. Tells whether the key was there.
+    /// Sets or clears a key's deadline; a past one deletes it. Returns `true` if the key was live.
     pub(crate) fn set_deadline(&mut self, key: &Bytes, deadline: Option<Deadline>) -> bool {
         let Some(record) = self.reader().record(key) else {
             return false;
@@ -267,11 +264,11 @@ impl Writer<'_> {
         database.set_deadline(key, deadline)
     }
 
-    /// Edits the value of a live key in place, its deadline kept. `edit` sees the value itself, of whatever type; it is
-    /// not called, and `None` is given, when there is no such key.
+    /// Edits a value of any type in place, keeping its deadline. Returns `None` without calling
+    /// `edit` if the key is not live.
     ///
     /// # Errors
-    /// What `edit` gives.
+    /// Returns any error from `edit`.
     pub(crate) fn edit_value<R>(
         &mut self,
         key: &[u8],
@@ -295,19 +292,20 @@ impl Writer<'_> {
             database.set_first_due(key, before, after);
             self.keyspace.changes.record(key);
         }
-        // Also without a change that `WATCH` sees: the groups of a stream grow that way.
+        // The size can change even if `Unchanged`: stream groups are invisible to `WATCH`.
         database.footprint.change(key, size_before, size_after);
         self.keyspace.track_write(self.database, key);
         edited.map(|(result, _)| Some(result))
     }
 
-    /// Edits the collection behind a key: makes it if it is missing and that is wanted, removes it if it ends up empty.
-    /// Gives `None` when it is missing and was not to be made. A change is noted as `what`, and the end of the key too;
-    /// without it, the caller notes both.
+    /// Edits the collection at `key` and removes it if it ends up empty. Returns `None` if the key
+    /// is missing and not created.
+    ///
+    /// A change emits `what`, and a removal also emits `del`. Without `what`, the caller emits
+    /// both.
     ///
     /// # Errors
-    /// [`Error::WrongType`] when the key holds another type, and what `edit` gives; then nothing is changed, provided
-    /// `edit` changed nothing.
+    /// Returns [`Error::WrongType`] or an error from `edit`, whose changes are not rolled back.
     pub(crate) fn edit<C: Collection, R>(
         &mut self,
         key: &Bytes,
@@ -345,10 +343,10 @@ impl Writer<'_> {
         Ok(result)
     }
 
-    /// Refuses a value of `size` bytes if that is more than a value may have.
+    /// Checks `size` against the maximum value length.
     ///
     /// # Errors
-    /// [`Error::TooLong`], with both numbers.
+    /// Returns [`Error::TooLong`] if it is larger.
     pub(crate) fn check_size(&self, size: u64) -> Result<(), Error> {
         let limit = self.keyspace.limits.value_max;
         if size > limit { Err(Error::TooLong { size, limit }) } else { Ok(()) }

@@ -10,16 +10,16 @@ use crate::command::Reply;
 use crate::keyspace::Keyspace;
 use crate::keyspace::waits::unconfirmed::PoppedElements;
 
-/// A value with fewer elements is freed at once.
+/// Values with fewer elements are freed immediately.
 const DEFER_MIN: usize = 64;
 
-/// How many elements may be freed where an entry is applied: some 100 µs.
+/// Maximum elements freed on the thread that applies entries, which takes about 100 µs.
 const INLINE_DROP_MAX: usize = 1024;
 
-/// How many bytes of a string count as one piece of memory.
+/// This many bytes of a string count as one element.
 pub(crate) const PAGE_SIZE: usize = 4096;
 
-/// Large values that one entry removed. To drop it takes as long as freeing them.
+/// Large values that one entry removed. Dropping this frees them, which can be slow.
 #[derive(Debug, Default)]
 pub struct Removed {
     garbage: Vec<Garbage>,
@@ -37,25 +37,23 @@ enum Garbage {
 }
 
 impl Removed {
-    /// Whether it takes so long to drop it that this should happen on another thread.
+    /// Returns `true` if this should be dropped on another thread.
     #[must_use]
     pub const fn is_large(&self) -> bool {
         self.elements > INLINE_DROP_MAX
     }
 
-    /// Takes a value to be freed later, or frees it.
+    /// Defers freeing `value` if it is large, and frees it now otherwise.
     pub(in crate::keyspace) fn add_value(&mut self, add_value: Value) {
         self.put(elements(&add_value), Garbage::Value(add_value));
     }
 
-    /// The same for what stood behind a key.
     pub(in crate::keyspace) fn add_record(&mut self, add_record: Option<Record>) {
         if let Some(add_record) = add_record {
             self.add_value(add_record.value);
         }
     }
 
-    /// The same for all keys of a database.
     pub(in crate::keyspace) fn add_database(&mut self, add_database: Database) {
         let sizes = add_database
             .iter()
@@ -65,13 +63,12 @@ impl Removed {
         self.put(elements, Garbage::Database(add_database));
     }
 
-    /// The same for replies that are kept no longer.
     pub(in crate::keyspace) fn add_replies(&mut self, add_replies: Arc<[Reply]>) {
         let elements = add_replies.iter().map(elements_of).fold(0, usize::saturating_add);
         self.put(elements, Garbage::Replies(add_replies));
     }
 
-    /// The same for what was held for a client.
+    /// Like [`Self::add_value`], for popped elements that awaited a client's confirmation.
     pub(in crate::keyspace) fn held(&mut self, held: PoppedElements) {
         self.put(held.len(), Garbage::Popped(held));
     }
@@ -84,10 +81,10 @@ impl Removed {
     }
 }
 
-/// How many pieces of memory a value has, about.
+/// Estimates the number of allocations in a value.
 pub(crate) fn elements(value: &Value) -> usize {
     match value {
-        // Its memory goes back to the system page by page.
+        // A string's memory is returned to the OS page by page.
         Value::String(text) => text.len() / PAGE_SIZE,
         Value::Set(set) => set.len(),
         Value::Hash(hash) => hash.len(),
@@ -97,7 +94,7 @@ pub(crate) fn elements(value: &Value) -> usize {
     }
 }
 
-/// The same for a reply.
+/// Estimates the number of elements in a reply.
 pub(crate) fn elements_of(reply: &Reply) -> usize {
     let (Reply::Array(items)
     | Reply::Set(items)
@@ -111,7 +108,7 @@ pub(crate) fn elements_of(reply: &Reply) -> usize {
 }
 
 impl Keyspace {
-    /// Takes the large values that the last entry removed. What is not taken is freed when the next one is applied.
+    /// Takes the large values that the last entry removed. Otherwise the next entry frees them.
     pub fn take_removed(&mut self) -> Removed {
         std::mem::take(&mut self.removed)
     }

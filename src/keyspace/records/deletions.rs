@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::shards::hash_of;
 
-/// How many deletions are remembered.
 pub(crate) const DELETIONS_MAX: usize = 16_384;
 
 /// The latest deletions.
@@ -22,11 +21,11 @@ pub(crate) struct Deletions {
     order: VecDeque<(u64, u64)>,
     /// The last revision of each hash in `order`.
     latest: BTreeMap<u64, u64>,
-    /// The revision of the youngest deletion that was forgotten.
+    /// The revision of the newest deletion that was forgotten.
     forgotten_up_to: u64,
 }
 
-/// What a snapshot keeps: `forgotten_up_to` and the order. The rest is derived.
+/// The snapshot form of [`Deletions`]: `forgotten_up_to` and `order`.
 #[derive(Serialize, Deserialize)]
 struct StoredDeletions(u64, VecDeque<(u64, u64)>);
 
@@ -44,7 +43,7 @@ impl From<StoredDeletions> for Deletions {
 }
 
 impl Deletions {
-    /// Notes that the key went at `revision`.
+    /// Records that `key` was deleted at `revision`.
     pub(crate) fn record(&mut self, database: u8, key: &[u8], revision: u64) {
         let hash = key_hash(database, key);
         self.order.push_back((hash, revision));
@@ -59,12 +58,12 @@ impl Deletions {
         }
     }
 
-    /// Notes that any key of any database may have gone at `revision`.
+    /// Records that any key of any database may have been deleted at `revision`.
     pub(crate) fn record_all(&mut self, revision: u64) {
         *self = Self { forgotten_up_to: revision, ..Self::default() };
     }
 
-    /// Tells whether the key may have been deleted after `revision`.
+    /// Returns `true` if the key may have been deleted after `revision`.
     pub(crate) fn maybe_deleted_since(&self, database: u8, key: &[u8], revision: u64) -> bool {
         revision < self.forgotten_up_to || self.deleted_since(database, key, revision)
     }

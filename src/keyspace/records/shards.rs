@@ -20,13 +20,13 @@ use crate::keyspace::expiry::deadline::{Clocks, Deadline};
 use crate::keyspace::hashes::fields::FirstDue;
 use crate::time::Timestamp;
 
-/// How many shards a database in use has.
+/// The number of shards per database.
 pub(crate) const SHARDS: usize = 1024;
 
-/// Some of a database's keys with their records. It copies what is written behind a snapshot, not all.
+/// A subset of a database's records. Copy-on-write per chunk.
 pub(crate) type Shard = Table<Record, Text>;
 
-/// What is due, the earliest of each kind of deadlines first.
+/// Keys ordered by deadline kind, then by time.
 pub(crate) type Deadlines = BTreeSet<(Deadline, Text)>;
 
 /// Keys with their records.
@@ -36,17 +36,17 @@ pub(crate) struct Database {
     pub(crate) shards: Vec<Arc<Shard>>,
     len: usize,
     pub(crate) type_counts: TypeCounts,
-    /// The size of all records. Code that edits a value in place notes the change here.
+    /// The size of all records. Code that edits a value in place must update it.
     pub(crate) footprint: Footprint,
     /// Every key that has a deadline. Shared with a fork until one of them changes it.
     pub(crate) deadlines: Arc<Deadlines>,
     /// Every hash whose fields expire, with the earliest of their deadlines of each kind.
     pub(crate) due_fields: Arc<Deadlines>,
-    /// The keyspace's revision when all keys changed at once (`SWAPDB`); counts for each of them.
+    /// The revision of the last `SWAPDB`, which counts as a change to every key.
     pub(crate) swap_revision: u64,
 }
 
-/// What may be edited in place of a record.
+/// The parts of a record that may be edited in place.
 #[derive(Debug)]
 pub(crate) struct RecordMut<'a> {
     pub(crate) value: &'a mut Value,
@@ -55,7 +55,7 @@ pub(crate) struct RecordMut<'a> {
 }
 
 impl Database {
-    /// How many keys there are, those included that are due but not yet removed.
+    /// Returns the number of keys, including expired ones that are not removed yet.
     pub(crate) const fn len(&self) -> usize {
         self.len
     }
@@ -71,7 +71,7 @@ impl Database {
         Some(RecordMut { value, revision, deadline })
     }
 
-    /// Puts a record behind `key` and gives the one that stood there.
+    /// Inserts a record and returns the previous one.
     pub(crate) fn insert(&mut self, key: &[u8], record: Record) -> Option<Record> {
         if self.shards.is_empty() {
             self.shards.resize_with(SHARDS, Arc::default);
@@ -104,12 +104,12 @@ impl Database {
         Some(record)
     }
 
-    /// Takes note that the earliest deadlines of the fields of a hash are others than before.
+    /// Updates `due_fields` after the earliest field deadlines of a hash have changed.
     pub(crate) fn set_first_due(&mut self, key: &[u8], before: FirstDue, after: FirstDue) {
         reindex(&mut self.due_fields, key, before, after);
     }
 
-    /// Gives a key another deadline, or none. Tells whether the key was there.
+    /// Sets or clears a key's deadline. Returns `true` if the key exists.
     pub(crate) fn set_deadline(&mut self, key: &[u8], deadline: Option<Deadline>) -> bool {
         let Some(record) = self.record_mut(key) else {
             return false;
@@ -122,29 +122,28 @@ impl Database {
         true
     }
 
-    /// Tells whether a key or a field has a deadline.
+    /// Returns `true` if any key or field has a deadline.
     pub(crate) fn has_deadlines(&self) -> bool {
         !self.deadlines.is_empty() || !self.due_fields.is_empty()
     }
 
-    /// The key that is due first of each kind of deadlines, and when.
+    /// Returns the earliest key deadline of each kind.
     pub(crate) fn first_due(&self) -> impl Iterator<Item = &(Deadline, Text)> {
         let [mut steady, mut unix] = by_kind(&self.deadlines);
         steady.next().into_iter().chain(unix.next())
     }
 
-    /// The same for hashes whose fields are due.
+    /// Returns the earliest field deadline of each kind, with the key of its hash.
     pub(crate) fn first_due_fields(&self) -> impl Iterator<Item = &(Deadline, Text)> {
         let [mut steady, mut unix] = by_kind(&self.due_fields);
         steady.next().into_iter().chain(unix.next())
     }
 
-    /// How many keys are due.
     pub(crate) fn expired_count(&self, clocks: Clocks) -> usize {
         expired_keys(&self.deadlines, clocks).count()
     }
 
-    /// How many hashes are not due, but all their fields are.
+    /// Returns the number of unexpired hashes whose fields have all expired.
     fn emptied_hash_count(&self, clocks: Clocks) -> usize {
         let is_gone = |key: &&Text| {
             let record = self.get(key);
@@ -157,7 +156,7 @@ impl Database {
         keys.len()
     }
 
-    /// Tells whether a key is due by one time that is not by an earlier one.
+    /// Returns `true` if a key or field expires between `earlier` and `later`.
     pub(crate) fn is_overdue(&self, earlier: Clocks, later: Clocks) -> bool {
         let (steady, unix) = earlier.first_to_pass();
         let firsts = [&self.deadlines, &self.due_fields].into_iter().flat_map(|set| {
@@ -167,7 +166,7 @@ impl Database {
         firsts.filter(|(at, _)| !earlier.has_passed(*at)).any(|(at, _)| later.has_passed(*at))
     }
 
-    /// How many keys are not due.
+    /// Returns the counts of unexpired keys.
     pub(crate) fn size(&self, clocks: Clocks) -> Size {
         let due = self.expired_count(clocks);
         let (keys, expiring) = (self.len, self.deadlines.len());
@@ -175,18 +174,18 @@ impl Database {
         Size { keys, expiring: expiring.saturating_sub(due) }
     }
 
-    /// All keys, shard by shard.
+    /// Iterates over all keys, shard by shard.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Text, &Record)> {
         self.shards.iter().flat_map(|shard| shard.iter())
     }
 
-    /// The shards, for `SCAN` (which walks each from the back: a removal moves the last key to the front, so that a
-    /// backward walk never misses one) and for snapshots.
+    /// Returns the shards, for snapshots and `SCAN`. A removal moves a shard's last key forward, so
+    /// `SCAN` walks backwards to never miss one.
     pub(crate) fn shards(&self) -> &[Arc<Shard>] {
         &self.shards
     }
 
-    /// Shares the shards alone.
+    /// Returns a clone that has only the shards.
     pub(crate) fn without_deadlines(&self) -> Self {
         Self { shards: self.shards.clone(), ..Self::default() }
     }
@@ -197,7 +196,7 @@ impl Database {
         shard.value_mut(pos)
     }
 
-    /// The shard of a key, to be written. One that is shared with a snapshot is copied only if the key is in it.
+    /// Returns the shard of `key` for writing. A shared shard is copied only if it has the key.
     fn shard_mut(&mut self, key: &[u8]) -> Option<&mut Shard> {
         let shard = self.shards.get_mut(shard_of(key))?;
         if Arc::get_mut(shard).is_none() && !shard.contains_key(key) {
@@ -207,7 +206,7 @@ impl Database {
     }
 }
 
-/// Lets a key stand under other deadlines than before.
+/// Replaces the entries of `key` in a deadline index.
 fn reindex<const N: usize>(
     deadlines: &mut Arc<Deadlines>,
     key: &[u8],
@@ -224,20 +223,19 @@ fn reindex<const N: usize>(
     deadlines.extend(after.into_iter().flatten().map(|deadline| (deadline, key.into())));
 }
 
-/// The steady deadlines and those by Unix time, each in their order.
+/// Splits `deadlines` into the monotonic and the Unix ones.
 fn by_kind(deadlines: &Deadlines) -> [Range<'_, (Deadline, Text)>; 2] {
     let first_unix = (Deadline::Unix(Timestamp::ZERO), Text::default());
     [deadlines.range(..&first_unix), deadlines.range(&first_unix..)]
 }
 
-/// The keys whose deadlines have passed.
 fn expired_keys(deadlines: &Deadlines, clocks: Clocks) -> impl Iterator<Item = &Text> {
     let is_due = move |(deadline, _): &&(Deadline, Text)| clocks.has_passed(*deadline);
     let due = by_kind(deadlines).into_iter().flat_map(move |kind| kind.take_while(is_due));
     due.map(|(_, key)| key)
 }
 
-/// The shard of a key: FNV-1a, folded. Fixed for ever, because it orders `SCAN`, `KEYS` and snapshots.
+/// Returns the shard of a key. Must never change, because it orders `SCAN`, `KEYS` and snapshots.
 pub(crate) fn shard_of(key: &[u8]) -> usize {
     let hash = hash_of(key);
     usize::try_from((hash ^ (hash >> 32)) & 0x3ff).unwrap_or(0)
@@ -248,7 +246,7 @@ pub(crate) fn hash_of(bytes: &[u8]) -> u64 {
     extend_hash(0xcbf2_9ce4_8422_2325, bytes)
 }
 
-/// Goes on with a hash of [`hash_of`] over more bytes.
+/// Extends a hash from [`hash_of`] with more bytes.
 pub(crate) fn extend_hash(hash: u64, bytes: &[u8]) -> u64 {
     bytes
         .iter()
@@ -263,7 +261,7 @@ mod tests {
         Record::new(Value::String(Text::from(&[b'x'; 100][..])), None, revision)
     }
 
-    /// Of a million keys, each byte here is a megabyte.
+    /// Each extra byte costs a megabyte per million keys.
     #[test]
     fn a_key_and_its_record_take_64_bytes() {
         assert_eq!((size_of::<Text>(), size_of::<Value>()), (24, 24));

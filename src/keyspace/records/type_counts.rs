@@ -3,7 +3,7 @@
 //! `shards.rs` updates the counts. Invariant: a database's counts add up to its keys, including
 //! expired keys that are not removed yet.
 
-/// The counts of one database, in the order in which its types first came.
+/// The key counts of one database by type name, in order of first appearance.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TypeCounts(Vec<(&'static str, usize)>);
 
@@ -21,7 +21,7 @@ impl TypeCounts {
         }
     }
 
-    /// The types that there are, with their counts.
+    /// Returns the types with a non-zero count.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static str, usize)> {
         self.0.iter().copied().filter(|(_, count)| *count > 0)
     }

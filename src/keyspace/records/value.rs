@@ -19,7 +19,7 @@ pub(crate) use crate::keyspace::lists::sequence::List;
 use crate::keyspace::sorted_sets::members::SortedSet;
 use crate::keyspace::streams::entries::Stream;
 
-/// Distinct members. A small set of integers is kept sorted and answers in ascending order, as Redis' intset does.
+/// Distinct members. A small set of integers is kept sorted, like Redis' intset.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Set {
     /// Up to 512 integers, ascending. Source: Redis 7.2, `set-max-intset-entries`.
@@ -28,7 +28,7 @@ pub(crate) enum Set {
     Members(Table<()>),
 }
 
-/// What a key holds.
+/// The value of a key.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Value {
     String(Text),
@@ -40,7 +40,7 @@ pub(crate) enum Value {
 }
 
 impl Value {
-    /// The name that `TYPE` gives.
+    /// Returns the name reported by `TYPE`.
     pub(crate) const fn type_name(&self) -> &'static str {
         match self {
             Self::String(_) => "string",
@@ -52,22 +52,22 @@ impl Value {
         }
     }
 
-    /// The earliest deadlines of its fields, if it is a hash whose fields expire.
+    /// Returns the earliest field deadline of each kind, if this is a hash.
     pub(crate) fn first_due(&self) -> FirstDue {
         if let Self::Hash(hash) = self { hash.first_due() } else { [None; 2] }
     }
 
-    /// Tells whether nothing is left of it: it is a hash whose fields have all expired.
+    /// Returns `true` if this is a hash whose fields have all expired.
     pub(crate) fn is_all_expired(&self, clocks: Clocks) -> bool {
         if let Self::Hash(hash) = self { hash.is_all_expired(clocks) } else { false }
     }
 }
 
-/// A value with what is known about it.
+/// A value with its revision and deadline.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Record {
     pub(crate) value: Value,
-    /// The keyspace's revision when it last changed; what `WATCH` compares.
+    /// The revision of the last change, which `WATCH` compares.
     pub(crate) revision: u64,
     deadline: PackedDeadline,
 }
@@ -77,7 +77,7 @@ impl Record {
         Self { value, revision, deadline: deadline.into() }
     }
 
-    /// When it expires, if ever. Invariant: stands in the keyspace's deadlines too.
+    /// Returns the deadline, if any. Invariant: the database's deadline index has it too.
     pub(crate) const fn deadline(&self) -> Option<Deadline> {
         self.deadline.deadline()
     }
@@ -86,16 +86,16 @@ impl Record {
         self.deadline = deadline.into();
     }
 
-    /// Whether it has not expired by these clocks.
+    /// Returns `true` if the record has not expired by `clocks`.
     pub(crate) fn is_live(&self, clocks: Clocks) -> bool {
         !self.deadline().is_some_and(|deadline| clocks.has_passed(deadline))
             && !self.value.is_all_expired(clocks)
     }
 }
 
-/// A value made of elements, which exists only while it has some; but a stream may be empty.
+/// A value made of elements. Its key is removed when it becomes empty, except for streams.
 pub(crate) trait Collection: Clone + Default {
-    /// Gives it if the value is one of this type.
+    /// Returns the collection if `value` has this type.
     fn shared(value: &Value) -> Option<&Arc<Self>>;
     fn of_mut(value: &mut Value) -> Option<&mut Self>;
     fn into_value(self) -> Value;
@@ -136,11 +136,10 @@ impl Default for Set {
     }
 }
 
-/// The most integers that are kept sorted. Source: Redis 7.2, `set-max-intset-entries`.
+/// Maximum size of a sorted integer set. Source: Redis 7.2, `set-max-intset-entries`.
 const INTEGERS_MAX: usize = 512;
 
 impl Set {
-    /// How many members there are.
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Integers(integers) => integers.len(),
@@ -157,8 +156,8 @@ impl Set {
         }
     }
 
-    /// Adds a member; tells whether it is new. A set that takes its first other member, or its 513th, is no longer kept
-    /// sorted and never will be again.
+    /// Adds a member and returns `true` if it is new. The first non-integer or the 513th member
+    /// permanently converts the set to [`Self::Members`].
     pub(crate) fn insert(&mut self, member: &Bytes) -> bool {
         if let Self::Integers(integers) = self {
             match parse_integer(member).map(|number| (number, integers.binary_search(&number))) {
@@ -182,7 +181,7 @@ impl Set {
         }
     }
 
-    /// Removes a member; tells whether it was there. Without order, the last member takes its place.
+    /// Removes a member and returns `true` if it existed. Unsorted sets use a swap-remove.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
         match self {
             Self::Integers(integers) => {
@@ -194,7 +193,7 @@ impl Set {
         }
     }
 
-    /// The member at a place, counted from 0.
+    /// Returns the member at `pos`.
     pub(crate) fn at(&self, pos: usize) -> Option<Bytes> {
         match self {
             Self::Integers(integers) => integers.get(pos).map(|number| text(*number)),
@@ -202,7 +201,7 @@ impl Set {
         }
     }
 
-    /// Takes the member at a place out. Without order, the last member takes its place.
+    /// Removes and returns the member at `pos`. Unsorted sets use a swap-remove.
     pub(crate) fn take_at(&mut self, pos: usize) -> Option<Bytes> {
         match self {
             Self::Integers(integers) if pos < integers.len() => Some(text(integers.remove(pos))),
@@ -211,7 +210,6 @@ impl Set {
         }
     }
 
-    /// All members in their order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Bytes> {
         (0..self.len()).filter_map(|pos| self.at(pos))
     }

@@ -38,7 +38,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The answer to a command with as many elements as the client likes.
+    /// Returns a lazy reply if the result of `command` is unbounded.
     pub(crate) fn lazy_set_reply(&self, command: &SetCommand) -> Option<Result<LazyReply, Error>> {
         if let SetCommand::Members { key } = command {
             Some(self.set_members(key))
@@ -125,7 +125,7 @@ impl Writer<'_> {
         Ok(Reply::count(added.unwrap_or(0)))
     }
 
-    /// The same, member by member, because each may be new, held by others or present without an owner.
+    /// Adds members one at a time, because each may be new, held by others, or unbound.
     fn set_add_bound(&mut self, key: &Bytes, members: &[Bytes]) -> Result<Reply, Error> {
         let mut added = 0_usize;
         for member in members {
@@ -194,7 +194,7 @@ impl Writer<'_> {
         Ok(Reply::Set(popped.into_iter().map(Reply::Bulk).collect()))
     }
 
-    /// As in Redis, a missing source is found before the type of the destination is looked at.
+    /// As in Redis, a missing source is detected before the destination's type is checked.
     fn set_move(
         &mut self,
         source: &Bytes,
@@ -216,7 +216,7 @@ impl Writer<'_> {
         Ok(Reply::Integer(1))
     }
 
-    /// Puts a set behind a key, or removes the key if it has no members; replies how many there are.
+    /// Stores `set` at `key`, or deletes the key if `set` is empty. Replies with the member count.
     pub(crate) fn set_store(&mut self, key: &Bytes, set: Set, what: What) -> Reply {
         let count = Reply::count(set.len());
         if set.is_empty() {

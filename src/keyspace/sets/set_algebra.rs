@@ -13,7 +13,7 @@ use crate::keyspace::answer::LazyReply;
 use crate::keyspace::records::access::{Reader, Writer};
 use crate::keyspace::records::value::Set;
 
-/// The sets behind the keys of a command; `None` where there is none.
+/// The input sets of a command, with `None` for a missing key.
 type Sets = Vec<Option<Arc<Set>>>;
 
 impl Reader<'_> {
@@ -22,7 +22,7 @@ impl Reader<'_> {
         Ok(lazy.expect("a write does not reach the reader")?.reply())
     }
 
-    /// The answer to a command that stores nothing.
+    /// Returns a lazy reply, or `None` if `command` stores its result.
     pub(crate) fn lazy_algebra_reply(
         &self,
         command: &AlgebraCommand,
@@ -41,7 +41,6 @@ impl Reader<'_> {
         })
     }
 
-    /// The sets behind keys.
     fn sets(&self, keys: &[Bytes]) -> Result<Sets, Error> {
         keys.iter().map(|key| Ok(self.shared(key)?.cloned())).collect()
     }
@@ -65,7 +64,7 @@ impl Reader<'_> {
     fn combination(&self, how: Combination, keys: &[Bytes]) -> Result<LazyReply, Error> {
         let mut members = candidates(how, self.sets(keys)?);
         let (mut result, mut positions) = (Set::default(), 0..);
-        // Only the whole set knows its order.
+        // Build the whole set before replying, because its order depends on all members.
         let members = std::iter::from_fn(move || match members.next() {
             Some(member) => {
                 if let Some(member) = member {
@@ -98,8 +97,8 @@ impl Writer<'_> {
     }
 }
 
-/// All members that a combination looks at, as `None` if they do not belong to it. Those of an intersection come in the order of
-/// the smallest set, and those of a union may come again.
+/// Yields each visited member, or `None` if it is not in the result. An intersection follows the
+/// order of the smallest set, and a union may yield duplicates.
 fn candidates(how: Combination, sets: Sets) -> Box<dyn Iterator<Item = Option<Bytes>> + Send> {
     match how {
         Combination::Union => Box::new(sets.into_iter().flatten().flat_map(members).map(Some)),

@@ -19,7 +19,7 @@ use crate::keyspace::keys::dump::payload;
 use crate::keyspace::{Flags, Keyspace};
 use crate::rdb;
 
-/// A merge leaves this part of the limit free. The leader begins to evict at half of that.
+/// A merge leaves `limit / HEADROOM_DIVISOR` free. The leader starts evicting at half of that.
 const HEADROOM_DIVISOR: u64 = 64;
 /// Maximum number of bytes of a name in a report.
 const DISPLAY_NAME_MAX: usize = 64;
@@ -36,7 +36,7 @@ pub(crate) enum Carry {
     },
 }
 
-/// Returns the words of an `ACL SETUSER` that makes exactly this user.
+/// Returns the `ACL SETUSER` rules that recreate `user`.
 fn rules(user: &User) -> Vec<Bytes> {
     let text = [b"reset ", &user.describe(None)[..]].concat();
     text.split(|byte| *byte == b' ').map(Bytes::copy_from_slice).collect()
@@ -56,8 +56,8 @@ impl Keyspace {
         limit.saturating_sub(limit / HEADROOM_DIVISOR).saturating_sub(self.footprint().total)
     }
 
-    /// Returns whether this state can still take an item of `yielded`, which was safe for its
-    /// earlier version `compared`.
+    /// Returns `true` if an item of `yielded` that was safe for the earlier state `compared` still
+    /// is.
     pub(crate) fn admits(&self, item: &Item, yielded: &Self, compared: &Self) -> bool {
         match item {
             Item::Key(database, key) => {
@@ -121,7 +121,7 @@ impl Keyspace {
         let expiry = instant.map(|at| Expiry::At(i64::try_from(at).unwrap_or(i64::MAX)));
         let restore = KeyCommand::Restore { key: key.clone(), value, expiry, replace: false };
         let request = Request::One(Operation::new(database, restore.into()));
-        // The leader evicts ahead by the size of the request.
+        // The leader evicts in advance based on the request's size, so reserve at least that.
         let size = record.footprint(key).max(cost_of(1, KEY_COST, codec::size_of(&request)));
         Some((Carry::Request(request), size))
     }

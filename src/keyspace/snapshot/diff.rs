@@ -18,15 +18,15 @@ use crate::keyspace::records::value::{Record, Value};
 pub(crate) struct Change {
     pub(crate) database: u8,
     pub(crate) key: Bytes,
-    /// What `DUMP` gives. None if the key is gone.
+    /// The `DUMP` payload, or `None` if the key was removed.
     pub(crate) payload: Option<Vec<u8>>,
-    /// When it expires, in milliseconds since the Unix epoch.
+    /// The key's deadline in Unix milliseconds.
     pub(crate) deadline: Option<u64>,
 }
 
 impl Snapshot {
-    /// Gives what has changed since `before`, or all keys. Cost: that of walking the shards that were written, and of encoding
-    /// each changed value whole.
+    /// Returns the keys changed since `before`, or all keys without it. Walks each modified shard
+    /// and encodes each changed value in full.
     pub(crate) fn changes<'a>(
         &'a self,
         before: Option<&'a Self>,
@@ -52,18 +52,18 @@ impl Snapshot {
         })
     }
 
-    /// Gives one key as it is now, whether it has changed or not.
+    /// Returns the current state of one key, whether or not it has changed.
     pub(crate) fn change_of(&self, database: u8, key: Bytes) -> Change {
         let record = self.record(database, &key);
         self.change(database, key, record)
     }
 
-    /// Tells whether it has a key, be that due or not.
+    /// Returns `true` if the key is stored, even if it has expired.
     pub(crate) fn has(&self, database: u8, key: &[u8]) -> bool {
         self.record(database, key).is_some()
     }
 
-    /// The keys of a database that are not due.
+    /// Returns the unexpired keys of a database.
     pub(crate) fn keys(&self, database: u8) -> impl Iterator<Item = &[u8]> {
         let clocks = self.clocks();
         let shards = (0..SHARDS).filter_map(move |at| self.shard(database, at));
@@ -71,7 +71,7 @@ impl Snapshot {
         live.map(|(key, _)| &**key)
     }
 
-    /// All keys with their databases, be they due or not.
+    /// Returns all keys with their databases, including expired ones.
     pub(crate) fn stored_keys(&self) -> impl Iterator<Item = (u8, &[u8])> {
         (0..DATABASES).flat_map(move |database| {
             let shards = (0..SHARDS).filter_map(move |at| self.shard(database, at));
@@ -83,7 +83,6 @@ impl Snapshot {
         self.shard(database, shard_of(key))?.get(key)
     }
 
-    /// The texts of the scripts that are kept.
     pub(crate) fn script_bodies(&self) -> impl Iterator<Item = &Bytes> {
         self.scripts.bodies()
     }
@@ -101,7 +100,7 @@ impl Snapshot {
     }
 }
 
-/// A write to a collection that a snapshot holds makes another one, so equal addresses mean equal elements.
+/// Compares collections by address, since writing to one that a snapshot holds copies it.
 fn is_same(old: &Record, new: &Record) -> bool {
     old.deadline() == new.deadline()
         && match (&old.value, &new.value) {

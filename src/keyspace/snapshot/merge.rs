@@ -1,7 +1,7 @@
 //! Compares the state of a cluster that has yielded with that of the winner.
 //!
-//! Decides which changes are safe to carry over, and which conflict. `carry_over.rs` turns them into
-//! requests. Changes neither state. Invariant: a change that is not known to be safe is a conflict.
+//! Decides which changes are safe to carry over and which conflict; `carry_over.rs` turns them into
+//! requests. Invariant: a change that is not known to be safe is a conflict.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::keyspace::keys::dump::payload;
 /// The prefix of the claims in which a cluster records its merges.
 pub(crate) const MARKER_PREFIX: &str = "\0quorate:merged:";
 
-/// Which revisions of the yielding state a merge looks at.
+/// The revisions of the yielding state that a merge considers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Scope {
     /// The last revision that both states share. Zero if they are unrelated.
@@ -29,7 +29,8 @@ pub(crate) struct Scope {
     pub(crate) barred: u64,
 }
 
-/// The changes that the winner lacks. An item that the yielding state lacks stands for its deletion.
+/// The changes that the winner lacks. An item that the yielding state lacks stands for its
+/// deletion.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Difference {
     pub(crate) safe: BTreeSet<Item>,
@@ -78,7 +79,7 @@ impl Comparison<'_> {
         self.since == 0 || stamp.changed.max(self.ours.edits.known_from) > self.since
     }
 
-    /// Returns whether the winner surely has never seen what happened at `revision`.
+    /// Returns `true` if the winner certainly never saw the change at `revision`.
     const fn is_unseen(&self, revision: u64) -> bool {
         self.barred == 0 || revision > self.barred
     }
@@ -114,7 +115,7 @@ impl Comparison<'_> {
             let is_safe = match winner.claims.get(name) {
                 _ if !self.may_have_changed(claim.stamp) => continue,
                 Some(theirs) if theirs.saved == claim.saved => continue,
-                // An epoch has one owner, and that has gone on saving on this side.
+                // The same epoch means the same owner, which kept saving on our side.
                 Some(theirs) => {
                     self.fork > 0
                         && theirs.epoch == claim.epoch
@@ -146,7 +147,7 @@ impl Comparison<'_> {
         differing.retain(|name, user| {
             winner.users.get(name).is_none_or(|theirs| theirs.describe(None) != user.describe(None))
         });
-        // Whoever has created a user must have had that right on the winning side too.
+        // The creator of a user must have had that permission on the winning side too.
         let default = winner.users.default_user();
         let is_open = !needs_login(default) && default.is_unrestricted();
         let is_trusted = is_open
@@ -157,7 +158,7 @@ impl Comparison<'_> {
                 continue;
             }
             let is_safe = if name == DEFAULT {
-                // Otherwise the ports of the yielding side would open.
+                // Carry a password over, or the yielding side's ports would accept any client.
                 let adds_login = self.fork > 0 && needs_login(&user) && !needs_login(default);
                 (is_open || adds_login) && self.is_unseen(stamp.changed)
             } else {
@@ -197,7 +198,7 @@ impl Comparison<'_> {
         }
         let mut deleted = BTreeMap::new();
         if self.fork > 0 && ours.edits.known_from > since {
-            // A user that only the winner has may have been deleted before the record begins.
+            // A user that only the winner has may have been deleted before our edit history starts.
             deleted
                 .extend(winner.users.stored.keys().map(|name| (Item::User(name.clone()), false)));
         }

@@ -18,8 +18,8 @@
 //! ```
 //!
 //! The number of the format is the feature level of the state. Format 2 lacks `Shared`, `Notify`,
-//! `LoadedScript`, `Library`, `Messages`, `Epochs`, `Claim` and the users. Format 1 ends with `Served`, and all its
-//! deadlines are of the replicated clock; it is read as level 2.
+//! `LoadedScript`, `Library`, `Messages`, `Epochs`, `Claim` and the users. Format 1 ends with
+//! `Served`, and all its deadlines are of the replicated clock; it is read as level 2.
 
 mod carry_over;
 pub(super) mod diff;
@@ -56,13 +56,13 @@ use crate::command::{Level, Reply, StreamId};
 use crate::ids::{NodeId, Placement, SessionId, WaitId};
 use crate::time::{Timestamp, UnixOffset};
 
-/// A chunk is closed when it has about so many bytes.
+/// Approximate maximum size of a chunk, in bytes.
 pub(super) const CHUNK_MAX: usize = 1024 * 1024;
 
-/// A chunk is closed when it has so many items: a reader holds them all at once.
+/// Maximum items per chunk, since a reader decodes a whole chunk at once.
 const ITEMS_MAX: usize = 16_384;
 
-/// What is not made of small items is cut into pieces of so many bytes.
+/// Maximum size of an [`Item::Piece`], in bytes.
 const PIECE_MAX: usize = 256 * 1024;
 
 /// One step in building a keyspace. The order of the variants is the format; see the golden test.
@@ -82,25 +82,25 @@ pub(super) enum Item {
     Member(Bytes),
     /// A field of a hash with its value.
     Field(Bytes, Bytes),
-    /// Begins something whose encoding follows in pieces.
+    /// Begins a structure whose encoding follows in pieces.
     Part(Part),
-    /// Some bytes of it.
+    /// A slice of the current part's encoding.
     Piece(Bytes),
     /// Begins a session.
     Session { id: SessionId, node: NodeId, placement: Placement, nonce: u64, last: u64 },
-    /// Begins a batch whose replies are kept; so many follow.
+    /// Begins the cached replies to a batch; `count` replies follow.
     Batch { serial: u64, count: u64 },
-    /// One of them.
+    /// A reply of the current batch.
     Reply(Reply),
     /// Ends the snapshot.
     End { chunks: u64, items: u64, digest: u64 },
-    /// Who owns a value of the database.
+    /// The ownership of a value in the current database.
     Stake { key: Bytes, element: Option<Bytes>, stake: Stake },
-    /// A wait that was served, with what its client got, kept until the session has acknowledged a serial above `after`.
+    /// A served wait and its reply, cached until the session acknowledges a serial above `after`.
     Served { wait: WaitId, after: u64, reply: Reply },
-    /// A wait whose client confirms what it gets.
+    /// A wait whose client must confirm the elements it receives.
     Confirms(WaitId),
-    /// Begins what a client has taken off a list and not confirmed; its elements follow.
+    /// Begins an unconfirmed pop from a list; its elements follow.
     Unconfirmed {
         wait: WaitId,
         order: u64,
@@ -115,7 +115,7 @@ pub(super) enum Item {
     Until,
     /// A member of a sorted set with its score.
     Scored(Bytes, f64),
-    /// Begins what a client has taken off a sorted set and not confirmed; its members follow.
+    /// Begins an unconfirmed pop from a sorted set; its members follow.
     UnconfirmedSorted {
         wait: WaitId,
         order: u64,
@@ -123,31 +123,32 @@ pub(super) enum Item {
         key: Bytes,
         deadline: Option<Timestamp>,
     },
-    /// One of them, with its score and those to whom it was bound.
+    /// A popped member, with its score and former owners.
     HeldMember { member: Bytes, score: f64, holders: BTreeSet<Owner> },
-    /// A Lua script that is kept, the oldest first.
+    /// A script stored by `EVAL`. These come oldest first.
     Script(Bytes),
-    /// A field of a hash with its value and its deadline, which is Unix time or not.
+    /// A hash field with a deadline.
     Expiring { field: Bytes, value: Bytes, deadline: Timestamp, is_unix: bool },
-    /// What a stream remembers of all that it ever had; its blocks and groups follow.
+    /// A stream's last ID, highest deleted ID and total entries added; its blocks and groups
+    /// follow.
     History { last: StreamId, deleted: StreamId, added: u64 },
     /// Entries of a stream, as `streams/entry_block.rs` writes them.
     Block { first: StreamId, added: u32, bytes: Bytes },
     /// Begins a consumer group; its consumers follow.
     Group { name: Bytes, last: StreamId, read: Option<u64> },
-    /// Begins a consumer; what is pending for it follows.
+    /// Begins a consumer; its pending entries follow.
     Consumer { name: Bytes, seen: Timestamp, active: Option<Timestamp> },
     /// A pending entry.
     Pending { id: StreamId, given: Timestamp, deliveries: u64 },
-    /// What the last step of a bridge to a Redis has left.
+    /// The mark left by the last step of a Redis bridge.
     Bridge(BridgeMark),
     /// The shared settings.
     Shared(Box<SharedSettings>),
-    /// A Lua script that `SCRIPT LOAD` has kept, the oldest first.
+    /// A script stored by `SCRIPT LOAD`. These come oldest first.
     LoadedScript(Bytes),
-    /// How many messages the log has had, if any.
+    /// The number of messages published through the log. Omitted if zero.
     Messages(MessageCount),
-    /// What makes the next epoch of a claim, once there was one.
+    /// The state of the claim epoch generator. Omitted if unused.
     Epochs(Epochs),
     /// A name that has an owner or a saved state.
     Claim(Bytes, Box<ClaimRecord>),
@@ -161,7 +162,7 @@ pub(super) enum Item {
     Library(Box<Library>),
 }
 
-/// How a collection is kept.
+/// The representation of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Kind {
     Integers,
@@ -172,14 +173,15 @@ pub(super) enum Kind {
     Stream,
 }
 
-/// What is encoded as a whole.
+/// A structure that is encoded as a whole and then split into pieces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Part {
     Deletions,
     Waits,
 }
 
-/// The state at one instant. Cheap to take: it shares every shard with the keyspace until that is written.
+/// The state at one instant. Cheap to take: it shares every shard with the keyspace until that is
+/// written.
 #[derive(Debug)]
 pub struct Snapshot {
     level: Level,
@@ -202,8 +204,8 @@ pub struct Snapshot {
 }
 
 impl Keyspace {
-    /// Takes a snapshot. Cost: O(shards + sessions + waits), no key is copied. While it lives, the first write to each
-    /// shard and to each collection copies some of that shard's records or of that collection's elements; values are shared.
+    /// Takes a copy-on-write snapshot. Cost: O(shards + sessions + waits). While it exists, the
+    /// first write to each shard or collection copies part of it; values stay shared.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         let pairs = self.databases.iter().zip(self.bound.databases());
@@ -261,12 +263,13 @@ impl Snapshot {
         })
     }
 
-    /// The same for another cluster, which follows no Redis.
+    /// Removes the bridge mark, for a cluster that does not follow Redis.
     pub(crate) fn without_bridge(self) -> Self {
         Self { bridge: None, ..self }
     }
 
-    /// A hash of all chunks: equal on nodes that applied the same entries. Cost: that of encoding everything.
+    /// Returns a hash that is equal on nodes that applied the same entries. Encodes the whole
+    /// state.
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.chunks().fold(hash_of(b""), |digest, chunk| extend_hash(digest, &chunk))
@@ -369,7 +372,7 @@ fn unconfirmed_items<'a>(
     marker.into_iter().chain([header]).chain(elements).chain(members)
 }
 
-/// A deadline as it stands in a snapshot: what tells its kind, if that is needed, and its time.
+/// Splits a deadline into its time and, for Unix time, the [`Item::Until`] marker.
 const fn kind_and_time(deadline: Option<Deadline>) -> (Option<Item>, Option<Timestamp>) {
     match deadline {
         None => (None, None),
@@ -441,7 +444,7 @@ fn stream_items(stream: &Stream) -> impl Iterator<Item = Item> + Send {
     std::iter::once(Item::History { last, deleted, added }).chain(blocks).chain(groups)
 }
 
-/// Encodes a part when it is its turn.
+/// Returns the items of a part, calling `encode` only when the iterator reaches them.
 fn part_items(
     part: Part,
     encode: impl FnOnce() -> Bytes + Send,
@@ -457,7 +460,7 @@ fn part_items(
 }
 
 impl Item {
-    /// About how many bytes it takes.
+    /// Returns the approximate encoded size.
     fn size(&self) -> usize {
         const ITEM_OVERHEAD: usize = 24;
         const OWNER_SIZE: usize = 16;

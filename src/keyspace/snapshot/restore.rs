@@ -27,51 +27,51 @@ use crate::time::Timestamp;
 /// The oldest format that can be read.
 const FORMAT_OLDEST: u16 = 1;
 
-/// Chunks that are no snapshot. Give up on it and ask for another.
+/// An invalid snapshot. Discard it and request another.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A chunk that cannot be decoded.
     #[error("snapshot chunk {number}: {source}")]
     Chunk {
-        /// Its place, from 0.
+        /// The zero-based index of the chunk.
         number: u64,
-        /// What is wrong with it.
+        /// The decoding error.
         source: codec::Error,
     },
-    /// A chunk that makes no sense where it stands.
+    /// A chunk whose items are invalid or out of order.
     #[error("snapshot chunk {number}: {what}")]
     Content {
-        /// Its place, from 0.
+        /// The zero-based index of the chunk.
         number: u64,
-        /// What is wrong with it.
+        /// A description of the problem.
         what: &'static str,
     },
-    /// The last chunk has not come yet, or one was refused.
+    /// The last chunk is missing, or a chunk was refused.
     #[error("snapshot ends after chunk {number} without its last one")]
     Incomplete {
-        /// How many came.
+        /// The number of chunks received.
         number: u64,
     },
-    /// A later release has written it. Use that release.
+    /// The snapshot was written by a later release. Use that release.
     #[error(
         "the state is at feature level {level}, and quorate {} supports levels up to {}",
         env!("CARGO_PKG_VERSION"),
         Level::NEWEST
     )]
     TooNew {
-        /// Its feature level.
+        /// The snapshot's feature level.
         level: Level,
     },
 }
 
-/// What is wrong where the kind of a deadline stands before something else.
+/// The error for an [`Item::Until`] that no deadline follows.
 const NO_DEADLINE: &str = "tells the kind of a deadline that there is not";
 
-/// Puts a keyspace together from the chunks of a snapshot, in their order.
+/// Rebuilds a keyspace from the chunks of a snapshot, fed in order.
 #[derive(Debug)]
 pub struct Restore {
     keyspace: Keyspace,
-    /// The database whose keys come.
+    /// The database being restored.
     database: Option<u8>,
     /// Whether the deadline of the next key is Unix time.
     is_unix_deadline: bool,
@@ -90,7 +90,7 @@ enum State {
     Refused,
 }
 
-/// What the next items may belong to.
+/// A partly restored structure that the next items may extend.
 #[derive(Debug)]
 enum PartialItem {
     Nothing,
@@ -109,7 +109,7 @@ enum PartialItem {
         session: Session,
         batch: Option<ReplyBatch>,
     },
-    /// What a client has taken, and what is to be put into it: elements of a list, or members of a sorted set.
+    /// An unconfirmed pop, with the list elements or sorted set members read so far.
     Unconfirmed {
         wait: WaitId,
         popped: Unconfirmed,
@@ -136,7 +136,7 @@ enum Elements {
 }
 
 impl Restore {
-    /// Starts with nothing.
+    /// Starts a restore into an empty keyspace.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         Self {
@@ -151,10 +151,10 @@ impl Restore {
         }
     }
 
-    /// Takes the next chunk.
+    /// Applies the next chunk.
     ///
     /// # Errors
-    /// When it is no chunk of a snapshot, or not the next one. Further chunks are then refused too.
+    /// Fails if the chunk is invalid or out of order. All further chunks are then refused.
     pub fn feed(&mut self, chunk: &[u8]) -> Result<(), Error> {
         let number = self.chunks;
         let result = self
@@ -179,7 +179,7 @@ impl Restore {
         result
     }
 
-    /// Looks at the format before the items behind it, which a later release may have added.
+    /// Checks the format first, because a later release may use items that cannot be decoded.
     fn check_level(&self, chunk: &[u8]) -> Result<(), Error> {
         // The number of items, the variant of the first one, and its first field.
         match codec::decode_prefix::<(u64, u32, Level)>(chunk) {
@@ -190,10 +190,10 @@ impl Restore {
         }
     }
 
-    /// Gives the keyspace once all chunks have come.
+    /// Returns the restored keyspace.
     ///
     /// # Errors
-    /// When some are missing or one was refused.
+    /// Fails if a chunk is missing or was refused.
     pub fn finish(self) -> Result<Keyspace, Error> {
         if self.state == State::Ended {
             return Ok(self.keyspace);
@@ -239,7 +239,7 @@ impl Restore {
         Ok(())
     }
 
-    /// Takes an item that belongs to nothing before it.
+    /// Applies an item that does not continue the previous one.
     fn apply_top_level(&mut self, item: Item) -> Result<(), &'static str> {
         match item {
             Item::Start { format, now, revision } => self.start(format, now, revision)?,
@@ -324,7 +324,7 @@ impl Restore {
         Ok(())
     }
 
-    /// Ends the snapshot, if this is all of it.
+    /// Verifies the snapshot's totals, digest and sessions, and marks it complete.
     fn end(&mut self, chunks: u64, items: u64, digest: u64) -> Result<(), &'static str> {
         if (chunks, items, digest) != (self.chunks, self.items, self.digest) {
             return Err("ends another sequence of chunks");
@@ -334,7 +334,6 @@ impl Restore {
         Ok(())
     }
 
-    /// Begins what a client has taken.
     fn begin_unconfirmed(
         &mut self,
         wait: WaitId,
@@ -352,7 +351,7 @@ impl Restore {
         Ok(())
     }
 
-    /// The deadline of a key, of the kind that was told before it.
+    /// Converts `at` to a deadline, consuming a preceding [`Item::Until`].
     fn deadline(&mut self, at: Option<Timestamp>) -> Result<Option<Deadline>, &'static str> {
         match (std::mem::take(&mut self.is_unix_deadline), at) {
             (true, None) => Err(NO_DEADLINE),
@@ -361,7 +360,7 @@ impl Restore {
         }
     }
 
-    /// Refuses what belongs to a session that is not open.
+    /// Checks that every referenced session is open.
     fn check_sessions(&self) -> Result<(), &'static str> {
         let Keyspace { bound, unconfirmed, sessions, .. } = &self.keyspace;
         if bound.owners().keys().any(|owner| !sessions.contains_key(&owner.session)) {
@@ -378,7 +377,7 @@ impl Restore {
         Ok(())
     }
 
-    /// Puts what was open into the keyspace.
+    /// Moves the completed `self.partial` into the keyspace.
     fn finish_partial(&mut self) -> Result<(), &'static str> {
         match std::mem::replace(&mut self.partial, PartialItem::Nothing) {
             PartialItem::Nothing => Ok(()),
@@ -421,7 +420,7 @@ impl Restore {
         }
     }
 
-    /// Binds a value that is there, in a way in which it can be bound.
+    /// Restores a stake after checking that its value exists and has a matching type.
     fn stake(&mut self, path: ValuePath, stake: Stake) -> Result<(), &'static str> {
         let db = self.keyspace.databases.get(usize::from(path.database));
         let record = db.and_then(|db| db.get(&path.key));
@@ -474,7 +473,7 @@ fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, &'static st
 }
 
 impl PartialItem {
-    /// Adds an item that belongs to what is open; gives back one that does not.
+    /// Adds `item`, or returns it if it does not belong to this structure.
     fn add(&mut self, item: Item) -> Result<Option<Item>, &'static str> {
         match (self, item) {
             (Self::Collection { elements, .. }, item) => elements.add(item),
@@ -521,7 +520,7 @@ impl PartialItem {
     }
 }
 
-/// Gives a batch to its session once it has all its replies.
+/// Moves `batch` into its session once it has all its replies.
 fn finish_batch(session: &mut Session, batch: &mut Option<ReplyBatch>) {
     if let Some(full) = batch.take_if(|batch| batch.replies.len() as u64 >= batch.count) {
         session.restore_replies(full.serial, Arc::from(full.replies));
@@ -542,7 +541,7 @@ impl From<Kind> for Elements {
 }
 
 impl Elements {
-    /// Adds an element of this kind of collection; gives back what is none.
+    /// Adds `item`, or returns it if it is not an element of this kind of collection.
     fn add(&mut self, item: Item) -> Result<Option<Item>, &'static str> {
         let is_new = match (self, item) {
             (Self::Integers(numbers), Item::Integer(number)) => {
@@ -571,7 +570,7 @@ impl Elements {
         if is_new { Ok(None) } else { Err("holds an element twice or out of order") }
     }
 
-    /// The value, unless it is empty.
+    /// Returns the value, or `None` if it is empty.
     fn into_value(self) -> Option<Value> {
         match self {
             Self::Integers(numbers) => {

@@ -16,11 +16,11 @@ use crate::keyspace::What;
 use crate::keyspace::answer::LazyReply;
 use crate::keyspace::records::access::{Reader, Writer};
 
-/// How many plain elements take as long as measuring one member.
+/// The cost of one distance calculation, relative to visiting a plain element.
 const DISTANCE_EFFORT: usize = 8;
 
 impl Reader<'_> {
-    /// The answer to a command that does not write.
+    /// Returns a lazy reply, or `None` if `command` writes.
     pub(super) fn lazy_geo_reply(&self, command: &GeoCommand) -> Option<Result<LazyReply, Error>> {
         match command {
             GeoCommand::Positions { key, members, as_geohash } => {
@@ -61,7 +61,7 @@ impl Reader<'_> {
         Ok(LazyReply::new(Reply::Array, replies.map(Some)))
     }
 
-    /// The sorted set of a search and where in it to look, if the key is there.
+    /// Returns the sorted set and the area to search, or `None` if the key does not exist.
     fn geo_area(&self, search: &Search) -> Result<Option<(Arc<SortedSet>, Area)>, Error> {
         let Some(set) = self.shared::<SortedSet>(&search.key)? else { return Ok(None) };
         let center = match &search.center {
@@ -120,7 +120,7 @@ fn point_reply(point: Point) -> Reply {
     Reply::Array(vec![Reply::Coordinate(point.longitude), Reply::Coordinate(point.latitude)])
 }
 
-/// Four decimals. Redis scales the number before it rounds it.
+/// Formats a distance with four decimals. Like Redis, scales the number before rounding.
 fn distance_reply(distance: f64) -> Reply {
     let mut digits = format!("{:05.0}", (distance * 10_000.0).round_ties_even());
     digits.insert(digits.len() - 4, '.');

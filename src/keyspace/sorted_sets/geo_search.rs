@@ -1,8 +1,8 @@
 //! Finds the members of a sorted set that lie in a circle or a box on the earth.
 //!
-//! Reads the cell around the center and its neighbours, and measures each of their members.
-//! Invariant: the cells, their order and the order of each calculation are those of Redis, because
-//! they decide what a search gives. Source: Redis 7.2, `geohash_helper.c`.
+//! Checks the members of the cell around the center and of its neighbours. Invariant: the cells,
+//! their order and the order of each calculation match Redis, because they affect the result.
+//! Source: Redis 7.2, `geohash_helper.c`.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -23,11 +23,11 @@ const HALF_EQUATOR: f64 = 20_037_726.37;
 /// One degree, in radians.
 const DEGREE: f64 = std::f64::consts::PI / 180.0;
 
-/// The steps to the east and to the north that lead to each cell of a search, in the order in which they are read.
+/// The (east, north) offsets of the cells to search, in search order.
 const NEIGHBOURS: [(i32, i32); 9] =
     [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
 
-/// The meters between two points on a sphere, by the haversine formula.
+/// Returns the distance in meters, by the haversine formula.
 pub(super) fn distance(from: Point, to: Point) -> f64 {
     let across = sin((to.longitude * DEGREE - from.longitude * DEGREE) / 2.0);
     if across == 0.0 {
@@ -42,17 +42,17 @@ fn along_meridian(from: Point, to: Point) -> f64 {
     EARTH_RADIUS * (to.latitude * DEGREE - from.latitude * DEGREE).abs()
 }
 
-/// A shape at its place.
+/// A search shape and its center.
 #[derive(Clone, Copy)]
 pub(super) struct Area {
     pub(super) center: Point,
     pub(super) shape: Shape,
-    /// How many meters the unit of the shape has.
+    /// Meters per unit of the shape.
     pub(super) unit: f64,
 }
 
 impl Area {
-    /// The meters from the center to a point, if that is inside.
+    /// Returns the distance from the center in meters, if `point` is inside the area.
     fn distance_inside(self, point: Point) -> Option<f64> {
         let Self { center, shape, unit } = self;
         match shape {
@@ -68,7 +68,7 @@ impl Area {
         }
     }
 
-    /// The corners of a box around it, in the south-west and in the north-east.
+    /// Returns the south-west and north-east corners of the bounding box.
     fn corners(self) -> (Point, Point) {
         let (east, north) = match self.shape {
             Shape::Circle(radius) => (radius, radius),
@@ -76,7 +76,7 @@ impl Area {
         };
         let Point { longitude, latitude } = self.center;
         let north = self.unit * north / EARTH_RADIUS / DEGREE;
-        // It spans the most degrees at the edge that is nearer to a pole.
+        // The box spans the most longitude at the edge nearer to a pole.
         let edge = if latitude < 0.0 { latitude - north } else { latitude + north };
         let east = self.unit * east / EARTH_RADIUS / cos(edge * DEGREE) / DEGREE;
         (
@@ -85,7 +85,7 @@ impl Area {
         )
     }
 
-    /// The depth of a grid whose cells are about as large as it.
+    /// Returns the grid depth at which a cell is about as large as the area.
     fn depth(self) -> u32 {
         let extent = match self.shape {
             Shape::Circle(radius) => radius,
@@ -103,7 +103,7 @@ impl Area {
         doublings.saturating_sub(coarser).clamp(1, DEPTH_MAX)
     }
 
-    /// The cells that cover it, each once.
+    /// Returns the distinct cells that cover the area.
     fn cells(self) -> Vec<Cell> {
         let ((low, high), mut depth) = (self.corners(), self.depth());
         let beside =
@@ -129,7 +129,7 @@ impl Area {
         cells
     }
 
-    /// The ranks of the members that may be inside, cell by cell.
+    /// Returns the rank range of the members in each covering cell.
     pub(super) fn candidates(self, set: &SortedSet) -> Vec<Range<usize>> {
         let ranks = |(first, end): (f64, f64)| {
             set.ranks(&Span::Scores(Bound::Included(first), Bound::Excluded(end)))
@@ -146,7 +146,7 @@ pub(super) struct GeoMatch {
     pub(super) distance: f64,
 }
 
-/// Runs a search in small steps. Each step gives the next member of the result, or `None` if it has only measured one.
+/// Runs a search incrementally. Yields `None` for a step that only checks a candidate.
 pub(super) fn run(
     set: Arc<SortedSet>,
     area: Area,
@@ -156,7 +156,7 @@ pub(super) fn run(
     let limit = count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
     let cells = area.candidates(&set).into_iter();
     let mut candidates = cells.flat_map(move |ranks| RankIter::new(Arc::clone(&set), ranks, false));
-    // By distance, and then in the order in which they were found.
+    // Ordered by distance, then by discovery.
     let (mut best, mut count) = (BTreeMap::<(u64, usize), GeoMatch>::new(), 0_usize);
     std::iter::from_fn(move || {
         let next = if is_any && count >= limit { None } else { candidates.next() };
@@ -169,7 +169,7 @@ pub(super) fn run(
         let hit = GeoMatch { member, score, distance: meters / area.unit };
         count += 1;
         let Some(is_descending) = is_descending else { return Some(Some(hit)) };
-        // Doubles that are not negative have the order of their bits.
+        // Non-negative doubles sort like their bit patterns.
         let order = if is_descending { !meters.to_bits() } else { meters.to_bits() };
         best.insert((order, count), hit);
         if best.len() > limit {

@@ -22,14 +22,14 @@ pub(crate) struct SortedSet {
     order: RankTree<RankEntry>,
 }
 
-/// A member in the order: its score, and its place in the table.
+/// An item of the rank tree: a member's score and its position in the table.
 #[derive(Clone, Copy, Debug)]
 struct RankEntry {
     score: f64,
     pos: usize,
 }
 
-/// Equal if the same members came in the same order and have the same scores.
+/// Sets are equal if they have the same members and scores in the same table order.
 impl PartialEq for SortedSet {
     fn eq(&self, other: &Self) -> bool {
         self.members == other.members
@@ -37,7 +37,6 @@ impl PartialEq for SortedSet {
 }
 
 impl SortedSet {
-    /// How many members there are.
     pub(crate) fn len(&self) -> usize {
         self.members.len()
     }
@@ -50,29 +49,29 @@ impl SortedSet {
         self.members.get(member).copied()
     }
 
-    /// The member that came at a place, counted from 0.
+    /// Returns the member at table position `pos`.
     pub(crate) fn at(&self, pos: usize) -> Option<(&[u8], f64)> {
         self.members.get_index(pos).map(|(member, score)| (&**member, *score))
     }
 
-    /// All members in the order in which they came.
+    /// Iterates in table order, not by score.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], f64)> {
         self.members.iter().map(|(member, score)| (&**member, *score))
     }
 
-    /// The member at a rank, counted from the lowest score.
+    /// Returns the member at `rank`, counted from the lowest score.
     pub(crate) fn at_rank(&self, rank: usize) -> Option<(&[u8], f64)> {
         let (leaf, pos) = self.order.leaf(rank)?;
         self.at(leaf.get(pos)?.pos)
     }
 
-    /// How many members stand before one.
+    /// Returns the zero-based rank of `member`.
     pub(crate) fn rank(&self, member: &[u8]) -> Option<usize> {
         let score = self.score(member)?;
         Some(self.rank_of(score, member))
     }
 
-    /// How many members stand before a score and a name.
+    /// Returns the number of members that sort before `(score, member)`.
     fn rank_of(&self, score: f64, member: &[u8]) -> usize {
         self.order.count_before(|entry| match entry.score.partial_cmp(&score) {
             Some(Ordering::Less) => true,
@@ -85,9 +84,9 @@ impl SortedSet {
         self.at(entry.pos).map_or(&[], |(member, _)| member)
     }
 
-    /// Gives a member a score, and gives back the one that it had. A score that is NaN leaves all as it is; -0 is 0, as in a small
-    /// sorted set of Redis.
+    /// Sets a member's score and returns the previous one. A NaN score is ignored.
     pub(crate) fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
+        // Turns -0 into 0, as a small sorted set in Redis does.
         let score = score + 0.0;
         let pos = self.members.position_of(member);
         let old = pos.and_then(|pos| self.at(pos)).map(|(_, score)| score);
@@ -107,16 +106,17 @@ impl SortedSet {
         old
     }
 
-    /// Removes a member and gives its score. The member that came last takes its place in the table.
+    /// Removes a member and returns its score. The table's last member moves into its position.
     pub(crate) fn remove(&mut self, member: &[u8]) -> Option<f64> {
         let rank = self.rank(member)?;
         self.remove_rank(rank).map(|(_, score)| score)
     }
 
-    /// Removes the member at a rank and gives it.
+    /// Removes and returns the member at `rank`.
     pub(crate) fn remove_rank(&mut self, rank: usize) -> Option<(Bytes, f64)> {
         let RankEntry { pos, .. } = self.order.remove(rank)?;
         let last = self.members.len().saturating_sub(1);
+        // The swap-remove below moves the last member, so repoint its rank entry first.
         if pos != last
             && let Some((member, score)) = self.at(last)
         {
@@ -127,7 +127,7 @@ impl SortedSet {
         Some((Bytes::from(member), score))
     }
 
-    /// The ranks of the members in a span.
+    /// Returns the ranks of the members in `span`.
     pub(crate) fn ranks(&self, span: &Span) -> Range<usize> {
         let (first, end) = match span {
             Span::Ranks(first, last) => return ranks_between(*first, *last, self.len()),
@@ -148,11 +148,11 @@ impl SortedSet {
         first..end.max(first)
     }
 
-    /// The ranks that a query asks for.
+    /// Returns the ranks that `query` selects, after applying its direction, offset and limit.
     pub(crate) fn query_ranks(&self, query: &Query) -> Range<usize> {
         let len = self.len();
         let Range { start, end } = self.ranks(&query.span);
-        // Ranks count from the end at which the query begins, and are limited by nothing else.
+        // Reversed ranks count from the highest score, and take no offset or limit.
         if let (Span::Ranks(..), true) = (&query.span, query.is_reversed) {
             return len - end..len - start;
         }
@@ -167,7 +167,7 @@ impl SortedSet {
     }
 }
 
-/// Tells whether something stands before a range that begins at `bound`, or before what follows one that ends there.
+/// Returns `true` if `item` is before the start `bound` or, with `is_end`, within the end `bound`.
 fn comes_before<T: PartialOrd>(item: &T, bound: &Bound<T>, is_end: bool) -> bool {
     match bound {
         Bound::Included(bound) if is_end => item <= bound,
@@ -178,7 +178,7 @@ fn comes_before<T: PartialOrd>(item: &T, bound: &Bound<T>, is_end: bool) -> bool
     }
 }
 
-/// The ranks from one to another, both included, which count from -1 at the other end.
+/// Converts inclusive, possibly negative ranks to a range within `0..len`.
 fn ranks_between(first: i64, last: i64, len: usize) -> Range<usize> {
     let resolve = |rank: i64| {
         let from_end = usize::try_from(rank.unsigned_abs()).unwrap_or(usize::MAX);
@@ -189,17 +189,17 @@ fn ranks_between(first: i64, last: i64, len: usize) -> Range<usize> {
     if start < end { start..end } else { 0..0 }
 }
 
-/// Members with their scores, rank by rank, of the sorted set as it is when the walk begins.
+/// An owning iterator over a rank range of a sorted set snapshot.
 #[derive(Debug)]
 pub(crate) struct RankIter {
     set: Arc<SortedSet>,
     ranks: Range<usize>,
     is_reversed: bool,
-    /// Some of the next ones, the first of them last.
+    /// Prefetched entries, in reverse order.
     buffer: Vec<RankEntry>,
 }
 
-/// How many members a walk looks up at once.
+/// Entries that [`RankIter`] fetches per tree lookup.
 const PREFETCH_LEN: usize = 64;
 
 impl RankIter {
@@ -250,10 +250,9 @@ mod tests {
 
     use super::*;
 
-    /// One kind of change.
     #[derive(Clone, Debug)]
     enum Step {
-        /// Gives members a score, or each its own.
+        /// Inserts a run of members, with equal or varying scores.
         Insert {
             first: u16,
             count: u16,
@@ -286,7 +285,7 @@ mod tests {
         number.to_string().into_bytes()
     }
 
-    /// The scores by member, as the plainest model.
+    /// Reference model: scores by member.
     type Model = BTreeMap<Vec<u8>, f64>;
 
     fn in_order(model: &Model) -> Vec<(Bytes, f64)> {

@@ -16,7 +16,7 @@ use crate::keyspace::answer::LazyReply;
 use crate::keyspace::records::access::{Reader, Writer};
 use crate::keyspace::records::value::{Set, Value};
 
-/// A set that is combined with others, and what its scores are multiplied with.
+/// An input set and the weight by which its scores are multiplied.
 struct Source {
     set: Members,
     weight: f64,
@@ -28,7 +28,7 @@ enum Members {
     Plain(Arc<Set>),
 }
 
-/// A member that was looked at, with its score, if it belongs to the result.
+/// A visited member and its score, or `None` if it is not in the result.
 type Candidate = Option<(Bytes, f64)>;
 
 impl Source {
@@ -39,7 +39,7 @@ impl Source {
         }
     }
 
-    /// The member at a place, with its weighted score.
+    /// Returns the member at `pos` with its weighted score.
     fn at(&self, pos: usize) -> Candidate {
         let (member, score) = match &self.set {
             Members::Sorted(set) => {
@@ -67,7 +67,7 @@ impl Source {
     }
 }
 
-/// What is no number counts as 0, as in Redis: infinity times 0, and infinity less infinity.
+/// As in Redis, `inf * 0` and `inf - inf` count as 0.
 const fn nan_to_zero(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
@@ -83,7 +83,7 @@ impl Aggregate {
 }
 
 impl Reader<'_> {
-    /// The answer to a command that stores nothing.
+    /// Returns a lazy reply, or `None` if `command` stores its result.
     pub(crate) fn lazy_sorted_algebra_reply(
         &self,
         command: &SortedAlgebraCommand,
@@ -120,7 +120,7 @@ impl Reader<'_> {
         Ok(LazyReply::new(count, members).with_weight(keys.len()))
     }
 
-    /// All members that a combination looks at. Those of a union may come again, each time with the score in one set.
+    /// Yields each visited member. A union yields a member once per input set that has it.
     fn sorted_combination(
         &self,
         combined: &Combined,
@@ -140,7 +140,7 @@ impl Reader<'_> {
         });
         let mut sources = sources.collect::<Result<Vec<_>, _>>()?;
         if *how != Combination::Difference {
-            // As in Redis, so that sums of fractions come out the same.
+            // Use the same order as Redis, so that floating-point sums round identically.
             sources.sort_by_key(|source| source.as_ref().map_or(0, Source::len));
         }
         let aggregate = *aggregate;
@@ -172,7 +172,7 @@ impl Reader<'_> {
     }
 }
 
-/// Gathers members and then gives them in their order, which only the whole result knows.
+/// Aggregates all members step by step, then yields them in score order.
 fn sort_by_score(
     mut members: Box<dyn Iterator<Item = Candidate> + Send>,
     aggregate: Aggregate,

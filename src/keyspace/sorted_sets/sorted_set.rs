@@ -65,7 +65,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The answer to a command with as many elements as the client likes.
+    /// Returns a lazy reply if the result of `command` is unbounded.
     pub(crate) fn lazy_sorted_set_reply(
         &self,
         command: &SortedSetCommand,
@@ -151,7 +151,7 @@ fn score_or_nil(score: Option<f64>) -> Reply {
     score.map_or(Reply::Nil, Reply::Double)
 }
 
-/// An answer of members, or of members with their scores. What is `None` was looked at and does not belong to it.
+/// Builds a reply of members, optionally with scores. `None` items are skipped.
 pub(crate) fn members_reply(
     members: impl Iterator<Item = Option<(Bytes, f64)>> + Send + 'static,
     with_scores: bool,
@@ -168,7 +168,7 @@ pub(crate) fn members_reply(
 }
 
 impl Condition {
-    /// Tells whether a member whose score was `old`, if it is there, may get this one.
+    /// Returns `true` if the score may change from `old` (`None` for a new member) to `score`.
     fn allows(self, old: Option<f64>, score: f64) -> bool {
         let passes = |old: f64| match self.is_greater {
             Some(true) => score > old || score.is_nan(),
@@ -220,7 +220,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Gives members their scores; tells how many are new, and how many had another score.
+    /// Sets the scores of `members`. Returns how many were added and how many were updated.
     pub(crate) fn sorted_add(
         &mut self,
         key: &Bytes,
@@ -313,7 +313,7 @@ impl Writer<'_> {
         Ok(Reply::count(self.sorted_take(key, ranks, what)?.len()))
     }
 
-    /// Takes the members at some ranks out and gives them in their order.
+    /// Removes and returns the members at `ranks`, in ascending order.
     fn sorted_take(
         &mut self,
         key: &Bytes,
@@ -339,7 +339,7 @@ impl Writer<'_> {
         Ok(popped)
     }
 
-    /// Takes the members with the lowest or the highest scores out, that one first.
+    /// Pops up to `count` members from one end, outermost first.
     fn sorted_pop(
         &mut self,
         key: &Bytes,
@@ -358,7 +358,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Takes members off the first sorted set that there is; gives its key with them, in pairs if there is a count.
+    /// Pops from the first existing sorted set. Returns its key and the members, as nested pairs if
+    /// `count` is given.
     pub(crate) fn sorted_pop_first(
         &mut self,
         keys: &[Bytes],
@@ -384,7 +385,7 @@ impl Writer<'_> {
         Ok(None)
     }
 
-    /// Puts a sorted set behind a key, or removes the key if it has no members; replies how many there are.
+    /// Stores `set` at `key`, or deletes the key if `set` is empty. Replies with the member count.
     pub(crate) fn sorted_store(&mut self, key: &Bytes, set: SortedSet, what: What) -> Reply {
         let count = Reply::count(set.len());
         if set.is_empty() {

@@ -7,8 +7,8 @@
 
 use std::f64::consts::FRAC_PI_2;
 
-/// A number as the sum of a double and a much smaller one. Source: T. J. Dekker, "A floating-point technique for extending the
-/// available precision", 1971.
+/// A double-double: the sum of a double and a much smaller one. Source: T. J. Dekker, "A
+/// floating-point technique for extending the available precision", 1971.
 #[derive(Clone, Copy)]
 struct WideFloat(f64, f64);
 
@@ -19,14 +19,14 @@ impl WideFloat {
         Self(number, 0.0)
     }
 
-    /// The exact sum.
+    /// Returns the exact sum.
     const fn sum(a: f64, b: f64) -> Self {
         let high = a + b;
         let b_rounded = high - a;
         Self(high, (a - (high - b_rounded)) + (b - b_rounded))
     }
 
-    /// The exact product. Each factor is split into two halves whose products need no rounding.
+    /// Returns the exact product, by splitting each factor into halves that multiply exactly.
     const fn product(a: f64, b: f64) -> Self {
         const fn halves(number: f64) -> (f64, f64) {
             let scaled = number * 134_217_729.0;
@@ -52,7 +52,7 @@ impl WideFloat {
     }
 }
 
-/// 1/n! for each n up to 21, with the sign that it has in the series of the sine or the cosine.
+/// The signed Taylor coefficients ±1/n! of sine and cosine, for n up to 21.
 const TAYLOR_TERMS: [WideFloat; 22] = {
     let (mut terms, mut n, mut factorial) = ([WideFloat::of(1.0); 22], 1, 1.0);
     while n < terms.len() {
@@ -66,7 +66,7 @@ const TAYLOR_TERMS: [WideFloat; 22] = {
     terms
 };
 
-/// The Taylor series of the sine or the cosine, for an angle of at most an eighth of a turn.
+/// Evaluates the Taylor series of sine or cosine, for an angle within ±π/4.
 fn series(angle: WideFloat, is_sine: bool) -> WideFloat {
     let (square, first) = (angle.times(angle), usize::from(is_sine));
     let term = |k: usize| TAYLOR_TERMS[first + 2 * k];
@@ -76,7 +76,7 @@ fn series(angle: WideFloat, is_sine: bool) -> WideFloat {
     if is_sine { sum.times(angle) } else { sum }
 }
 
-/// The sine of an angle plus so many quarter turns. It is precise for angles of a few turns.
+/// Returns `sin(angle + shift * π/2)`. Precise for angles of a few turns.
 #[expect(clippy::cast_possible_truncation, reason = "it is a small whole number")]
 fn shifted_sine(angle: f64, shift: i64) -> f64 {
     let quarters = (angle / FRAC_PI_2).round();
@@ -94,7 +94,7 @@ pub(super) fn cos(angle: f64) -> f64 {
     shifted_sine(angle, 1)
 }
 
-/// The arc sine of a number from 0 on. What rounding has made larger than 1 counts as 1.
+/// Returns the arc sine of a non-negative number. Values rounded above 1 count as 1.
 pub(super) fn asin(sine: f64) -> f64 {
     if sine >= 1.0 {
         return FRAC_PI_2;

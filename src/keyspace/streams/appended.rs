@@ -10,9 +10,9 @@ use bytes::Bytes;
 /// Streams that may have new entries.
 #[derive(Debug, Default)]
 pub struct Grown {
-    /// Their databases and keys.
+    /// The database and key of each stream.
     pub keys: BTreeSet<(u8, Bytes)>,
-    /// Whether any stream may have some.
+    /// Whether every stream must be assumed to have new entries.
     pub is_any: bool,
 }
 

@@ -16,10 +16,10 @@ use crate::command::{Error, GroupCommand, Reply, StreamId};
 use crate::keyspace::records::access::Writer;
 use crate::time::{Timestamp, UnixOffset};
 
-/// How many pending entries XAUTOCLAIM looks at for each that it may give. Source: Redis 7.2, `attempts_factor`.
+/// Pending entries that XAUTOCLAIM scans per requested one. Source: Redis 7.2, `attempts_factor`.
 const ATTEMPTS_FACTOR: u64 = 10;
 
-/// What is to be done with entries that are pending.
+/// The parameters of an XCLAIM or XAUTOCLAIM.
 struct Claim<'a> {
     consumer: &'a Bytes,
     idle_min: Duration,
@@ -30,18 +30,17 @@ struct Claim<'a> {
     now: Timestamp,
 }
 
-/// What became of one of them.
+/// The result of claiming one entry.
 enum ClaimResult {
-    /// The consumer has it; this is what it is told.
+    /// The consumer now owns the entry and receives this reply.
     Claimed(Reply),
-    /// It is pending no longer, because the stream does not have it any more.
+    /// The entry was deleted from the stream, so it is no longer pending.
     Deleted,
-    /// Nothing was done.
     Skipped,
 }
 
 impl Claim<'_> {
-    /// The consumer's number; it is let in if it is not there.
+    /// Returns the consumer's number and whether it had to be created.
     fn touch_consumer(&self, group: &mut Group) -> (u64, bool) {
         touch_consumer(group, self.consumer, self.now)
     }
@@ -75,7 +74,7 @@ impl Claim<'_> {
     }
 }
 
-/// When an entry counts as given. What cannot be is now, as with Redis.
+/// Returns the delivery time to record. As in Redis, an invalid or future time means now.
 fn delivery_time(given: Given, now: Timestamp, offset: UnixOffset) -> Timestamp {
     let at = match given {
         Given::Now => None,

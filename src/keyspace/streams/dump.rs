@@ -21,7 +21,7 @@ const fn from_rdb_id(id: rdb::StreamId) -> StreamId {
     StreamId { millis: id.millis, number: id.sequence }
 }
 
-/// The fields of an entry as it is replied, with their values.
+/// Extracts the field-value pairs from an entry's reply.
 fn fields(entry: Reply) -> Vec<(Bytes, Bytes)> {
     let Reply::Array(mut parts) = entry else { return Vec::new() };
     let Some(Reply::Array(words)) = parts.pop() else { return Vec::new() };
@@ -30,7 +30,6 @@ fn fields(entry: Reply) -> Vec<(Bytes, Bytes)> {
     std::iter::from_fn(|| Some((words.next()?, words.next()?))).collect()
 }
 
-/// Gives all of a stream.
 pub(crate) fn to_rdb(stream: &Stream, clocks: Clocks) -> rdb::Stream {
     let unix = |at: Timestamp| clocks.offset.unwrap_or_default().to_unix(at).as_millis();
     let entries = EntryIter::new(stream, StreamId::MIN, StreamId::MAX, false)
@@ -57,14 +56,14 @@ pub(crate) fn to_rdb(stream: &Stream, clocks: Clocks) -> rdb::Stream {
     }
 }
 
-/// Makes a stream.
+/// Converts a stream from its RDB form.
 ///
 /// # Errors
-/// When an entry has no field, or not a greater ID than the one before it.
+/// Fails on an entry without fields, an ID out of order, or a duplicate consumer.
 pub(crate) fn from_rdb(source: &rdb::Stream, clocks: Clocks) -> Result<Stream, Error> {
     let steady = |at: u64| {
         let at = clocks.offset.unwrap_or_default().to_steady(Timestamp::from_millis(at));
-        // A keyspace that loads a file has not been told the time yet, so it cannot know what lies in the future.
+        // While loading a file the clock is not set yet, so future times cannot be clamped.
         if clocks.steady == Timestamp::ZERO { at } else { at.min(clocks.steady) }
     };
     let mut stream = Stream::default();

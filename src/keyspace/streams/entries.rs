@@ -16,28 +16,28 @@ use crate::command::{Reply, StreamId};
 use crate::keyspace::collections::chunks::Chunks;
 use crate::keyspace::cost::footprint::{BLOCK_COST, cost_of};
 
-/// So many blocks without entries may stay whatever the size of the stream.
+/// Empty blocks tolerated regardless of the stream's size.
 const EMPTY_BLOCKS_MAX: usize = 64;
 
-/// Entries with IDs that grow.
+/// A sequence of entries with increasing IDs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stream {
     blocks: Chunks<Arc<Block>>,
-    /// How many blocks have lost all their entries and stand between others.
+    /// The number of inner blocks whose entries were all deleted.
     empty_blocks: usize,
     len: usize,
-    /// How many bytes the blocks have together.
+    /// The total size of all blocks.
     bytes: usize,
-    /// The greatest ID that an entry has had, or that was set.
+    /// The greatest ID ever added or set by `XSETID`.
     pub(crate) last: StreamId,
     /// The greatest ID that was removed by a client.
     pub(crate) deleted: StreamId,
-    /// How many entries it has ever had.
+    /// The number of entries ever added.
     pub(crate) added: u64,
     pub(crate) groups: Groups,
 }
 
-/// Equal if they have the same entries and groups, and what comes next is kept alike.
+/// Streams are equal if they have the same metadata, groups and non-empty blocks.
 impl PartialEq for Stream {
     fn eq(&self, other: &Self) -> bool {
         let metadata = |stream: &Self| (stream.len, stream.last, stream.deleted, stream.added);
@@ -48,43 +48,40 @@ impl PartialEq for Stream {
 }
 
 impl Stream {
-    /// How many entries there are.
     pub(crate) const fn len(&self) -> usize {
         self.len
     }
 
-    /// Its size. Blocks without entries, which no snapshot has, do not count.
+    /// Returns the size, ignoring empty blocks because snapshots omit them.
     pub(crate) fn footprint(&self) -> u64 {
         cost_of(self.count_blocks(), BLOCK_COST, self.bytes).saturating_add(self.groups.footprint())
     }
 
-    /// How many pieces of memory it has.
+    /// Estimates the number of allocations.
     pub(crate) fn allocations(&self) -> usize {
         let groups = self.groups.values().map(|group| group.allocations());
         groups.fold(self.count_blocks(), usize::saturating_add)
     }
 
-    /// The blocks that have entries.
+    /// Iterates over the non-empty blocks.
     pub(crate) fn blocks(&self) -> impl Iterator<Item = &Arc<Block>> {
         self.blocks.iter().filter(|block| block.len > 0)
     }
 
-    /// How many they are.
+    /// Returns the number of non-empty blocks.
     pub(crate) fn count_blocks(&self) -> usize {
         self.blocks.len() - self.empty_blocks
     }
 
-    /// The ID of the first entry.
     pub(crate) fn first_id(&self) -> Option<StreamId> {
         self.blocks.get(0)?.entries().next().map(|entry| entry.id)
     }
 
-    /// The ID of the last entry.
     pub(crate) fn last_id(&self) -> Option<StreamId> {
         self.blocks.get(self.blocks.len().checked_sub(1)?)?.last()
     }
 
-    /// Adds an entry behind all others; its ID is greater than [`Stream::last`].
+    /// Appends an entry. `id` must be greater than [`Stream::last`].
     pub(crate) fn push(&mut self, id: StreamId, fields: &[(Bytes, Bytes)]) {
         let last = self.blocks.len().checked_sub(1);
         if let Some(last) = last
@@ -96,7 +93,7 @@ impl Stream {
                 self.bytes += block.bytes.len() - before;
                 return self.record_push(id);
             }
-            // It grows no more. One that is shared has no space to spare.
+            // The block is full, so release its spare capacity unless it is shared.
             if let Some(block) = Arc::get_mut(block) {
                 block.bytes.shrink_to_fit();
             }
@@ -113,7 +110,7 @@ impl Stream {
         self.last = id;
     }
 
-    /// Puts a block of a snapshot behind all others; tells whether it fits there.
+    /// Appends a block from a snapshot. Returns `false` if its IDs are out of order.
     pub(crate) fn push_block(&mut self, block: Block) -> bool {
         let is_ordered = self.last_id().is_none_or(|last| last < block.first);
         self.len += block.len as usize;
@@ -122,7 +119,7 @@ impl Stream {
         is_ordered
     }
 
-    /// The place of the block that has an ID, if any has. Cost: O(log n).
+    /// Returns the index of the only block that could contain `id`. Cost: O(log n).
     fn block_of(&self, id: StreamId) -> usize {
         let (mut low, mut high) = (0, self.blocks.len());
         while low < high {
@@ -135,11 +132,11 @@ impl Stream {
         low.saturating_sub(1)
     }
 
-    /// An entry as it is replied.
+    /// Returns an entry in reply form.
     pub(crate) fn get(&self, id: StreamId) -> Option<Reply> {
         let block = self.blocks.get(self.block_of(id))?;
         let entry = block.entries().find(|entry| entry.id >= id).filter(|entry| entry.id == id)?;
-        // Its words alone: many that are asked for one by one would keep a copy of the block each.
+        // Copy only this entry's strings, or each reply would retain a copy of the whole block.
         let text = |range| block.bytes.get(range).map(Bytes::copy_from_slice).unwrap_or_default();
         Some(block.to_reply(&entry, text))
     }
@@ -150,7 +147,7 @@ impl Stream {
         next.is_some_and(|entry| entry.id == id)
     }
 
-    /// Removes an entry; tells whether it was there.
+    /// Removes an entry. Returns `true` if it existed.
     pub(crate) fn remove(&mut self, id: StreamId) -> bool {
         let index = self.block_of(id);
         if !self.contains(id) {
@@ -168,7 +165,7 @@ impl Stream {
         true
     }
 
-    /// Holds the invariant about blocks without entries, and lets no more of them stand than others.
+    /// Drops empty blocks from both ends, and from the middle once they are the majority.
     fn drop_empty_blocks(&mut self) {
         let is_empty = |block: Option<&Arc<Block>>| block.is_some_and(|block| block.len == 0);
         while is_empty(self.blocks.get(0)) {
@@ -185,8 +182,8 @@ impl Stream {
         }
     }
 
-    /// About how many entries stand between two IDs, up to `most`. Blocks without entries, which no snapshot has, do not count, so
-    /// that all nodes say the same.
+    /// Estimates the number of entries between two IDs, up to `max`. Ignores empty blocks, which
+    /// snapshots omit, so that all nodes agree.
     pub(crate) fn estimate_count(&self, start: StreamId, end: StreamId, max: usize) -> usize {
         let later = self.blocks.range(self.block_of(start)..usize::MAX);
         let later = later.filter(|block| block.len > 0 && block.first > start);
@@ -200,7 +197,7 @@ impl Stream {
         count.min(max).min(self.len)
     }
 
-    /// About how many entries a trim removes.
+    /// Estimates how many entries `trim` removes.
     pub(crate) fn count_trimmed(&self, trim: Trim) -> usize {
         let excess = match trim.kept {
             TrimRule::Newest(max) => {
@@ -212,7 +209,7 @@ impl Stream {
         excess.min(limit.unwrap_or(usize::MAX))
     }
 
-    /// Removes the oldest entries; gives how many, and what is to be freed.
+    /// Removes the oldest entries. Returns their count and the removed blocks, to be freed later.
     pub(crate) fn trim(&mut self, trim: Trim) -> (usize, Option<Self>) {
         let limit = usize::try_from(trim.limit).ok().filter(|limit| *limit > 0);
         let (mut full_blocks, mut removed, mut partial) = (0, 0, 0);
@@ -221,7 +218,6 @@ impl Stream {
             if limit.is_some_and(|limit| removed + entries > limit) {
                 break;
             }
-            // How many of its entries are to go.
             let excess = match trim.kept {
                 TrimRule::Newest(max) => {
                     remaining.saturating_sub(usize::try_from(max).unwrap_or(usize::MAX))
@@ -258,17 +254,17 @@ impl Stream {
     }
 }
 
-/// The entries between two IDs, one by one, as they are replied.
+/// An iterator over the entries in an ID range, in reply form.
 pub(crate) struct EntryIter<S> {
     stream: S,
     ids: (StreamId, StreamId),
     is_reversed: bool,
-    /// The place of the next block; none behind the last.
+    /// The index of the next block to load, if any.
     next: Option<usize>,
-    /// What is left of the block before, the next entry last.
+    /// The remaining entries of the current block, in reverse order.
     positions: Vec<EntryPosition>,
     block: Arc<Block>,
-    /// The bytes of that block.
+    /// A copy of the current block's bytes, from which replies are sliced.
     bytes: Bytes,
 }
 
@@ -280,7 +276,7 @@ impl<S: Deref<Target = Stream>> EntryIter<S> {
         Self { stream, ids: (start, end), is_reversed, next, positions, block, bytes }
     }
 
-    /// Takes the entries of the next block that has some; tells whether there is one.
+    /// Loads the next block that has entries in range. Returns `false` if there is none.
     fn load_block(&mut self) -> bool {
         let (start, end) = self.ids;
         while let Some(at) = self.next
@@ -298,7 +294,7 @@ impl<S: Deref<Target = Stream>> EntryIter<S> {
                 self.block = Arc::clone(block);
                 return true;
             }
-            // All that comes next is before the first ID.
+            // All further blocks are before `start`.
             if self.is_reversed && block.len > 0 && block.first < start {
                 break;
             }

@@ -17,36 +17,36 @@ use bytes::Bytes;
 
 use crate::command::{Reply, StreamId};
 
-/// A block is full when it has had so many entries. Source: Redis 7.2, `stream-node-max-entries`.
+/// Maximum entries ever added to one block. Source: Redis 7.2, `stream-node-max-entries`.
 pub(crate) const ENTRIES_MAX: u32 = 100;
 
-/// A block takes no entry that would make it longer, unless it is the only one. Source: Redis 7.2, `stream-node-max-bytes`.
+/// Maximum size of a block with more than one entry. Source: Redis 7.2, `stream-node-max-bytes`.
 const BYTES_MAX: usize = 4096;
 
-/// Entries that follow each other.
+/// A run of consecutive stream entries.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Block {
-    /// The ID of the first entry that it ever had.
+    /// The ID of the first entry ever added, to which the other IDs are relative.
     pub(crate) first: StreamId,
-    /// How many entries it has ever had.
+    /// The number of entries ever added.
     pub(crate) added: u32,
-    /// How many it has.
+    /// The current number of entries.
     pub(crate) len: u32,
     pub(crate) bytes: Vec<u8>,
 }
 
-/// Where an entry stands.
+/// The location of an entry in a block's bytes.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct EntryPosition {
     pub(crate) id: StreamId,
-    /// All of it.
+    /// The byte range of the whole entry.
     range: Range<usize>,
-    /// Where its fields begin.
+    /// The offset of the entry's field count.
     fields: usize,
 }
 
 impl Block {
-    /// Makes a block with one entry.
+    /// Creates a block with one entry.
     pub(crate) fn new(id: StreamId, fields: &[(Bytes, Bytes)]) -> Self {
         let mut bytes = Vec::new();
         put_varint(&mut bytes, fields.len() as u64);
@@ -56,7 +56,7 @@ impl Block {
         block
     }
 
-    /// Makes a block of what stood in a snapshot, unless it is none.
+    /// Validates a block from a snapshot. Returns `None` if it is malformed.
     pub(crate) fn from_snapshot(first: StreamId, added: u32, bytes: Vec<u8>) -> Option<Self> {
         let mut block = Self { first, added, len: 0, bytes };
         let mut at = block.names()?.end;
@@ -77,14 +77,14 @@ impl Block {
         (block.len > 0 && block.len <= added).then_some(block)
     }
 
-    /// Tells whether an entry belongs into another block.
+    /// Returns `true` if an entry with `fields` must start a new block.
     pub(crate) fn is_full_for(&self, fields: &[(Bytes, Bytes)]) -> bool {
         let length = |(field, value): &(Bytes, Bytes)| field.len().saturating_add(value.len());
         let new_len = fields.iter().map(length).fold(self.bytes.len(), usize::saturating_add);
         self.added >= ENTRIES_MAX || new_len >= BYTES_MAX
     }
 
-    /// Adds an entry behind all others.
+    /// Appends an entry.
     pub(crate) fn push(&mut self, id: StreamId, fields: &[(Bytes, Bytes)]) {
         let is_same = self.has_names(fields);
         let length = |text: &Bytes| varint_len(text.len() as u64) + text.len();
@@ -109,7 +109,7 @@ impl Block {
         self.len = self.len.saturating_add(1);
     }
 
-    /// Tells whether an entry has the fields of the block.
+    /// Returns `true` if `fields` has exactly the block's shared field names.
     fn has_names(&self, fields: &[(Bytes, Bytes)]) -> bool {
         let mut cursor = Cursor { bytes: &self.bytes, at: 0 };
         cursor.varint() == Some(fields.len() as u64)
@@ -118,7 +118,7 @@ impl Block {
             })
     }
 
-    /// Where the fields of the block stand, behind their number.
+    /// Returns the byte range of the shared field names, excluding their count.
     fn names(&self) -> Option<Range<usize>> {
         let mut cursor = Cursor { bytes: &self.bytes, at: 0 };
         let count = cursor.varint()?;
@@ -129,7 +129,7 @@ impl Block {
         Some(start..cursor.at)
     }
 
-    /// The entry that begins at some byte.
+    /// Parses the header of the entry at byte `start`.
     fn entry_at(&self, start: usize) -> Option<EntryPosition> {
         let mut cursor = Cursor { bytes: &self.bytes, at: start };
         let (millis, number, length) = (cursor.varint()?, cursor.varint()?, cursor.varint()?);
@@ -146,7 +146,6 @@ impl Block {
         })
     }
 
-    /// All its entries.
     pub(crate) fn entries(&self) -> impl Iterator<Item = EntryPosition> {
         let mut at = self.names().map_or(usize::MAX, |names| names.end);
         std::iter::from_fn(move || {
@@ -156,12 +155,12 @@ impl Block {
         })
     }
 
-    /// The ID of its last entry.
+    /// Returns the ID of the last entry.
     pub(crate) fn last(&self) -> Option<StreamId> {
         self.entries().last().map(|entry| entry.id)
     }
 
-    /// Removes an entry; tells whether it was there.
+    /// Removes an entry. Returns `true` if it existed.
     pub(crate) fn remove(&mut self, id: StreamId) -> bool {
         let Some(entry) =
             self.entries().find(|entry| entry.id >= id).filter(|entry| entry.id == id)
@@ -172,7 +171,7 @@ impl Block {
         true
     }
 
-    /// Removes the first entries, so many.
+    /// Removes the first `count` entries.
     pub(crate) fn remove_first(&mut self, count: u32) {
         let start = self.names().map_or(0, |names| names.end);
         let last = usize::try_from(count).ok().and_then(|count| count.checked_sub(1));
@@ -189,7 +188,7 @@ impl Block {
         }
     }
 
-    /// Where the words of an entry stand, fields and values in turn. None among them stands for damage.
+    /// Yields the byte ranges of an entry's fields and values in turn, or `None` for corruption.
     fn string_ranges(
         &self,
         entry: &EntryPosition,
@@ -203,7 +202,7 @@ impl Block {
         let mut is_done = false;
         Some(std::iter::from_fn(move || {
             if remaining == 0 || is_done {
-                // Nothing stands behind the last value.
+                // Trailing bytes after the last value are corruption.
                 return (!std::mem::replace(&mut is_done, true) && cursor.at != end)
                     .then_some(None);
             }
@@ -215,7 +214,7 @@ impl Block {
         }))
     }
 
-    /// An entry as it is replied: its ID, and its fields with their values. `text` gives those at some bytes.
+    /// Returns an entry in reply form. `text` turns a byte range of the block into `Bytes`.
     pub(crate) fn to_reply(
         &self,
         entry: &EntryPosition,
@@ -227,7 +226,6 @@ impl Block {
     }
 }
 
-/// Reads bytes from the front.
 struct Cursor<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -273,7 +271,6 @@ fn put_text(bytes: &mut Vec<u8>, text: &[u8]) {
     bytes.extend_from_slice(text);
 }
 
-/// How many bytes a number takes.
 fn varint_len(number: u64) -> usize {
     usize::try_from((64 - (number | 1).leading_zeros()).div_ceil(7)).unwrap_or(10)
 }

@@ -15,25 +15,25 @@ use crate::keyspace::collections::rank_tree::RankTree;
 use crate::keyspace::cost::footprint::{CONSUMER_COST, GROUP_COST, PENDING_COST, cost_of};
 use crate::time::Timestamp;
 
-/// An entry that was given and not acknowledged.
+/// An entry that was delivered but not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Pending {
     pub(crate) id: StreamId,
-    /// The number of the consumer that has it.
+    /// The number of the consumer that owns the entry.
     pub(crate) consumer: u64,
-    /// When it was given, by the replicated clock.
+    /// The time of the last delivery, by the replicated clock.
     pub(crate) delivered_at: Timestamp,
-    /// How often it was.
+    /// The number of deliveries so far.
     pub(crate) deliveries: u64,
 }
 
-/// One who reads for a group.
+/// A named reader within a group.
 #[derive(Clone, Debug)]
 pub(crate) struct Consumer {
     pub(crate) name: Bytes,
-    /// When it asked last.
+    /// The time of the last attempt to read or claim.
     pub(crate) seen: Timestamp,
-    /// When it last got something, if it ever did.
+    /// The time of the last successful read or claim, if any.
     pub(crate) active: Option<Timestamp>,
     pending: RankTree<StreamId>,
 }
@@ -41,20 +41,20 @@ pub(crate) struct Consumer {
 /// A group of consumers that share the entries of a stream.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Group {
-    /// The ID of the last entry that one of them got.
+    /// The last delivered ID.
     pub(crate) last: StreamId,
-    /// How many entries came up to that one, if that is known.
+    /// The number of entries ever added up to `last`, if known.
     pub(crate) read: Option<u64>,
     pending: RankTree<Pending>,
     numbers: BTreeMap<Bytes, u64>,
     consumers: BTreeMap<u64, Consumer>,
     /// The number of the next consumer.
     next_consumer: u64,
-    /// How many bytes the names of the consumers have together.
+    /// The total length of all consumer names.
     name_bytes: usize,
 }
 
-/// The groups of a stream, by their names. A group is taken out to be changed, so that their size stays right.
+/// The groups of a stream. To edit one, remove and reinsert it, which keeps `footprint` correct.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Groups {
     by_name: BTreeMap<Bytes, Arc<Group>>,
@@ -85,7 +85,7 @@ impl Groups {
     }
 }
 
-/// Equal if the same consumers have the same entries.
+/// Compares consumers by name, because their numbers differ after a restore.
 impl PartialEq for Group {
     fn eq(&self, other: &Self) -> bool {
         let consumers = |group: &Self| {
@@ -105,17 +105,16 @@ impl PartialEq for Group {
 }
 
 impl Consumer {
-    /// How many entries it has not acknowledged.
+    /// Returns the number of pending entries.
     pub(crate) fn len(&self) -> usize {
         self.pending.len()
     }
 
-    /// Their IDs, from one on.
+    /// Returns the pending IDs from `start` on.
     pub(crate) fn pending(&self, start: StreamId) -> impl Iterator<Item = StreamId> {
         self.pending.iter_from(self.pending.count_before(|id| *id < start))
     }
 
-    /// Notes that an entry is pending, or no longer.
     fn set_pending(&mut self, id: StreamId, is_pending: bool) {
         let rank = self.pending.count_before(|other| *other < id);
         if is_pending {
@@ -131,7 +130,7 @@ impl Group {
         Self { last, read, ..Self::default() }
     }
 
-    /// How many entries are not acknowledged.
+    /// Returns the number of pending entries.
     pub(crate) fn len(&self) -> usize {
         self.pending.len()
     }
@@ -142,12 +141,12 @@ impl Group {
             + cost_of(self.len(), PENDING_COST, 0)
     }
 
-    /// How many pieces of memory it has.
+    /// Estimates the number of allocations.
     pub(crate) fn allocations(&self) -> usize {
         self.consumers.len().saturating_add(self.len() / 64).saturating_add(1)
     }
 
-    /// The consumers in the order of their names, with their numbers.
+    /// Returns the consumers and their numbers, sorted by name.
     pub(crate) fn consumers(&self) -> impl ExactSizeIterator<Item = (u64, &Consumer)> {
         self.numbers.values().map(|number| {
             (*number, self.consumers.get(number).expect("each number has its consumer"))
@@ -163,12 +162,12 @@ impl Group {
         self.consumers.get_mut(&number)
     }
 
-    /// The name of the consumer with a number.
+    /// Returns the name of consumer `number`.
     pub(crate) fn name(&self, number: u64) -> Bytes {
         self.consumers.get(&number).map(|consumer| consumer.name.clone()).unwrap_or_default()
     }
 
-    /// Lets a consumer in that is not there yet; gives its number.
+    /// Adds a consumer that must not exist yet, and returns its number.
     pub(crate) fn add_consumer(&mut self, name: Bytes, now: Timestamp) -> u64 {
         let number = self.next_consumer;
         self.next_consumer = self.next_consumer.saturating_add(1);
@@ -179,7 +178,7 @@ impl Group {
         number
     }
 
-    /// Removes a consumer with all that is pending for it; gives how much that was.
+    /// Removes a consumer and its pending entries, and returns their count.
     pub(crate) fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let consumer = self.consumers.remove(&self.numbers.remove(name)?)?;
         self.name_bytes -= name.len();
@@ -190,7 +189,7 @@ impl Group {
         Some(consumer.len())
     }
 
-    /// Lets what is pending for a consumer count as given long ago.
+    /// Backdates a consumer's pending entries, so that others can claim them immediately.
     pub(crate) fn release(&mut self, name: &[u8]) {
         let consumer = self.consumer(name).map(|(_, consumer)| consumer);
         let ids: Option<Vec<_>> =
@@ -206,22 +205,21 @@ impl Group {
         self.pending.count_before(|pending| pending.id < id)
     }
 
-    /// What is pending, from an ID on.
+    /// Returns the pending entries from `start` on.
     pub(crate) fn pending(&self, start: StreamId) -> impl Iterator<Item = Pending> {
         self.pending.iter_from(self.rank(start))
     }
 
-    /// What is known of an entry, if it is pending.
+    /// Returns the pending entry with this ID, if any.
     pub(crate) fn get(&self, id: StreamId) -> Option<Pending> {
         self.pending(id).next().filter(|pending| pending.id == id)
     }
 
-    /// The last that is pending.
     pub(crate) fn last_pending(&self) -> Option<Pending> {
         self.pending.iter_from(self.len().checked_sub(1)?).next()
     }
 
-    /// Makes an entry pending for a consumer, whichever consumer had it before.
+    /// Inserts or updates a pending entry, moving it between consumers if necessary.
     pub(crate) fn put(&mut self, pending: Pending) {
         let (rank, before) = (self.rank(pending.id), self.get(pending.id));
         match before {
@@ -238,7 +236,7 @@ impl Group {
         }
     }
 
-    /// Lets go of an entry; tells whether it was pending.
+    /// Acknowledges an entry. Returns `true` if it was pending.
     pub(crate) fn remove(&mut self, id: StreamId) -> bool {
         let Some(Pending { consumer, .. }) = self.get(id) else { return false };
         let rank = self.rank(id);

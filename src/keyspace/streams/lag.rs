@@ -7,7 +7,7 @@ use super::entries::Stream;
 use super::group::Group;
 use crate::command::{Level, StreamId};
 
-/// What is known of all entries that a stream has ever had.
+/// The stream metadata needed to compute a group's lag.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct History {
     len: u64,
@@ -33,7 +33,7 @@ impl History {
         }
     }
 
-    /// Tells whether an entry behind an ID may have been removed, with others before it that stayed.
+    /// Returns `true` if a deletion may have left a hole in the stream at or after `id`.
     fn has_gap(self, id: StreamId) -> bool {
         self.len > 0
             && self.deleted != StreamId::MIN
@@ -41,7 +41,7 @@ impl History {
             && id <= self.deleted
     }
 
-    /// How many entries came up to an ID, if that is known.
+    /// Returns the number of entries ever added up to `id`, if known.
     fn count_to(self, id: StreamId) -> Option<u64> {
         if self.added == 0 {
             return Some(0);
@@ -59,7 +59,7 @@ impl History {
         }
     }
 
-    /// Notes that a group has read one entry more.
+    /// Records that `group` has read the entry `id`.
     pub(crate) fn advance(self, group: &mut Group, id: StreamId) {
         let is_next = match self.skips_trimmed {
             true => group.last >= self.first && !self.has_gap(group.last),
@@ -73,7 +73,7 @@ impl History {
         group.last = id;
     }
 
-    /// How many entries a group has yet to read, if that is known.
+    /// Returns the number of entries that `group` has yet to read, if known.
     pub(crate) fn lag(self, group: &Group) -> Option<i64> {
         let is_before_all = group.last < self.first && self.deleted < self.first;
         if self.skips_trimmed && (self.len == 0 || is_before_all) {

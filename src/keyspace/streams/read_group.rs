@@ -18,7 +18,7 @@ use crate::keyspace::waits::wait::WaitKey;
 use crate::time::Timestamp;
 
 impl Reader<'_> {
-    /// Tells whether a consumer that waits would get something, or an error.
+    /// Returns `true` if a blocked `read` would now get a reply or an error.
     pub(crate) fn can_serve(&self, read: &GroupRead) -> bool {
         read.keys.iter().zip(&read.after).any(|(key, after)| {
             let Ok(Some(stream)) = self.collection::<Stream>(key) else { return true };
@@ -29,7 +29,7 @@ impl Reader<'_> {
     }
 }
 
-/// The number of a consumer, and whether it was let in only now.
+/// Creates a consumer or updates its `seen` time. Returns its number and whether it is new.
 pub(crate) fn touch_consumer(group: &mut Group, name: &Bytes, now: Timestamp) -> (u64, bool) {
     match group.consumer(name).map(|(number, _)| number) {
         None => (group.add_consumer(name.clone(), now), true),
@@ -48,7 +48,7 @@ impl Writer<'_> {
         read.keys.iter().for_each(|key| self.bind_consumer(key, &read.group, &read.consumer));
     }
 
-    /// Gives a consumer what it asks for; none if there is nothing.
+    /// Executes `XREADGROUP` without blocking. Returns `None` if there is nothing to deliver.
     pub(crate) fn group_read(&mut self, read: &GroupRead) -> Result<Option<Reply>, Error> {
         for key in &read.keys {
             let group = self.reader().group(key, &read.group)?;
@@ -77,8 +77,7 @@ impl Writer<'_> {
 }
 
 impl Keyspace {
-    /// Gives new entries of a stream to the consumers that wait for them, in the order in which they came. If their group is gone, they
-    /// are told.
+    /// Serves the consumers blocked on a stream in arrival order. A deleted group yields an error.
     pub(in crate::keyspace) fn serve_readers(
         &mut self,
         key: &WaitKey,
@@ -97,7 +96,7 @@ impl Keyspace {
     }
 }
 
-/// What no consumer of the group has got yet; none if there is nothing.
+/// Delivers entries that the group has not read yet. Returns `None` if there are none.
 fn read_new(
     stream: &Stream,
     group: &mut Group,
@@ -126,7 +125,7 @@ fn read_new(
     (!entries.is_empty()).then_some(entries)
 }
 
-/// What the consumer has got and not acknowledged, behind an ID.
+/// Redelivers the consumer's pending entries with IDs above `after`.
 fn read_pending(
     stream: &Stream,
     group: &mut Group,
@@ -141,7 +140,7 @@ fn read_pending(
     let ids: Vec<StreamId> = ids.unwrap_or_default();
     let entry = |id: StreamId| {
         let Some(entry) = stream.get(id) else {
-            // It is pending, though the stream does not have it any more.
+            // The entry is still pending but was deleted from the stream.
             return Reply::Array(vec![id.into(), Reply::NilArray]);
         };
         if let Some(pending) = group.get(id) {

@@ -1,6 +1,6 @@
 //! Executes XDELEX and XACKDEL of `command/streams/removal.rs`.
 //!
-//! Invariant: as for XACK, a change of the groups alone is no change of the key.
+//! Invariant: as with XACK, changing only the groups does not count as a change for `WATCH`.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::command::{Error, Reply, StreamId};
 use crate::keyspace::What;
 use crate::keyspace::records::access::{Change, IfMissing, Writer};
 
-/// What the reply says about one ID.
+/// The reply codes for each ID.
 const NOT_FOUND: Reply = Reply::Integer(-1);
 const REMOVED: Reply = Reply::Integer(1);
 const STILL_NEEDED: Reply = Reply::Integer(2);
@@ -55,7 +55,7 @@ fn remove(stream: &mut Stream, removal: &Removal, id: StreamId) -> Reply {
     if existed || removal.group.is_some() { REMOVED } else { NOT_FOUND }
 }
 
-/// Acknowledges an entry for a group; tells whether it was pending.
+/// Acknowledges an entry for a group. Returns `true` if it was pending.
 fn acknowledge(stream: &mut Stream, name: &Bytes, id: StreamId) -> bool {
     let is_pending = stream.groups.get(name).is_some_and(|group| group.get(id).is_some());
     if is_pending && let Some(mut group) = stream.groups.remove(name) {

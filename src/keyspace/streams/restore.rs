@@ -11,19 +11,19 @@ use super::group::{Group, Pending};
 use crate::keyspace::records::value::{Collection, Value};
 use crate::keyspace::snapshot::Item;
 
-/// A stream whose items come.
+/// A partly restored stream.
 #[derive(Debug, Default)]
 pub(crate) struct StreamParts {
     stream: Stream,
     has_history: bool,
-    /// The group whose consumers come, with its name.
+    /// The group being restored, with its name.
     group: Option<(bytes::Bytes, Group)>,
-    /// The number of the consumer whose pending entries come.
+    /// The number of the consumer being restored.
     consumer: Option<u64>,
 }
 
 impl StreamParts {
-    /// Takes the next item; gives back what belongs to no stream.
+    /// Adds `item`, or returns it if it is not part of a stream.
     pub(crate) fn add(&mut self, item: Item) -> Result<Option<Item>, &'static str> {
         let is_valid = match (self.consumer, item) {
             (_, Item::History { last, deleted, added }) => {
@@ -61,7 +61,7 @@ impl StreamParts {
         if is_valid { Ok(None) } else { Err("holds a part of a stream twice or out of order") }
     }
 
-    /// Gives the stream its last group. Tells that this went well.
+    /// Moves the current group, if any, into the stream. Always returns `true`.
     fn finish_group(&mut self) -> bool {
         self.consumer = None;
         if let Some((name, group)) = self.group.take() {
@@ -70,7 +70,7 @@ impl StreamParts {
         true
     }
 
-    /// The stream, if all of it is there.
+    /// Returns the stream, or `None` if it is incomplete or inconsistent.
     pub(crate) fn into_value(mut self) -> Option<Value> {
         self.finish_group();
         let is_valid = self.stream.last_id().is_none_or(|last| last <= self.stream.last);

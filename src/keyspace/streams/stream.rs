@@ -15,7 +15,7 @@ use crate::keyspace::records::value::Collection as _;
 use crate::keyspace::{Keyspace, What};
 
 impl Keyspace {
-    /// Puts the last ID of each stream in the place of `$`, for a client that is going to wait: it wants what comes from now on.
+    /// Replaces `$` in an `XREAD` with each stream's last ID, before the client starts to wait.
     pub fn fix_last_ids(&self, operation: &mut Operation) {
         let Operation { database, command, .. } = operation;
         if let Command::Stream(StreamCommand::Read { streams, .. }) = command {
@@ -48,7 +48,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The answer to a command with as many entries as the client likes.
+    /// Returns a lazy reply if the result of `command` is unbounded.
     pub(crate) fn lazy_stream_reply(
         &self,
         command: &StreamCommand,
@@ -93,7 +93,7 @@ impl Reader<'_> {
                 walks.push((walk.take(count_limit(count)), key.clone()));
             }
         }
-        // The key stands behind its entries.
+        // Each key follows its entries, as `group_by_key` expects.
         let parts = walks.into_iter().flat_map(|(walk, key)| {
             walk.map(|(_, entry)| Some(entry)).chain(std::iter::once(Some(Reply::Bulk(key))))
         });
@@ -101,12 +101,12 @@ impl Reader<'_> {
     }
 }
 
-/// How many entries a client wants; 0 stands for all.
+/// Converts a `COUNT` argument to a limit; 0 means unlimited.
 pub(crate) fn count_limit(count: u64) -> usize {
     usize::try_from(count).ok().filter(|count| *count > 0).unwrap_or(usize::MAX)
 }
 
-/// The reply made of entries, each key behind its own.
+/// Builds the `XREAD` reply from runs of entries, each followed by its key.
 fn group_by_key(parts: Vec<Reply>) -> Reply {
     let (mut streams, mut entries) = (Vec::new(), Vec::new());
     for part in parts {
@@ -205,14 +205,14 @@ impl Writer<'_> {
     }
 }
 
-/// The ID of an entry that is added behind the last one, at some time.
+/// Returns the ID for a new entry after `last`. `now` is in Unix milliseconds.
 fn next_id(last: StreamId, id: NewId, now: u64) -> Result<StreamId, Error> {
     let next = last.next().ok_or(Error::text(
         "ERR The stream has exhausted the last possible ID, unable to add more items",
     ))?;
     let id = match id {
         NewId::Next => next.max(StreamId { millis: now, number: 0 }),
-        // The next number would lie in the next millisecond.
+        // Continue the sequence, unless it would overflow into the next millisecond.
         NewId::Within(millis) if last.millis == millis && next.millis == millis => next,
         NewId::Within(millis) => StreamId { millis, number: 0 },
         NewId::Exactly(id) => id,

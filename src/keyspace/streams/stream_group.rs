@@ -17,7 +17,7 @@ use crate::keyspace::What;
 use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
 use crate::time::Timestamp;
 
-/// What an error says about a group that is not there.
+/// Selects the wording of a `NOGROUP` error, which differs between Redis commands.
 #[derive(Clone, Copy)]
 pub(crate) enum NoGroupKind {
     Read,
@@ -87,7 +87,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// How many entries are pending, the first and the last of them, and how many each consumer has.
+/// Returns the summary form of the `XPENDING` reply.
 fn pending_summary(group: &Group) -> Reply {
     let ends = group.pending(StreamId::MIN).next().zip(group.last_pending());
     let Some((first, last)) = ends else {
@@ -185,7 +185,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Changes a group of a stream, if it is there. That is no change of the key.
+    /// Edits a group if it exists. This does not count as a change of the key for `WATCH`.
     pub(crate) fn with_group<R>(
         &mut self,
         key: &Bytes,
@@ -196,7 +196,7 @@ impl Writer<'_> {
             return Ok(None);
         }
         self.edit(key, IfMissing::Skip, None, |stream: &mut Stream| {
-            // It stands beside the stream while both are looked at.
+            // Take the group out, so that it and the stream can be borrowed together.
             let mut group = stream.groups.remove(name).unwrap_or_default();
             let result = change(stream, Arc::make_mut(&mut group));
             stream.groups.insert(name.clone(), group);
@@ -256,7 +256,7 @@ impl Writer<'_> {
             self.unbind_consumers(key, name, &names);
         }
         self.notify(key, What::DestroyGroup);
-        // Its consumers that wait are told.
+        // Wake the group's blocked consumers, so that they get an error.
         self.keyspace.waits.mark_ready(self.database, key);
         Ok(Reply::Integer(1))
     }

@@ -5,18 +5,18 @@
 use crate::command::Reply;
 use crate::command::bits::{BitField, FieldStep, Overflow};
 
-/// How many bytes the bits of a number can lie in: 64 bits that begin within a byte.
+/// Maximum bytes that a field spans: 64 bits at an unaligned offset.
 const WINDOW_BYTES: usize = 9;
 
-/// A number to be written.
+/// A field and the value to write to it.
 pub(crate) type FieldWrite = (BitField, i128);
 
-/// How many bytes a string has at least that holds all bits of a number.
+/// Returns the minimum string length that holds `field`.
 pub(crate) fn length_for(field: BitField) -> u64 {
     field.offset.saturating_add(u64::from(field.width)).div_ceil(8)
 }
 
-/// The bytes in which the number lies, as one number, and by how many bits it is shifted there.
+/// Returns the bytes around `field` as one integer, and the field's shift within it.
 fn window(text: &[u8], field: BitField) -> (u128, u32) {
     let first = usize::try_from(field.offset / 8).unwrap_or(usize::MAX);
     let bytes = text.get(first..).unwrap_or_default().iter().copied().chain(std::iter::repeat(0));
@@ -29,7 +29,7 @@ const fn mask(field: BitField) -> u128 {
     (1 << field.width) - 1
 }
 
-/// The number that some bits are, with or without a sign.
+/// Sign- or zero-extends the low `field.width` bits of `bits`.
 const fn extend_bits(bits: u128, field: BitField) -> i128 {
     let unused = 128 - field.width as u32;
     if field.is_signed {
@@ -39,13 +39,12 @@ const fn extend_bits(bits: u128, field: BitField) -> i128 {
     }
 }
 
-/// Reads a number.
 pub(crate) fn read(text: &[u8], field: BitField) -> i128 {
     let (window, shift) = window(text, field);
     extend_bits(window >> shift, field)
 }
 
-/// Writes a number of which so many bits as there are stay.
+/// Writes a number, truncated to the field's width.
 pub(crate) fn write(text: &mut [u8], (field, number): FieldWrite) {
     let (window, shift) = window(text, field);
     let bits = (number.cast_unsigned() & mask(field)) << shift;
@@ -57,11 +56,11 @@ pub(crate) fn write(text: &mut [u8], (field, number): FieldWrite) {
     target.zip(bytes).for_each(|(slot, byte)| *slot = *byte);
 }
 
-/// What one step of BITFIELD answers, and what it writes, if that is not there already.
+/// Returns the reply to one BITFIELD step, and the write to make if the value changes.
 pub(crate) fn evaluate(text: &[u8], step: &FieldStep) -> (Reply, Option<FieldWrite>) {
     let (field, target, overflow, is_sum) = match *step {
         FieldStep::Get(field) => return (reply(read(text, field)), None),
-        // Without a sign, a negative number is a very large one.
+        // For an unsigned field, a negative value is reinterpreted as a large one.
         FieldStep::Set(field, value, overflow) => {
             let value =
                 if field.is_signed { value.into() } else { i128::from(value.cast_unsigned()) };
@@ -78,7 +77,7 @@ pub(crate) fn evaluate(text: &[u8], step: &FieldStep) -> (Reply, Option<FieldWri
     (reply(if is_sum { new } else { old }), (new != old).then_some((field, new)))
 }
 
-/// The number that is written for one that may not fit.
+/// Fits `target` into `field` according to `overflow`. Returns `None` if the step fails.
 fn apply_overflow(target: i128, field: BitField, overflow: Overflow) -> Option<i128> {
     let max = (if field.is_signed { mask(field) >> 1 } else { mask(field) }).cast_signed();
     let min = if field.is_signed { -max - 1 } else { 0 };

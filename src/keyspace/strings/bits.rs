@@ -13,7 +13,7 @@ use crate::keyspace::answer::LazyReply;
 use crate::keyspace::collections::text::Text;
 use crate::keyspace::records::access::{Reader, Writer};
 
-/// How many bytes are looked at as one element of an answer, and how much work that is.
+/// Bytes scanned per step of a lazy reply. Each step costs [`PIECE_WEIGHT`].
 const PIECE_LEN: usize = 16 * 1024;
 const PIECE_WEIGHT: usize = 128;
 
@@ -37,7 +37,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The answer to a command that looks at a whole string.
+    /// Returns a lazy reply if `command` scans a whole string.
     pub(crate) fn lazy_bits_reply(&self, command: &BitCommand) -> Option<Result<LazyReply, Error>> {
         if let BitCommand::Count { key, part } = command {
             Some(self.bits_count(key, *part))
@@ -50,7 +50,7 @@ impl Reader<'_> {
 
     fn bits_count(&self, key: &[u8], part: Option<Part>) -> Result<LazyReply, Error> {
         let text = self.text(key)?.map(Text::bytes).unwrap_or_default();
-        // Ends that are in the wrong order from the end of the string are nowhere, however short that is.
+        // A reversed range of negative indexes is empty, even if both ends would clamp to 0.
         let is_reversed =
             |part: &Part| part.start < 0 && part.end.is_some_and(|end| end < 0 && part.start > end);
         let range = bit_range(text.len(), part).filter(|_| !part.as_ref().is_some_and(is_reversed));
@@ -73,7 +73,7 @@ impl Reader<'_> {
         let range = bit_range(text.len(), part);
         let is_open = part.is_none_or(|part| part.end.is_none());
         let not_found = match range {
-            // Behind the end of the string all are 0.
+            // Bits past the end of the string read as 0.
             Some(_) if is_open && !bit => Reply::count(text.len().saturating_mul(8)),
             _ => Reply::Integer(-1),
         };
@@ -91,7 +91,7 @@ impl Reader<'_> {
     }
 }
 
-/// The first and the last bit that are meant of a string of so many bytes; none if no bit is. Source: Redis 7.2, `bitposCommand`.
+/// Returns the first and last bit that `part` selects, if any. Source: Redis 7.2, `bitposCommand`.
 fn bit_range(length: usize, part: Option<Part>) -> Option<(usize, usize)> {
     let part = part.unwrap_or(Part { start: 0, end: None, in_bits: false });
     let unit = if part.in_bits { 1 } else { 8 };
@@ -106,8 +106,8 @@ fn bit_range(length: usize, part: Option<Part>) -> Option<(usize, usize)> {
     Some((start.checked_mul(unit)?, end.checked_mul(unit)?.checked_add(unit - 1)?))
 }
 
-/// The bytes that have the bits of a range, in pieces, each with its place in the string. Bits of its first and last byte that lie
-/// outside the range read as `outside`.
+/// Splits a bit range into pieces of bytes, each with its offset. Bits of the first and last byte
+/// that are outside the range read as `outside`.
 fn pieces(
     text: &Bytes,
     (first, last): (usize, usize),
@@ -139,7 +139,7 @@ fn count_ones(bytes: &[u8]) -> i64 {
     count.sum()
 }
 
-/// The place of the first bit of a kind.
+/// Returns the position of the first bit that equals `bit`.
 fn position(bytes: &[u8], bit: bool) -> Option<usize> {
     let skip_byte = if bit { 0 } else { 0xff };
     let (words, _) = bytes.as_chunks::<8>();
@@ -170,7 +170,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Does one step after the other. The string is lengthened as far as needed, and not touched if nothing changes.
+    /// Runs `steps` in order, growing the string as needed. Does not write if nothing changes.
     fn bits_steps(&mut self, key: &Bytes, steps: &[FieldStep]) -> Result<Vec<Reply>, Error> {
         let written = steps.iter().filter_map(|step| match step {
             FieldStep::Set(field, ..) | FieldStep::Add(field, ..) => Some(*field),
@@ -226,7 +226,7 @@ impl Writer<'_> {
     }
 }
 
-/// Combines strings, the shorter ones as if filled with zeros.
+/// Combines strings bitwise, padding the shorter ones with zeros.
 fn combined(how: BitOperation, texts: &[Bytes], length: usize) -> Bytes {
     let (first, others) = texts.split_first().map_or((&b""[..], texts), |(f, o)| (&f[..], o));
     let mut result = Vec::with_capacity(length);

@@ -47,12 +47,12 @@ impl Writer<'_> {
             let sum = old.checked_add(amount).ok_or(Error::NotFinite)?.to_text();
             Ok((sum.clone(), sum))
         })?;
-        // What one has added could not be taken back exactly.
+        // A float share could not be subtracted exactly later, so it is never bound.
         self.unbind_value(key, None);
         Ok(Reply::Bulk(sum))
     }
 
-    /// Replaces the text behind a key, none if the key is missing, by what `edit` makes of it. The deadline stays.
+    /// Replaces the string at `key` (`None` if missing) with the result of `edit`. Keeps the TTL.
     fn counter_edit<R>(
         &mut self,
         key: &Bytes,

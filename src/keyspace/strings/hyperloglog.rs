@@ -1,6 +1,6 @@
 //! Executes the commands of `command/strings/hyperloglog.rs`.
 //!
-//! `sketch.rs` knows the bytes. Invariant: a command that finds a damaged value changes nothing.
+//! `sketch.rs` has the encoding. Invariant: a command that finds a corrupt value changes nothing.
 
 use bytes::Bytes;
 
@@ -36,7 +36,7 @@ impl Reader<'_> {
         self.text(key)?.map(Text::bytes).map(Sketch::new).transpose()
     }
 
-    /// The answer to PFCOUNT, one key at a time.
+    /// Answers PFCOUNT, merging one key per step.
     pub(crate) fn count_distinct(&self, keys: &[Bytes]) -> Result<LazyReply, Error> {
         let finish = |mut replies: Vec<Reply>| replies.pop().unwrap_or(Reply::Integer(0));
         let mut sketches = Vec::new();
@@ -89,7 +89,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Replaces the string behind a key. The deadline stays.
+    /// Stores `sketch` at `key`, keeping the deadline.
     fn put_sketch(&mut self, key: &Bytes, sketch: Sketch<Vec<u8>>) -> Result<(), Error> {
         let mut bytes = sketch.into_changed();
         self.check_size(bytes.len() as u64)?;

@@ -11,10 +11,10 @@ use crate::keyspace::answer::LazyReply;
 use crate::keyspace::collections::text::Text;
 use crate::keyspace::records::access::Reader;
 
-/// The most places in a table of both strings, as in Redis, whose table has 512 MiB; here it has one bit for each.
+/// Maximum cells of the LCS table, matching Redis' limit of 512 MiB. Here a cell takes one bit.
 const CELLS_MAX: usize = 1 << 27;
 
-/// How many places are looked at in one step, and how much work that is.
+/// Cells computed per step. Each step costs [`STEP_WEIGHT`].
 const STEP_CELLS: usize = 4096;
 const STEP_WEIGHT: usize = 128;
 
@@ -31,29 +31,29 @@ impl Reader<'_> {
     }
 }
 
-/// How many places the table of two strings has.
+/// Returns the number of table cells for strings of the given lengths.
 pub(crate) const fn cell_count(one: usize, two: usize) -> usize {
     one.saturating_add(1).saturating_mul(two.saturating_add(1))
 }
 
-/// A part that stands in both strings: where it begins in each, and its length.
+/// A run common to both strings: its start in each, and its length.
 type MatchRun = ([usize; 2], usize);
 
-/// Two strings on the way to what they have in common.
+/// An incremental LCS computation.
 struct LcsSolver {
     texts: [Bytes; 2],
     output: LcsOutput,
-    /// Which of them is the longer one, whose bytes are compared with all of the other, one after the other.
+    /// The index of the longer string, whose bytes form the rows of the table.
     outer: usize,
-    /// How long the common text is of what was compared and each beginning of the inner string.
+    /// The current row: the LCS length for each prefix of the inner string.
     lengths: Vec<u32>,
-    /// What `lengths` held before the place where the work stands.
+    /// The upper-left neighbour of the next cell, saved between steps.
     diagonal: u32,
-    /// How many places have been looked at.
+    /// The number of cells computed so far.
     cells_done: usize,
-    /// For each place, whether the way back goes on in the first string rather than in the second.
+    /// One bit per cell: whether backtracking moves in the first string rather than the second.
     directions: Vec<u64>,
-    /// How much of both strings is before the way back.
+    /// The backtracking position in each string.
     cursor: [usize; 2],
     text: Vec<u8>,
     current_run: Option<MatchRun>,
@@ -87,7 +87,7 @@ impl LcsSolver {
         })
     }
 
-    /// Compares one byte of the outer string with some of the inner one. Tells whether there was any left.
+    /// Computes the next cells of the table. Returns `false` if it was already complete.
     fn fill_table(&mut self) -> bool {
         let (outer, inner) = (&self.texts[self.outer], &self.texts[1 - self.outer]);
         let mut steps = STEP_CELLS;
@@ -101,7 +101,7 @@ impl LcsSolver {
             for (length, other) in self.lengths[first..last].iter_mut().zip(&inner[first..last]) {
                 let above = *length;
                 *length = if *other == byte { diagonal + 1 } else { above.max(before) };
-                // The value without the last byte of the first string, and that without the last one of the second.
+                // Record whether dropping a byte of the first string keeps the longer result.
                 let is_first = if self.outer == 0 { above > before } else { before > above };
                 if is_first && let Some(bits) = self.directions.get_mut(cell / 64) {
                     *bits |= 1 << (cell % 64);
@@ -115,7 +115,7 @@ impl LcsSolver {
         steps < STEP_CELLS
     }
 
-    /// Goes back along the common text for some steps. Tells whether there was any left.
+    /// Backtracks for one step. Returns `false` if backtracking was already complete.
     fn backtrack(&mut self) -> bool {
         let inner = self.texts[1 - self.outer].len();
         for step in 0..STEP_CELLS {

@@ -1,4 +1,4 @@
-//! The bytes of a HyperLogLog in Redis' format, and the estimate that they give.
+//! HyperLogLog sketches in Redis' encoding, and their cardinality estimate.
 //!
 //! A header of 16 bytes is followed by 16,384 registers. A dense value has six bits for each; a
 //! sparse one has runs of equal registers. Invariants: the same commands give the same bytes as in
@@ -10,23 +10,24 @@ use crate::command::Error;
 
 const MAGIC: &[u8] = b"HYLL";
 const HEADER_LEN: usize = 16;
-/// The place of the encoding in the header, and its two values.
+/// Offset of the header byte that holds [`DENSE`] or [`SPARSE`].
 const ENCODING_OFFSET: usize = 4;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
-/// The header ends with the last estimate, lowest byte first. This bit of its last byte says that it is out of date.
+/// Set in the last header byte if the cached little-endian estimate is out of date.
 const STALE_BIT: u8 = 0x80;
 
 /// How many bits of a hash choose the register.
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
-/// The most that an element puts into a register: one more than the other bits of its hash.
+/// The largest rank of an element: one more than the non-index bits of its hash.
 const RANK_MAX: usize = 51;
 const DENSE_LEN: usize = HEADER_LEN + REGISTERS * 6 / 8;
 
-/// A sparse value becomes dense when it would grow beyond this. Source: Redis 7.2, `hll-sparse-max-bytes`.
+/// A sparse value becomes dense when it would grow beyond this. Source: Redis 7.2,
+/// `hll-sparse-max-bytes`.
 const SPARSE_LEN_MAX: usize = 3000;
-/// The largest register that a run can hold, and the longest run of registers that are not zero.
+/// Limits of a non-zero run in the sparse encoding.
 const RUN_VALUE_MAX: u8 = 32;
 const RUN_LEN_MAX: usize = 4;
 
@@ -34,7 +35,8 @@ const fn damaged() -> Error {
     Error::text("INVALIDOBJ Corrupted HLL object detected")
 }
 
-/// Equal registers of a sparse value: `00llllll` or `01llllll llllllll` for zeros, else `1vvvvvll`. Each number is stored less one.
+/// A run of equal registers: `00llllll` or `01llllll llllllll` for zeros, else `1vvvvvll`. Length
+/// and value are stored minus one.
 #[derive(Clone, Copy)]
 struct Run {
     value: u8,
@@ -42,7 +44,7 @@ struct Run {
 }
 
 impl Run {
-    /// The run at a place, and the place of the next one.
+    /// Decodes the run at offset `at`, and returns it with the offset of the next one.
     fn read(bytes: &[u8], at: usize) -> Option<(Self, usize)> {
         let first = *bytes.get(at)?;
         let (value, len, size) = match first >> 6 {
@@ -53,7 +55,7 @@ impl Run {
         Some((Self { value, len: len + 1 }, at + size))
     }
 
-    /// Appends its bytes; none if it is empty.
+    /// Appends the encoded run, or nothing if it is empty.
     fn write(self, to: &mut Vec<u8>) {
         let Some(len) = self.len.checked_sub(1) else { return };
         let [high, low] = u16::try_from(len).expect("no run has more than 16,384").to_be_bytes();
@@ -65,7 +67,7 @@ impl Run {
     }
 }
 
-/// A string with the header of a HyperLogLog. If it is dense it has the right length; sparse runs may still be damaged.
+/// A HyperLogLog with a valid header and, if dense, length. Sparse runs may still be corrupt.
 pub(super) struct Sketch<B>(B);
 
 impl<B: AsRef<[u8]>> Sketch<B> {
@@ -85,7 +87,7 @@ impl<B: AsRef<[u8]>> Sketch<B> {
         self.0.as_ref()[ENCODING_OFFSET] == DENSE
     }
 
-    /// The estimate in the header, unless it is out of date.
+    /// Returns the estimate cached in the header, unless it is stale.
     pub(super) fn cached(&self) -> Option<i64> {
         let count = i64::from_le_bytes(*self.0.as_ref()[..HEADER_LEN].last_chunk()?);
         (count >= 0).then_some(count)
@@ -93,7 +95,7 @@ impl<B: AsRef<[u8]>> Sketch<B> {
 }
 
 impl Sketch<Vec<u8>> {
-    /// A copy that can be changed, or a new one that has seen nothing.
+    /// Returns a mutable copy of `old`, or an empty sketch.
     pub(super) fn editable(old: Option<Sketch<Bytes>>) -> Result<Self, Error> {
         let Some(Sketch(old)) = old else {
             let mut bytes = MAGIC.to_vec();
@@ -102,17 +104,17 @@ impl Sketch<Vec<u8>> {
             Run { value: 0, len: REGISTERS }.write(&mut bytes);
             return Ok(Self(bytes));
         };
-        // No run takes more than two bytes for a register. This bounds the work of each change.
+        // A valid sketch needs at most two bytes per register. This bounds the work per change.
         if old.len() > HEADER_LEN + 2 * REGISTERS { Err(damaged()) } else { Ok(Self(old.to_vec())) }
     }
 
-    /// The bytes to store after a change.
+    /// Marks the cached estimate as stale and returns the bytes to store.
     pub(super) fn into_changed(mut self) -> Bytes {
         self.0[HEADER_LEN - 1] |= STALE_BIT;
         self.0.into_boxed_slice().into()
     }
 
-    /// Adds an element; tells whether that has changed a register.
+    /// Adds an element. Returns `true` if a register changed.
     pub(super) fn add(&mut self, element: &[u8]) -> Result<bool, Error> {
         let hash = murmur(element);
         let [low, high, ..] = hash.to_le_bytes();
@@ -151,7 +153,8 @@ impl Sketch<Vec<u8>> {
         Ok(is_changed)
     }
 
-    /// Splits the run that has a register. Gives `None`, and changes nothing, if the value would become too long.
+    /// Raises a register by splitting its run. Returns `None`, without any change, if the result
+    /// would exceed [`SPARSE_LEN_MAX`].
     fn raise_sparse(&mut self, index: usize, value: u8) -> Result<Option<bool>, Error> {
         let (mut previous, mut at, mut first) = (HEADER_LEN, HEADER_LEN, 0);
         let (run, next) = loop {
@@ -177,13 +180,13 @@ impl Sketch<Vec<u8>> {
         Ok(Some(true))
     }
 
-    /// Joins neighbours with the same value, from a place on. Redis takes five steps, so its bytes depend on the order of changes.
+    /// Merges adjacent equal runs from `at` on. Stops after five steps to match Redis' bytes.
     fn join_runs(&mut self, mut at: usize) {
         for _ in 0..5 {
             let Some((run, next)) = Run::read(&self.0, at) else { return };
             let fits = |other: &Run| other.value == run.value && run.len + other.len <= RUN_LEN_MAX;
             match Run::read(&self.0, next).filter(|(other, _)| run.value > 0 && fits(other)) {
-                // The lengths are in the lowest bits, each less one.
+                // Both lengths are stored minus one in the low two bits.
                 Some(_) => {
                     let other = self.0.remove(next);
                     self.0[at] += (other & 3) + 1;
@@ -244,8 +247,8 @@ impl Registers {
         if first == REGISTERS { Ok(()) } else { Err(damaged()) }
     }
 
-    /// How many distinct elements they have seen, about. Source: Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog
-    /// sketches", 2017, algorithm 6.
+    /// Estimates the cardinality. Source: Otmar Ertl, "New cardinality estimation algorithms for
+    /// HyperLogLog sketches", 2017, algorithm 6.
     #[expect(clippy::cast_possible_truncation, reason = "it is whole, and saturates")]
     pub(super) fn estimate(&self) -> i64 {
         let mut histogram = [0_u32; 64];
@@ -292,7 +295,7 @@ fn tau(mut share: f64) -> f64 {
     }
 }
 
-/// Austin Appleby's MurmurHash64A, with the start value that Redis uses.
+/// Austin Appleby's MurmurHash64A, with Redis' seed.
 fn murmur(bytes: &[u8]) -> u64 {
     const FACTOR: u64 = 0xc6a4_a793_5bd1_e995;
     let mix = |word: u64| word ^ (word >> 47);

@@ -46,7 +46,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Tells whether a key is there, or is not, as a condition wants.
+    /// Returns `true` if `key` satisfies an `NX` or `XX` condition.
     pub(super) fn meets(&self, key: &[u8], condition: Condition) -> bool {
         match condition {
             Condition::Always => true,
@@ -55,10 +55,10 @@ impl Reader<'_> {
         }
     }
 
-    /// The string behind a key, if there is one.
+    /// Returns the string at `key`, if any.
     ///
     /// # Errors
-    /// [`Error::WrongType`] when the key holds another type.
+    /// Returns [`Error::WrongType`] if the key holds another type.
     pub(crate) fn text(&self, key: &[u8]) -> Result<Option<&Text>, Error> {
         match self.record(key).map(|record| &record.value) {
             None => Ok(None),
@@ -133,7 +133,8 @@ impl Writer<'_> {
                 Lifetime::Keep => self.reader().record(key).and_then(|record| record.deadline()),
                 Lifetime::Until(expiry) => Some(self.clocks().deadline(expiry)),
             };
-            // Then it is there for no moment here, and for one in Redis.
+            // With a past deadline nothing is stored. Redis stores the key briefly, so emit its
+            // events.
             let is_due = deadline.is_some_and(|deadline| self.clocks().has_passed(deadline));
             if is_due && self.reader().record(key).is_none() {
                 self.remove(key);
@@ -220,7 +221,7 @@ impl Writer<'_> {
         Ok(Reply::count(length))
     }
 
-    /// Edits the string behind a key, an empty one if the key is missing. The deadline stays.
+    /// Edits the string at `key`, or an empty one if the key is missing. Keeps the deadline.
     pub(crate) fn string_edit(
         &mut self,
         key: &Bytes,
@@ -251,7 +252,7 @@ impl Writer<'_> {
     }
 }
 
-/// The bytes of a value, to be changed and with space for `length`: its own if they are not shared, else a copy.
+/// Takes `text` for editing. If it is shared, copies it into a buffer of capacity `length`.
 pub(crate) fn take_mut(text: &mut Bytes, length: usize) -> BytesMut {
     std::mem::take(text).try_into_mut().unwrap_or_else(|shared| {
         let mut copy = BytesMut::with_capacity(length);
@@ -260,7 +261,7 @@ pub(crate) fn take_mut(text: &mut Bytes, length: usize) -> BytesMut {
     })
 }
 
-/// Part of a value, both ends included, negative ones counted from its end. Source: Redis 7.2, `getrangeCommand`.
+/// Slices `value` by inclusive, possibly negative indexes. Source: Redis 7.2, `getrangeCommand`.
 fn substring(value: &Bytes, start: i64, end: i64) -> Bytes {
     if start < 0 && end < 0 && start > end {
         return Bytes::new();

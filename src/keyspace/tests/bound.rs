@@ -14,7 +14,7 @@ use crate::keyspace::tests::runner::{show, words};
 use crate::keyspace::{Event, Keyspace, Left, Limits, Outcome, Owner, Taken, TakenWhat};
 use crate::time::Timestamp;
 
-/// A keyspace behind a log, with sessions.
+/// Drives a keyspace through log entries and checks its invariants after each.
 #[derive(Debug)]
 pub(super) struct Log {
     pub(super) keyspace: Keyspace,
@@ -40,7 +40,6 @@ impl Log {
         self.at += millis;
     }
 
-    /// Opens a session of a node.
     pub(super) fn open(&mut self, node: u64) -> SessionId {
         let placement = Placement::new(format!("n{node}"), "127.0.0.1:7380".parse().unwrap());
         let (node, nonce) = (NodeId::from_random(node), self.index + 77);
@@ -59,7 +58,7 @@ impl Log {
         self.append(Action::Batch { session, serial, acknowledged, requests })
     }
 
-    /// One request of a session to a database.
+    /// Submits one command line and returns its reply.
     pub(super) fn execute(
         &mut self,
         session: SessionId,
@@ -77,7 +76,7 @@ impl Log {
         replies[0].clone()
     }
 
-    /// Requests of a session to database 0, with the replies that they must have.
+    /// Runs command lines on database 0 and asserts their replies.
     #[track_caller]
     fn expect(&mut self, session: SessionId, binding: Binding, exchanges: &[(&str, &str)]) {
         for (line, expected) in exchanges {
@@ -90,7 +89,7 @@ impl Log {
         self.submit(session, vec![Request::One(Operation::new(0, command))])
     }
 
-    /// One command of the node itself, bound to it.
+    /// Submits a command that is bound to the session's node.
     fn command(&mut self, session: SessionId, command: BoundCommand) -> Reply {
         let command = Command::Bound(command);
         let operation = Operation { database: 0, binding: Binding::Node, command };
@@ -107,7 +106,7 @@ impl Log {
         self.command(session, BoundCommand::SetField { key, field, value })
     }
 
-    /// Exchanges fields of `h`: what they hold, and what they are to hold.
+    /// Compare-and-swaps fields of `h`, given as (field, expected value, new value).
     fn exchange(
         &mut self,
         session: SessionId,
@@ -406,7 +405,7 @@ fn set_field_refuses_a_field_of_another_live_node() {
     log.expect(b, UNBOUND, &[("HGET h f", "$3"), ("HSET h free x", ":1")]);
     assert_eq!(log.set_field(b, "free", "y"), Reply::Integer(0), "nobody's is taken over");
     assert_eq!(log.set_field(a, "free", "z"), Reply::Nil);
-    // The same node after another start.
+    // The same node after a restart.
     let restarted = log.open(1);
     assert_eq!(
         log.set_field(restarted, "f", "4"),
@@ -436,7 +435,7 @@ fn exchanged_field_keeps_its_owner() {
     ];
     assert_eq!(log.exchange(b, &fields), Reply::Integer(2));
     log.expect(b, UNBOUND, &[("HMGET h mine other free no", "*[$2, $1, $2, nil]")]);
-    // A share of what is no number any more would have no owner.
+    // Overwriting a counter drops its shares, since it may no longer be a number.
     assert_eq!(log.exchange(b, &[("sum", "1", Some("text"))]), Reply::Integer(1));
     let twice = [("free", "2", Some("3")), ("free", "2", None), ("free", "3", None)];
     assert_eq!(log.exchange(b, &twice), Reply::Integer(1), "each field once");

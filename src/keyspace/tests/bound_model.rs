@@ -35,7 +35,8 @@ enum Kind {
     Sorted,
 }
 
-/// A string has one element, without a name; a set's elements are without text, those of a sorted set have their score.
+/// A modelled key. A string has one unnamed element. The value of a set member is empty, and that
+/// of a sorted set member is its score.
 #[derive(Clone, Debug, PartialEq)]
 struct Key {
     kind: Kind,
@@ -58,7 +59,7 @@ fn lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// What is to be seen of a keyspace, as the model has it.
+/// Converts the visible contents of a keyspace to a model.
 fn to_model(keyspace: &Keyspace) -> Model {
     let mut model = Model::default();
     for (number, db) in (0..2_u8).zip(&mut model.0) {
@@ -120,7 +121,7 @@ impl Model {
         }
     }
 
-    /// Takes away all that an owner has; gives how many pieces it had.
+    /// Removes the bound state of the matching owners and returns the number of stakes.
     fn end(&mut self, is_owner: impl Fn(&Owner) -> bool) -> usize {
         let mut removed = 0;
         for db in &mut self.0 {
@@ -160,7 +161,7 @@ impl Model {
         removed
     }
 
-    /// Does what a request asks that had this reply.
+    /// Applies the command `line`, using the real `reply` to tell whether it took effect.
     fn apply(&mut self, number: usize, owner: Option<Owner>, now: u64, line: &str, reply: &Reply) {
         let words: Vec<_> = line.split(' ').collect();
         if matches!(reply, Reply::Error(_) | Reply::Nil) {
@@ -321,7 +322,7 @@ fn held_by(owner: Option<Owner>) -> Ownership {
     owner.map_or(Ownership::Free, |owner| Ownership::Held([owner].into()))
 }
 
-/// The element of a key, made if it is missing.
+/// Returns an element of a key, creating both if missing.
 fn element<'a>(
     db: &'a mut ModelDb,
     kind: Kind,
@@ -456,7 +457,7 @@ fn released_count(outcome: &Outcome) -> usize {
     outcome.taken.iter().map(|(_, pieces)| pieces.len()).sum()
 }
 
-/// Takes one step on both sides; gives how many pieces of bound state each of them took.
+/// Applies `step` to the keyspace and the model. Returns how many stakes each released.
 fn apply_step(
     log: &mut Log,
     model: &mut Model,

@@ -1,5 +1,4 @@
-//! Tests of `keyspace/bridge.rs` and `snapshot/diff.rs`: the keyspace as a replica of Redis, and
-//! its changes written back.
+//! Tests of `keyspace/bridge.rs` and `snapshot/diff.rs`: replicating from and back to Redis.
 
 use crate::command::bridge::{BridgeMark, Primary};
 use crate::command::{Command, Operation, Reply, Request};

@@ -30,7 +30,7 @@ fn save(epoch: u64, state: impl Into<Bytes>) -> ClaimCommand {
     ClaimCommand::Save { name: "n".into(), epoch, state: state.into() }
 }
 
-/// Gives the golden state an owned name and a vacant one.
+/// Adds one owned and one vacant name to the golden state.
 pub(super) fn add_golden(keyspace: &mut Keyspace, session: SessionId, serial: u64) {
     let release = ClaimCommand::Release { name: "v".into(), epoch: None, state: Some("s".into()) };
     for (serial, command) in (serial..).zip([take("o"), take("v"), release]) {
@@ -83,14 +83,14 @@ impl Log {
         self.command(session, Command::Claim(command))
     }
 
-    /// Takes the name `n`. Gives the epoch, the saved state, and whether one was given up.
+    /// Takes the name `n`. Returns the epoch, the saved state, and whether a state was discarded.
     fn take(&mut self, session: SessionId) -> (u64, Reply, bool) {
         let Reply::Array(reply) = self.claim(session, take("n")) else { panic!("not taken") };
         let Reply::Integer(epoch) = reply[0] else { panic!("{reply:?}") };
         (epoch.cast_unsigned(), reply[1].clone(), reply[2] == ACCEPTED)
     }
 
-    /// A process takes the name, and dies after some time without a save.
+    /// Takes the name in a new session that ends after `after` without saving.
     fn take_and_die(&mut self, after: Duration) -> (Reply, bool) {
         let session = self.open();
         let (_, saved, is_discarded) = self.take(session);
@@ -99,7 +99,7 @@ impl Log {
         (saved, is_discarded)
     }
 
-    /// Leaves the name vacant with a state. Gives the epoch of its owner.
+    /// Leaves the name vacant with a saved state. Returns its last owner's epoch.
     fn leave_state(&mut self) -> u64 {
         let session = self.open();
         let (epoch, ..) = self.take(session);

@@ -24,7 +24,7 @@ fn level_3_keyspace() -> Keyspace {
     keyspace
 }
 
-/// Gives the text of the error, or nothing.
+/// Runs a command and returns its error text, or an empty string on success.
 fn run(keyspace: &mut Keyspace, line: &str) -> String {
     let words: Vec<_> = line.split(' ').map(|word| word.to_owned().into()).collect();
     let reply = Command::parse(&words).map(|command| {

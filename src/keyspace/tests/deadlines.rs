@@ -1,6 +1,6 @@
 //! Tests of deadlines on the two clocks, and of reads of expired keys.
 //!
-//! They cover `EX` and `EXAT` when Unix time is corrected, and that an expired key stays gone. Only
+//! Covers `EX` and `EXAT` when Unix time is corrected, and that expiry is final. Only
 //! [`Runner::wait`] moves the replicated clock; [`set_unix`] also moves Unix time.
 
 use bytes::Bytes;
@@ -12,20 +12,19 @@ use crate::time::{Timestamp, UnixOffset};
 
 const HOUR: i64 = 3_600_000;
 
-/// Tells the state that Unix time is `millis` ahead of the clock of the script.
+/// Sets Unix time to `millis` ahead of the runner's clock.
 pub(super) fn set_unix(runner: &mut Runner, millis: i64) {
     let action = Action::SetUnixTime { offset: UnixOffset::from_millis(millis) };
     runner.keyspace.apply(1, &Entry { at: runner.at, action });
 }
 
-/// A script whose state knows Unix time.
 fn runner_with_unix_time() -> Runner {
     let mut runner = Runner::new();
     set_unix(&mut runner, 0);
     runner
 }
 
-/// Unix time so many milliseconds from now, by the clock of the script.
+/// Returns the runner's current time plus `millis`.
 fn unix(runner: &Runner, millis: i64) -> u64 {
     runner.at.as_millis().saturating_add_signed(millis)
 }
@@ -82,7 +81,7 @@ fn setting_the_clock_back_revives_no_key() {
     }
     set_unix(&mut runner, 2 * HOUR);
     runner.expect(&[("DBSIZE", ":0"), ("EXISTS k1 k1100 k2400", ":0")]);
-    // At first there are keys that no entry has removed yet.
+    // In the first rounds, some expired keys are not removed yet.
     for _ in 0..4 {
         set_unix(&mut runner, 0);
         runner.expect(&[("DBSIZE", ":0"), ("EXISTS k1 k1100 k2400", ":0")]);
@@ -141,7 +140,7 @@ fn unix_time_defaults_to_the_replicated_clock() {
     let until = unix(&runner, HOUR);
     runner.run(&format!("SET k v PXAT {until}"));
     set_unix(&mut runner, -HOUR);
-    // What an earlier version has written keeps the time that it had left.
+    // A key written by an earlier version keeps its remaining TTL.
     runner.expect(&[("TTL k", ":3600")]);
 }
 

@@ -9,7 +9,7 @@ use crate::keyspace::Limits;
 use crate::keyspace::tests::runner::{Runner, show};
 use crate::rdb::FileReader;
 
-/// Requests that write a key of every type, small and large, and those that show it.
+/// Returns (key, write command, read command) for small and large values of every type.
 fn values() -> Vec<(&'static str, String, &'static str)> {
     let many = |item: fn(usize) -> String| (0..700).map(item).collect::<Vec<_>>().join(" ");
     vec![
@@ -148,7 +148,7 @@ fn pending_entries_and_consumers_of_a_file_keep_their_age() {
         from.run(request);
     }
     let file = from.keyspace.snapshot().redis_file().collect::<Vec<_>>().concat();
-    // As at the start of a node, no entry has told this keyspace the time.
+    // As at node startup, no entry has set this keyspace's clock yet.
     let mut to = Runner::new();
     to.keyspace = crate::keyspace::Keyspace::new(Limits::default());
     to.keyspace.load(FileReader::new(&file[..]).unwrap().next_key().unwrap().unwrap()).unwrap();

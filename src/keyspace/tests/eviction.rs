@@ -1,6 +1,6 @@
-//! Eviction on the bare keyspace, and the list of changes for clients that cache.
+//! Tests of eviction on a bare keyspace, and of the change list for client-side caching.
 //!
-//! `node/tests/cache.rs` has the leader's part.
+//! The leader's side is tested in `node/tests/cache.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ fn cache(policy: &str) -> Runner {
     runner
 }
 
-/// A read as a node answers it, outside the log.
+/// Runs a read outside the log, as a node does.
 fn read(runner: &Runner, line: &str) -> Reply {
     let request = Request::One(Operation::new(0, Command::parse(&words(line)).unwrap()));
     runner.keyspace.answer(runner.at, &request, &mut Seen::default()).reply()
@@ -118,7 +118,7 @@ fn a_key_that_was_bound_or_written_after_the_choice_stays() {
 
     log.execute(session, Binding::Node, 0, "SADD set own");
     log.execute(session, Binding::None, 0, "SET a w");
-    // Also where binding it has left its revision as it was.
+    // A bound key stays even if the victim's revision still matches.
     let revision = log.keyspace.live(0, b"set").unwrap().revision;
     victims.push(Victim { database: 0, key: "set".into(), revision });
     victims.push(Victim { database: 200, key: "b".into(), revision });
@@ -186,7 +186,7 @@ proptest! {
             all.map(|(number, (key, record))| ((key.bytes(), number), record.revision)).collect()
         };
         for (index, entry) in (1..).zip(entries(&steps)) {
-            // It knows of no uses.
+            // The restored replica has no access statistics.
             let (mut other, before) = (restore(&chunks(&one)).unwrap(), records(&one));
             one.begin_committed(true);
             prop_assert_eq!(one.apply(index, &entry).event, other.apply(index, &entry).event);

@@ -1,4 +1,4 @@
-//! Tests of fields that expire: on two clocks, many at once, with owners, and in a snapshot.
+//! Tests of hash field expiry: both clocks, mass expiry, bound fields and snapshots.
 //!
 //! The replies are in `cluster-tests/scripts/field-expiry.txt`, and random histories in
 //! `property.rs`.
@@ -69,7 +69,7 @@ fn writes_treat_an_expired_field_as_missing() {
     runner.run(&format!("HSETEX h PX 10 FIELDS 1100 {}", pairs.join(" ")));
     runner.run("HSET h stays v");
     runner.at = runner.at.saturating_add(std::time::Duration::from_millis(10));
-    // The first entry leaves a hundred fields for the next, whose names come last.
+    // The first entry removes 1,000 fields in name order, so `f1099` is still stored.
     runner.expect(&[("HINCRBY h f1099 1", ":1"), ("HTTL h FIELDS 1 f1099", "*[:-1]")]);
     runner.expect(&[("HLEN h", ":2")]);
 }

@@ -1,4 +1,4 @@
-//! Large collections: replies that are built later, and values that are freed later.
+//! Tests of large collections: deferred replies, deferred freeing and cost estimates.
 
 use std::ops::ControlFlow;
 
@@ -18,7 +18,7 @@ fn run(keyspace: &mut Keyspace, line: &str) -> Reply {
     keyspace.apply_request(Timestamp::ZERO, &Request::One(operation(line)))
 }
 
-/// Two sets that overlap, a hash, a list and a sorted set, each with many elements; and many keys.
+/// Returns a keyspace with many keys, two overlapping large sets and other large values.
 fn filled() -> Keyspace {
     let mut keyspace = Keyspace::new(Limits::default());
     let mut fill = |verb: &str, element: &dyn Fn(usize) -> String| {
@@ -36,7 +36,7 @@ fn filled() -> Keyspace {
     keyspace
 }
 
-/// Completes an answer; gives in how many pieces.
+/// Drives `answer` to completion. Returns the reply and the number of steps.
 fn complete(mut answer: Answer) -> (Reply, usize) {
     for steps in 1.. {
         match answer.go_on() {
@@ -182,7 +182,7 @@ fn element_limit_of_an_entry_rejects_reads_but_not_writes() {
     assert!(keyspace.reply_elements >= ELEMENTS - 4);
 }
 
-/// What a request is estimated at.
+/// Returns the estimated cost of a request.
 fn effort(keyspace: &Keyspace, line: &str) -> usize {
     let requests = [Request::One(operation(line))].into();
     let action = Action::Batch { session: SessionId(1), serial: 1, acknowledged: 0, requests };

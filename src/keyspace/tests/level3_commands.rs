@@ -1,6 +1,6 @@
-//! HyperLogLog, GEO, and the commands of Redis 8 and Valkey 9: bad input, limits, levels and watches.
+//! Tests of HyperLogLog, GEO, Redis 8 and Valkey 9 commands: bad input, limits, levels, `WATCH`.
 //!
-//! Their replies are compared with Redis' in `cluster-tests/scripts` and `cluster-tests/compat/exact.py`.
+//! `cluster-tests/scripts` and `cluster-tests/compat/exact.py` compare the replies with Redis.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -11,7 +11,7 @@ use crate::codec;
 use crate::command::{Command, Operation, Request, table};
 use crate::keyspace::{Keyspace, Limits};
 
-/// Valid requests, of which each needs feature level 3.
+/// Valid requests that need feature level 3.
 const REQUESTS: &[&str] = &[
     "PFADD p a b",
     "PFCOUNT p k",
@@ -55,7 +55,7 @@ fn filled(keyspace: Keyspace) -> Runner {
     runner
 }
 
-/// A valid request in which some words are replaced, added or left out.
+/// Generates valid requests with up to two arguments replaced, inserted or removed.
 fn mutated_request() -> impl Strategy<Value = Vec<Bytes>> {
     let requests = [REQUESTS, &["GEOADD g NX CH 1 2 c 3 4 d"]].concat();
     let change = (0..3_u8, 1..20_usize, prop::sample::select(words(BAD_WORDS)));

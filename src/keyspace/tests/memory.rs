@@ -1,7 +1,6 @@
-//! The size of the state, and what its limit refuses.
+//! Tests of memory accounting and of the state size limit.
 //!
-//! The tests recount the size without the running counts. A refused command must leave the keys
-//! unchanged.
+//! Sizes are recomputed from scratch. A refused command must leave the keys unchanged.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -81,7 +80,7 @@ fn is_refused(reply: &str) -> bool {
     reply.starts_with("-OOM command not allowed when used memory > 'maxmemory'.")
 }
 
-/// Repeats a request, with a new number for `#`, until it is refused. Gives how often it succeeded.
+/// Repeats `request`, with a counter for `#`, until refused. Returns the number of successes.
 fn fill(runner: &mut Runner, request: &str) -> usize {
     let mut replies =
         (0..10_000).map(|number| runner.run(&request.replace('#', &number.to_string())));
@@ -194,7 +193,7 @@ fn oversized_state_restores_and_accepts_non_growing_writes() {
     let before = runner.keyspace.usage().used;
     runner.wait(10);
     assert!(runner.keyspace.usage().used < before, "nothing has expired");
-    // Zero stands for what the members can hold.
+    // Zero selects the capacity that the members agreed on.
     runner.expect(&[("QUORATE.SET state_max 0", "+OK"), ("SET new v", "+OK")]);
     assert_eq!(runner.keyspace.usage().limit, Some(LIMIT));
 }

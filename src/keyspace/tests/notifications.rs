@@ -1,4 +1,4 @@
-//! Property tests of keyspace notifications, and that they are not part of the state.
+//! Property tests of keyspace notifications, which must not affect the replicated state.
 //!
 //! The oracle compares a key before and after each entry. A failure prints its requests.
 
@@ -16,10 +16,10 @@ use crate::keyspace::tests::runner::Runner;
 use crate::keyspace::{Event, Flags, Keyspace, Limits, Notification, What};
 use crate::time::Timestamp;
 
-/// All live keys with what they hold and until when.
+/// The value and deadline of every live key.
 type Contents = BTreeMap<(u8, Bytes), (Value, Option<Deadline>)>;
 
-/// As in Redis, a change of what is pending in a consumer group has no event.
+/// Strips consumer groups: as in Redis, changes to their pending entries emit no event.
 fn without_groups(mut value: Value) -> Value {
     if let Value::Stream(stream) = &mut value {
         std::sync::Arc::make_mut(stream).groups = Default::default();
@@ -38,7 +38,7 @@ fn contents(keyspace: &Keyspace) -> Contents {
         .collect()
 }
 
-/// Whether it changes keys of which nothing is told, as in Redis.
+/// Returns `true` if `entry` flushes or swaps databases, which emits no events, as in Redis.
 fn is_silent(entry: &Entry) -> bool {
     let Action::Batch { requests, .. } = &entry.action else {
         return false;
@@ -55,7 +55,7 @@ fn is_silent(entry: &Entry) -> bool {
     })
 }
 
-/// Keeps what the events say: whether a key is there, as far as they tell.
+/// Updates the set of existing keys from `notifications`.
 fn track_keys(alive: &mut BTreeSet<(u8, Bytes)>, notifications: &[Notification]) {
     for Notification { database, key, what } in notifications {
         let db_key = (*database, key.clone());
@@ -64,13 +64,13 @@ fn track_keys(alive: &mut BTreeSet<(u8, Bytes)>, notifications: &[Notification])
         } else if *what == What::New {
             alive.insert(db_key);
         } else {
-            // What takes the last element is told before the end of the key.
+            // The event for removing the last element precedes the key's `del` event.
             assert!(alive.contains(&db_key), "{what:?} of {key:?}, which is not there");
         }
     }
 }
 
-/// Whether all of it happened because time was over: a hash is deleted with its last field.
+/// Returns `true` if expiry caused all `events`, including the `del` of an emptied hash.
 fn all_from_expiry(events: &[Notification]) -> bool {
     let has_expired = |key: &Bytes| {
         events.iter().any(|other| other.key == *key && other.what == What::FieldsExpired)
@@ -140,7 +140,7 @@ proptest! {
 }
 
 impl Runner {
-    /// Does what a request asks and gives the events that it told.
+    /// Runs `request` and returns the events it emitted.
     fn events_of(&mut self, request: &str) -> String {
         self.run(request);
         self.take_events()

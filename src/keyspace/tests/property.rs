@@ -43,7 +43,7 @@ const TEMPLATES: &str = "SET K V|SET K V PX 30|SET K V EXAT 1|SET K V PXAT 10000
     HSETEX K PX 9 FIELDS 2 f V g 5|HSETEX K FNX PXAT 1000040 FIELDS 1 h 3|HPEXPIRE K 12 FIELDS 2 f g|HPEXPIREAT K 1000030 LT FIELDS 2 g h|HPERSIST K FIELDS 2 f g|\
     HGETEX K PX 20 FIELDS 1 f|HGETDEL K FIELDS 1 g|HPTTL K FIELDS 2 f g|HLEN K";
 
-/// One entry to be.
+/// The generated input for one log entry.
 #[derive(Clone, Debug)]
 pub(super) struct Step {
     session: u64,
@@ -57,7 +57,7 @@ pub(super) struct Step {
 }
 
 impl Step {
-    /// Sets a key, or sends the batch before it again.
+    /// Returns a `SET` step. With `repeat`, it reuses the serial of the previous batch.
     pub(super) fn set_key(repeat: bool) -> Self {
         let requests = vec!["SET k v".to_owned()];
         let (atomic, releases, binding) = (false, false, Binding::None);
@@ -99,7 +99,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
     )
 }
 
-/// Makes log entries of the steps, behind two that open sessions 1 and 2.
+/// Converts `steps` to log entries, preceded by two that open sessions 1 and 2.
 pub(super) fn entries(steps: &[Step]) -> Vec<Entry> {
     let mut now = 1_000_000;
     let mut serials = [0_u64; 3];
@@ -275,7 +275,7 @@ proptest! {
     }
 }
 
-/// What holds between the parts of a keyspace after every entry.
+/// Asserts the invariants that must hold after every entry.
 pub(super) fn check_invariants(keyspace: &Keyspace) {
     for db in &keyspace.databases {
         assert_eq!(db.len(), db.iter().count());
@@ -301,10 +301,10 @@ pub(super) fn check_invariants(keyspace: &Keyspace) {
     super::memory::check_footprint(keyspace);
 }
 
-/// Stands for the name of a consumer, which is no text that could be read.
+/// Placeholder for the value of a stream consumer, which has none.
 static CONSUMER_VALUE: &[u8] = b"";
 
-/// The stakes name what is there and nothing else, are of sessions that are open, and are indexed as they are.
+/// Asserts that each stake refers to existing data and an open session, and is indexed by owner.
 fn check_stakes(keyspace: &Keyspace) {
     let mut indexed: BTreeMap<Owner, BTreeSet<ValuePath>> = BTreeMap::new();
     for (database, db) in (0_u8..).zip(keyspace.bound.databases()) {

@@ -29,14 +29,14 @@ impl Runner {
         Self { keyspace: Keyspace::new(limits), at, database: 0 }
     }
 
-    /// Lets time pass, and the keyspace know it.
+    /// Advances the clock, and applies an empty transaction so that the keyspace sees the time.
     pub(crate) fn wait(&mut self, millis: u64) {
         self.at = self.at.saturating_add(Duration::from_millis(millis));
         let nothing = Request::Transaction { watched: Vec::new(), operations: Vec::new() };
         self.keyspace.apply_request(self.at, &nothing);
     }
 
-    /// Does what one request asks and gives the reply.
+    /// Runs one request and returns its reply.
     pub(crate) fn reply(&mut self, request: &str) -> Reply {
         match self.operation(request) {
             Err(reply) => reply,
@@ -47,12 +47,12 @@ impl Runner {
         }
     }
 
-    /// The same, with the reply as text.
+    /// Runs one request and returns its reply as text.
     pub(crate) fn run(&mut self, request: &str) -> String {
         show(&self.reply(request))
     }
 
-    /// Expects the replies of requests, one after the other.
+    /// Runs each request in order and asserts its reply.
     #[track_caller]
     pub(crate) fn expect(&mut self, exchanges: &[(&str, &str)]) {
         for (request, expected) in exchanges {
@@ -60,7 +60,7 @@ impl Runner {
         }
     }
 
-    /// Notes the state of keys, as `WATCH` does.
+    /// Records the current revision for `keys`, as `WATCH` does.
     pub(crate) fn watch(&self, keys: &[&str]) -> Vec<Watched> {
         let revision = self.keyspace.revision();
         let watched = |key: &&str| Watched {
@@ -71,7 +71,7 @@ impl Runner {
         keys.iter().map(watched).collect()
     }
 
-    /// Does all requests in one step, unless a watched key changed.
+    /// Runs `requests` as a transaction, unless a watched key changed.
     pub(crate) fn exec(&mut self, watched: Vec<Watched>, requests: &[&str]) -> String {
         let operations =
             requests.iter().map(|request| self.operation(request).expect("it parses")).collect();
@@ -85,7 +85,8 @@ impl Runner {
     }
 }
 
-/// Splits a request at spaces; `"…"` holds spaces and the escapes `\n`, `\r`, `\"`, `\\` and `\xff`.
+/// Splits a request at spaces; `"…"` holds spaces and the escapes `\n`, `\r`, `\"`, `\\` and
+/// `\xff`.
 pub(crate) fn words(request: &str) -> Vec<Bytes> {
     let mut words = Vec::new();
     let mut rest = request.trim_start().bytes().peekable();
@@ -115,7 +116,7 @@ pub(crate) fn words(request: &str) -> Vec<Bytes> {
     words
 }
 
-/// A reply as text.
+/// Formats a reply as text.
 pub(crate) fn show(reply: &Reply) -> String {
     let list = |items: &[Reply]| items.iter().map(show).collect::<Vec<_>>().join(", ");
     match reply {

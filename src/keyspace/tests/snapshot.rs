@@ -1,7 +1,6 @@
-//! Tests of the snapshot: its content, its isolation from later writes, and the refusal of damaged
-//! ones.
+//! Snapshot tests: contents, isolation from later writes, and rejection of corrupt data.
 //!
-//! A restored keyspace must write the same chunks again. `property.rs` has random states.
+//! A restored keyspace must produce the same chunks again. `property.rs` covers random states.
 
 use bytes::Bytes;
 
@@ -195,7 +194,8 @@ fn dangling_stakes_are_refused() {
     assert!(load(&string, &whole, &shares, &[again, session]).is_err(), "two stakes in one value");
 }
 
-/// What a session asks to make the golden state; `=` binds what it writes, `?` makes a claim of a blocking command.
+/// Requests that build the golden state. `=` marks a bound write, `?` a blocking pop run as a
+/// claim.
 const GOLDEN: [&str; 21] = [
     "SET s v PXAT 1900000000000",
     "SET gone v",
@@ -220,10 +220,10 @@ const GOLDEN: [&str; 21] = [
     "RPUSH held x y",
 ];
 
-/// How many of them format 1 knew.
+/// Number of leading `GOLDEN` requests that format 1 supports.
 const GOLDEN_FORMAT_1: usize = 18;
 
-/// A state with something of everything, made by entries alone.
+/// Builds the golden state by applying `requests` as log entries.
 fn golden_state(requests: &[&str]) -> Keyspace {
     let mut keyspace = Keyspace::at_start_of_log(Limits::default());
     let mut at = 1_800_000_000_000;
@@ -254,7 +254,7 @@ fn golden_state(requests: &[&str]) -> Keyspace {
     keyspace
 }
 
-/// A snapshot of format 1 as a released version wrote it, of the same state.
+/// The fixture is the golden state in format 1, written by a released version.
 #[test]
 fn format_1_is_still_readable() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -299,7 +299,7 @@ fn invalid_unconfirmed_elements_are_refused() {
     }
 }
 
-/// Tells the golden state of Unix time, and gives it keys that expire by that.
+/// Sets the Unix time offset and adds keys with absolute deadlines.
 fn with_unix_time(mut keyspace: Keyspace) -> Keyspace {
     let (mut index, at) = (100, keyspace.now());
     let mut apply = |action| {
@@ -328,7 +328,7 @@ fn unix_time_and_the_kinds_of_deadlines_are_in_a_snapshot() {
     assert_eq!(codec::encode(&items)[..], golden, "these bytes never change");
 }
 
-/// `golden.txt` holds a snapshot of each level, chunk by chunk. `QUORATE_GOLDEN=write cargo test golden` writes it anew.
+/// `golden.txt` has one snapshot per level. Regenerate: `QUORATE_GOLDEN=write cargo test golden`.
 #[test]
 fn the_golden_snapshot_holds() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));

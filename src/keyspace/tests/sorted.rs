@@ -17,7 +17,7 @@ use crate::keyspace::{Left, Outcome, Owner, Taken, TakenWhat};
 const NONE: Binding = Binding::None;
 
 impl Log {
-    /// A blocking command of a session whose client confirms what it gets.
+    /// Submits a blocking pop whose result the client must confirm.
     fn claim(&mut self, session: SessionId, line: &str) -> Outcome {
         let Command::List(ListCommand::Blocking(pop)) = Command::parse(&words(line)).unwrap()
         else {

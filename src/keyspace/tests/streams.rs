@@ -1,7 +1,6 @@
-//! Tests of streams: their blocks against a simple model, and the effect of sessions, snapshots and
-//! clocks.
+//! Stream tests: block storage against a model, and the effect of sessions, snapshots and clocks.
 //!
-//! The replies are in `cluster-tests/scripts`.
+//! Replies are tested in `cluster-tests/scripts`.
 
 use std::sync::Arc;
 
@@ -23,7 +22,7 @@ use crate::time::UnixOffset;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Entries whose fields are like those before them, or not.
+    /// Adds this many entries; if `true`, they all have the same field names.
     Add(u16, bool),
     Remove(prop::sample::Index, u16),
     Trim(TrimRule),
@@ -116,7 +115,7 @@ proptest! {
     }
 }
 
-/// Removes every second entry, or all but the ends, so that blocks lose all they have.
+/// Removes all entries but the first and last, which empties the blocks between them.
 #[test]
 fn empty_blocks_are_dropped() {
     let mut stream = Stream::default();
@@ -252,7 +251,7 @@ fn pending_entries_of_a_departed_client_are_claimable_at_once() {
     assert_eq!(show(&log.execute(two, Binding::None, 0, "XLEN s")), ":3");
 }
 
-/// The items of a small stream. These bytes never change.
+/// The snapshot encoding of a stream must never change.
 #[test]
 fn the_golden_stream_holds() {
     let mut runner = Runner::new();
@@ -291,7 +290,7 @@ fn the_golden_stream_holds() {
                 *bytes = block.slice(..len);
             }
         });
-        // What ends behind an entry is a block with fewer of them.
+        // A block truncated at an entry boundary is still valid.
         let is_valid = cut.is_ok();
         assert!(!is_valid || [13, 21].contains(&len), "{len} bytes");
     }

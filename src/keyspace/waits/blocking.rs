@@ -19,7 +19,7 @@ use crate::keyspace::sorted_sets::members::SortedSet;
 use crate::keyspace::{Keyspace, Owner};
 
 impl Writer<'_> {
-    /// Takes what there is; else waits, or replies at once that there is nothing if the caller cannot wait.
+    /// Runs a blocking command. Without data it blocks, or replies nil if the caller cannot wait.
     pub(crate) fn blocking(&mut self, command: &BlockingCommand) -> Result<Reply, Error> {
         let popped = self.try_pop(command, command.sources())?;
         if let BlockingCommand::ReadGroup { read, .. } = command {
@@ -42,8 +42,8 @@ impl Writer<'_> {
         })
     }
 
-    /// The same for a client that confirms what it gets. It is served as one that waits, even if there is something already:
-    /// so it has a name by which it can confirm.
+    /// Like `blocking`, for a client that confirms receipt. Even an immediate result is delivered
+    /// through `served`, so that the client has a wait ID to confirm.
     pub(crate) fn claim(
         &mut self,
         command: &BlockingCommand,
@@ -65,8 +65,8 @@ impl Writer<'_> {
         self.keyspace.waits.insert(id, wait);
     }
 
-    /// Takes for a waiting client what it waits for, out of what became ready; `None` if it gets nothing. An
-    /// error, such as a destination of another type, ends the wait too.
+    /// Tries to serve a blocked client from the ready `key`; returns `None` if it stays blocked. An
+    /// error, such as a destination of the wrong type, also ends the wait.
     pub(crate) fn serve(&mut self, key: &Bytes, id: WaitId, wait: &Wait) -> Option<Reply> {
         let exists = if wait.command.is_sorted() {
             matches!(self.reader().collection::<SortedSet>(key), Ok(Some(_)))
@@ -85,13 +85,14 @@ impl Writer<'_> {
         popped.unwrap_or_else(|error| Some(error.into()))
     }
 
-    /// Takes what a command asks for, and holds what is in no list then until the client confirms it.
+    /// Pops for `command` and holds the removed elements until the client confirms them.
     fn pop_and_hold(
         &mut self,
         wait: WaitId,
         command: &BlockingCommand,
         sources: &[Bytes],
     ) -> Result<Option<Reply>, Error> {
+        // Read the deadline and owners first: the pop may delete the key and its stakes.
         let first = sources.iter().find(|key| self.reader().record(key).is_some());
         let deadline = first.and_then(|key| self.reader().record(key)?.deadline());
         let holders = match (command, first) {
@@ -121,7 +122,7 @@ impl Writer<'_> {
         Ok(reply)
     }
 
-    /// Takes what a command asks for out of the first of `sources` that there is.
+    /// Runs `command` without blocking, on the first of `sources` that exists.
     fn try_pop(
         &mut self,
         command: &BlockingCommand,
@@ -142,7 +143,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Ends a wait, if it is still there, with nil or with the error of `CLIENT UNBLOCK`.
+    /// Ends a pending wait with nil, or with the error of `CLIENT UNBLOCK`.
     pub(crate) fn end_wait(
         &mut self,
         wait: WaitId,
@@ -158,7 +159,7 @@ impl Writer<'_> {
         Reply::flag(was_waiting)
     }
 
-    /// Lets go what clients have confirmed; ends the waits of those that have gone, and gives back what they were served.
+    /// Frees confirmed elements, ends the abandoned waits and requeues their elements.
     pub(crate) fn settle(
         &mut self,
         confirmed: &[WaitId],
@@ -177,7 +178,7 @@ impl Writer<'_> {
     }
 }
 
-/// From which key the elements of a reply come, and which they are, with scores if they have some.
+/// Splits the reply of a pop into the key and the elements, including any scores.
 fn split_pop_reply(reply: &Reply) -> Option<(Bytes, &[Reply])> {
     let Reply::Array(parts) = reply else { return None };
     let [Reply::Bulk(key), popped @ ..] = &parts[..] else { return None };
@@ -191,7 +192,7 @@ fn elements(popped: &[Reply]) -> Arc<[Bytes]> {
 }
 
 fn members(popped: &[Reply], holders: Vec<BTreeSet<Owner>>) -> Arc<[PoppedMember]> {
-    // Without a count, the only member and its score stand by themselves.
+    // Without a count, the member and its score are not nested in an array.
     let single = matches!(popped, [Reply::Bulk(_), ..]).then_some(popped);
     let pairs = single.into_iter().chain(popped.iter().filter_map(as_array));
     let holders = holders.into_iter().chain(std::iter::repeat_with(BTreeSet::new));
@@ -204,18 +205,16 @@ fn members(popped: &[Reply], holders: Vec<BTreeSet<Owner>>) -> Arc<[PoppedMember
     pairs.zip(holders).filter_map(member).collect()
 }
 
-/// What is in an array.
 fn as_array(reply: &Reply) -> Option<&[Reply]> {
     if let Reply::Array(items) = reply { Some(items) } else { None }
 }
 
 impl Keyspace {
-    /// Tells whether a key holds a sorted set.
     fn is_sorted_set(&self, (database, key): &WaitKey) -> bool {
         self.live(*database, key).is_some_and(|record| matches!(record.value, Value::Sorted(_)))
     }
 
-    /// Gives elements to waiting clients, list by list as they became ready, the first comer first.
+    /// Serves blocked clients in FIFO order, key by key in the order the keys became ready.
     pub(in crate::keyspace) fn serve_waits(&mut self, served: &mut Vec<(WaitId, Reply)>) {
         while let Some(key) = self.waits.next_ready() {
             if self.is_replica() {

@@ -19,19 +19,19 @@ use crate::keyspace::records::access::{IfMissing, Writer};
 use crate::keyspace::sorted_sets::members::{RankIter, SortedSet};
 use crate::keyspace::{Keyspace, Owner};
 
-/// What one client has taken.
+/// The unconfirmed result of one blocking pop.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Unconfirmed {
-    /// Grows with each taking of the cluster.
+    /// Cluster-wide sequence number of the pop.
     pub(crate) order: u64,
     pub(crate) database: u8,
     pub(crate) key: Bytes,
-    /// When the key was due.
+    /// The key's deadline at the time of the pop.
     pub(crate) deadline: Option<Deadline>,
     pub(crate) held: PoppedElements,
 }
 
-/// What is held, in the order in which it was taken; at least one element, unless all have gone with their owners.
+/// Held elements in pop order. Non-empty, unless all were dropped when their owners ended.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum PoppedElements {
     /// Elements of a list, from one of its ends.
@@ -40,12 +40,12 @@ pub(crate) enum PoppedElements {
     Members(Arc<[PoppedMember]>),
 }
 
-/// A member of a sorted set that was taken.
+/// A member popped from a sorted set.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PoppedMember {
     pub(crate) member: Bytes,
     pub(crate) score: f64,
-    /// To whom it was bound. When the last of them ends, it does not go back. None if it was bound to no owner.
+    /// The member's owners; empty if unbound. Once the last owner ends, it is not requeued.
     pub(crate) holders: BTreeSet<Owner>,
 }
 
@@ -57,24 +57,23 @@ impl PoppedElements {
         }
     }
 
-    /// The sessions of all to whom something of it was bound.
+    /// Returns the sessions of all owners of these elements.
     pub(crate) fn holders(&self) -> impl Iterator<Item = SessionId> {
         let members = if let Self::Members(members) = self { &members[..] } else { &[] };
         members.iter().flat_map(|member| &member.holders).map(|owner| owner.session)
     }
 }
 
-/// All that is held, by its wait.
 pub(crate) type UnconfirmedByWait = BTreeMap<WaitId, Unconfirmed>;
 
 impl Keyspace {
-    /// How many clients have not confirmed what they have taken.
+    /// Returns the number of blocking pops that await confirmation.
     #[must_use]
     pub fn unconfirmed(&self) -> usize {
         self.unconfirmed.len()
     }
 
-    /// Gives back what the clients of a session have not confirmed.
+    /// Requeues the unconfirmed elements of all clients of `session`.
     pub(in crate::keyspace) fn requeue_session(&mut self, session: SessionId) {
         let (first, last) = (0, u64::MAX);
         let ids = WaitId { session, number: first }..=WaitId { session, number: last };
@@ -82,11 +81,11 @@ impl Keyspace {
         self.requeue(&waits);
     }
 
-    /// Gives back what these clients have not confirmed, the last taken first, so that it stands in the list as before. Tells
-    /// how many elements that were.
+    /// Requeues the unconfirmed elements of `waits` and returns their number.
     pub(in crate::keyspace) fn requeue(&mut self, waits: &[WaitId]) -> usize {
         let popped = waits.iter().filter_map(|wait| self.unconfirmed.remove(wait));
         let mut popped: Vec<_> = popped.collect();
+        // Undo the newest pop first, which restores the original order of the list.
         popped.sort_by_key(|popped| Reverse(popped.order));
         if !popped.is_empty() {
             self.revision = self.revision.saturating_add(1);
@@ -95,7 +94,7 @@ impl Keyspace {
         counts.fold(0, usize::saturating_add)
     }
 
-    /// Lets go of members that were bound only to owners that have ended now: they would have left their sorted set too.
+    /// Drops held members whose owners have all ended, as their sorted set would have done.
     pub(in crate::keyspace) fn release_held(&mut self, is_gone: impl Fn(&Owner) -> bool) {
         for popped in self.unconfirmed.values_mut() {
             if let PoppedElements::Members(members) = &mut popped.held
@@ -112,12 +111,12 @@ impl Keyspace {
         self.unconfirmed.retain(|_, popped| popped.held.len() > 0);
     }
 
-    /// Forgets what was taken from a database whose keys are all removed: its clients keep it, but it never comes back.
+    /// Forgets the pops from a flushed database, so that they are never requeued.
     pub(in crate::keyspace) fn flush_unconfirmed(&mut self, database: u8) {
         self.unconfirmed.retain(|_, popped| popped.database != database);
     }
 
-    /// Lets what was taken follow its list into another database.
+    /// Updates the database of each unconfirmed pop after `SWAPDB`.
     pub(in crate::keyspace) fn swap_unconfirmed(&mut self, one: u8, other: u8) {
         for popped in self.unconfirmed.values_mut() {
             if popped.database == one {
@@ -130,7 +129,7 @@ impl Keyspace {
 }
 
 impl Writer<'_> {
-    /// To whom the members are bound that a pop takes next, in its order.
+    /// Returns the owners of the next `count` members to be popped, in pop order.
     pub(crate) fn holders_of_next(
         &self,
         key: &Bytes,
@@ -155,8 +154,8 @@ impl Writer<'_> {
         RankIter::new(Arc::clone(set), ranks, is_reversed).map(holders).collect()
     }
 
-    /// Puts elements back where they were taken; tells how many. A key that is gone meanwhile is made again, with its
-    /// deadline. If the key is due, or another type stands in its place, they have gone with it.
+    /// Reinserts popped elements and returns their number. Recreates a deleted key with its
+    /// deadline. Drops the elements if that deadline has passed or the key now has another type.
     fn put_back(&mut self, popped: &Unconfirmed) -> usize {
         let Unconfirmed { key, deadline, held, .. } = popped;
         if deadline.is_some_and(|deadline| self.clocks().has_passed(deadline)) {
@@ -177,7 +176,7 @@ impl Writer<'_> {
         count
     }
 
-    /// Adds the members that are not there, with their scores and owners; tells how many.
+    /// Adds the missing `members` with their scores and owners, and returns their number.
     fn put_members_back(&mut self, key: &Bytes, members: &[PoppedMember]) -> Result<usize, Error> {
         let existing = self.reader().collection::<SortedSet>(key)?;
         let is_missing =

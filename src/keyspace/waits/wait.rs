@@ -13,7 +13,7 @@ use crate::command::blocking::BlockingCommand;
 use crate::command::stream_group::GroupRead;
 use crate::ids::{SessionId, WaitId};
 
-/// A key of one database.
+/// A database number and a key.
 pub(crate) type WaitKey = (u8, Bytes);
 
 /// One waiting client.
@@ -21,7 +21,7 @@ pub(crate) type WaitKey = (u8, Bytes);
 pub(crate) struct Wait {
     pub(crate) database: u8,
     pub(crate) command: BlockingCommand,
-    /// Whether the client confirms what it gets. Stands beside the waits in a snapshot.
+    /// Whether the client confirms receipt. Stored as a separate snapshot item.
     #[serde(skip)]
     pub(crate) confirms: bool,
 }
@@ -30,20 +30,20 @@ pub(crate) struct Wait {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "StoredWaits", into = "StoredWaits")]
 pub(crate) struct Waits {
-    /// The last number that was given to a wait. Invariant: no wait has a greater one.
+    /// The highest wait number assigned so far.
     last: u64,
     waits: BTreeMap<WaitId, Wait>,
-    /// Who waits for a list, by number, so that the first comer is first. Invariant: none is empty.
+    /// The waits on each key, ordered by number (FIFO). Invariant: no queue is empty.
     queues: BTreeMap<WaitKey, BTreeMap<u64, WaitId>>,
-    /// How many of them wait as consumers of streams.
+    /// Number of waits that are `XREADGROUP` commands.
     consumers: usize,
-    /// Lists that came to be within the current request, in order; empty between requests.
+    /// Keys that became ready during the current request, in order. Empty between requests.
     ready: VecDeque<WaitKey>,
-    /// The same, to be found.
+    /// The keys in `ready`, for deduplication.
     is_ready: BTreeSet<WaitKey>,
 }
 
-/// What of it stands in a snapshot; the rest follows from it.
+/// The serialized form of `Waits`. The queues are rebuilt on restore.
 #[derive(Serialize, Deserialize)]
 struct StoredWaits {
     last: u64,
@@ -67,13 +67,12 @@ impl From<StoredWaits> for Waits {
 }
 
 impl Waits {
-    /// Names the next wait of a session.
     pub(crate) const fn next_id(&mut self, session: SessionId) -> WaitId {
         self.last = self.last.saturating_add(1);
         WaitId { session, number: self.last }
     }
 
-    /// Puts a client into the queue of each of its keys, behind those that were named before.
+    /// Enqueues a wait on each of its keys, behind the waits with lower numbers.
     pub(crate) fn insert(&mut self, id: WaitId, wait: Wait) {
         for key in wait.command.sources() {
             let wait_key = (wait.database, key.clone());
@@ -83,7 +82,7 @@ impl Waits {
         self.waits.insert(id, wait);
     }
 
-    /// Takes a client out of all its queues; gives what it waited for if it was still waiting.
+    /// Removes a wait from all its queues, and returns it if it was pending.
     pub(crate) fn remove(&mut self, id: WaitId) -> Option<Wait> {
         let wait = self.waits.remove(&id)?;
         self.consumers -= usize::from(wait.command.is_group_read());
@@ -99,7 +98,6 @@ impl Waits {
         Some(wait)
     }
 
-    /// Takes all clients of a session out.
     pub(crate) fn remove_session(&mut self, session: SessionId) {
         let first = WaitId { session, number: 0 };
         let last = WaitId { session, number: u64::MAX };
@@ -109,19 +107,20 @@ impl Waits {
         }
     }
 
-    /// Notes that a client confirms what it gets; tells whether it waits.
+    /// Marks a wait as needing confirmation. Returns `false` if it does not exist.
     pub(crate) fn set_confirms(&mut self, id: WaitId) -> bool {
         let wait = self.waits.get_mut(&id);
         wait.map(|wait| wait.confirms = true).is_some()
     }
 
-    /// Those whose clients confirm what they get.
+    /// Returns the waits whose clients confirm receipt.
     pub(crate) fn confirming(&self) -> impl Iterator<Item = WaitId> + Send {
         self.waits.iter().filter(|(_, wait)| wait.confirms).map(|(id, _)| *id)
     }
 
-    /// Notes that a list or a sorted set has come to be, if any client waits for it. Pushes to one that is there change nothing, as in
-    /// Redis (`signalKeyAsReady` of 7.0): so lists are served in the order in which they came to be.
+    /// Marks `key` as ready if a client waits for it. As in Redis 7.0 (`signalKeyAsReady`), only
+    /// creating a list or sorted set counts, not pushing to one, so lists are served in creation
+    /// order.
     pub(crate) fn mark_ready(&mut self, database: u8, key: &Bytes) {
         if self.waits.is_empty() {
             return;
@@ -132,7 +131,7 @@ impl Waits {
         }
     }
 
-    /// Notes that a key has gone or holds something else, if consumers wait anywhere: their group may have gone with it.
+    /// Wakes the stream consumers of a deleted or replaced key, since their group may be gone.
     pub(crate) fn mark_gone(&mut self, database: u8, key: &[u8]) {
         if self.consumers == 0 {
             return;
@@ -143,7 +142,7 @@ impl Waits {
         }
     }
 
-    /// Notes that any list of a database may have come to be, or any stream may have gone.
+    /// Marks every awaited key of `database` as ready, after its contents were replaced.
     pub(crate) fn mark_database_ready(&mut self, database: u8) {
         let from = (database, Bytes::new());
         let keys = self.queues.range(from..).map(|(wait_key, _)| wait_key);
@@ -154,14 +153,14 @@ impl Waits {
         }
     }
 
-    /// The next list worth a look.
+    /// Dequeues the next ready key.
     pub(crate) fn next_ready(&mut self) -> Option<WaitKey> {
         let wait_key = self.ready.pop_front()?;
         self.is_ready.remove(&wait_key);
         Some(wait_key)
     }
 
-    /// Who waits first for a list behind a key, or for a sorted set.
+    /// Returns the key's oldest wait for a list or, if `is_sorted`, for a sorted set.
     pub(crate) fn first(&self, wait_key: &WaitKey, is_sorted: bool) -> Option<(WaitId, &Wait)> {
         let all = self.queues.get(wait_key)?.values();
         let mut waits = all.filter_map(|id| Some((*id, self.waits.get(id)?)));
@@ -170,13 +169,13 @@ impl Waits {
         })
     }
 
-    /// Who waits as a consumer for a stream behind a key, in the order in which they came.
+    /// Returns the `XREADGROUP` waits on a key, oldest first.
     pub(crate) fn group_readers(&self, wait_key: &WaitKey) -> Vec<WaitId> {
         let all = self.queues.get(wait_key).into_iter().flat_map(BTreeMap::values);
         all.copied().filter(|id| self.group_read(*id).is_some()).collect()
     }
 
-    /// What a client waits for as a consumer, if it does.
+    /// Returns the arguments of wait `id` if it is an `XREADGROUP`.
     pub(crate) fn group_read(&self, id: WaitId) -> Option<&GroupRead> {
         match &self.waits.get(&id)?.command {
             BlockingCommand::ReadGroup { read, .. } => Some(read),
@@ -187,17 +186,15 @@ impl Waits {
         }
     }
 
-    /// Tells whether a client still waits.
     pub(crate) fn contains(&self, id: WaitId) -> bool {
         self.waits.contains_key(&id)
     }
 
-    /// Of each that waits, its session.
+    /// Returns the session of each wait.
     pub(crate) fn sessions(&self) -> impl Iterator<Item = SessionId> {
         self.waits.keys().map(|id| id.session)
     }
 
-    /// How many clients wait.
     pub(crate) fn len(&self) -> usize {
         self.waits.len()
     }

@@ -1,6 +1,6 @@
 //! Tests of membership: real gossip over a network in memory, with a paused clock.
 //!
-//! The integration test `tests/membership.rs` runs the same over real QUIC.
+//! `tests/membership.rs` covers gossip over real QUIC.
 
 use std::sync::Weak;
 
@@ -17,7 +17,7 @@ struct Network(Arc<Mutex<NetworkState>>);
 struct NetworkState {
     nodes: BTreeMap<SocketAddr, Weak<Membership>>,
     isolated: BTreeSet<SocketAddr>,
-    /// Each message: from where, to where, and its size.
+    /// Source, destination and size of each message sent.
     sent: Vec<(SocketAddr, SocketAddr, usize)>,
 }
 
@@ -41,7 +41,7 @@ impl Network {
     }
 }
 
-/// A node with nothing but membership.
+/// A test node that runs only membership.
 struct Node {
     membership: Arc<Membership>,
 }
@@ -54,7 +54,7 @@ fn id(number: u8) -> NodeId {
     NodeId::from_random(number.into())
 }
 
-/// Starts node `number`, which seeks node 1.
+/// Starts node `number` with node 1 as its seed.
 async fn start(network: &Network, number: u8) -> Node {
     start_as(network, number, id(number), 1).await
 }
@@ -72,7 +72,7 @@ async fn start_as(network: &Network, number: u8, node: NodeId, generation: u64) 
 }
 
 impl Node {
-    /// Waits until this node's view is as `wanted`, and tells after how long.
+    /// Waits until the view satisfies `condition` and returns the elapsed time.
     async fn wait_for(&self, limit: Duration, condition: impl Fn(&View) -> bool) -> Duration {
         let before = tokio::time::Instant::now();
         let mut changes = self.membership.changes();
@@ -134,13 +134,13 @@ async fn a_killed_node_is_seen_dead_and_the_others_alive() {
     }
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(alive(&one.membership.view()), [id(1), id(2)]);
-    // Its next start at the same address comes in as a node of its own.
+    // A restart at the same address joins as a new node.
     let restarted = start_as(&network, 3, id(33), 1).await;
     let back = |view: &View| alive(view) == [id(1), id(2), id(33)];
     for node in [&one, &two, &restarted] {
         node.wait_for(Duration::from_secs(5), back).await;
     }
-    // The dead start is forgotten in the end.
+    // The dead instance is eventually forgotten.
     let grace = Config::default().dead_grace;
     one.wait_for(grace + Duration::from_secs(60), |view| !view.contains_key(&id(3))).await;
     assert_eq!(alive(&one.membership.view()), [id(1), id(2), id(33)]);
@@ -212,7 +212,7 @@ async fn termination_is_reported_and_facts_are_bounded() {
 async fn gossip_survives_oversized_digest() {
     let network = Network::default();
     let [one, two, _three] = start_three(&network).await;
-    // Each message leaves space, and their nodes together do not.
+    // Each digest fits in a message, but their union does not.
     for first in [0x10_000, 0x20_000, 0x30_000] {
         let syn = digest::tests::syn("game", first, 600);
         one.membership.receive(address(9), &syn).unwrap();
@@ -230,7 +230,7 @@ async fn gossip_survives_oversized_digest() {
     assert!(ended.is_err(), "{ended:?}");
 }
 
-/// Gives each of these nodes a link to each other, and no more.
+/// Marks exactly these nodes as linked to each other.
 fn link(nodes: &[Node]) {
     for node in nodes {
         let others = nodes.iter().map(|it| it.membership.id());
@@ -238,7 +238,7 @@ fn link(nodes: &[Node]) {
     }
 }
 
-/// Linked nodes whose gossip has slowed down.
+/// Starts `count` linked nodes and waits for their gossip to slow down.
 async fn idle_fleet(network: &Network, count: u8) -> Vec<Node> {
     let mut nodes = Vec::new();
     for number in 1..=count {
@@ -315,7 +315,7 @@ async fn a_minute_after_many_deaths_messages_are_short_and_each_node_dials_one_o
     assert!(sent.iter().all(|(.., size)| *size < 200), "{sent:?}");
     let to_dead = sent.iter().filter(|(_, to, _)| *to > address(3));
     let dialled: BTreeSet<_> = to_dead.map(|(from, to, _)| (from, to)).collect();
-    // One each all the time, and up to two each in a slow round.
+    // Each node always dials one dead address, plus up to two in a slow round.
     assert!((3..=9).contains(&dialled.len()), "{dialled:?}");
     assert_eq!(nodes[0].membership.view().len(), 15, "the dead are still shown");
 }

@@ -1,6 +1,6 @@
 //! The `[bridge]` table: the Redis from which a deployment migrates, or to which it returns.
 //!
-//! The `bridge` module uses it. Invariant: the URL may hold a password, so it is never logged.
+//! Invariant: the URL may contain a password, so it is never logged.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct BridgeConfig {
-    /// `redis://[[user][:password]@]host[:port]`, or `rediss://` for TLS. Default none: there is no bridge.
+    /// `redis://[[user][:password]@]host[:port]`, or `rediss://` for TLS. Default none: there is no
+    /// bridge.
     pub url: Option<String>,
     /// Whether the cluster is copied to the Redis, and not the reverse. Default false.
     pub write_back: bool,

@@ -1,69 +1,69 @@
-//! Why a configuration cannot be used.
+//! Configuration errors.
 //!
-//! Invariant: each text is one line that names the key, its value and the allowed values.
+//! Invariant: each message is one line that names the key, its value and the allowed values.
 
 use std::fmt;
 
 use crate::command::settings::Mistake;
 
-/// A configuration that cannot be used. Give up: the operator must change it.
+/// An invalid configuration. Retrying does not help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Not TOML, an unknown key, or a value of another kind.
+    /// Invalid TOML, an unknown key, or a value of the wrong type.
     #[error("line {line}: {message}")]
     Text {
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// What is wrong there.
+        /// The parser's message.
         message: String,
     },
     /// A secret file or a users file that cannot be used.
     #[error("{0}")]
     Secret(String),
-    /// A URL that cannot be used. The text never has its secret.
+    /// An invalid URL. The message never contains the secret.
     #[error("QUORATE_URL: {0}")]
     Url(String),
-    /// What a module refuses in its own table; the text begins with the table's name.
+    /// A module rejected its table. The message starts with the table's name.
     #[error("{0}")]
     Room(String),
-    /// A value that is not allowed whatever the other keys say.
+    /// A value is outside its allowed range.
     #[error("{key} of {found} is not {allowed}")]
     Range {
         /// The key.
         key: &'static str,
-        /// Its value.
+        /// The configured value.
         found: String,
-        /// What it may be.
+        /// A description of the allowed values.
         allowed: &'static str,
     },
-    /// Two values that do not fit each other.
+    /// Two values violate a constraint between them.
     #[error("{key} of {found} must be {rule} {other} of {other_found}")]
     Relation {
         /// The key that is too large or too small.
         key: &'static str,
-        /// Its value.
+        /// The value of `key`.
         found: String,
-        /// How they must relate.
+        /// The required relation, such as "at least".
         rule: &'static str,
-        /// The key it is held against.
+        /// The key that `key` is compared with.
         other: &'static str,
-        /// Its value.
+        /// The value of `other`.
         other_found: String,
     },
-    /// A key that makes no sense without another one.
+    /// A key requires another key that is not set.
     #[error("{key} needs {missing} too")]
     Missing {
-        /// The key that is given.
+        /// The key that is set.
         key: &'static str,
-        /// The key that is not.
+        /// The required key.
         missing: &'static str,
     },
-    /// Two keys of which one only may be given.
+    /// Two mutually exclusive keys are both set.
     #[error("{one} and {other} exclude each other")]
     Both {
-        /// The one.
+        /// The first key.
         one: &'static str,
-        /// The other.
+        /// The second key.
         other: &'static str,
     },
 }

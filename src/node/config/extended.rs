@@ -1,7 +1,7 @@
 //! One table of the file, read into two structs.
 //!
-//! Programs build the released settings of the ports by literals, so later keys go into a second struct. Invariant: a mistake in
-//! either part is reported with its line.
+//! Programs build the released port settings with struct literals, so new keys go into a second
+//! struct. Invariant: an error in either part is reported with its line.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -11,26 +11,26 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeSeed, IntoDeserializer, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// A table with the keys of `B` and those of `E`. It dereferences to the first part.
+/// A table with the keys of both `B` and `E`. Dereferences to `B`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Extended<B, E> {
-    /// The first part. It refuses unknown keys.
+    /// The original settings, which reject unknown keys.
     #[serde(flatten)]
     pub base: B,
-    /// The second part.
+    /// The settings added later.
     #[serde(flatten)]
     pub extension: E,
 }
 
 /// The second part of an [`Extended`] table.
 pub trait Extension: Default {
-    /// Its keys.
+    /// The keys that belong to the extension.
     const KEYS: &'static [&'static str];
 
-    /// Takes the value of `key`, which is one of its keys, from `table`.
+    /// Reads the value of `key`, one of [`Self::KEYS`], from `table`.
     ///
     /// # Errors
-    /// When the value is of another kind.
+    /// Fails if the value has the wrong type.
     fn read<'de, A: MapAccess<'de>>(&mut self, key: &str, table: &mut A) -> Result<(), A::Error>;
 }
 
@@ -70,7 +70,7 @@ impl<'de, B: Deserialize<'de>, E: Extension> Visitor<'de> for ExtendedVisitor<B,
     }
 }
 
-/// A table without the keys that the extension takes.
+/// Yields the base's entries, and diverts the others to the extension.
 struct BaseEntries<'a, A, E> {
     table: A,
     extension: &'a mut E,

@@ -1,8 +1,7 @@
 //! A node's configuration: the settings of all modules, in the shape of the TOML file.
 //!
-//! Reads the file. Each module defines its own table. Invariants: the result of [`File::from_toml`]
-//! passes [`File::check`]; `config/node.toml` explains each key, and a test compares it with the
-//! defaults.
+//! Each module defines its own table. `config/node.toml` explains every key, and a test compares it
+//! with the defaults.
 
 mod bridge;
 mod error;
@@ -35,10 +34,11 @@ use crate::pubsub;
 use crate::scripts;
 use crate::transport::{self, Credentials, Secret};
 
-/// The settings of a node, without its ports. [`Ports::read`](crate::adapters::Ports::read) reads a file with them.
+/// The settings of a node, without its ports. [`Ports::read`](crate::adapters::Ports::read) reads a
+/// file with them.
 pub type Config = File<Unread, Unread>;
 
-/// A whole configuration: the node's tables, and those of its ports, whose types the program hands in.
+/// A complete configuration, generic over the tables of the Redis port (`R`) and HTTP port (`H`).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(
     deny_unknown_fields,
@@ -46,21 +46,22 @@ pub type Config = File<Unread, Unread>;
     bound(deserialize = "R: Default + Deserialize<'de>, H: Default + Deserialize<'de>")
 )]
 pub struct File<R, H> {
-    /// Keys whose writes go with their writer. Default none. Raised: each write is held against more patterns.
+    /// Patterns of keys whose data is removed when its writer ends. Each adds a check per write.
+    /// Default: none.
     pub bind: Vec<Bind>,
-    /// What all nodes share.
+    /// Cluster-wide settings.
     pub cluster: ClusterConfig,
-    /// What concerns this node as a whole.
+    /// General settings of this node.
     pub node: NodeConfig,
-    /// Bytes between nodes.
+    /// Connections between nodes.
     pub transport: transport::Config,
-    /// Who is here.
+    /// Gossip and failure detection.
     pub membership: membership::Config,
-    /// One order of writes.
+    /// Raft replication.
     pub consensus: consensus::Config,
     /// Lua scripts.
     pub scripts: scripts::Config,
-    /// Messages to listeners.
+    /// Publish/subscribe messaging.
     pub pubsub: pubsub::Config,
     /// The bridge to a Redis. Like the ports, it is started by the program and not by the node.
     pub bridge: BridgeConfig,
@@ -70,7 +71,7 @@ pub struct File<R, H> {
     pub http: H,
 }
 
-/// The table of a port that is not opened. Reading one logs a warning.
+/// A placeholder for the table of a port that is not opened. Deserializing it logs a warning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Unread;
 
@@ -90,10 +91,10 @@ where
     R: Default + DeserializeOwned,
     H: Default + DeserializeOwned,
 {
-    /// Reads TOML text, without holding the relations between keys: flags may still change it.
+    /// Parses TOML without validating the relations between keys, which flags may still change.
     ///
     /// # Errors
-    /// When the text is no TOML, names an unknown key, or gives a key a value of another kind.
+    /// Fails on invalid TOML, an unknown key, or a value of the wrong type.
     pub fn read(text: &str) -> Result<Self, Error> {
         toml::from_str(text).map_err(|error| {
             let start = error.span().map_or(0, |span| span.start);
@@ -105,10 +106,10 @@ where
         })
     }
 
-    /// Reads TOML text and holds every relation between its keys.
+    /// Parses and validates TOML.
     ///
     /// # Errors
-    /// As [`File::read`] and [`File::check`].
+    /// See [`File::read`] and [`File::check`].
     pub fn from_toml(text: &str) -> Result<Self, Error> {
         let config = Self::read(text)?;
         config.check()?;
@@ -117,7 +118,7 @@ where
 }
 
 impl<R, H> File<R, H> {
-    /// Takes the tables of the ports out.
+    /// Splits the configuration into the node's part and the two port tables.
     pub fn split(self) -> (Config, R, H) {
         let Self {
             bind,
@@ -149,11 +150,11 @@ impl<R, H> File<R, H> {
         (config, resp, http)
     }
 
-    /// Gives what proves that this node belongs to the cluster, from the files that the keys name.
-    /// Without any, a secret of `random` bytes, which no other node has.
+    /// Returns the configured credentials. Without any, derives a secret from `random`, which no
+    /// other node shares.
     ///
     /// # Errors
-    /// When a file cannot be read or holds no secret; the text names the file.
+    /// Fails if a secret file is unreadable or invalid, or if the second secret is set twice.
     pub fn credentials(&self, random: [u8; 32]) -> Result<Credentials, Error> {
         let (cluster, node) = (&self.cluster, &self.node);
         if let (Some(certificate), Some(key), Some(authorities)) =
@@ -177,7 +178,7 @@ impl<R, H> File<R, H> {
         Ok(Credentials::Secret { current, previous })
     }
 
-    /// Tells whether other nodes can join: whether they can have what proves that they belong to it.
+    /// Returns `true` if a secret or certificate is configured, so that other nodes can join.
     #[must_use]
     pub const fn can_be_joined(&self) -> bool {
         self.node.certificate_file.is_some() || self.cluster.has_secret()

@@ -1,6 +1,7 @@
-//! The password of one of the node's ports: its file and its comparison.
+//! Passwords for the node's ports.
 //!
-//! Invariants: it is never shown; the time of a comparison does not reveal where two texts differ.
+//! Invariants: a password is never logged, and comparison time does not reveal where a guess
+//! differs.
 
 use std::fmt;
 use std::io;
@@ -10,39 +11,39 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec;
 
-/// What a client must know. Not shown in logs.
+/// A port's password. Its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Password(String);
 
 impl Password {
-    /// Takes the text as it is.
+    /// Creates a password from `text`, without trimming it.
     #[must_use]
     pub const fn new(text: String) -> Self {
         Self(text)
     }
 
-    /// Reads it from a file; spaces and line ends around it are left out.
+    /// Reads a password from a file, trimming surrounding whitespace.
     ///
     /// # Errors
-    /// When the file cannot be read, or holds no text.
+    /// Fails if the file cannot be read or decoded as text.
     pub fn read(path: &Path) -> io::Result<Self> {
         let text = codec::text::decode(&std::fs::read(path)?).map_err(io::Error::other)?;
         Ok(Self::new(text.trim().to_owned()))
     }
 
-    /// Gives the text, for a server that asks for it.
+    /// Returns the plaintext, for authenticating to a server.
     pub(crate) fn reveal(&self) -> &[u8] {
         self.0.as_bytes()
     }
 
-    /// Tells whether there is nothing to know.
+    /// Returns `true` if the password is empty.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Tells whether `attempt` is the password, in a time that does not depend on where they differ.
+    /// Returns `true` if `attempt` is the password. Timing does not reveal where they differ.
     #[must_use]
     pub fn matches(&self, attempt: &[u8]) -> bool {
         let expected = self.0.as_bytes();

@@ -18,90 +18,99 @@ use crate::keyspace::Flags;
 use crate::membership::Resolver;
 use crate::transport::Secret;
 
-/// `[cluster]`: what all nodes share. A node follows its cluster in what [`ClusterConfig::shared`] lists.
+/// The `[cluster]` table. The cluster's values override those in [`ClusterConfig::shared`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterConfig {
-    /// The name of the cluster. Nodes of clusters with different names refuse each other. Default `quorate`.
+    /// The name of the cluster. Nodes of clusters with different names refuse each other. Default
+    /// `quorate`.
     pub id: Label,
-    /// The file with the secret that all nodes share, as `quorate keygen` writes it. Default none:
-    /// a random secret is drawn at start, and no other node can join.
+    /// The file with the shared secret, as written by `quorate keygen`. Default: a random secret,
+    /// so no other node can join.
     pub secret_file: Option<PathBuf>,
-    /// The secret itself, where a program hands it in and no file shall hold it. Not a key of the file.
+    /// The secret, for programs that supply it directly. Cannot be set in the TOML file.
     #[serde(skip)]
     pub secret: Option<Secret>,
-    /// A file with a second secret that is accepted too, while the secret of a running cluster is changed. Default none.
+    /// A file with a second accepted secret, for rotating the secret of a running cluster.
     pub secret_file_previous: Option<PathBuf>,
-    /// A file with users of the Redis port, in the format of Redis' `aclfile`. They hold for the whole cluster. Default none.
+    /// A file of Redis users in `aclfile` format, which applies to the whole cluster.
     pub users_file: Option<PathBuf>,
-    /// How many nodes the bootstrap waits for. Default 1: a node without seeds founds a cluster, a
-    /// node with seeds joins one. With 0, as a URL sets it, a node founds one when none of its
-    /// seeds has one. Raised: nothing is served until that many have met.
+    /// The number of nodes that must meet before the cluster bootstraps and serves.
+    ///
+    /// With the default of 1, a node without seeds bootstraps and a node with seeds joins. With 0,
+    /// which a URL sets, a node bootstraps if none of its seeds is in a cluster.
     pub bootstrap_expect: u16,
-    /// Whether this node only joins, and never founds a cluster. Default false.
+    /// Whether this node only joins and never bootstraps a cluster. Default `false`.
     pub join_only: bool,
-    /// What survivors do when the majority is gone and nothing proves it dead. Default `wait`.
+    /// The policy when a majority is unreachable but not proven dead. Default `wait`.
     pub lost_majority: LostMajority,
-    /// After how long they continue, if they do. Default 10 s. Raised: a longer stop. Lowered: shorter cuts split the fleet.
+    /// The delay before survivors continue. Default 10 s. Higher values lengthen the outage; lower
+    /// values let shorter partitions split the fleet.
     #[serde(with = "crate::time::duration_text")]
     pub lost_majority_after: Duration,
-    /// With 5 and `bootstrap_expect = 0`, five nodes vote in place of three while five machines of one region have a node. Default 5.
+    /// The limit for automatic growth of the voter set: 3 or 5. Default 5. With
+    /// `bootstrap_expect = 0`, three voters grow to five while five machines of one region run a
+    /// node.
     pub voters_max: u16,
-    /// How many nodes shall vote, as soon as so many live: 1, 3 or 5. Default 3. Raised: more nodes may die at once, each write
-    /// waits for more answers. Lowered: the reverse.
+    /// The desired number of voters: 1, 3 or 5. Default 3. More voters tolerate more failures, but
+    /// each write waits for more replies.
     pub voters_target: u16,
-    /// How long a voter may be silent until another node votes in its place. Default 10 s, which means 3 s where a spare node lives.
-    /// Raised: a second death may come
-    /// before the first is made good. Lowered: a voter that only stalls loses its vote, and votes move for nothing.
+    /// How long a voter may be silent before it is replaced. Default 10 s, which means 3 s if a
+    /// spare node is available. Higher values risk a second failure before the first is repaired;
+    /// lower values replace voters that merely stalled.
     #[serde(with = "crate::time::duration_text")]
     pub voter_replace_after: Duration,
-    /// How often the leader shows that it lives. Default 50 ms. Raised: fewer packets, a later notice of its death.
-    /// Lowered: more packets. At most half of `election_timeout_min`. While a majority answers each, they are up to twice as far apart.
+    /// The leader's heartbeat interval, at most half of `election_timeout_min`. Default 50 ms.
+    /// Higher values send fewer packets but detect failure later. The interval may double while a
+    /// majority acknowledges every heartbeat.
     #[serde(with = "crate::time::duration_text")]
     pub heartbeat_interval: Duration,
-    /// The least silence after which a voter stands for election. Default 200 ms. Raised: writes stop for longer when the leader
-    /// dies. Lowered: a pause of the leader is taken for its death.
+    /// The minimum election timeout. Default 200 ms. Higher values block writes for longer when the
+    /// leader dies; lower values mistake a pause for a death.
     #[serde(with = "crate::time::duration_text")]
     pub election_timeout_min: Duration,
-    /// The greatest such silence; each voter draws one between the two. Default 400 ms. Raised: fewer tied elections, a
-    /// later leader. Lowered: the reverse. It is also how long a follower holds to a leader it has heard.
+    /// The maximum of the randomized election timeout, and how long a follower stays loyal to its
+    /// leader. Default 400 ms. Higher values mean fewer split votes but slower elections.
     #[serde(with = "crate::time::duration_text")]
     pub election_timeout_max: Duration,
-    /// How long a process may be silent until its session ends in the replicated state. Default 2 s. Raised: what a dead
-    /// process waited for is freed later. Lowered: a stalled process loses its session.
+    /// How long a process may be silent before its session expires. Default 2 s. Higher values
+    /// clean up after a dead process later; lower values expire stalled processes.
     #[serde(with = "crate::time::duration_text")]
     pub session_timeout: Duration,
-    /// The longest key. Default 64 KiB. Raised: a client can make the state larger. Lowered: longer keys get an error.
+    /// The maximum key length. Longer keys are rejected. Default 64 KiB.
     pub key_max: ByteSize,
-    /// The largest value, and the largest single argument. Default 16 MiB. Raised: a larger write holds up the ones behind it,
-    /// and the frames of `[transport]` must hold it. Lowered: larger values get an error.
+    /// The maximum size of a value or argument. Default 16 MiB. Large writes delay later ones, and
+    /// must fit the frames of `[transport]`.
     pub value_max: ByteSize,
-    /// The largest size of the state. Default 0: about a quarter of the memory that the smallest member may use. Raised: a leak may
-    /// end all nodes at once. Lowered: writes that add data get `OOM` errors sooner.
+    /// The state size at which writes that add data get `OOM` errors. The default, 0, means about a
+    /// quarter of the smallest member's memory. If set too high, a leak can crash all nodes at
+    /// once.
     pub state_max: ByteSize,
-    /// Which keys are evicted at that size, as by Redis' `maxmemory-policy`. Default `noeviction`: none.
+    /// The keys to evict at `state_max`, like Redis' `maxmemory-policy`. Default `noeviction`.
     pub eviction_policy: EvictionPolicy,
-    /// The highest feature level that this node lets its cluster rise to. Default none. With 2, release 0.2.0 can come back.
+    /// The highest feature level that this node allows. Default: no limit. Set 2 to allow a
+    /// rollback to 0.2.0.
     pub feature_level_max: Option<u16>,
-    /// How long all members must support a feature level before an upgraded cluster rises to it by itself. Default one day.
-    /// Raised: a rollback stays possible for longer. Lowered: corrected results come sooner.
+    /// How long all members must support a feature level before it is enabled automatically.
+    /// Default one day. Higher values allow a rollback for longer, but delay the level's fixes.
     #[serde(with = "crate::time::duration_text")]
     pub feature_level_wait: Duration,
-    /// For tests: lets the node play a release that supports only this level.
+    /// For tests: simulates a release that supports only this level.
     #[doc(hidden)]
     #[serde(skip)]
     pub played_level: Option<Level>,
 }
 
-/// What survivors do when the majority of the voters is gone and nothing proves it dead.
+/// The policy when a majority of the voters is unreachable but not proven dead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum LostMajority {
-    /// They refuse writes until the others are back, or an operator acts.
+    /// Reject writes until the majority returns or an operator intervenes.
     #[default]
     Wait,
-    /// They go on after `lost_majority_after`. If the others live, both sides take writes until they meet again.
+    /// Continue after `lost_majority_after`. In a partition, both sides accept writes until it
+    /// heals.
     Continue,
 }
 
@@ -136,7 +145,7 @@ impl Default for ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// Gives the values that this configuration has for the shared settings.
+    /// Returns the configured values of the shared settings.
     #[must_use]
     pub fn shared(&self) -> Settings {
         Settings::default().with([
@@ -153,7 +162,7 @@ impl ClusterConfig {
         ])
     }
 
-    /// Lists the same as text, as the hello between two nodes carries it.
+    /// Returns the shared settings as the text pairs that nodes exchange in their handshake.
     #[must_use]
     pub fn settings(&self) -> Vec<(String, String)> {
         handshake_settings(&self.shared())
@@ -168,48 +177,53 @@ impl ClusterConfig {
     }
 }
 
-/// `[node]`: what concerns this node as a whole.
+/// The `[node]` table: general settings of this node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NodeConfig {
-    /// The name in status and logs. Default none: the node's id.
+    /// The name shown in status and logs. Default: the node's id.
     pub name: Option<Label>,
-    /// The host this node runs on: nodes with the same one fail together, so that votes are spread over hosts. At most 255
-    /// bytes. Default none: the machine's host name.
+    /// This node's host, at most 255 bytes. Voters are spread over hosts, since a host's nodes fail
+    /// together. Default: the machine's host name.
     pub host: Option<String>,
-    /// The zone that the host stands in: votes are spread over zones first. At most 255 bytes. Default empty: not known.
+    /// The host's zone, at most 255 bytes. Voters are spread over zones first. Default: empty
+    /// (unknown).
     pub zone: String,
-    /// The UDP address on which other nodes reach this one. Default `127.0.0.1:0`: this machine only, any free port.
+    /// The UDP address on which other nodes reach this one. Default `127.0.0.1:0`: this machine
+    /// only, any free port.
     pub listen: SocketAddr,
-    /// The address that other nodes are told. Default none: the one listened on.
+    /// The address advertised to other nodes. Default: the listen address.
     pub advertise: Option<SocketAddr>,
-    /// The folder where this node keeps its log and its snapshots. Default none: all is in memory, and a restarted node is a new
-    /// one. With it, acknowledged writes survive the loss of all processes at once, and each write waits for the disk.
+    /// The folder for the log and snapshots. If set, each write waits for the disk and survives the
+    /// loss of all processes. By default data is in memory, and a restarted node gets a new id.
     pub data_dir: Option<PathBuf>,
-    /// Addresses (`host:port`) of nodes to join through. Default none. Raised: the join survives the death of more of them.
+    /// Addresses (`host:port`) of nodes to join through. More seeds tolerate more failures.
     pub seeds: Vec<String>,
     /// For simulations: resolves the names among the seeds.
     #[doc(hidden)]
     #[serde(skip)]
     pub resolver: Option<Resolver>,
-    /// Whether this node may be given a vote. Default true. False suits processes that are far away, short-lived or often paused.
+    /// Whether this node may become a voter. Default `true`. Disable it for distant, short-lived or
+    /// often paused processes.
     pub vote: bool,
-    /// Which keyspace notifications this node gives its own listeners, in the letters of Redis. Default "": none. More letters:
-    /// more work for each change of a key. `CONFIG SET notify-keyspace-events` overrides it on all nodes.
+    /// The keyspace notifications for this node's subscribers, as Redis flag letters. Default:
+    /// none. Each adds work per change. `CONFIG SET notify-keyspace-events` overrides this on all
+    /// nodes.
     pub notify_keyspace_events: Flags,
-    /// The folder in which each process of this host holds a lock that ends with it, by which the others tell that it is dead and
-    /// not only cut off. On a local disk, the same for all processes of the host, writable by their user alone. Default none:
-    /// `quorate-<user id>` in the folder for temporary files.
+    /// The folder for the lock files that distinguish a dead process from an unreachable one. It
+    /// must be on a local disk, shared by the host's processes, and writable only by their user.
+    /// Default: `quorate-<user id>` in the temporary directory.
     pub lock_dir: Option<PathBuf>,
-    /// The backup whose state the new cluster begins with. Not a key of the file, which is read at every start.
+    /// A backup to bootstrap the cluster from. Not a TOML key, since that file is read at every
+    /// start.
     #[serde(skip)]
     pub restore: Option<PathBuf>,
-    /// The certificate chain of this node as PEM, in place of a secret; the two keys below go with it. Default none.
-    /// The three files are read again when they change, and on SIGHUP.
+    /// This node's PEM certificate chain, used instead of a secret. Requires `key_file` and
+    /// `authorities_file`. All three are reloaded when they change and on SIGHUP.
     pub certificate_file: Option<PathBuf>,
-    /// The private key of that certificate. Default none.
+    /// The private key for `certificate_file`.
     pub key_file: Option<PathBuf>,
-    /// The authorities whose certificates are accepted. Default none.
+    /// The trusted certificate authorities.
     pub authorities_file: Option<PathBuf>,
 }
 

@@ -1,7 +1,6 @@
-//! The URL of a fleet: one setting that is equal on every machine.
+//! The fleet URL: a single setting that is the same on every machine.
 //!
-//! Defines its syntax and the keys that it sets. `rendezvous` finds the node's own address.
-//! Invariant: neither an error nor `Debug` shows the secret, wherever it is in the text.
+//! Invariant: neither errors nor `Debug` reveal the secret, wherever it appears in the text.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -16,18 +15,17 @@ use crate::transport::Secret;
 const SCHEME: &str = "quorate://";
 const SYNTAX_HINT: &str = "the form is quorate://SECRET@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value], and `quorate keygen --url HOST` makes one";
 const OPTIONS: &str = "lost_majority, lost_majority_after, join_only, vote, voters, zone, advertise, keep_state, bootstrap_wait";
-/// The most hosts of a URL.
 const HOSTS_MAX: usize = 256;
-/// A longer word is not repeated in an error: it may be a secret in the wrong place.
+/// Errors do not quote longer input, which may be a misplaced secret.
 const QUOTED_LEN_MAX: usize = 40;
 
-/// The setting with which the processes of many machines find each other.
+/// A URL that lets processes on many machines find each other.
 ///
 /// ```text
 /// quorate://SECRET[,SECRET]@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value[&option=value]...]
 /// ```
 ///
-/// A node shows the first secret and accepts both, so that a fleet can change its secret.
+/// A node presents the first secret and accepts both, so that a fleet can rotate its secret.
 ///
 /// ```
 /// use quorate::node::config::Url;
@@ -40,7 +38,7 @@ const QUOTED_LEN_MAX: usize = 40;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
     pub(crate) secret: Secret,
-    /// Each is `host:port`; there is at least one.
+    /// One or more `host:port` addresses.
     pub(crate) seeds: Vec<String>,
     pub(crate) cluster: Option<Label>,
     pub(crate) advertise: Option<IpAddr>,
@@ -105,7 +103,7 @@ impl FromStr for Url {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        // Files of environment variables often keep the quotes.
+        // Values from `.env` files often keep their quotes.
         let text = text.trim().trim_matches(['"', '\'']);
         let rest = text
             .strip_prefix(SCHEME)
@@ -164,25 +162,26 @@ impl fmt::Display for Url {
 }
 
 impl Url {
-    /// The environment variable that holds it.
+    /// The environment variable that holds the URL.
     pub const VARIABLE: &str = "QUORATE_URL";
-    /// The port of a host that names none.
+    /// The default port.
     pub const PORT: u16 = 7370;
 
-    /// Reads `QUORATE_URL`; none if it is not set or empty.
+    /// Parses `QUORATE_URL`. Returns `None` if it is unset or empty.
     ///
     /// # Errors
-    /// When its value is no such URL.
+    /// Fails if the value is not a valid URL.
     pub fn from_env() -> Result<Option<Self>, Error> {
         let text = std::env::var_os(Self::VARIABLE).unwrap_or_default();
         let text = text.to_string_lossy();
         (!text.trim().is_empty()).then(|| text.parse()).transpose()
     }
 
-    /// The same for a node with this configuration. One that names seeds or a secret itself keeps them, with a warning.
+    /// Like [`Url::from_env`], but warns and returns `None` if `config` has its own seeds or
+    /// credentials.
     ///
     /// # Errors
-    /// As [`Url::from_env`].
+    /// See [`Url::from_env`].
     pub fn from_env_for<R, H>(config: &File<R, H>) -> Result<Option<Self>, Error> {
         if !config.can_be_joined() && config.node.seeds.is_empty() {
             return Self::from_env();
@@ -195,7 +194,7 @@ impl Url {
         Ok(None)
     }
 
-    /// Sets the keys that this URL stands for.
+    /// Applies this URL's settings to `config`.
     pub fn apply<R, H>(&self, config: &mut File<R, H>) {
         let (cluster, node) = (&mut config.cluster, &mut config.node);
         cluster.secret = Some(self.secret.clone());

@@ -1,33 +1,32 @@
-//! Checks the relations between keys, also across modules.
+//! Validates configuration values and the constraints between them.
 //!
-//! Invariant: each refusal names both keys and both values.
+//! Invariant: a violated relation is reported with both keys and both values.
 
 use bytesize::ByteSize;
 
 use super::{Error, File, LostMajority};
 use crate::command::Level;
 
-/// What a frame holds beside the largest value: its key, its names and its numbers.
+/// Room in a frame for the key and metadata that accompany the largest value.
 pub(crate) const FRAME_MARGIN: ByteSize = ByteSize::mib(1);
 
-/// What Lua needs for any script.
 const LUA_MEMORY_MIN: ByteSize = ByteSize::mib(1);
 
 /// The longest name of a host or zone.
 const LABEL_MAX: usize = 255;
 const LABEL_FORM: &str = "at most 255 bytes without control characters";
 
-/// The most nodes that a bootstrap may wait for.
+/// Upper limit of `cluster.bootstrap_expect`.
 const NODES_MAX: u16 = 128;
 
-/// The most patterns of `[[bind]]`: each write is held against all of them.
+/// Maximum number of `[[bind]]` patterns. Each write is matched against all of them.
 const PATTERNS_MAX: usize = 1024;
 
 impl<R, H> File<R, H> {
-    /// Holds the relations between keys that no single key can see.
+    /// Validates the values and the constraints between keys.
     ///
     /// # Errors
-    /// The first relation that does not hold, with both keys and both values.
+    /// Returns the first violation, naming the keys and values involved.
     pub fn check(&self) -> Result<(), Error> {
         self.check_cluster()?;
         self.check_node()?;

@@ -1,8 +1,8 @@
-//! Runs the loop that keeps a node in a cluster, and decides when the seeds allow an empty one.
+//! The loop that keeps a node in a cluster, and decides when it may bootstrap an empty one.
 //!
-//! `consensus` decides everything that concerns an existing state. Invariant: a node bootstraps only
-//! when no node in reach knows of a state, every seed has answered or has long been silent, and
-//! unknown members have had time to call.
+//! `consensus` decides everything about existing state. Invariant: a node bootstraps only if no
+//! reachable node knows of a state, every seed has replied or timed out, and unknown members have
+//! had time to dial in.
 
 use std::cmp::Reverse;
 use std::net::SocketAddr;
@@ -20,34 +20,33 @@ use crate::node::lifecycle::Phase;
 use crate::node::{Config, Node};
 use crate::time::beat;
 
-/// How often a node looks for its cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a new node waits for members that call on its address. Their dials are at most 1.2 s apart.
+/// How long a new node waits to be dialled by existing members, which retry at least every 1.2 s.
 const INBOUND_WAIT: Duration = Duration::from_secs(2);
-/// For how long a seed must have been silent, and a cluster gone, before a node founds one.
+/// How long a seed must be silent, and any cluster absent, before a node bootstraps.
 const SEED_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a node waits for a busy seed. A node that has left, and whose process goes on, gives the same answer for ever.
+/// A node that has left replies "busy" for as long as its process runs, so this wait is bounded.
 const BUSY_SEED_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a node waits for a better founder that does not act.
+/// How long a node waits for a higher-ranked node to bootstrap.
 const DEFER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long an empty node waits for a silent address of a DNS name, unless the URL says otherwise.
 const BOOTSTRAP_WAIT: Duration = Duration::from_secs(300);
-/// How long a provisional cluster must have most seeds as members, if some never answer.
+/// A provisional cluster becomes established once most seeds have been members for this long.
 const ESTABLISHED_AFTER: Duration = Duration::from_secs(600);
 
-/// How a node comes into its first cluster.
+/// How a node enters its first cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) enum BootstrapMode {
-    /// It founds one at once: no other node can know its address.
+    /// Bootstrap immediately, since no other node can know this address.
     Alone,
-    /// It founds one unless it finds one.
+    /// Bootstrap unless an existing cluster is found.
     Any,
-    /// The same, together with so many nodes.
+    /// Like `Any`, but wait for the expected number of nodes.
     Counted(Expect),
     Join,
 }
 
-/// Tells whether nodes that ran before this one can know its address.
+/// Returns `true` if nodes that started earlier may know this node's address.
 fn has_known_address(config: &Config) -> bool {
     config.can_be_joined() && (config.node.listen.port() != 0 || config.node.advertise.is_some())
 }
@@ -66,7 +65,7 @@ impl BootstrapMode {
     }
 }
 
-/// The other nodes that gossip believes to be alive.
+/// Returns the other members that are alive and not leaving.
 fn candidates(node: &Node, view: &View) -> Vec<Candidate> {
     let is_active =
         |it: &&Member| it.alive && it.id != node.0.id && it.facts.state != State::Leaving;
@@ -84,9 +83,10 @@ fn candidates(node: &Node, view: &View) -> Vec<Candidate> {
     view.values().filter(is_active).map(candidate).collect()
 }
 
-/// Tells whether the seeds can have nothing more to say.
+/// Returns `true` once every seed has replied or timed out.
 pub(super) fn are_seeds_settled(table: &SeedTable, others: &[Candidate], is_fleet: bool) -> bool {
-    // Members may call on a seed that has just started. In a large start, one that has run for long will do.
+    // A new seed may still be dialled by members. One long-running seed suffices, so that a large
+    // start is not held up.
     let answering = table.contacts.values().filter(|it| matches!(it.outcome, DialOutcome::Node(_)));
     let ages =
         answering.filter(|it| matches!(it.origin, Origin::Seed(_))).map(|it| it.since.elapsed());
@@ -97,7 +97,7 @@ pub(super) fn are_seeds_settled(table: &SeedTable, others: &[Candidate], is_flee
         DialOutcome::ThisNode => true,
         DialOutcome::Busy => since.elapsed() >= BUSY_SEED_TIMEOUT,
         DialOutcome::Node(id) => others.iter().any(|other| other.node == *id),
-        // It may be of this fleet, and refuse for a reason that an operator will mend.
+        // The seed may belong to this fleet and refuse for a reason that an operator will fix.
         DialOutcome::Refused(_) if is_fleet => false,
         DialOutcome::NoReply | DialOutcome::Refused(_) => since.elapsed() >= SEED_TIMEOUT,
     };
@@ -109,33 +109,33 @@ pub(super) fn are_seeds_settled(table: &SeedTable, others: &[Candidate], is_flee
         && table.unresolved.values().all(|(_, since)| since.elapsed() >= SEED_TIMEOUT)
 }
 
-/// Tells whether a seed is this machine or answers. A node that reaches none may only be cut off from its fleet.
+/// Returns `true` if a seed is this machine or replies. Otherwise the node may just be partitioned.
 pub(super) fn has_seed(table: &SeedTable) -> bool {
     let mut seeds = table.contacts.values().filter(|it| matches!(it.origin, Origin::Seed(_)));
     table.is_seed
         || seeds.any(|it| matches!(it.outcome, DialOutcome::ThisNode | DialOutcome::Node(_)))
 }
 
-/// What a node remembers while it seeks.
+/// The state of the join and bootstrap loop.
 struct JoinLoop<'a> {
     node: &'a Node,
     mode: BootstrapMode,
-    /// The backup that this node is to restore.
+    /// The backup to restore, if any.
     backup: Option<Backup>,
     started: Instant,
-    /// When it may found at the earliest.
+    /// The earliest time at which this node may bootstrap.
     not_before: Instant,
-    /// Since when nothing but a better founder has kept it from founding.
+    /// When this node became able to bootstrap, apart from deferring to a higher-ranked node.
     eligible_since: Option<Instant>,
-    /// Since when most seeds have been members of its provisional cluster.
+    /// When a majority of the seeds became members of the provisional cluster.
     majority_since: Option<Instant>,
-    /// Whether it is the only voter of its data folder's cluster, and has yet to hear its seeds. A
-    /// recovery or a restore may have replaced that cluster.
+    /// Set while a durable sole voter waits for its seeds, since a recovery or restore may have
+    /// replaced its cluster.
     is_election_held: bool,
     announced: Option<FormationId>,
-    /// The index that it has gossiped as [`FOUNDS`].
+    /// The index last gossiped as [`STORED_INDEX`].
     gossiped_index: u64,
-    /// Whether it has ever been in a cluster.
+    /// Whether this node has ever been in a cluster.
     has_joined: bool,
 }
 
@@ -183,7 +183,7 @@ impl JoinLoop<'_> {
         }
     }
 
-    /// Passes what a node without a leader sees to consensus. Returns whether the seeds are settled.
+    /// Reports seeds and stored states to consensus. Returns `true` if the seeds are settled.
     async fn report_peers(&mut self, view: &View, others: &[Candidate]) -> bool {
         let (node, consensus, config) = (self.node, &self.node.0.consensus, &self.node.0.config);
         facts::forward_traits(node, view);
@@ -195,7 +195,7 @@ impl JoinLoop<'_> {
         }
         let table = node.0.fleet.contacts.lock();
         let has_answers = are_seeds_settled(&table, others, config.cluster.bootstrap_expect == 0);
-        // The census needs a moment to ask another cluster whether it has replaced this one.
+        // Leave consensus time to ask another cluster whether it has replaced this one.
         let is_rival =
             |it: &Candidate| it.formation.is_some() && it.formation != consensus.formation();
         if has_answers && !others.iter().any(is_rival) || self.started.elapsed() >= SEED_TIMEOUT {
@@ -206,7 +206,7 @@ impl JoinLoop<'_> {
             let index = facts::read(&view.get(&it.node)?.facts, STORED_INDEX)?;
             (index > 0).then_some((it.node, index))
         });
-        // A seed that refuses keeps only an empty cluster from beginning.
+        // A refusing seed prevents an empty bootstrap, but not resuming from stored state.
         let may_resume =
             are_seeds_settled(&table, others, false) && self.started.elapsed() >= INBOUND_WAIT;
         let machine = node.0.fleet.machine.as_ref();
@@ -221,8 +221,8 @@ impl JoinLoop<'_> {
         is_settled
     }
 
-    /// Returns the origin of a cluster that began now, unless the seeds allow none. Also returns the
-    /// problem that silent seeds cause.
+    /// Returns the origin that a new cluster would have, or `None` if the seeds forbid one, and any
+    /// problem to report.
     fn evaluate_seeds(
         &mut self,
         others: &[Candidate],
@@ -233,7 +233,7 @@ impl JoinLoop<'_> {
         }
         let wait =
             node.0.fleet.machine.as_ref().map(|it| it.bootstrap_wait().unwrap_or(BOOTSTRAP_WAIT));
-        // A name lists the machines that exist, so a silent one probably runs the fleet.
+        // DNS lists only machines that exist, so a silent one probably runs the fleet.
         let is_from_dns = |(address, seed): &(SocketAddr, &str)| {
             seed.parse::<SocketAddr>().is_err() && address.ip() != node.address().ip()
         };
@@ -256,7 +256,7 @@ impl JoinLoop<'_> {
         ((!needs_seed || has_seed(&table)).then_some(origin), None)
     }
 
-    /// Establishes a provisional cluster once its seeds are members. Until then, describes it.
+    /// Establishes a provisional cluster once its seeds are members. Until then, returns a warning.
     fn try_establish(&mut self, table: &SeedTable, others: &[Candidate]) -> Option<String> {
         let history =
             Some(self.node.0.consensus.history()).filter(consensus::History::is_provisional)?;
@@ -280,7 +280,7 @@ impl JoinLoop<'_> {
         Some("this cluster began empty, without an answer from all seeds; it yields if one of them has the fleet's state".to_owned())
     }
 
-    /// Returns `origin` if no node in reach has a state, or has lately had one.
+    /// Returns `origin` unless a reachable node has, or recently had, a state.
     fn check_eligibility(
         &mut self,
         others: &[Candidate],
@@ -295,7 +295,8 @@ impl JoinLoop<'_> {
         origin
     }
 
-    /// Returns whether this node has the highest index of all founders. The lowest id breaks a tie.
+    /// Returns `true` if this node ranks first (highest index, then lowest id) or has deferred too
+    /// long.
     fn should_bootstrap(&self, view: &View, others: &[Candidate]) -> bool {
         let rank =
             |id| Some((facts::read::<u64>(&view.get(&id)?.facts, STORED_INDEX)?, Reverse(id)));
@@ -303,7 +304,7 @@ impl JoinLoop<'_> {
         is_overdue || others.iter().all(|other| rank(other.node) < rank(self.node.0.id))
     }
 
-    /// Tells the others which incarnation this node is in.
+    /// Gossips this node's formation when it changes.
     async fn announce(&mut self) {
         let (node, formation) = (self.node, self.node.0.consensus.formation());
         if formation.is_some() {
@@ -321,7 +322,7 @@ impl JoinLoop<'_> {
     }
 }
 
-/// Joins or founds a cluster, and goes to another one when that is due. Runs until the node leaves.
+/// Joins or bootstraps a cluster, and switches clusters when required, until the node leaves.
 pub(in crate::node) async fn seek_cluster(
     node: &Node,
     mode: BootstrapMode,

@@ -1,7 +1,6 @@
 //! The facts that a node gossips to the fleet, other than its address and state.
 //!
-//! Passes other nodes' facts on to consensus. Invariant: a node without the fact `disk` runs
-//! release 0.2.0.
+//! Invariant: a node without the `disk` fact runs release 0.2.0.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,19 +14,17 @@ use crate::time::beat;
 const DISK: &str = "disk";
 const VOTE: &str = "vote";
 const BOOT: &str = "boot";
-/// In milliseconds; see [`Traits::distance`].
+/// In milliseconds; see [`NodeTraits::distance`].
 const DISTANCE: &str = "distance";
-/// Told by a node that may bootstrap, or whose machine remembers a cluster: the index that it remembers.
+/// The last log index that a node's machine remembers. Also set by any node that may bootstrap.
 pub(super) const STORED_INDEX: &str = "founds";
-/// Told by the node that has founded a cluster: the index of the state that it has begun with.
+/// The log index of a cluster's initial state, set by the node that bootstrapped it.
 pub(super) const START_INDEX: &str = "began";
 /// See `merge.rs`.
 pub(super) const MERGE_PROGRESS: &str = "brought";
 
-/// How often the distance is looked at.
 const DISTANCE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The facts with which a node starts.
 pub(in crate::node) fn initial_facts(
     config: &Config,
     is_durable: bool,
@@ -44,7 +41,6 @@ pub(in crate::node) fn initial_facts(
     facts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))).collect()
 }
 
-/// FNV-1a.
 fn fnv1a(text: &str) -> u64 {
     let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
@@ -54,7 +50,7 @@ pub(super) fn read<T: std::str::FromStr>(facts: &Facts, name: &str) -> Option<T>
     facts.others.get(name)?.parse().ok()
 }
 
-/// Tells whether a node has said that it has no data folder. Its id then lasts as long as its process.
+/// Returns `true` if a node reports no data folder. Its id then lasts only as long as its process.
 pub(in crate::node) fn is_in_memory(facts: &Facts) -> bool {
     read(facts, DISK) == Some(false)
 }
@@ -68,13 +64,13 @@ fn traits(facts: &Facts) -> Option<NodeTraits> {
     })
 }
 
-/// Passes what the nodes say about themselves to consensus.
+/// Forwards the members' gossiped traits to consensus.
 pub(super) fn forward_traits(node: &Node, view: &View) {
     let all = view.values().filter_map(|it| Some((it.id, traits(&it.facts)?)));
     node.0.consensus.set_traits(all.collect());
 }
 
-/// Tells consensus of the others, and the others of this node's distance. Runs until the node leaves.
+/// Forwards traits to consensus and gossips this node's distance, until the node leaves.
 pub(super) async fn run(node: &Node) {
     let (mut views, mut ticks) = (node.0.membership.changes(), beat::every(DISTANCE_POLL_INTERVAL));
     let mut gossiped = Duration::ZERO;

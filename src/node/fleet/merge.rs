@@ -1,7 +1,7 @@
-//! Carries the state of a cluster that has yielded into the winner, and saves what conflicts.
+//! Merges the state of a cluster that has yielded into the winner, and saves conflicts to files.
 //!
-//! `keyspace/snapshot/merge.rs` decides what is safe. Bound state returns by itself, with each
-//! node's new session. Invariant: a merge ends only when each change is in the state or in a file.
+//! `keyspace/snapshot/merge.rs` decides what is safe. Bound state is restored with each node's new
+//! session. Invariant: a merge ends only when every change is in the state or in a file.
 //!
 //! Each node that has yielded gossips `<formation> <applied index> open|done`. The one with the
 //! highest index merges. `merge_marker.rs` keeps later copies from being carried over again.
@@ -26,18 +26,16 @@ use crate::membership::Member;
 use crate::node::{Claim, ClaimError, Node};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long the other nodes of the cluster that has yielded are waited for.
+/// How long to wait for the other nodes of the losing cluster to yield.
 const YIELD_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long one that has more is waited for.
+/// How long to wait for a node with a newer copy to merge.
 const DEFER_TIMEOUT: Duration = Duration::from_secs(120);
 /// How many keys and bytes go into one log entry, unless one key is larger.
 const BATCH_LIMITS: (usize, u64) = (256, 512 * 1024);
-/// How long to wait after a save has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// How many conflicts the report names.
 const REPORTED_CONFLICTS_MAX: usize = 5;
 
-/// Tells the others what this node has brought, and sees to it in a task of its own.
+/// Gossips this node's copy of a yielded branch, and spawns the task that may merge it.
 pub(super) async fn start(node: &Node, branch: DivergedState) {
     node.0.local_claims.carry_over_epoch(branch.keyspace.claims().last_epoch());
     if branch.keyspace.revision() <= branch.since {
@@ -58,19 +56,19 @@ pub(super) async fn start(node: &Node, branch: DivergedState) {
             () = node.ends() => {}
             () = work => {}
         }
-        // Keeps the whole value alive until here.
+        // Keep `branch`, including its guard, alive until the merge ends.
         drop(branch);
     });
 }
 
-/// What a member has brought from `formation`, and whether it has carried that over.
+/// Returns the applied index of a member's copy of `formation`, and whether it is merged.
 fn merge_progress(member: &Member, formation: FormationId) -> Option<(u64, bool)> {
     let mut words = member.facts.others.get(MERGE_PROGRESS)?.split(' ');
     (words.next()?.parse() == Ok(formation)).then_some(())?;
     Some((words.next()?.parse().ok()?, words.next()? == "done"))
 }
 
-/// Waits until it is this node's turn, or another has done the work.
+/// Returns `true` once this node should merge, or `false` once another node has.
 async fn wait_for_turn(node: &Node, branch: &DivergedState) -> bool {
     let (started, rank) = (Instant::now(), (branch.applied, node.0.id));
     loop {
@@ -97,7 +95,7 @@ async fn wait_for_turn(node: &Node, branch: &DivergedState) -> bool {
     }
 }
 
-/// Does long work on another thread, except in a simulation.
+/// Runs `work` on a blocking thread, or inline in a simulation.
 async fn run_blocking<T: Send + 'static>(
     node: &Node,
     work: impl FnOnce() -> T + Send + 'static,
@@ -114,7 +112,7 @@ struct MergeInputs {
     winner: Keyspace,
 }
 
-/// Returns once all changes of `brought` are in the state or in a file.
+/// Merges `branch`, returning once all its changes are in the state or in a file.
 pub(super) async fn merge(node: &Node, branch: &DivergedState) {
     let (formation, revision) = (branch.formation, branch.keyspace.revision());
     // The users file of this node takes effect first, so that its users do not conflict.
@@ -147,7 +145,7 @@ pub(super) async fn merge(node: &Node, branch: &DivergedState) {
         _ => format!("cluster {formation} has yielded to this one"),
     };
     let mut text = format!("{cause}; {carried} of its changes were carried over");
-    // If this node cannot save the conflicts, another copy must get its turn.
+    // Release the marker while saving conflicts, so that another node can merge if this one fails.
     let marker = marker.filter(|_| conflicts.is_empty());
     if !conflicts.is_empty() {
         let names: Vec<_> =
@@ -215,7 +213,7 @@ impl Batch {
     }
 }
 
-/// Writes items into the cluster. Returns those that do not fit, or that it has refused.
+/// Writes `items` to the cluster. Returns those that do not fit or were rejected.
 async fn apply_items(node: &Node, inputs: &MergeInputs, items: &BTreeSet<Item>) -> Vec<Item> {
     let (mut batch, mut refused) = (Batch::default(), Vec::new());
     for item in items {
@@ -257,7 +255,7 @@ async fn apply_items(node: &Node, inputs: &MergeInputs, items: &BTreeSet<Item>) 
     refused
 }
 
-/// Replaces the save of a name that has no owner, if it is still `expected`. Returns whether it did.
+/// Replaces an unowned name's saved state if it still equals `expected`. Returns `true` on success.
 async fn apply_claim(
     node: &Node,
     name: &[u8],
@@ -265,7 +263,7 @@ async fn apply_claim(
     expected: Option<Bytes>,
     state: Option<Bytes>,
 ) -> Result<bool, ClaimError> {
-    // If the name is not finished after all, its save must stay.
+    // If the deletion does not happen, the saved state must keep a normal retention.
     let keep = if state.is_some() { keep } else { Claim::KEEP };
     let claim = node.claim_keeping(name, keep).await?;
     let Some(claim) = claim.filter(|it| it.saved() == expected.as_ref()) else { return Ok(false) };
@@ -276,7 +274,7 @@ async fn apply_claim(
     Ok(true)
 }
 
-/// Saves the conflicts, and retries until that succeeds. Returns a sentence that says where they are.
+/// Saves the conflicts, retrying until it succeeds. Returns a sentence that names the files.
 async fn save_conflicts(
     node: &Node,
     branch: &DivergedState,

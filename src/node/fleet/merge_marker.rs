@@ -1,8 +1,8 @@
 //! Records in the replicated state how far a branch has been merged.
 //!
-//! The marker is a reserved claim, so it also lets only one node merge a branch at a time. Its save
-//! is `<merged> <begun>`, two revisions of the branch. Invariant: `begun` rises before a change is
-//! carried over, and `merged` after the conflicts are saved.
+//! The marker is a reserved claim, so only one node merges a branch at a time. Its saved state is
+//! two revisions of the branch, `<merged> <begun>`. Invariant: `begun` rises before a change is
+//! applied, and `merged` after the conflicts are saved.
 
 use std::time::Duration;
 
@@ -13,15 +13,15 @@ use crate::keyspace::Keyspace;
 use crate::keyspace::merge::MARKER_PREFIX;
 use crate::node::{Claim, ClaimError, Node};
 
-/// How long a marker stays. It must outlast every stored copy of its branch.
+/// A marker must outlast every stored copy of its branch.
 const RETENTION: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// An upper bound for the size of a marker in the state.
 const SIZE_MAX: u64 = 1024;
-/// How long another node may hold the marker before this one goes on without it.
+/// How long to wait for another node to release the marker before proceeding without it.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// The right to merge a branch, until it is dropped.
+/// An exclusive lock on merging a branch, released on drop.
 pub(super) struct Marker(Claim);
 
 fn name(formation: FormationId) -> Vec<u8> {
@@ -59,7 +59,7 @@ impl Marker {
         saved.and_then(|saved| parse(&saved)).unwrap_or_default()
     }
 
-    /// Raises both revisions to at least these. Returns whether the cluster has stored them.
+    /// Raises the stored revisions to at least `merged` and `begun`. Returns `true` on success.
     pub(super) async fn raise(&self, merged: u64, begun: u64) -> bool {
         let before = self.0.saved().and_then(|saved| parse(saved)).unwrap_or_default();
         // A fixed width, so that only the first save needs space.

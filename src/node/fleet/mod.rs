@@ -1,8 +1,7 @@
 //! A node in a fleet of machines: seeds, bootstrap, network problems, and merging keys after a
 //! split.
 //!
-//! Holds their shared state, and the node's interface to its machine. `consensus` decides which
-//! side yields. Invariant: nothing here changes the voters.
+//! `consensus` decides which side of a split yields. Invariant: nothing here changes the voters.
 
 mod bootstrap;
 mod facts;
@@ -30,16 +29,16 @@ use super::{Node, StartError};
 use crate::consensus::Record;
 use crate::transport::{self, Socket};
 
-/// What the processes of one machine share in a fleet.
+/// A fleet node's interface to the other processes and stored state of its machine.
 #[async_trait]
 pub(crate) trait Machine: fmt::Debug + Send + Sync {
-    /// Is called before the node does anything.
+    /// Called before the node's tasks start.
     fn attach(&self, node: &Node);
 
-    /// Where the other processes of the machine are reached.
+    /// Returns the addresses of the machine's other processes.
     fn neighbours(&self) -> Vec<SocketAddr>;
 
-    /// Returns for how long a copy outlives its process.
+    /// Returns how long a stored copy of the state is kept after its process exits.
     fn keep_state(&self) -> Duration;
 
     /// Returns how long the processes before this one have waited for a newer copy.
@@ -48,15 +47,15 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Returns how long an empty node waits for a silent address of a DNS name, if the URL says.
     fn bootstrap_wait(&self) -> Option<Duration>;
 
-    /// Is called when the node is in sync, before it serves.
+    /// Called once the node is in sync, before it serves.
     async fn admit(&self, node: &Node);
 }
 
-/// What the tasks of this module share.
+/// State shared by the fleet tasks.
 #[derive(Debug)]
 pub(super) struct Fleet {
     pub(super) machine: Option<Arc<dyn Machine>>,
-    /// Where keys are saved that a healed split could not keep. None in a simulation, which has neither files nor threads.
+    /// The folder for merge conflicts. `None` in a simulation, which has no files or threads.
     pub(super) folder: Option<PathBuf>,
     contacts: Contacts,
     problems: Problems,
@@ -68,12 +67,12 @@ impl Fleet {
     }
 }
 
-/// Calls on the seeds, passes facts on, and reports problems. Runs until the node leaves.
+/// Dials seeds, forwards gossip facts and reports problems until the node leaves.
 pub(super) async fn run(node: &Node) {
     tokio::join!(seeds::run(node), facts::run(node), problems::run(node));
 }
 
-/// Lets the machine of a node know that it is in sync.
+/// Notifies the node's machine that the node is in sync.
 pub(super) async fn admit(node: &Node) {
     if let Some(machine) = &node.0.fleet.machine {
         machine.admit(node).await;
@@ -81,7 +80,7 @@ pub(super) async fn admit(node: &Node) {
 }
 
 impl Node {
-    /// Begins to merge a stored copy of another history. Returns `false` if it cannot be read.
+    /// Starts merging a stored copy from a diverged history. Returns `false` if it is unreadable.
     pub(crate) async fn merge_copy(&self, copy: &Record) -> bool {
         let (view, consensus) = (self.0.membership.view(), self.consensus());
         let history = consensus.history();
@@ -100,7 +99,7 @@ impl Node {
         true
     }
 
-    /// Takes connections on a second socket too, which others reach at `address`.
+    /// Also accepts connections on `socket`, which other nodes reach at `address`.
     pub(crate) fn listen_also(
         &self,
         socket: Socket,

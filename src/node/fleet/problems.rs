@@ -1,7 +1,7 @@
 //! Reports network problems with their likely cause: silent seeds, blocked links, splits.
 //!
-//! Limits how often they are logged. Invariant: a problem is reported with its address within 15 s,
-//! but only after it has persisted.
+//! Logging is rate-limited. Invariant: a persistent problem is reported with its address within 15
+//! s.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,28 +18,27 @@ use crate::node::lifecycle::Phase;
 use crate::time::beat;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// For how long a link must have failed before it is a problem.
+/// How long a failure must persist before it is reported.
 const GRACE_PERIOD: Duration = Duration::from_secs(7);
-/// After how long a problem is logged again while it keeps the node from serving the fleet's one state.
+/// Interval for repeating the log line of a split, or of any problem while the node is not ready.
 const RELOG_INTERVAL: Duration = Duration::from_secs(60);
-/// For how long something that has happened is shown.
+/// How long a one-off incident stays in the status.
 const INCIDENT_RETENTION: Duration = Duration::from_secs(3600);
-/// How many problems are named at once.
 const PROBLEMS_MAX: usize = 32;
 const SPLIT_PREFIX: &str = "a split";
 
-/// The problems of now, by what they are about. Each has its text, and when it was logged.
+/// The node's problems. `active` maps each subject to its message and the time it was last logged.
 #[derive(Debug, Default)]
 pub(super) struct Problems {
     active: Mutex<BTreeMap<String, (String, Instant)>>,
     last_incident: Mutex<Option<(String, Instant)>>,
     save_error: Mutex<Option<String>>,
-    /// What keeps this node from bootstrapping, or its cluster from being established.
+    /// The reason why this node cannot bootstrap, or why its cluster is still provisional.
     pub(super) bootstrap: Mutex<Option<String>>,
 }
 
 impl Node {
-    /// Says for people what is wrong between this node and the others.
+    /// Returns human-readable descriptions of the current problems.
     pub(in crate::node) fn problems(&self) -> Vec<String> {
         let Problems { active, last_incident, .. } = &self.0.fleet.problems;
         let mut all: Vec<_> = active.lock().values().map(|(text, _)| text.clone()).collect();
@@ -56,8 +55,8 @@ impl Node {
 
     /// Returns why this node cannot keep a copy of the state on its machine.
     ///
-    /// After [`Node::leave`], it returns a reason only if no other node has taken the state over. The
-    /// program should then exit with an error.
+    /// After [`Node::leave`], it returns a reason only if no other node has taken the state over.
+    /// The program should then exit with an error.
     #[must_use]
     pub fn unsaved(&self) -> Option<String> {
         self.0.fleet.problems.save_error.lock().clone()
@@ -67,7 +66,7 @@ impl Node {
         *self.0.fleet.problems.save_error.lock() = reason;
     }
 
-    /// Shows something that has happened as a problem for a while.
+    /// Lists a one-off incident among the problems for [`INCIDENT_RETENTION`].
     pub(crate) fn report_incident(&self, text: String) {
         *self.0.fleet.problems.last_incident.lock() = Some((text, Instant::now()));
     }
@@ -140,11 +139,11 @@ fn seed_problems(node: &Node) -> Vec<(String, String)> {
     all
 }
 
-/// Names the members to which no link has been up for long. `down` has since when.
+/// Reports members whose link stays down. `down_since` tracks them between calls.
 fn link_problems(node: &Node, down_since: &mut BTreeMap<NodeId, Instant>) -> Vec<(String, String)> {
     let sessions = node.0.consensus.sessions().borrow().clone();
     let up = node.0.transport.round_trips();
-    // Without a leader the dead keep their sessions.
+    // Without a leader, dead nodes keep their sessions and would be reported.
     let has_leader = node.0.consensus.has_leader();
     let is_down =
         |id: NodeId| has_leader && id != node.0.id && up.iter().all(|(other, ..)| *other != id);
@@ -163,7 +162,7 @@ fn link_problems(node: &Node, down_since: &mut BTreeMap<NodeId, Instant>) -> Vec
     persistent.map(describe).collect()
 }
 
-/// Looks for problems, and logs the new ones. Runs until the node leaves.
+/// Checks for problems and logs new ones, until the node leaves.
 pub(super) async fn run(node: &Node) {
     let (mut ticks, mut down_since) = (beat::every(POLL_INTERVAL), BTreeMap::new());
     let mut last_wait = None;
@@ -176,7 +175,7 @@ pub(super) async fn run(node: &Node) {
             .consensus
             .wait_reason()
             .or_else(|| node.0.fleet.problems.bootstrap.lock().clone());
-        // Most waits of a start are over at once. Each other one is logged.
+        // Most waits at startup are brief, so report only those that span two polls.
         let has_lasted = std::mem::replace(&mut last_wait, wait.clone()).is_some();
         let wait = wait.filter(|_| has_lasted).map(|text| (format!("a wait: {text}"), text));
         let detected = splits

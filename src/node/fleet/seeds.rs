@@ -1,7 +1,7 @@
-//! Dials the seeds while the node runs, so that it meets every cluster behind one of them.
+//! Keeps dialling the seeds, so that the node discovers every cluster that one of them belongs to.
 //!
-//! Records each address's answer. The machine's other processes, and nodes that dial this one,
-//! count as seeds. Invariant: an address that gossip does not show alive is dialled repeatedly.
+//! The machine's other processes, and nodes that dial this one, are dialled too. Invariant: an
+//! address is redialled until gossip shows its node alive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -20,21 +20,18 @@ use crate::node::{Node, operator};
 use crate::time::beat;
 use crate::transport::{BUSY, Error, LinkInfo};
 
-/// How often is looked who is to be dialled.
 const DIAL_INTERVAL: Duration = Duration::from_millis(200);
-/// How often names are resolved while the node is in no cluster.
+/// Interval between DNS lookups until the node joins a cluster.
 const JOIN_RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
-/// After how long an address is dialled again that has refused, or is this node's own.
+/// Applies to an address that refused the connection or belongs to this node.
 const REDIAL_DELAY: Duration = Duration::from_secs(5);
 
-/// After how long a busy node is dialled again.
 const BUSY_REDIAL_DELAY: Duration = Duration::from_millis(600);
 
-/// What a dial has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum DialOutcome {
     NoReply,
-    /// A node that has no time for this one yet. It may be in a cluster.
+    /// A node is present but accepts no connection now. It may be in a cluster.
     Busy,
     ThisNode,
     Node(NodeId),
@@ -44,41 +41,41 @@ pub(super) enum DialOutcome {
 /// Why an address is dialled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// It stands behind this seed.
+    /// The given seed resolves to the address.
     Seed(String),
     /// A process of this machine, or one that may have a newer copy than this machine.
     Neighbour,
-    /// A node of this name advertises it, and its packets come from there.
+    /// An inbound peer advertises the address. Holds the peer's name and source address.
     Caller(String, SocketAddr),
 }
 
-/// One address.
+/// The dial state of one address.
 #[derive(Clone, Debug)]
 pub(super) struct Contact {
     pub(super) origin: Origin,
     pub(super) outcome: DialOutcome,
-    /// Since when that is so.
+    /// When `outcome` last changed.
     pub(super) since: Instant,
     pub(super) has_answered: bool,
-    /// Since when it has answered dials while gossip has not shown its node.
+    /// When the node started answering dials without being alive in gossip.
     pub(super) no_gossip_since: Option<Instant>,
     last_dial: Option<Instant>,
 }
 
-/// All that the seeds have given.
+/// The results of resolving and dialling the seeds.
 #[derive(Debug, Default)]
 pub(super) struct SeedTable {
     pub(super) contacts: BTreeMap<SocketAddr, Contact>,
-    /// The seeds without a usable address, with the reason and since when.
+    /// Seeds without a usable address, with the error and the time of the first failure.
     pub(super) unresolved: BTreeMap<String, (String, Instant)>,
     /// Whether the seeds name this machine.
     pub(super) is_seed: bool,
-    /// The seeds and the neighbours. None until they have been looked up once.
+    /// The addresses of seeds and neighbours. `None` before the first lookup.
     pub(super) resolved: Option<BTreeMap<SocketAddr, Origin>>,
 }
 
 impl SeedTable {
-    /// Returns each address behind a seed, with the seed and the last result of dialling it.
+    /// Returns each resolved seed address, with its seed and last dial outcome.
     pub(super) fn seeds(&self) -> impl Iterator<Item = (SocketAddr, &str, &DialOutcome)> {
         self.contacts.iter().filter_map(|(address, contact)| {
             let Origin::Seed(seed) = &contact.origin else { return None };
@@ -113,7 +110,7 @@ impl Contact {
     }
 }
 
-/// Runs until the node leaves.
+/// Resolves and dials the seeds until the node leaves.
 pub(super) async fn run(node: &Node) {
     tokio::select! {
         () = resolve_loop(node) => {}
@@ -160,7 +157,7 @@ async fn resolve_loop(node: &Node) {
     }
 }
 
-/// Keeps the addresses that a node at `own` can dial, and notes whether one is of its machine.
+/// Keeps the addresses that `local` can dial. Sets `is_seed` if one belongs to this machine.
 fn dialable(
     mut all: Vec<SocketAddr>,
     local: SocketAddr,
@@ -214,7 +211,7 @@ fn classify(reached: Result<Option<LinkInfo>, Error>) -> DialOutcome {
     }
 }
 
-/// Brings the contacts up to date. Gives those that are to be dialled.
+/// Updates the contacts, and returns the addresses that are due for a dial.
 fn due_addresses(node: &Node, view: &View) -> Vec<SocketAddr> {
     let is_alive = |id: &NodeId| view.get(id).is_some_and(|member| member.alive);
     let mut callers = node.0.transport.callers();

@@ -1,7 +1,7 @@
 //! The cluster's recent events: leader changes, joins, leaves and changes of voters.
 //!
-//! Owns the events that a node keeps, and how the histories of several nodes become one. Does not watch anything: others note what they see.
-//! Invariant: it is bounded, and the oldest go first; an event that several nodes saw is in the common history once.
+//! Invariants: a history is bounded and drops its oldest events first. An event seen by several
+//! nodes appears once in the merged history.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,51 +13,49 @@ use super::moves::Move;
 use crate::ids::NodeId;
 use crate::time::{Clock, Timestamp};
 
-/// How many a node remembers.
 const LOCAL_EVENTS_MAX: usize = 100;
-/// How many the common history has.
 const MERGED_EVENTS_MAX: usize = 200;
-/// Nodes that see the same thing note it within so many milliseconds of each other.
+/// Events with the same `about` within this window count as one.
 const DEDUP_WINDOW_MS: u64 = 10_000;
 
-/// Something that happened.
+/// An event in the cluster's history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Happening {
-    /// When, in milliseconds since 1970 by the clock of the node that saw it.
+    /// The event's time in Unix milliseconds, by the observing node's clock.
     pub at_ms: u64,
-    /// What kind of thing.
+    /// The kind of event.
     pub kind: Kind,
-    /// What it is about; equal on all nodes that saw the same thing.
+    /// A deduplication key, equal on all nodes that saw the event.
     pub about: String,
-    /// What happened, for people.
+    /// A human-readable description.
     pub text: String,
 }
 
-/// Kinds of things that happen.
+/// The kind of a history event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// The process of a node ended without leaving.
+    /// A node's process exited without leaving.
     Died,
-    /// A node left on purpose.
+    /// A node left gracefully.
     Left,
-    /// A node is gone, and the one that saw it does not know why.
+    /// A node disappeared for an unknown reason.
     Gone,
-    /// A node came.
+    /// A node joined.
     Joined,
-    /// Another node leads, or none.
+    /// The leader changed or was lost.
     Leader,
-    /// The votes were moved, or the lead.
+    /// The voter set changed, or leadership was transferred.
     Votes,
-    /// A node cannot write, can again, or had lost its session.
+    /// A problem arose or ended, such as a halt or a lost session.
     Trouble,
-    /// The cluster was formed anew.
+    /// The cluster started a new formation.
     Formed,
-    /// Claims with a saved state went to another node.
+    /// Claims with a saved state moved to another node.
     Moved,
 }
 
-/// An event as nodes send it. Release 0.2.0 ignores the fields beside those of [`Happening`].
+/// An event's wire format. Release 0.2.0 reads only the fields of [`Happening`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     #[serde(flatten)]
@@ -76,7 +74,7 @@ impl Entry {
     }
 }
 
-/// What one node remembers.
+/// The recent events recorded by one node.
 #[derive(Debug)]
 pub struct History {
     clock: Clock,
@@ -104,12 +102,12 @@ impl History {
         self.change_count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Notes something that has just happened.
+    /// Records an event at the current time.
     pub(crate) fn record(&self, kind: Kind, about: String, text: String) {
         self.push(&self.entries, Entry::new(self.now().as_millis(), kind, about, text));
     }
 
-    /// Notes that a node has just joined or ended.
+    /// Records that `node` has just joined or ended.
     pub(super) fn record_for(&self, node: NodeId, kind: Kind, about: String, text: String) {
         let entry = Entry::new(self.now().as_millis(), kind, about, text);
         self.push(&self.entries, Entry { node: Some(node.to_string()), ..entry });
@@ -119,7 +117,8 @@ impl History {
         self.push(&self.moves, moved);
     }
 
-    /// Lets `revise` correct the latest events about nodes. It gets the id of the node, and tells whether it changed the event.
+    /// Calls `revise` on each recent event about a node, with its id. The closure returns `true` on
+    /// a change.
     pub(super) fn revise(&self, revise: impl Fn(&str, &mut Happening) -> bool) {
         let now = self.now().as_millis();
         let mut entries = self.entries.lock();
@@ -131,12 +130,12 @@ impl History {
         }
     }
 
-    /// Tells whether something about this was noted, as far as it is remembered.
+    /// Returns `true` if a retained event has this key.
     pub(crate) fn contains(&self, about: &str) -> bool {
         self.entries.lock().iter().any(|it| it.happening.about == about)
     }
 
-    /// Tells whether something about this was noted within the last second.
+    /// Returns `true` if an event with this key was recorded within the last second.
     pub(crate) fn contains_recent(&self, about: &str) -> bool {
         let since = self.clock.now().as_millis().saturating_sub(1_000);
         self.entries
@@ -145,7 +144,7 @@ impl History {
             .any(|it| it.happening.at_ms >= since && it.happening.about == about)
     }
 
-    /// Grows with each change, so that a reader knows when to read again.
+    /// Increases with each change, so that a reader knows when to reload.
     pub(super) fn change_count(&self) -> u64 {
         self.change_count.load(Ordering::Relaxed)
     }
@@ -163,7 +162,7 @@ impl History {
     }
 }
 
-/// Makes one history of those of several nodes, the latest first. An event that several saw keeps the text of the one that knew most.
+/// Merges several nodes' histories, newest first. Of duplicates, the most specific kind wins.
 pub(super) fn merge(mut all: Vec<Entry>) -> Vec<Entry> {
     all.sort_by(|Entry { happening: a, .. }, Entry { happening: b, .. }| {
         (&a.about, a.at_ms).cmp(&(&b.about, b.at_ms))
@@ -172,6 +171,7 @@ pub(super) fn merge(mut all: Vec<Entry>) -> Vec<Entry> {
         let kept = &mut first.happening;
         let is_same =
             next.about == kept.about && next.at_ms.saturating_sub(kept.at_ms) <= DEDUP_WINDOW_MS;
+        // `Died` and `Left` sort before the less specific `Gone`.
         if is_same && next.kind < kept.kind {
             (kept.kind, kept.text) = (next.kind, std::mem::take(&mut next.text));
         }

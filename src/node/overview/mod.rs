@@ -4,8 +4,8 @@
 //! page ──► Node::reports ──► one request to each node ──► its Report
 //! ```
 //!
-//! Nothing is cached, so a node does no work until it is asked. Invariants: an answer is bounded in
-//! size and time; a node that does not answer is still listed.
+//! Nothing is cached, so a node works only when queried. Invariants: replies are bounded in size
+//! and time, and a node that does not reply is still listed.
 
 mod history;
 mod moves;
@@ -35,27 +35,25 @@ pub(crate) use self::process::{Process, ProcessState};
 use super::Node;
 use crate::ids::NodeId;
 
-/// How long a node may take to answer.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// How large an answer may be.
 const REPLY_BYTES_MAX: usize = 64 * 1024;
 
 const REPORT_QUERY: &[u8] = b"report";
 const HISTORY_QUERY: &[u8] = b"history";
-/// Release 0.2.0 declines these questions.
+/// Release 0.2.0 declines this query and the next.
 const POSITION_QUERY: &[u8] = b"position";
 const MOVES_QUERY: &[u8] = b"moves";
 
-/// What came back from one node.
+/// One node's reply to a report query.
 #[derive(Debug, Serialize)]
 pub struct NodeAnswer {
-    /// The node, as text.
+    /// The node's id.
     pub id: String,
-    /// How many microseconds it took to answer.
+    /// The reply's latency in microseconds.
     pub micros: u64,
-    /// Its report, as it wrote it; none when it gave none.
+    /// The node's report as raw JSON, or `None` if the query failed.
     pub report: Option<Box<RawValue>>,
-    /// Why there is none.
+    /// The reason why the query failed.
     pub error: Option<String>,
 }
 
@@ -66,18 +64,18 @@ fn channel(node: NodeId) -> String {
     format!("quorate:node:{node}")
 }
 
-/// The items of a JSON list that this version can read. A later version may send others among them.
+/// Parses a JSON list, skipping items that only a later version understands.
 fn parse_known_items<T: DeserializeOwned>(list: &str) -> Vec<T> {
     let items: Vec<&RawValue> = serde_json::from_str(list).unwrap_or_default();
     items.into_iter().filter_map(|item| serde_json::from_str(item.get()).ok()).collect()
 }
 
 impl Node {
-    /// Asks every node that has a session how it fares. Comes back within about a second. Cost: one request and about 1 KiB for
-    /// each node.
+    /// Collects a report from every node with a session, within about a second. Costs one request
+    /// and about 1 KiB per node.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     #[doc(hidden)]
     pub async fn reports(&self) -> Vec<NodeAnswer> {
         let to_answer = |(id, micros, answer): (NodeId, u64, Result<Box<RawValue>, String>)| {
@@ -90,10 +88,10 @@ impl Node {
         self.query_all(REPORT_QUERY).await.into_iter().map(to_answer).collect()
     }
 
-    /// Gives what has happened in the cluster of late, as far as the nodes that answer know, the latest first.
+    /// Returns the recent cluster events known to the nodes that reply, newest first.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     #[doc(hidden)]
     pub async fn history(&self) -> Vec<Happening> {
         self.history_entries().await.into_iter().map(|entry| entry.happening).collect()
@@ -106,7 +104,7 @@ impl Node {
         history::merge(all)
     }
 
-    /// Joins the lists with which the nodes answer a question.
+    /// Concatenates the lists that the nodes return for `query`.
     async fn gather<T: DeserializeOwned>(&self, query: &'static [u8]) -> Vec<T> {
         let answers = self.query_all(query).await.into_iter();
         answers
@@ -115,7 +113,7 @@ impl Node {
             .collect()
     }
 
-    /// Puts a question to every node, this one included.
+    /// Sends `query` to every node, including this one.
     async fn query_all(
         &self,
         query: &'static [u8],
@@ -148,7 +146,7 @@ impl Node {
         serde_json::from_slice(&answer).map_err(|error| format!("its answer is not JSON: {error}"))
     }
 
-    /// The answer to a question that this version knows.
+    /// Returns this node's reply to `query`, or `None` if the query is unknown.
     fn answer_query(&self, query: &[u8]) -> Option<Box<RawValue>> {
         let text = match query {
             REPORT_QUERY => serde_json::value::to_raw_value(&self.local_report()),
@@ -161,9 +159,9 @@ impl Node {
     }
 }
 
-/// Answers what other nodes ask. Runs until the node stops.
+/// Answers other nodes' queries until the node stops.
 pub(super) async fn serve(node: Node) {
-    // Others find a responder only on a node that they are linked to.
+    // Peers can find the responder only once they are linked to this node.
     node.ready().await;
     let responder = match node.respond(channel(node.0.id).as_bytes()) {
         Ok(responder) => responder,
@@ -172,7 +170,7 @@ pub(super) async fn serve(node: Node) {
         }
     };
     while let Some(request) = responder.next().await {
-        // What is not understood is declined.
+        // Dropping an unknown request declines it.
         if let Some(text) = node.answer_query(request.payload())
             && let Err(error) = request.reply(Bytes::copy_from_slice(text.get().as_bytes()))
         {

@@ -1,7 +1,7 @@
-//! Rooms and other claims that went from one process to another.
+//! Summarizes the rooms and other claims that moved between processes.
 //!
-//! Owns what the new owner remembers of a move, and the one line for all moves from one process. Invariant: moves travel apart from the
-//! history, because a node of release 0.2.0 drops a whole history that has an unknown kind of event.
+//! Moves are sent separately from the history, because release 0.2.0 discards a whole history that
+//! contains an unknown kind of event.
 
 use std::collections::BTreeSet;
 
@@ -9,16 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use super::history::{Entry, Kind};
 
-/// What the claims of rooms begin with.
-/// Source: `PREFIX` in `bindings/node/lib/colyseus/match.cjs`.
+/// The claim prefix for rooms. Must match `PREFIX` in `bindings/node/lib/colyseus/match.cjs`.
 pub(in crate::node) const ROOM_PREFIX: &str = "room:";
 
-/// Moves from one process that follow each other within so many milliseconds make one line.
+/// Consecutive moves from one process with at most this gap form one event.
 const SERIES_GAP_MS: u64 = 10_000;
-/// How many new owners a line names.
 const LISTED_OWNERS_MAX: usize = 2;
 
-/// Claims that one node took over from another at about the same time: all rooms, or none.
+/// A batch of claims that one node took over from another. Rooms are batched separately.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Move {
     pub(super) at_ms: u64,
@@ -38,7 +36,7 @@ impl Move {
     }
 }
 
-/// Makes one event of each series of moves from one process.
+/// Returns one event for each series of moves from one process.
 pub(super) fn summarize(mut moves: Vec<Move>) -> Vec<Entry> {
     moves.sort_by(|a, b| (a.source(), a.at_ms).cmp(&(b.source(), b.at_ms)));
     let series = moves

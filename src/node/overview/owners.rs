@@ -1,6 +1,4 @@
-//! Gives the owners of bound keys as node names.
-//!
-//! Invariant: it reads only this node's state.
+//! Looks up the owners of bound keys in this node's state.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +9,11 @@ use crate::ids::NodeId;
 use crate::keyspace::Owner;
 use crate::node::Node;
 
-/// Who has bound a field or member.
+/// The owner of a bound field or member.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ElementOwner {
     pub(crate) node: NodeId,
-    /// Whether it is a Redis client of that node, and not the node's own process.
+    /// Whether the owner is a Redis client of the node rather than its process.
     pub(crate) is_client: bool,
 }
 
@@ -27,8 +25,8 @@ fn owner_name(sessions: &SessionPeers, owner: Owner) -> String {
 }
 
 impl Node {
-    /// Tells how many parts of a key (itself, its fields or its members) go with which process, by
-    /// the names of the nodes. Empty when the key stays no matter which process ends.
+    /// Counts the bound parts of a key (itself, fields or members) by owner name. Empty if none is
+    /// bound.
     #[must_use]
     #[doc(hidden)]
     pub fn owners_of_key(&self, database: u8, key: &[u8]) -> BTreeMap<String, usize> {
@@ -43,7 +41,7 @@ impl Node {
         counts
     }
 
-    /// Tells with which process each field or member of a key goes; those that stay are left out.
+    /// Returns the owner name of each bound field or member of a key.
     #[must_use]
     #[doc(hidden)]
     pub fn owners_of_elements(&self, database: u8, key: &[u8]) -> BTreeMap<Bytes, String> {
@@ -55,7 +53,7 @@ impl Node {
         named.collect()
     }
 
-    /// As [`Node::owners_of_elements`], with ids: two processes may have one name.
+    /// Like [`Node::owners_of_elements`], but with node ids, since names need not be unique.
     pub(crate) fn element_owners(&self, database: u8, key: &[u8]) -> BTreeMap<Bytes, ElementOwner> {
         let sessions = self.0.consensus.sessions().borrow().clone();
         let resolve = |(element, owners): (Option<Bytes>, Vec<Owner>)| {

@@ -1,7 +1,6 @@
-//! What people call the process of a node, and whether it runs.
+//! The display name and state of each node's process, derived from gossip.
 //!
-//! Owns the facts about its process that a node gossips, and the name that is made of them. Invariant: a node that tells none of these
-//! facts, as one of release 0.2.0, keeps the name that it has in the status.
+//! A node that gossips no process facts, such as release 0.2.0, keeps its name from the status.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +11,7 @@ use crate::membership::{Member, State};
 use crate::node::Node;
 
 const PID_FACT: &str = "pid";
-/// What PM2 or Kubernetes calls the process.
+/// The process's name in PM2 or Kubernetes.
 const TITLE_FACT: &str = "process";
 const TITLE_MAX: usize = 63;
 
@@ -24,7 +23,7 @@ pub(crate) struct Process {
     pub(crate) life: ProcessState,
 }
 
-/// Where a process is in its life, as far as this node knows.
+/// A process's state, as known to this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum ProcessState {
@@ -32,20 +31,20 @@ pub(crate) enum ProcessState {
     Running,
     Leaving,
     Left,
-    /// Gossip has no sign of life from it.
+    /// Gossip considers the process unreachable.
     Silent,
-    /// Its lock file proves its death, and its session is still open.
+    /// The lock file proves the process dead, but its session is still open.
     Died,
 }
 
-/// The facts about this process.
+/// Returns the gossip facts that describe this process.
 pub(in crate::node) fn process_facts() -> impl Iterator<Item = (String, String)> {
     let title = title(|name| std::env::var(name).ok());
     let facts = [(PID_FACT, Some(std::process::id().to_string())), (TITLE_FACT, title)];
     facts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?)))
 }
 
-/// The name and id in PM2, as its log files have them, or else the pod.
+/// Returns PM2's `<name>-<id>`, as used for its log files, or else the pod name.
 fn title(variable: impl Fn(&str) -> Option<String>) -> Option<String> {
     let pm2 = || Some(format!("{}-{}", variable("name")?, variable("pm_id")?));
     let pod = || variable("KUBERNETES_SERVICE_HOST").and_then(|_| variable("HOSTNAME"));
@@ -57,7 +56,7 @@ fn pid(member: &Member) -> Option<u32> {
     member.facts.others.get(PID_FACT)?.parse().ok()
 }
 
-/// The configured name. Without one: the name in PM2, the pod or the host, with the pid.
+/// Returns the configured name, or else the PM2, pod or host name with the PID.
 pub(super) fn display_name(member: &Member) -> String {
     let (facts, id) = (&member.facts, member.id.to_string());
     if !facts.name.is_empty() && facts.name != id {
@@ -69,7 +68,8 @@ pub(super) fn display_name(member: &Member) -> String {
 }
 
 impl Node {
-    /// The processes that gossip knows, with those that ended within `membership.dead_grace`.
+    /// Returns the processes known to gossip, including those that ended within
+    /// `membership.dead_grace`.
     pub(crate) fn processes(&self) -> BTreeMap<NodeId, Process> {
         let dead = self.0.consensus.dead().borrow().clone();
         let process = |member: &Member| {

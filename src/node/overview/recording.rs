@@ -1,7 +1,7 @@
-//! Turns what a node observes into lines of its history.
+//! Converts a node's observations into history events.
 //!
-//! Owns the step from what the node sees to a line for people. Invariant: nodes that see the same event give it the same `about`, by
-//! which their histories are merged.
+//! Invariant: nodes that see the same event give it the same `about`, the key for merging
+//! histories.
 
 use super::history::Kind;
 use super::moves::Move;
@@ -18,12 +18,11 @@ fn session_end_key(session: SessionId) -> String {
     format!("end {session}")
 }
 
-/// The name of a claim, short enough for a line.
 fn truncated_name(name: &[u8]) -> String {
     String::from_utf8_lossy(name).chars().take(100).collect()
 }
 
-/// The line for a process that joined or ended.
+/// Returns the text for a process that joined or ended.
 fn event_text(kind: Kind, name: &str) -> String {
     match kind {
         Kind::Died => format!("{name} died"),
@@ -39,7 +38,7 @@ impl Node {
         self.0.membership.view().get(&node).map_or_else(|| node.to_string(), process::display_name)
     }
 
-    /// Notes that a process joined or ended. One that has said that it leaves did not crash.
+    /// Records that a process joined or ended. If it announced a leave, the end counts as graceful.
     fn record_process(&self, peer: &SessionPeer, kind: Kind, about: String) {
         let view = self.0.membership.view();
         let member = view.get(&peer.node);
@@ -49,8 +48,8 @@ impl Node {
         self.0.history.record_for(peer.node, kind, about, event_text(kind, &name));
     }
 
-    /// Corrects the latest events by gossip, which is slower than the log: it brings the name of a new process, and tells nodes without a
-    /// vote that a process left on purpose.
+    /// Corrects recent events from gossip, which lags the log. It supplies a new process's name,
+    /// and tells observers that a leave was graceful.
     pub(in crate::node) fn revise_history(&self, view: &View) {
         self.0.history.revise(|node, event| {
             let Some(member) = node.parse().ok().and_then(|id| view.get(&id)) else { return false };
@@ -65,7 +64,7 @@ impl Node {
         });
     }
 
-    /// Notes what the application is told.
+    /// Records an application event in the history.
     pub(in crate::node) fn record_event(&self, event: &Event) {
         let own_name = || self.name_of(self.0.id);
         let halted_key = format!("halted {}", self.0.id);
@@ -81,7 +80,7 @@ impl Node {
                 let text = "no leader: the voters hold an election".to_owned();
                 self.0.history.record(Kind::Leader, "leader none".to_owned(), text);
             }
-            // A leader that has just been elected waits for its first answers.
+            // A newly elected leader looks halted until its first acks arrive.
             Event::Halted if self.0.history.contains_recent(&format!("leader {}", self.0.id)) => {}
             Event::Halted => {
                 let text = format!("{} cannot reach a leader and refuses writes", own_name());
@@ -103,12 +102,12 @@ impl Node {
         }
     }
 
-    /// Notes trouble that all nodes see, and that they call `about`.
+    /// Records a problem under `about`, a key that all nodes share.
     pub(in crate::node) fn record_trouble(&self, about: &str, text: String) {
         self.0.history.record(Kind::Trouble, about.to_owned(), text);
     }
 
-    /// Notes that so many claims with a saved state came from the node with the id `former`.
+    /// Records that this node took over `count` claims with a saved state from node `former`.
     pub(in crate::node) fn record_claims_moved(&self, former: u64, count: usize, first: &[u8]) {
         let (former, local) = (NodeId::from_random(former), self.0.id);
         if former == local {
@@ -124,7 +123,7 @@ impl Node {
         });
     }
 
-    /// Notes that the saved state of a claim was dropped.
+    /// Records that a claim's saved state was discarded.
     pub(in crate::node) fn record_discarded_state(&self, name: &[u8]) {
         let name = truncated_name(name);
         let text = format!(
@@ -134,7 +133,7 @@ impl Node {
         self.record_trouble(&format!("given up {name}"), text);
     }
 
-    /// Notes that a process of this host has ended without leaving.
+    /// Records that a process of this host has exited without leaving.
     pub(in crate::node) fn record_death(&self, node: NodeId) {
         let sessions = self.0.consensus.sessions().borrow().clone();
         let Some((session, peer)) = sessions.iter().find(|(_, peer)| peer.node == node) else {
@@ -143,7 +142,7 @@ impl Node {
         self.record_process(peer, Kind::Died, session_end_key(*session));
     }
 
-    /// Notes who came and went between two looks at the sessions. What this node catches up with at its start is old.
+    /// Records the joins and leaves between two session sets, except during the initial catch-up.
     pub(in crate::node) fn record_session_changes(
         &self,
         before: &SessionPeers,
@@ -152,7 +151,7 @@ impl Node {
         if self.phase() != Phase::Ready {
             return;
         }
-        // A process that replaces its session has stalled, and notes that itself.
+        // A process that replaces its session has stalled, and records that itself.
         let view = self.0.membership.view();
         let is_same_process = |peer: &SessionPeer| {
             [before, after].iter().all(|all| all.values().any(|it| it.node == peer.node))
@@ -173,7 +172,7 @@ impl Node {
         }
     }
 
-    /// Notes that the cluster goes on in a new incarnation.
+    /// Records that the cluster continues in a new formation.
     pub(in crate::node) fn record_formation(&self, formation: FormationId) {
         let why =
             self.0.consensus.status().origin.unwrap_or_else(|| "another node began it".to_owned());

@@ -1,7 +1,7 @@
 //! Counts the other nodes that have this node's writes, for `WAIT`.
 //!
-//! Asks each node how far it has applied the log, until enough have come far enough. Invariant: a node counts only by its own
-//! answer, in the same incarnation of the cluster, and while it is not known to be gone.
+//! Polls the nodes' applied indexes. Invariant: a node counts only by its own reply, in the same
+//! formation, and while it is not known to be gone.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -15,27 +15,28 @@ use tokio::time::{Instant, sleep};
 use super::{Node, POSITION_QUERY, REPORT_QUERY};
 use crate::ids::{FormationId, NodeId};
 
-/// The first and the longest pause before a node is asked again. Members are also looked at again after the longest.
+/// Backoff between polls of a node. The member list is also rechecked every [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const BACKOFF_MAX: Duration = Duration::from_millis(100);
 
-/// A place in the log: the incarnation as text, and an index.
+/// A formation id and a log index.
 pub(super) type Position = (String, u64);
 
 impl Node {
-    /// How far this node has applied the log; none between two incarnations.
+    /// Returns this node's applied position, or `None` between formations.
     pub(super) fn position(&self) -> Option<Position> {
         let consensus = self.consensus();
         let formation = consensus.formation().filter(|_| !consensus.is_between_clusters())?;
         let applied = consensus.applied_index();
+        // Check again, in case the formation changed while the index was read.
         (consensus.formation() == Some(formation)).then(|| (formation.to_string(), applied))
     }
 
-    /// Waits until `wanted` other nodes have applied every write that this node has answered, or until `stop`; gives how many have.
-    /// With none wanted, it counts those that have them within 100 ms.
+    /// Waits until `wanted` other nodes have applied all writes acknowledged here, or `stop`
+    /// resolves, and returns their number. If `wanted` is 0, counts for at most 100 ms.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub(crate) async fn wait_for_replicas(
         &self,
         wanted: usize,
@@ -47,7 +48,7 @@ impl Node {
         let (mut polled, mut confirmed) = (BTreeSet::new(), BTreeSet::new());
         let (mut polls, mut stop, mut is_stopped) = (FuturesUnordered::new(), pin!(stop), false);
         loop {
-            // The writes may not have survived.
+            // The writes may not have survived a change of formation.
             if self.consensus().formation() != Some(formation) {
                 return 0;
             }
@@ -59,7 +60,7 @@ impl Node {
             if is_stopped || confirmed.len() >= required || (wanted == 0 && is_late) {
                 return confirmed.len();
             }
-            // A large fleet is not asked for what the voters can give.
+            // If the voters suffice, poll only them at first to spare a large fleet.
             if !is_late && required < voters.len() {
                 others.retain(|node| voters.contains(node));
             }
@@ -74,7 +75,7 @@ impl Node {
         }
     }
 
-    /// Gives the node once it has the entry, or none once it is gone.
+    /// Returns `node` once it has applied `index`, or `None` once it is gone.
     async fn poll_replica(
         &self,
         node: NodeId,
@@ -100,7 +101,7 @@ impl Node {
         if let Ok(answer) = self.query_one(node, POSITION_QUERY).await {
             return serde_json::from_str(answer.get()).ok()?;
         }
-        // Release 0.2.0 tells its index only in its report, and its incarnation by gossip.
+        // Release 0.2.0 exposes its index only in its report, and its formation only by gossip.
         let formation = self.0.membership.view().get(&node)?.facts.formation?;
         let report: Value =
             serde_json::from_str(self.query_one(node, REPORT_QUERY).await.ok()?.get()).ok()?;

@@ -1,4 +1,4 @@
-//! The report that a node gives about itself when another node asks.
+//! The report that a node sends about itself when queried.
 //!
 //! Other versions read this JSON, so fields are added but never renamed. Invariant: its size does
 //! not grow with the cluster, except for links with problems.
@@ -12,31 +12,30 @@ use crate::node::status::{
 };
 use crate::node::{Node, system};
 
-/// How many links in trouble, and how many slow subscribers, are told of.
 const UNHEALTHY_LINKS_MAX: usize = 10;
 const SLOW_SUBSCRIBERS_MAX: usize = 5;
-/// How much of the name of a channel is told.
 const CHANNEL_CHARS_MAX: usize = 100;
 
-/// How one node fares.
+/// One node's health and statistics.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     name: String,
     version: &'static str,
     state: State,
     reason: Option<String>,
-    /// For how many milliseconds its program has been hanging.
+    /// How long the embedding program has been stalled.
     stalled_ms: Option<u64>,
-    /// When it was asked, by its own clock, in milliseconds since 1970.
+    /// The report's time in Unix milliseconds, by the node's clock.
     at_ms: u64,
     started_ms: u64,
-    /// What the process has in memory, in bytes, and what the machine has.
+    /// The process's resident memory in bytes.
     memory: Option<u64>,
     memory_machine: Option<u64>,
     /// Milliseconds of processor time since the process began.
     processor_ms: Option<u64>,
     raft: RaftStatus,
-    /// Milliseconds from the leader's stamp on an entry to its application here, 99 of 100 entries; zero where it votes.
+    /// The 99th percentile of the delay from an entry's timestamp to its application. Zero on
+    /// voters.
     delay_ms: u64,
     lag_entries: u64,
     requests: RequestsStatus,
@@ -46,11 +45,11 @@ pub(super) struct Report {
     links: Vec<Link>,
     manager: Option<ManagerStatus>,
     problems: Vec<String>,
-    /// How many things it has noted in its history.
+    /// A change counter for the node's history.
     happenings: u64,
 }
 
-/// A subscriber that does not keep up, or did not.
+/// A subscriber that is lagging or has lost messages.
 #[derive(Debug, Serialize)]
 struct SlowSubscriber {
     channel: String,
@@ -129,7 +128,7 @@ impl Node {
         }
     }
 
-    /// What this node has seen, and what it has decided while it led.
+    /// Returns this node's events, and the voter decisions that it made as leader.
     pub(super) fn local_history(&self) -> Vec<Entry> {
         let decisions = self.0.consensus.decisions().into_iter().map(|decision| {
             let at_ms = decision.at.as_millis();

@@ -25,7 +25,7 @@ async fn write_as(node: &Node, client: &crate::consensus::Client, words: &str) {
     assert!(matches!(result, Ok(Reply::Ok | Reply::Integer(_))), "{words}: {result:?}");
 }
 
-/// Waits until a question has this answer on a node.
+/// Polls `node` until the command `words` returns `expected`.
 pub(crate) async fn until(node: &Node, words: &str, expected: &Reply) {
     let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
@@ -42,7 +42,7 @@ pub(crate) fn bulk(text: &str) -> Reply {
     Reply::Bulk(text.to_owned().into())
 }
 
-/// The three nodes, the one that leads last.
+/// Starts three nodes and returns them with their numbers, the leader last.
 pub(crate) async fn three_leader_last(network: &MemoryNetwork) -> ([Node; 3], [u8; 3]) {
     let nodes = three_nodes(network).await;
     let leader = nodes[0].status().raft.leader.unwrap();
@@ -52,7 +52,7 @@ pub(crate) async fn three_leader_last(network: &MemoryNetwork) -> ([Node; 3], [u
     (nodes.try_into().unwrap(), numbers.try_into().unwrap())
 }
 
-/// Takes events until the session is renewed; gives the event and how many losses came before it.
+/// Waits for `SessionRenewed`. Returns it with the number of preceding `SessionLost` events.
 async fn next_renewal(events: &mut Events) -> (Event, usize) {
     let mut losses = 0;
     loop {
@@ -69,7 +69,7 @@ async fn next_renewal(events: &mut Events) -> (Event, usize) {
     }
 }
 
-/// Binds something of every kind on the node of that rank, cuts it off, and lets it come back.
+/// Binds every kind of value on the node at index `rank`, isolates it, and reconnects it.
 async fn check_removal_and_restore(rank: usize) {
     let network = MemoryNetwork::new(1);
     let (nodes, numbers) = three_leader_last(&network).await;
@@ -122,7 +122,7 @@ async fn check_removal_and_restore(rank: usize) {
     }
     let second_renewal = timeout(Duration::from_secs(10), next_renewal(&mut writer_events)).await;
     assert!(second_renewal.is_err(), "told once: {second_renewal:?}");
-    // It is bound again as it was.
+    // The restored values are bound to their original owners.
     drop(kept_client);
     until(other, "HEXISTS h stays", &Reply::Integer(0)).await;
     writer.leave().await;
@@ -150,7 +150,7 @@ async fn restoring_bound_state_does_not_overwrite_newer_writes() {
     write_bound(writer, "HSET h g old").await;
     network.isolate(address(numbers[0]));
     until(other, "EXISTS h", &Reply::Integer(0)).await;
-    // Written while no other node can be reached: it waits for the next session.
+    // A write made while isolated waits for the next session.
     let write_task = tokio::spawn({
         let writer = writer.clone();
         async move { writer.bound().command(command("HSET h f new")).await }
@@ -162,7 +162,7 @@ async fn restoring_bound_state_does_not_overwrite_newer_writes() {
     assert!(matches!(event, Event::SessionRenewed { restored: 2, .. }), "{event:?}");
     assert_eq!(exec(other, "HGET h g").await, bulk("old"));
     match answer {
-        // What was put back came before it, so that the field was not new.
+        // The restore was ordered before this write, so the field already existed.
         Ok(reply) => {
             assert_eq!(reply, Reply::Integer(0));
             assert_eq!(exec(other, "HGET h f").await, bulk("new"));
@@ -212,7 +212,7 @@ async fn bound_state_is_restored_after_catching_up_by_snapshot() {
     assert!(matches!(event, Event::SessionRenewed { restored: 2, .. }), "{event:?}");
     assert_eq!(exec(other, "HGET h f").await, bulk("v"));
     assert_eq!(exec(other, "GET n").await, bulk("4"));
-    // The link was away, too, and this node out of the cluster; which is told first depends on which comes back first.
+    // The partition also causes link losses, which may be reported first.
     let keyspace = Delivery::Lost(Lost { cause: Cause::Keyspace, count: None });
     loop {
         let delivery =
@@ -225,7 +225,6 @@ async fn bound_state_is_restored_after_catching_up_by_snapshot() {
     }
 }
 
-/// The next message, as text.
 async fn next_message(subscriber: &Subscriber) -> String {
     let message = timeout(TEST_TIMEOUT, subscriber.receive()).await.expect("a message in time");
     let message = message.unwrap().message().unwrap();

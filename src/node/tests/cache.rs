@@ -112,7 +112,7 @@ async fn every_kind_of_change_invalidates_a_cached_key() {
     exec(&writer, "FLUSHALL").await;
     assert!(next_invalidation(&tracker).await.is_all);
 
-    // The leader ends, and its bound key with it.
+    // The leader's session expires, which removes its bound key.
     let bound = Operation { database: 0, binding: Binding::Node, command: command("SET k 1") };
     assert_eq!(leader.execute(vec![Request::One(bound)]).await, [Ok(Reply::Ok)]);
     assert_eq!(exec(&reader, "EXISTS k").await, Reply::Integer(1));
@@ -150,7 +150,7 @@ async fn installing_a_snapshot_invalidates_all_cached_keys() {
         nodes.push(start(&network, number, config).await);
     }
     until("a leader", async || nodes[0].command(command("SET k 1")).await.is_ok()).await;
-    // Without the task that notices the lost link, so that only the snapshot can tell.
+    // Bypass the staleness task, so that only the snapshot can cause an invalidation.
     let (tracker, _) = nodes[0].consensus().trackers().open();
     cache_key(&nodes[0], &tracker).await;
     network.isolate(address(1));

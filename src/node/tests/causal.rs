@@ -1,4 +1,4 @@
-//! What a subscriber finds in its node's state when a message arrives.
+//! Tests that a causal subscriber can read the writes that preceded a message.
 //!
 //! In this cluster, messages are faster than the log. The publisher writes and then publishes, and
 //! the subscriber reads locally.
@@ -14,14 +14,14 @@ use crate::transport::{Link, MemoryNetwork};
 
 const ROUNDS: u32 = 1_000;
 
-/// Gives the leader and the two that follow it.
+/// Returns the leader and the two followers.
 fn by_role(nodes: &[Node; 3]) -> (&Node, &Node, &Node) {
     let leader = nodes[0].status().raft.leader.expect("a leader");
     let (leaders, followers): (Vec<_>, Vec<_>) = nodes.iter().partition(|n| n.id() == leader);
     (leaders[0], followers[0], followers[1])
 }
 
-/// Listens on `node`; gives the subscriber once all of the cluster publishes to it.
+/// Subscribes on `node`, and waits until the subscription is active cluster-wide.
 async fn listen(node: &Node, is_causal: bool) -> Subscriber {
     let subscriber = node.subscriber();
     subscriber.set_causal(is_causal);
@@ -29,7 +29,7 @@ async fn listen(node: &Node, is_causal: bool) -> Subscriber {
     subscriber
 }
 
-/// Receives a message, and tells whether the state of its node has the field that it names.
+/// Receives a message. Returns `true` if a local read finds the field that it names.
 async fn is_write_visible(node: &Node, subscriber: &Subscriber) -> bool {
     let delivery = timeout(TEST_TIMEOUT, subscriber.receive()).await.expect("a message in time");
     let message = delivery.unwrap().message().expect("nothing is missing");
@@ -77,7 +77,7 @@ async fn a_causal_subscriber_of_the_writing_node_waits_for_nothing() {
     }
     let progress = node.consensus().progress();
     assert!(progress.written() > 100 && progress.written() <= progress.applied());
-    // A read moves nothing.
+    // A read does not advance the write position.
     let written = progress.written();
     assert!(run(&node, hget("f1")).await.is_ok());
     assert_eq!(progress.written(), written);

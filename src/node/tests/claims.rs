@@ -9,7 +9,7 @@ use super::{TEST_TIMEOUT, address, three_nodes};
 use crate::node::*;
 use crate::transport::MemoryNetwork;
 
-/// Asks until the node has the name.
+/// Retries until `node` owns `name`.
 async fn acquire(node: &Node, name: &[u8]) -> Claim {
     let retry = async {
         loop {

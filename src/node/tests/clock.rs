@@ -18,7 +18,7 @@ use crate::transport::{Link, MemoryNetwork, Socket};
 
 const DAY: i64 = 86_400_000;
 
-/// Starts a node whose wall clock is off by what it is told later.
+/// Starts a node whose wall clock is offset by `skew`, which can change later.
 async fn start(network: &MemoryNetwork, number: u8, skew: &Arc<AtomicI64>) -> Node {
     let (true_clock, skew) =
         (Clock::simulated(Timestamp::from_millis(1_000_000_000)), Arc::clone(skew));
@@ -66,7 +66,8 @@ async fn a_ttl_follows_elapsed_time_despite_clock_jumps() {
         let set = parse(&["SET", "k", "v", "PX", "60000"]);
         assert_eq!(run(&nodes[0], set).await, Ok(Reply::Ok));
         let started = Instant::now();
-        // The leader's clock jumps, the others' go the other way; then it is cut off and one of them leads.
+        // The leader's and the followers' clocks jump in opposite directions. Then the leader is
+        // replaced.
         let leader = nodes[0].consensus().leader().unwrap();
         for (node, skew) in nodes.iter().zip(&skews) {
             skew.store(if node.id() == leader { jump } else { -jump }, Ordering::Relaxed);
@@ -113,7 +114,7 @@ async fn a_ttl_elapses_while_the_machine_is_suspended() {
     }
 }
 
-/// Lets three nodes start whose clocks are right, with long ways between them; gives the leader first.
+/// Starts three nodes with correct clocks and `delay` on every link. Returns the leader first.
 async fn three_with_delay(network: &MemoryNetwork, delay: Duration) -> [Node; 3] {
     let mut nodes = three_nodes(network).await;
     let leader = nodes[0].consensus().leader().unwrap();
@@ -138,7 +139,7 @@ async fn a_key_with_a_persist_in_flight_is_never_read_as_expired() {
         let leader = leader.clone();
         async move { exec(&leader, "PERSIST k").await }
     });
-    // Some of these questions come to the leader behind the deadline and before the entry is committed.
+    // Some of these reads reach the leader after the deadline but before `PERSIST` commits.
     let mut reads = Vec::new();
     for millis in 985..1_020 {
         sleep_until(started + Duration::from_millis(millis)).await;

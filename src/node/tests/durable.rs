@@ -16,7 +16,7 @@ use crate::storage::{Disk, SimDisk, Survival};
 use crate::time::{Clock, Timestamp};
 use crate::transport::{MemoryNetwork, Socket};
 
-/// One run of a cluster: its nodes are at the addresses from ten times its number on.
+/// One run of a cluster. Node `n` of round `r` uses address `10 * r + n`.
 struct Round(u8);
 
 impl Round {
@@ -54,7 +54,7 @@ impl Round {
         nodes
     }
 
-    /// Cuts the power of all at once; gives the disks as the next round finds them.
+    /// Cuts the power of all nodes, and returns their disks for the next round.
     fn cut_power(
         &self,
         network: &MemoryNetwork,
@@ -104,7 +104,7 @@ async fn acknowledged_writes_survive_a_power_cut_on_all_nodes() {
             assert_eq!(run(&nodes[number % 3], hset(&field)).await, Ok(Reply::Integer(1)));
             written.push(field);
         }
-        // Some more are under way when it happens, and no client is told what became of them.
+        // Leave some unacknowledged writes in flight during the power cut.
         for (number, node) in nodes.iter().enumerate() {
             let (node, field) = (node.clone(), format!("unknown {number}"));
             tokio::spawn(async move { run(&node, hset(&field)).await });
@@ -162,7 +162,7 @@ async fn one_of_three_comes_back_under_another_address() {
     for field in ["before", "meanwhile"] {
         assert_eq!(run(&restarted, hget(field)).await, Ok(value()));
     }
-    // With another one gone, its vote counts, at the new address.
+    // With node 2 gone, the quorum needs the restarted node at its new address.
     network.remove(address(round.0 * 10 + 2));
     assert_eq!(run(&nodes[0], hset("after")).await, Ok(Reply::Integer(1)));
     assert_eq!(run(&restarted, hget("after")).await, Ok(value()));

@@ -1,4 +1,4 @@
-//! What an idle fleet sends. Counts on the memory network are the same on every machine.
+//! Measures an idle fleet's traffic. Counts on the in-memory network are machine-independent.
 
 use std::time::Duration;
 

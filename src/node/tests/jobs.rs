@@ -1,5 +1,4 @@
-//! Jobs that a worker takes by a blocking pop, when its process is cut off or leaves, or the worker
-//! ends.
+//! Tests of jobs taken by a blocking pop when the worker is isolated, leaves or is cancelled.
 
 use std::future::pending;
 use std::time::Duration;
@@ -21,7 +20,7 @@ fn list(elements: &[&str]) -> Reply {
     Reply::Array(elements.iter().map(|element| bulk(element)).collect())
 }
 
-/// Waits until so many clients wait, and so many have not confirmed what they took.
+/// Waits until the counts of `(blocked clients, unconfirmed pops)` equal `expected`.
 async fn until_counts(node: &Node, expected: (usize, usize)) {
     let counts = async {
         while node.consensus().wait_counts() != expected {

@@ -18,7 +18,7 @@ fn set_and_publish(value: &str) -> Command {
     Command::parse(&["eval", script, "0", value].map(|word| Bytes::from(word.to_owned()))).unwrap()
 }
 
-/// Gives the leader and the two that follow it.
+/// Returns the leader and the two followers.
 pub(super) fn by_role(nodes: &[Node; 3]) -> (&Node, &Node, &Node) {
     let leader = nodes[0].status().raft.leader.expect("a leader");
     let (leaders, followers): (Vec<_>, Vec<_>) = nodes.iter().partition(|n| n.id() == leader);

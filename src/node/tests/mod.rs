@@ -1,6 +1,4 @@
 //! Whole nodes on an in-memory network under a paused clock.
-//!
-//! These scenarios need all modules together. Every wait has a deadline.
 
 pub(super) mod bound;
 mod cache;
@@ -91,7 +89,7 @@ pub(super) fn hget(field: &str) -> Command {
     Command::Hash(HashCommand::Get { key, field })
 }
 
-/// A command as a client writes it.
+/// Parses a space-separated command line.
 pub(super) fn command(words: &str) -> Command {
     let words: Vec<Bytes> = words.split(' ').map(|word| word.to_owned().into()).collect();
     Command::parse(&words).unwrap()
@@ -205,7 +203,7 @@ async fn a_read_after_a_failed_write_does_not_use_stale_local_state() {
     let [first, second, third] = three_nodes(&network).await;
     run(&first, hset("a")).await.unwrap();
     network.isolate(address(3));
-    // The others go on without it, and what it has is old.
+    // The majority continues, so the isolated node's state becomes stale.
     let deadline = Instant::now() + TEST_TIMEOUT;
     let delete = Command::parse(&["DEL".into(), "h".into()]).unwrap();
     while run(&first, delete.clone()).await.is_err() {

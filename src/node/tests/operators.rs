@@ -1,4 +1,5 @@
-//! What operators' commands need of the whole cluster: copies for `WAIT`, answers of other ports, shared notification flags, hits.
+//! Cluster-wide support for admin commands: `WAIT`, client queries, notification flags and hit
+//! counts.
 
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
@@ -17,7 +18,7 @@ async fn wait_counts_only_nodes_that_applied_the_write() {
         assert_eq!(node.wait_for_replicas(3, sleep(Duration::from_secs(1))).await, 2);
         assert_eq!(node.wait_for_replicas(0, sleep(TEST_TIMEOUT)).await, 2);
     }
-    // It still answers, but applies nothing.
+    // This node still answers queries, but applies no entries.
     nodes[2].consensus().stop().await;
     exec(&nodes[0], "INCR n").await;
     assert_eq!(nodes[0].wait_for_replicas(2, sleep(Duration::from_secs(1))).await, 1);

@@ -1,6 +1,4 @@
-//! Random reads of one state, on a clock that stands still.
-//!
-//! Nothing is written between two draws.
+//! Random reads must vary even if neither the state nor the clock changes.
 
 use std::collections::BTreeSet;
 

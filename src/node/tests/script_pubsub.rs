@@ -58,7 +58,7 @@ async fn a_silent_node_holds_up_only_the_script_and_gives_no_false_zero() {
 async fn a_script_with_new_queries_in_every_run_has_no_effect() {
     let network = MemoryNetwork::new(3);
     let nodes = three_nodes(&network).await;
-    // The revision differs in each run, and with it what is drawn.
+    // The revision seeds `math.random`, so each run queries a different channel.
     let script = "redis.call('incr', 'n') return redis.call('pubsub', 'numsub', math.random())";
     let Ok(Reply::Error(error)) = run(&nodes[0], eval(script)).await else { panic!("it ended") };
     assert!(error.to_string().contains("each of 8 runs"), "{error}");

@@ -1,4 +1,4 @@
-//! Users in a cluster: a node that is behind or cut off serves nothing by old rights.
+//! A lagging or isolated node must not serve requests under outdated permissions.
 
 use super::*;
 use crate::command::users::{self, Caller, Rules, UsersChange};
@@ -11,7 +11,7 @@ async fn set_user(node: &Node, name: &'static str, rules: &str) {
     node.propagate_users().await;
 }
 
-/// A user as a node has it now.
+/// Returns the user `name` as `node` currently knows it.
 fn caller(node: &Node, name: &'static str) -> Option<Caller> {
     let known = node.users().borrow().clone();
     known.users.get(name.as_bytes()).map(|user| Caller::new(&name.into(), user))
@@ -35,7 +35,7 @@ async fn requests_checked_against_outdated_permissions_are_rejected() {
     let script = "EVAL return(redis.call('set','s',1)) 0";
     for node in &nodes {
         let stale = node.execute_for(old.as_ref(), requests(&["GET n", "INCR n", script, "GET n"]));
-        // It may share the entry, and has no guard.
+        // An unguarded request must succeed even if it shares the log entry.
         let unguarded = node.execute(requests(&["EVAL return(redis.call('incr','free')) 0"]));
         let (stale, unguarded) = tokio::join!(stale, unguarded);
         assert_eq!(stale, vec![Ok(users::outdated()); 4]);

@@ -9,10 +9,10 @@ use bytes::Bytes;
 
 use super::{Conditions, Row};
 
-/// How much text of rows is kept; of more, the rest is read each time.
+/// Maximum total size of cached rows. The rest are parsed on every query.
 const CACHE_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// The rows of the last answer, in its order. Bounded by what is listed, and by [`KEPT_MAX`].
+/// The rows seen by the last query, in hash order, up to [`CACHE_BYTES_MAX`].
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     entries: Vec<Entry>,
@@ -22,9 +22,9 @@ pub(super) struct Cache {
 struct Entry {
     field: Bytes,
     value: Bytes,
-    /// None for what is no row: it is passed over, so that it harms no other row.
+    /// `None` for an invalid row, which is skipped rather than failing the query.
     row: Option<Row>,
-    /// See [`Row::marks`]. Here, so that a row which lacks a text is not touched.
+    /// [`Row::bloom`], stored inline so that most non-matching rows are never dereferenced.
     bloom: u128,
 }
 
@@ -43,7 +43,7 @@ impl Entry {
 }
 
 impl Cache {
-    /// Takes the fields and values of the hash as they are now, and hands their rows that meet the conditions to `look`, in that order.
+    /// Syncs the cache with `pairs`, then passes the matching rows to `visit` in order.
     pub(super) fn scan<'a, R>(
         &mut self,
         pairs: impl Iterator<Item = (&'a Bytes, &'a Bytes)>,
@@ -61,7 +61,7 @@ impl Cache {
         result
     }
 
-    /// Tells whether a row was read.
+    /// Syncs the entries with `pairs`. Returns `true` if rows may have been parsed.
     fn update<'a>(&mut self, mut pairs: impl Iterator<Item = (&'a Bytes, &'a Bytes)>) -> bool {
         let (mut at, mut has_changed) = (0usize, false);
         while let Some((field, value)) = pairs.next() {
@@ -71,10 +71,10 @@ impl Cache {
                 continue;
             }
             if let Some(entry) = self.entries.get_mut(at).filter(|it| it.field == field) {
-                // It was written anew.
+                // The row was overwritten.
                 (*entry, has_changed) = (Entry::parse(field, value), true);
             } else if at < self.entries.len() && self.entries.last().is_some_and(is_known) {
-                // The hash has removed a row, and its last one has taken the place.
+                // The hash swap-removed a row; mirror that.
                 self.entries.swap_remove(at);
             } else {
                 let before = self.entries.split_off(at);
@@ -87,7 +87,7 @@ impl Cache {
         has_changed
     }
 
-    /// Puts entries behind those that are kept, taken from those that stood there before as far as they did.
+    /// Appends an entry for each pair, reusing those in `before` where possible.
     fn rearrange<'a>(
         &mut self,
         before: Vec<Entry>,
@@ -108,7 +108,7 @@ impl Cache {
         }
     }
 
-    /// Forgets what is too much to keep.
+    /// Drops the entries beyond `CACHE_BYTES_MAX`.
     fn trim(&mut self) {
         let mut total = 0usize;
         let fits = |entry: &&Entry| {
@@ -120,7 +120,7 @@ impl Cache {
     }
 }
 
-/// Where each piece of memory stood; the entries keep them apart.
+/// Maps buffers to entry indices. The entries keep the buffers alive, so no address is reused.
 fn index_by_buffer(entries: &[Option<Entry>]) -> BTreeMap<BufferId, usize> {
     let indexed = entries.iter().enumerate();
     indexed.filter_map(|(at, entry)| Some((buffer_id(&entry.as_ref()?.value), at))).collect()
@@ -149,7 +149,7 @@ mod tests {
         let mut pairs = vec![pair("a", 1), pair("b", 1), pair("c", 1), pair("d", 1)];
         let first = rows(&mut cache, &pairs);
         assert_eq!(first.iter().map(Row::room_id).collect::<String>(), "abcd");
-        // As the hash removes: the last takes the place.
+        // The hash also removes by swapping.
         pairs.swap_remove(0);
         pairs[1] = pair("b", 2);
         pairs.push(("odd".into(), "no row".into()));

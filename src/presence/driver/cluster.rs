@@ -23,21 +23,22 @@ use crate::node::{self, Node};
 use crate::presence::budget::RetryBudget;
 use crate::presence::{self, Config};
 
-/// How often a change is tried anew because others changed the same room.
+/// Attempts per change when other processes modify the same room.
 const ATTEMPTS_MAX: usize = 16;
 
-/// How many bytes of rows are removed by one command.
 const REMOVE_BATCH_BYTES: usize = 512 * 1024;
 
-/// A driver over a [`Node`]. Cheap to clone; all clones are the same, and it can be used before the node is ready: calls wait.
+/// A driver backed by a [`Node`]. Clones are cheap and share state. Calls wait until the node is
+/// ready.
 ///
-/// Reads are linearizable and answered from this node's memory: they cost a share of one question to the leader, and no row
-/// goes over a wire. A row that is written through this goes with this process, and comes back by itself if the process was only
-/// silent. What another process lists stays its own: [`persist`](Driver::persist) of such a row changes what the row says and
-/// not with whom it goes, and gives false, without effect, for a room that another process lists as its own.
+/// Reads are linearizable and served from local memory: they share one round trip to the leader and
+/// transfer no rows. Written rows are bound to this process, and restored if it was only stalled.
+/// Ownership never changes: [`persist`](Driver::persist) updates another process's row only if
+/// `processId` matches, and otherwise returns `false`.
 ///
-/// The calls for one room take effect in the order in which their futures are polled first, and a read sees all writes that
-/// began before it. While there is no leader, calls are tried again for [`Config::patience`].
+/// Calls for one room take effect in the order in which their futures are first polled, and a read
+/// sees all writes that began before it. While there is no leader, calls are retried for
+/// [`Config::patience`].
 #[derive(Clone)]
 pub struct ClusterDriver {
     node: Node,
@@ -52,7 +53,7 @@ impl fmt::Debug for ClusterDriver {
     }
 }
 
-/// Whether a write that may have been done leaves the same behind when it is done again.
+/// Whether a command may be retried when its outcome is unknown.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Retry {
     Allowed,
@@ -60,21 +61,21 @@ enum Retry {
 }
 
 impl ClusterDriver {
-    /// Makes a driver over a node, with the default settings.
+    /// Creates a driver with the default settings.
     #[must_use]
     pub fn new(node: Node) -> Self {
         Self::with(node, &Config::default())
     }
 
-    /// Makes a driver over a node. Of the settings, `patience` is looked at.
+    /// Creates a driver. Only `config.patience` is used.
     #[must_use]
     pub fn with(node: Node, config: &Config) -> Self {
         let retry_timeout = config.patience;
         Self { node, retry_timeout, cache: Arc::default(), order: Arc::default() }
     }
 
-    /// Removes a room if its row names this process, and tells whether it did. A former owner of a room cannot remove its
-    /// successor's row with this.
+    /// Removes a room if its row names `process_id`, so that a former owner cannot remove its
+    /// successor's row. Returns `true` if the room was removed.
     ///
     /// # Errors
     /// As [`Driver::remove`].
@@ -94,12 +95,11 @@ impl ClusterDriver {
         Err(Error::Contended { room_id: room_id.to_owned(), tries: ATTEMPTS_MAX })
     }
 
-    /// The time of one call, with all its steps.
     fn new_budget(&self) -> RetryBudget {
         RetryBudget::new(self.retry_timeout)
     }
 
-    /// Asks until there is an answer, or it must not be asked again.
+    /// Executes `operation`, retrying while that is safe and the budget lasts.
     async fn execute(
         &self,
         budget: &mut RetryBudget,
@@ -128,7 +128,7 @@ impl ClusterDriver {
         }
     }
 
-    /// Reads behind the writes that began before.
+    /// Reads after all earlier writes have finished.
     async fn read(&self, budget: &mut RetryBudget, command: HashCommand) -> Result<Reply, Error> {
         budget.charge(self.order.settled()).await;
         self.read_now(budget, command).await
@@ -142,7 +142,7 @@ impl ClusterDriver {
         self.execute(budget, Retry::Allowed, Operation::new(0, command.into())).await
     }
 
-    /// Writes what goes with this process.
+    /// Executes a write that is bound to this process.
     async fn write(
         &self,
         budget: &mut RetryBudget,
@@ -153,14 +153,15 @@ impl ClusterDriver {
         self.execute(budget, retry, operation).await
     }
 
-    /// Hands the rows that meet the conditions now to `look`.
+    /// Passes the matching rows to `visit`.
     async fn scan<R>(
         &self,
         budget: &mut RetryBudget,
         conditions: &Conditions,
         visit: impl FnOnce(&mut dyn Iterator<Item = &Row>) -> R + Send,
     ) -> Result<R, Error> {
-        // After a read, this node's state has every acknowledged write. Its hash is used without a copy of each row.
+        // HLEN is a read barrier: afterwards local state has every acknowledged write, so the hash
+        // can be scanned without copying.
         if number(&self.read(budget, HashCommand::Length { key: key() }).await?)? == 0 {
             return Ok(self.cache.lock().scan(std::iter::empty(), conditions, visit));
         }
@@ -182,7 +183,7 @@ impl ClusterDriver {
         bulk(self.read_now(budget, command).await?).map(Row::parse).transpose()
     }
 
-    /// Writes a row that is this process' own; tells whether it is.
+    /// Writes a row as this process's own. Returns `false` if it has another owner.
     async fn set(&self, budget: &mut RetryBudget, row: &Row) -> Result<bool, Error> {
         let (field, value) = (field(row.room_id()), row.bytes());
         let command = BoundCommand::SetField { key: key(), field, value };
@@ -190,7 +191,7 @@ impl ClusterDriver {
         if reply == Reply::Nil { Ok(false) } else { number(&reply).map(|_| true) }
     }
 
-    /// Puts another text in place of a row, which stays with its process; tells whether the row was still the same.
+    /// Replaces `old` with `new`, keeping its owner. Returns `false` if the row has changed.
     async fn compare_and_swap(
         &self,
         budget: &mut RetryBudget,
@@ -203,7 +204,7 @@ impl ClusterDriver {
         Ok(number(&self.write(budget, Retry::Forbidden, command).await?)? > 0)
     }
 
-    /// Writes a row on behalf of the process that it says it belongs to.
+    /// Overwrites a row that another process owns, if the `processId` matches.
     async fn persist_foreign(&self, budget: &mut RetryBudget, row: &Row) -> Result<bool, Error> {
         for _ in 0..ATTEMPTS_MAX {
             match self.row(budget, row.room_id()).await? {
@@ -214,7 +215,7 @@ impl ClusterDriver {
                     return Ok(true);
                 }
                 Some(_) => {}
-                // Its process has ended meanwhile.
+                // The row is gone, for example because its owner has exited.
                 None if self.set(budget, row).await? => return Ok(true),
                 None => {}
             }
@@ -222,7 +223,7 @@ impl ClusterDriver {
         Err(Error::Contended { room_id: row.room_id().to_owned(), tries: ATTEMPTS_MAX })
     }
 
-    /// Removes rows that are still the same; gives how many.
+    /// Removes the rows that are unchanged, and returns their number.
     async fn remove_all(&self, budget: &mut RetryBudget, rows: &[Row]) -> Result<usize, Error> {
         let (mut removed, mut rest) = (0usize, rows);
         while !rest.is_empty() {
@@ -299,7 +300,8 @@ impl Driver for ClusterDriver {
                 Err(error) if error.effect_is_none() => return Err(error),
                 Err(error) => error,
             };
-            // It may be there, and it may be this one; what was only silent is put back before anything else is read.
+            // The outcome is unknown, so read the row back. A stalled process's rows are restored
+            // before the read runs.
             match self.row(budget, row.room_id()).await {
                 Ok(Some(stored)) => return Ok(stored == *row),
                 Ok(None) => {}
@@ -360,7 +362,7 @@ impl Driver for ClusterDriver {
             let _guard = self.order.begin("");
             let count = self.remove_all(budget, &rows).await?;
             removed = removed.saturating_add(count);
-            // What was changed meanwhile is looked at again.
+            // Otherwise some rows changed meanwhile, so scan again.
             if count >= rows.len() {
                 break;
             }

@@ -4,30 +4,30 @@
 
 use crate::presence;
 
-/// Why a driver did not do what it was asked.
+/// An error from a driver call.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// What was to be kept, or is kept, is no listing. Give up.
+    /// A given or stored row is not a valid listing. Retrying will not help.
     #[error("a listing must be a JSON object with its roomId: {0}")]
     NoListing(String),
-    /// What was asked for is no JSON object of conditions or of fields. Give up.
+    /// The conditions, sort order or changes are not a JSON object. Retrying will not help.
     #[error("conditions, orders and changes must be JSON objects: {0}")]
     NoObject(#[source] serde_json::Error),
-    /// The cluster or Redis did not answer, or refused; the inner error says what can be done.
+    /// The cluster or Redis failed or rejected the request; see the inner error.
     #[error(transparent)]
     Asked(#[from] presence::Error),
-    /// Others changed the same room so often that this change was not made. Retry.
+    /// Concurrent changes to the room prevented this one. Retry.
     #[error("room {room_id} was changed by others {tries} times meanwhile")]
     Contended {
-        /// The room.
+        /// The id of the room.
         room_id: String,
-        /// How often it was tried.
+        /// The number of attempts.
         tries: usize,
     },
 }
 
 impl Error {
-    /// Tells whether a write surely had no effect.
+    /// Returns `true` if the write certainly had no effect.
     #[must_use]
     pub const fn effect_is_none(&self) -> bool {
         match self {

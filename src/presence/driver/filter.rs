@@ -11,15 +11,15 @@ use serde_json::{Map, Value};
 use super::row::Scalar;
 use super::{Error, Row};
 
-/// What rows must have: each field, in the row itself or else in its metadata, must be `===` the value. An object or an array
-/// is never equal to anything. Without conditions, every row is wanted.
+/// A filter on rows. Each field, looked up in the row and then in its metadata, must be `===` the
+/// given value. Objects and arrays never match. An empty filter matches every row.
 ///
-/// JSON has no `undefined`: a caller who wants a field to be that gets no row, as from the published drivers.
+/// JSON has no `undefined`, so filtering for it matches no row, as in the published drivers.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Conditions(Vec<(String, Scalar)>);
 
 impl Conditions {
-    /// No conditions.
+    /// Returns a filter that matches every row.
     #[must_use]
     pub const fn none() -> Self {
         Self(Vec::new())
@@ -34,33 +34,34 @@ impl Conditions {
         Ok(Self(object.iter().map(|(field, value)| (field.clone(), value.into())).collect()))
     }
 
-    /// With one more condition.
+    /// Adds a condition.
     #[must_use]
     pub fn and(mut self, field: &str, value: impl Into<Value>) -> Self {
         self.0.push((field.to_owned(), (&value.into()).into()));
         self
     }
 
-    /// The room that is asked for by its id, if one is.
+    /// Returns the value of the `roomId` condition, if any.
     #[must_use]
     pub fn room_id(&self) -> Option<&str> {
         self.0.iter().find_map(|(field, value)| value.text().filter(|_| field == "roomId"))
     }
 
-    /// What a row has inside, byte by byte, when it meets the condition on its name, if there is one. None for a name that may
-    /// be written in more than one way.
+    /// Returns a substring of every row that meets the `name` condition. Returns `None` without
+    /// that condition, or if the name might be escaped.
     pub(super) fn name_needle(&self) -> Option<String> {
         let name = self.0.iter().find(|(field, _)| field == "name")?.1.text()?;
         let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c));
         is_plain.then(|| format!("\"name\":\"{name}\""))
     }
 
-    /// The bits that every matching row has in [`Row::marks`]. No default is a text.
+    /// Returns the bits set in [`Row::bloom`] of every matching row. Relies on no default being a
+    /// string.
     pub(super) fn bloom(&self) -> u128 {
         self.0.iter().fold(0, |bits, (_, wanted)| bits | wanted.bloom())
     }
 
-    /// Tells whether a row has all that is wanted.
+    /// Returns `true` if `row` meets all conditions.
     #[must_use]
     pub fn matches(&self, row: &Row) -> bool {
         self.0.iter().all(|(field, wanted)| {
@@ -70,7 +71,7 @@ impl Conditions {
     }
 }
 
-/// Which way a field is sorted.
+/// A sort direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     /// `1`, `asc`, `ascending`.
@@ -79,19 +80,19 @@ pub enum Order {
     Descending,
 }
 
-/// By which fields rows are sorted, the first one first. Rows that are equal in all of them keep their order.
+/// The fields to sort by, most significant first. The sort is stable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sort(Vec<(String, Order)>);
 
 impl Sort {
-    /// No order.
+    /// Returns a sort that keeps the existing order.
     #[must_use]
     pub const fn none() -> Self {
         Self(Vec::new())
     }
 
-    /// Reads a JSON object of fields and directions, or an array of pairs of them: `1`, `"asc"` and `"ascending"` are up, all
-    /// others down. Their order is kept.
+    /// Parses fields and directions, in order, from a JSON object or an array of pairs. `1`,
+    /// `"asc"` and `"ascending"` mean ascending; anything else means descending.
     ///
     /// # Errors
     /// [`Error::NoObject`].
@@ -111,7 +112,7 @@ impl Sort {
         Ok(Self(pairs.into_iter().map(|(field, value)| (field, order(up(&value)))).collect()))
     }
 
-    /// With one more field, behind the others.
+    /// Adds a less significant sort field.
     #[must_use]
     pub fn by(mut self, field: &str, order: Order) -> Self {
         self.0.push((field.to_owned(), order));
@@ -133,7 +134,7 @@ impl Sort {
         rows.reduce(|first, row| if self.is_after(first, row) { row } else { first })
     }
 
-    /// Tells whether `one` belongs behind `other`.
+    /// Returns `true` if `one` sorts after `other`.
     fn is_after(&self, one: &Row, other: &Row) -> bool {
         for (field, order) in &self.0 {
             let (one, other) = (sort_key(one, field), sort_key(other, field));
@@ -155,8 +156,8 @@ fn sort_key<'a>(row: &'a Row, field: &str) -> Option<&'a Scalar> {
     row.field(field).or_else(|| default_of(field)).or_else(|| row.metadata(field))
 }
 
-/// What a row has that does not say: a driver fills these in when it reads one. `metadata` and `createdAt` are never equal
-/// to anything then.
+/// Returns the default that the JavaScript drivers give a missing field. The defaults of `metadata`
+/// and `createdAt` match nothing.
 fn default_of(field: &str) -> Option<&'static Scalar> {
     match field {
         "clients" => Some(&Scalar::Number(0.0)),
@@ -167,23 +168,23 @@ fn default_of(field: &str) -> Option<&'static Scalar> {
     }
 }
 
-/// `===`.
+/// JavaScript's `===`.
 fn strict_eq(one: &Scalar, other: &Scalar) -> bool {
     match (one, other) {
         (Scalar::Null, Scalar::Null) => true,
         (Scalar::Bool(one), Scalar::Bool(other)) => one == other,
         (Scalar::Number(one), Scalar::Number(other)) => one == other,
         (Scalar::Text(one), Scalar::Text(other)) => one == other,
-        // Two objects are two, whatever is in them.
+        // Objects compare by identity, so they are never equal here.
         _ => false,
     }
 }
 
-/// `<` and `>` at once; none when neither holds and they are not equal either.
+/// Compares like JavaScript's `<` and `>`. Returns `None` for unordered values.
 fn compare(one: Option<&Scalar>, other: Option<&Scalar>) -> Option<Ordering> {
     let (one, other) = (one?, other?);
     match (as_text(one), as_text(other)) {
-        // JavaScript compares the units of UTF-16, which are in another order than characters.
+        // JavaScript orders strings by UTF-16 code units, not by code points.
         (Some(one), Some(other)) => Some(one.encode_utf16().cmp(other.encode_utf16())),
         _ => as_number(one)?.partial_cmp(&as_number(other)?),
     }
@@ -207,7 +208,7 @@ fn as_number(value: &Scalar) -> Option<f64> {
     }
 }
 
-/// What a text is as a number, if it is one: `""` is 0, `"0x10"` is 16.
+/// Converts like JavaScript's `Number()`: `""` is 0 and `"0x10"` is 16.
 fn text_number(text: &str) -> Option<f64> {
     let text = text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
     let radix = [("0x", 16), ("0X", 16), ("0o", 8), ("0O", 8), ("0b", 2), ("0B", 2)];
@@ -225,13 +226,13 @@ fn text_number(text: &str) -> Option<f64> {
         "" => Some(0.0),
         "Infinity" | "+Infinity" => Some(f64::INFINITY),
         "-Infinity" => Some(f64::NEG_INFINITY),
-        // Rust also takes words such as `inf` and `nan`.
+        // Exclude `inf` and `nan`, which Rust's parser would accept.
         _ if text.chars().all(|c| c.is_ascii_digit() || "+-.eE".contains(c)) => text.parse().ok(),
         _ => None,
     }
 }
 
-/// Sorts and keeps the order of equals. The standard library's sort may panic where `<` is no order, as among mixed types.
+/// A stable merge sort. The std sort may panic without a total order, which mixed types lack.
 fn merge_sorted(mut rows: Vec<Row>, is_after: &impl Fn(&Row, &Row) -> bool) -> Vec<Row> {
     if rows.len() < 2 {
         return rows;
@@ -283,7 +284,7 @@ mod tests {
             (r#"{"none":null}"#, true),
             (r#"{"absent":null}"#, false),
             (r#"{"roomId":"r"}"#, true),
-            // Filled in when a row is read.
+            // Missing fields get defaults.
             (r#"{"private":false,"unlisted":false}"#, true),
             (r#"{"private":true}"#, false),
             (r#"{"createdAt":null}"#, false),
@@ -343,7 +344,7 @@ mod tests {
             (Scalar::Null, Scalar::Number(-1.0), Some(Ordering::Greater)),
             (Scalar::Object, text("a"), Some(Ordering::Less)),
             (Scalar::Object, Scalar::Number(1.0), None),
-            // U+1F600 is two units from U+D83D on, and stands before U+FF5E.
+            // U+1F600 starts with the surrogate 0xD83D, so it sorts before U+FF5E.
             (text("\u{1f600}"), text("\u{ff5e}"), Some(Ordering::Less)),
         ] {
             assert_eq!(compare(Some(&one), Some(&other)), expected, "{one:?} {other:?}");

@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 
 use super::{Conditions, Driver, Error, Row, Sort};
 
-/// A driver for a single process, without a network. Cheap to clone; all clones are the same table.
+/// An in-memory driver for a single process. Clones are cheap and share the table.
 #[derive(Clone, Debug, Default)]
 pub struct LocalDriver {
     rows: Arc<Mutex<IndexMap<String, Row>>>,

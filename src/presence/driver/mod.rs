@@ -30,52 +30,52 @@ pub use self::row::{Listing, Row};
 /// Source: `@colyseus/redis-driver` 0.14 to 0.18.
 pub const ROOMS_KEY: &str = "roomcaches";
 
-/// Where the rooms of all processes are listed: the driver of a matchmaker, as Colyseus 0.18 has it.
+/// The room listings of all processes, modelled on the matchmaker driver of Colyseus 0.18.
 ///
-/// Three implementations, between which a server changes by one line: [`LocalDriver`], [`ClusterDriver`], and, against a real
-/// Redis, [`RedisDriver`].
+/// [`LocalDriver`], [`ClusterDriver`] and [`RedisDriver`] are interchangeable implementations.
 #[async_trait]
 pub trait Driver: Debug + Send + Sync {
-    /// Tells whether a room is listed.
+    /// Returns `true` if the room is listed.
     ///
     /// # Errors
-    /// When it is not known.
+    /// Fails if the listings cannot be read.
     async fn has(&self, room_id: &str) -> Result<bool, Error>;
 
-    /// Gives all rows that meet the conditions, sorted.
+    /// Returns all matching rows, sorted.
     ///
     /// # Errors
-    /// When they are not known.
+    /// Fails if the listings cannot be read.
     async fn query(&self, conditions: &Conditions, sort: &Sort) -> Result<Vec<Row>, Error>;
 
-    /// Gives the first of the rows that meet the conditions. With the condition `roomId`, one row is looked at.
+    /// Returns the first matching row. A `roomId` condition makes this a direct lookup.
     ///
     /// # Errors
-    /// When it is not known.
+    /// Fails if the listings cannot be read.
     async fn find_one(&self, conditions: &Conditions, sort: &Sort) -> Result<Option<Row>, Error>;
 
-    /// Gives the rows of rooms, by room; those that are not listed are left out.
+    /// Returns the rows of the given rooms by id, omitting those that are not listed.
     ///
     /// # Errors
-    /// When they are not known.
+    /// Fails if the listings cannot be read.
     async fn find_by_ids(&self, room_ids: &[String]) -> Result<BTreeMap<String, Row>, Error>;
 
-    /// Lists a room, unless there is one of that id; tells whether it did. Of several callers, wherever they are, one is told yes.
+    /// Lists a room unless its id exists. Returns `true` for exactly one of any concurrent callers.
     ///
     /// # Errors
-    /// When it is not known whether the room is listed now.
+    /// Fails if the write is not confirmed; see [`Error::effect_is_none`].
     async fn insert(&self, row: &Row) -> Result<bool, Error>;
 
-    /// Lists a room, or writes its row anew; tells whether it did.
+    /// Inserts or overwrites a room's row. Returns `true` if the row was written.
     ///
     /// # Errors
-    /// When it is not known whether it did.
+    /// Fails if the write is not confirmed; see [`Error::effect_is_none`].
     async fn persist(&self, row: &Row) -> Result<bool, Error>;
 
-    /// Sets fields of a listed room, and adds to others; gives the row as it is now, none if the room is not listed.
+    /// Sets and increments fields of a room. Returns the new row, or `None` if the room is not
+    /// listed.
     ///
     /// # Errors
-    /// When it is not known what the row is now.
+    /// Fails if the write is not confirmed; see [`Error::effect_is_none`].
     async fn update(
         &self,
         room_id: &str,
@@ -83,31 +83,31 @@ pub trait Driver: Debug + Send + Sync {
         increment: &Map<String, Value>,
     ) -> Result<Option<Row>, Error>;
 
-    /// Takes a room off the list; tells whether it was there.
+    /// Removes a room. Returns `true` if it was listed.
     ///
     /// # Errors
-    /// When it is not known whether it is there still.
+    /// Fails if the write is not confirmed; see [`Error::effect_is_none`].
     async fn remove(&self, room_id: &str) -> Result<bool, Error>;
 
-    /// Takes all rooms of one process off the list, and no others; gives how many.
+    /// Removes all rooms of one process and returns their number.
     ///
     /// # Errors
-    /// When it is not known which are there still.
+    /// Fails if the removal is not confirmed. Some rooms may have been removed.
     async fn cleanup(&self, process_id: &str) -> Result<usize, Error>;
 
-    /// Takes all rooms off the list. For tests.
+    /// Removes all rooms. Intended for tests.
     ///
     /// # Errors
-    /// When it is not known which are there still.
+    /// Fails if the write is not confirmed; see [`Error::effect_is_none`].
     async fn clear(&self) -> Result<(), Error>;
 
     /// Waits until the driver can be used.
     ///
     /// # Errors
-    /// When it cannot be.
+    /// Fails if the driver cannot start.
     async fn boot(&self) -> Result<(), Error>;
 
-    /// Waits until the writes under way are done, and ends what the driver itself uses: the presence of a [`RedisDriver`]. The
-    /// node of a [`ClusterDriver`] goes on: who started it lets it leave.
+    /// Shuts the driver down. A [`RedisDriver`] shuts down its presence; a [`ClusterDriver`] waits
+    /// for writes in flight and leaves its node running.
     async fn shutdown(&self);
 }

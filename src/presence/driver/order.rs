@@ -1,14 +1,14 @@
 //! Orders one driver's calls, for callers that do not await each call before the next.
 //!
-//! Tracks the pending writes without delaying them. Invariants: a read waits for the writes that
-//! began before it; a retried write knows about a newer write of the same room.
+//! Invariants: a read waits for all writes that began before it; a write waits for earlier writes
+//! to the same room.
 
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The writes of one driver.
+/// Tracks one driver's writes in flight.
 #[derive(Debug, Default)]
 pub(super) struct WriteOrder {
     state: Mutex<State>,
@@ -18,11 +18,11 @@ pub(super) struct WriteOrder {
 #[derive(Debug, Default)]
 struct State {
     last: u64,
-    /// Writes under way, with their rooms; an empty name for those of many rooms.
+    /// Room ids by write number. The id is empty for a write to several rooms.
     in_flight: BTreeMap<u64, String>,
 }
 
-/// A write under way; dropped, it is over.
+/// Marks a write as in flight until dropped.
 #[derive(Debug)]
 pub(super) struct WriteGuard<'a> {
     order: &'a WriteOrder,
@@ -30,7 +30,7 @@ pub(super) struct WriteGuard<'a> {
 }
 
 impl WriteOrder {
-    /// Begins a write of a module.
+    /// Registers a write to a room.
     pub(super) fn begin(&self, room_id: &str) -> WriteGuard<'_> {
         let mut state = self.state.lock();
         state.last = state.last.saturating_add(1);
@@ -39,13 +39,13 @@ impl WriteOrder {
         WriteGuard { order: self, number }
     }
 
-    /// Waits until every write is over that began before this was called.
+    /// Waits for all writes that are currently in flight.
     pub(super) async fn settled(&self) {
         let before = self.state.lock().last;
         loop {
             let ended = self.ended.notified();
             let mut ended = std::pin::pin!(ended);
-            // From here on no end is missed.
+            // Register before checking, so that no wakeup is missed.
             ended.as_mut().enable();
             let first = self.state.lock().in_flight.keys().next().copied();
             if first.is_none_or(|first| first > before) {
@@ -57,7 +57,7 @@ impl WriteOrder {
 }
 
 impl WriteGuard<'_> {
-    /// Waits until no earlier write of this room is under way.
+    /// Waits until no earlier write to this room is in flight.
     pub(super) async fn wait_for_earlier(&self) {
         loop {
             let ended = self.order.ended.notified();

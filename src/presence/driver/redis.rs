@@ -14,30 +14,30 @@ use super::{Conditions, Driver, Error, ROOMS_KEY, Row, Sort};
 use crate::command::Reply;
 use crate::presence::{self, Presence};
 
-/// How many rows one command removes.
+/// Maximum number of rooms per HMGET or HDEL.
 const BATCH_LEN_MAX: usize = 500;
 
-/// A driver over the commands of a presence: with a `RedisPresence`, rows in a Redis that processes with Colyseus' own
-/// driver can share. Cheap to clone.
+/// A driver built on a presence's commands. With a `RedisPresence`, it can share rows with
+/// Colyseus' own Redis driver. Cheap to clone.
 ///
-/// Each question but for one room takes all rows over the connection. Rows stay until they are removed, whatever becomes of
-/// their process, and [`update`](Driver::update) may overwrite what another process changes at the same time.
+/// Every query, except by room id, transfers all rows. Rows outlive their process until removed,
+/// and [`update`](Driver::update) may overwrite a concurrent change.
 #[derive(Clone, Debug)]
 pub struct RedisDriver {
     presence: Arc<dyn Presence>,
 }
 
 impl RedisDriver {
-    /// Makes a driver that asks by a presence.
+    /// Creates a driver that sends its commands through `presence`.
     #[must_use]
     pub fn new(presence: impl Presence) -> Self {
         Self { presence: Arc::new(presence) }
     }
 
-    /// Gives all rows that can be read.
+    /// Returns the matching rows, skipping invalid ones.
     async fn rows(&self, conditions: &Conditions) -> Result<Vec<Row>, Error> {
         let pairs = self.presence.hgetall(ROOMS_KEY).await?;
-        // Not every text must be read to know that it is not meant.
+        // A substring search rules out rows without parsing them.
         let name = conditions.name_needle();
         let name = name.as_deref().map(memchr::memmem::Finder::new);
         let may_match = |json: &Bytes| name.as_ref().is_none_or(|name| name.find(json).is_some());
@@ -50,7 +50,6 @@ impl RedisDriver {
         self.presence.hget(ROOMS_KEY, room_id).await?.map(Row::parse).transpose()
     }
 
-    /// Asks a command on the rows.
     async fn hash_command(
         &self,
         name: &str,
@@ -113,7 +112,7 @@ impl Driver for RedisDriver {
         match self.count("HSETNX", words).await {
             Ok(count) => Ok(count > 0),
             Err(error) if error.effect_is_none() => Err(error),
-            // It may be there, and it may be this one.
+            // The outcome is unknown, so read the row back.
             Err(error) => match self.row(row.room_id()).await {
                 Ok(Some(stored)) => Ok(stored == *row),
                 Ok(None) | Err(_) => Err(error),

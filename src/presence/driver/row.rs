@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 
 use super::Error;
 
-/// A value as JavaScript compares it. What is inside objects and arrays cannot be compared.
+/// A JSON value reduced for comparison: objects and arrays are opaque.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Scalar {
     Null,
@@ -27,7 +27,7 @@ pub(super) enum Scalar {
     Array,
 }
 
-/// The fields of an object, in their order; of two with one name the last is kept.
+/// An object's fields in order. The last of any duplicates wins.
 pub(super) type Fields = Vec<(Box<str>, Scalar)>;
 
 /// A room's listing. Cheap to clone.
@@ -43,7 +43,7 @@ struct Inner {
 }
 
 impl Row {
-    /// Reads a listing: a JSON object with a `roomId` that is a text.
+    /// Parses a listing: a JSON object with a string `roomId`.
     ///
     /// # Errors
     /// [`Error::NoListing`].
@@ -52,7 +52,7 @@ impl Row {
         let no_listing = |error: &dyn fmt::Display| Error::NoListing(error.to_string());
         let text = std::str::from_utf8(&json).map_err(|error| no_listing(&error))?;
         let parsed = serde_json::from_str::<RowFields>(text);
-        // JavaScript writes halves of characters, as `\ud83d`, that no text in Rust can hold.
+        // JavaScript can emit lone surrogates such as `\ud83d`, which Rust strings cannot hold.
         let parsed = parsed.or_else(|error| {
             replace_lone_surrogates(text).map_or(Err(error), |text| serde_json::from_str(&text))
         });
@@ -64,44 +64,44 @@ impl Row {
         }
     }
 
-    /// The text, as it was written.
+    /// Returns the original JSON text.
     #[must_use]
     pub fn json(&self) -> &str {
-        // It was checked when the row was made.
+        // `parse` has validated the UTF-8.
         std::str::from_utf8(&self.0.json).unwrap_or_default()
     }
 
-    /// The text as shared bytes.
+    /// Returns the JSON text as shared bytes.
     #[must_use]
     pub fn bytes(&self) -> Bytes {
         self.0.json.clone()
     }
 
-    /// The room.
+    /// Returns the room's id.
     #[must_use]
     pub fn room_id(&self) -> &str {
         self.text("roomId").unwrap_or_default()
     }
 
-    /// The process that the room lives in, empty if the row does not say.
+    /// Returns the id of the hosting process, or `""` if missing.
     #[must_use]
     pub fn process_id(&self) -> &str {
         self.text("processId").unwrap_or_default()
     }
 
-    /// The kind of room, as it was defined on the server; empty if the row does not say.
+    /// Returns the room type as defined on the server, or `""` if missing.
     #[must_use]
     pub fn name(&self) -> &str {
         self.text("name").unwrap_or_default()
     }
 
-    /// A field that is a text.
+    /// Returns a field's value if it is a string.
     #[must_use]
     pub fn text(&self, field: &str) -> Option<&str> {
         self.field(field)?.text()
     }
 
-    /// All fields.
+    /// Parses and returns all fields.
     #[must_use]
     pub fn value(&self) -> Map<String, Value> {
         serde_json::from_str(self.json()).unwrap_or_default()
@@ -115,17 +115,17 @@ impl Row {
         find(&self.0.metadata, name)
     }
 
-    /// A Bloom filter of the texts in its fields and its metadata.
+    /// Returns a Bloom filter of the strings in the fields and metadata.
     pub(super) fn bloom(&self) -> u128 {
         let values = self.0.fields.iter().chain(&self.0.metadata);
         values.fold(0, |bits, (_, value)| bits | value.bloom())
     }
 
-    /// The listing with other fields: those of `set` are set, to those of `increment` is added, what is no number counting
-    /// as 0. All others stay as they are written.
+    /// Returns a copy with `set` and `increment` applied. Non-numbers count as 0 when incremented.
+    /// Other fields keep their exact text.
     ///
     /// # Errors
-    /// [`Error::NoListing`] when it would be none.
+    /// Returns [`Error::NoListing`] if the result is not a valid listing.
     pub fn changed(
         &self,
         set: &Map<String, Value>,
@@ -152,9 +152,9 @@ impl fmt::Debug for Row {
     }
 }
 
-/// A number as JavaScript writes it: without a point when it is whole.
+/// Converts a number so that, as in JavaScript, integers are written without a decimal point.
 fn number(number: f64) -> Value {
-    /// Up to here every whole number is one of JavaScript's.
+    /// 2^53, up to which an `f64` represents every integer.
     const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
     if number.fract() == 0.0 && number.abs() <= EXACT_INTEGER_MAX {
         #[expect(clippy::cast_possible_truncation, reason = "it is whole and fits")]
@@ -167,32 +167,32 @@ fn find<'a>(fields: &'a Fields, name: &str) -> Option<&'a Scalar> {
     fields.iter().find(|(field, _)| **field == *name).map(|(_, value)| value)
 }
 
-/// A listing as Rust programs make and read it. Fields that it does not name are in `rest`, and survive.
+/// A typed room listing. Unknown fields are preserved in `rest`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Listing {
-    /// How many clients are in the module.
+    /// The number of clients in the room.
     pub clients: u32,
-    /// How many there may be; none if there is no limit, which is `null` in the text.
+    /// The client limit, or `None` (`null` in JSON) if unlimited.
     pub max_clients: Option<u32>,
     /// Whether the room is closed to new clients.
     pub locked: bool,
-    /// Whether it is found by its id only.
+    /// Whether the room can be joined only by id.
     pub private: bool,
-    /// What the module tells about itself.
+    /// Custom data published by the room.
     pub metadata: Value,
-    /// When it was created, as RFC 3339 text.
+    /// The creation time in RFC 3339 format.
     pub created_at: String,
-    /// Whether lobbies leave it out.
+    /// Whether the room is hidden from lobbies.
     pub unlisted: bool,
     /// The kind of room.
     pub name: String,
-    /// The process that it lives in.
+    /// The id of the hosting process.
     pub process_id: String,
-    /// Where clients reach that process.
+    /// The address at which clients reach the hosting process.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub public_address: String,
-    /// The room.
+    /// The id of the room.
     pub room_id: String,
     /// All other fields.
     #[serde(flatten)]
@@ -217,7 +217,7 @@ impl TryFrom<&Row> for Listing {
 }
 
 impl Scalar {
-    /// Two bits that depend on a text; none for any other value.
+    /// Returns the two Bloom filter bits of a string, or 0 for other values.
     pub(super) fn bloom(&self) -> u128 {
         let Some(text) = self.text() else { return 0 };
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(text);
@@ -242,7 +242,6 @@ impl From<&Value> for Scalar {
     }
 }
 
-/// What is read of a row.
 struct RowFields {
     fields: Fields,
     metadata: Fields,
@@ -363,7 +362,7 @@ impl<'de> Visitor<'de> for ScalarVisitor {
     }
 }
 
-/// The text with U+FFFD for each escape that is half of a character; none if there is no such escape.
+/// Replaces lone surrogate escapes with U+FFFD. Returns `None` if there are none.
 fn replace_lone_surrogates(text: &str) -> Option<String> {
     let unit = |at: usize| {
         let escape = text.get(at..at.checked_add(6)?)?;

@@ -15,38 +15,42 @@ use super::super::Error;
 use crate::pubsub::QueueLimits;
 use crate::transport::provider;
 
-/// Which Redis a [`RedisPresence`](super::RedisPresence) asks.
+/// Connection settings of a [`RedisPresence`](super::RedisPresence).
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RedisConfig {
-    /// Where it is: `redis://[user[:password]@]host[:port][/database]`, or `rediss://…` for TLS. Default one,
-    /// `redis://127.0.0.1:6379`. More than one only with `is_cluster`: nodes to begin with.
+    /// Server URLs: `redis://[user[:password]@]host[:port][/database]`, or `rediss://…` for TLS.
+    /// Default `redis://127.0.0.1:6379`. Several are allowed only as seed nodes with `is_cluster`.
     pub servers: Vec<String>,
-    /// Whether they are nodes of a Redis Cluster. Default false. Keys of one call must then be in one slot.
+    /// Whether `servers` belong to a Redis Cluster, where a call's keys must share a slot. Default
+    /// false.
     pub is_cluster: bool,
     /// The user, if it is not in the address. Default none. Older servers know only passwords.
     pub username: Option<String>,
     /// The password, if it is not in the address. Default none.
     pub password: Option<String>,
-    /// The database, if it is not in the address. Default none, which is 0. A Redis Cluster has only 0.
+    /// The database, if it is not in the address. Default none, which is 0. A Redis Cluster has
+    /// only 0.
     pub database: Option<u16>,
-    /// The certificate, as PEM, that the server's is signed with. Default none: what the system trusts. Needs `rediss://`.
+    /// The CA certificate in PEM format. Requires `rediss://`. Defaults to the system's trust
+    /// store.
     pub root_certificate: Option<String>,
-    /// How long the presence retries a call that the server did not accept, or that is safe to repeat, while the server cannot
-    /// be reached. Default 10 s; time in which the whole process was stopped does not count. Raised: callers wait longer
-    /// before they hear that the server is down. Lowered: a restart of the server fails calls.
+    /// How long to retry a rejected or idempotent call while the server is unreachable. Default 10
+    /// s. Time in which the process was suspended does not count. If higher, callers learn of an
+    /// outage later; if lower, a server restart fails calls.
     #[serde(with = "crate::time::duration_text")]
     pub patience: Duration,
-    /// How long a try to connect may take. Default 5 s. Raised: a server that does not answer is held on to for longer.
-    /// Lowered: a slow network is not overcome.
+    /// Timeout for one connection attempt. Default 5 s. If higher, a dead server is detected later;
+    /// if lower, slow networks fail.
     #[serde(with = "crate::time::duration_text")]
     pub connect_timeout: Duration,
-    /// How long a reply may take before the command's outcome counts as unknown, and how long the connection for messages
-    /// may be silent before it is asked for a sign of life, and then before it is taken for broken. Default 10 s. Raised: a
-    /// server that hangs holds callers longer, and a broken connection is found later. Lowered: a slow command fails.
+    /// Timeout after which a command's outcome counts as unknown. Also the idle time before the
+    /// subscriber connection is pinged, and that ping's timeout. Default 10 s. If higher, a hung
+    /// server is detected later; if lower, slow commands fail.
     #[serde(with = "crate::time::duration_text")]
     pub reply_timeout: Duration,
-    /// How far a subscription may fall behind; see [`Config::subscription`](super::super::Config::subscription).
+    /// How far a subscription may fall behind; see
+    /// [`Config::subscription`](super::super::Config::subscription).
     pub subscription: QueueLimits,
 }
 
@@ -69,7 +73,7 @@ impl Default for RedisConfig {
 
 impl fmt::Debug for RedisConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Addresses and passwords are secrets.
+        // URLs may contain passwords, so omit both.
         f.debug_struct("RedisConfig")
             .field("servers", &self.servers.len())
             .field("is_cluster", &self.is_cluster)
@@ -80,13 +84,13 @@ impl fmt::Debug for RedisConfig {
 }
 
 impl RedisConfig {
-    /// The settings for one server at `address`, and the defaults.
+    /// Returns the default settings for the server at `address`.
     #[must_use]
     pub fn at(address: impl Into<String>) -> Self {
         Self { servers: vec![address.into()], ..Self::default() }
     }
 
-    /// Clients of single servers, the first of which is the server if it is no Redis Cluster.
+    /// Validates the settings and returns a standalone client for each server.
     pub(super) fn clients(&self) -> Result<Vec<Client>, Error> {
         if self.servers.is_empty() || (self.servers.len() > 1 && !self.is_cluster) {
             let count = self.servers.len();
@@ -100,7 +104,7 @@ impl RedisConfig {
         self.servers.iter().map(|address| self.client(address)).collect()
     }
 
-    /// A client of the Redis Cluster, if it is one.
+    /// Returns a cluster client if `is_cluster` is set.
     pub(super) fn cluster(&self) -> Result<Option<ClusterClient>, Error> {
         if !self.is_cluster {
             return Ok(None);

@@ -17,10 +17,10 @@ use super::super::{Asked, Error};
 use super::config::RedisConfig;
 use super::value::{Outcome, command, transaction};
 
-/// After how long without a reply a connection is asked for a sign of life before it carries what must not be done twice.
+/// Idle time after which a connection is pinged before it carries a non-idempotent command.
 const PING_AFTER: Duration = Duration::from_millis(500);
 
-/// Longer than any caller waits: the time-out of a command that waits is the server's.
+/// Effectively infinite, because the server enforces a blocking command's timeout.
 const NO_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// One connection. Clones share it.
@@ -44,7 +44,7 @@ impl RedisConnection {
             return Outcome::new(self.query(&command(words)).await);
         }
         let pipeline = transaction(&call.commands);
-        // MULTI and each command are answered before EXEC is.
+        // Skip the replies to MULTI and to each queued command.
         let before = call.commands.len().saturating_add(1);
         let sent = match self {
             Self::Standalone(connection) => {
@@ -55,10 +55,10 @@ impl RedisConnection {
         Outcome::new(sent.map(|values| values.into_iter().next().unwrap_or_default()))
     }
 
-    /// Sends commands in their order and gives what became of each.
+    /// Sends `calls` in order and returns their outcomes.
     pub(super) async fn send_all(mut self, calls: &[&Asked]) -> Vec<Outcome> {
         let mut outcomes = Vec::with_capacity(calls.len());
-        // A cluster's parts go to different servers: one after the other.
+        // A cluster pipeline could span servers, so send those commands one by one.
         let can_pipeline = |one: &&Asked, other: &&Asked| {
             !matches!(self, Self::Cluster(_)) && !one.is_transaction && !other.is_transaction
         };
@@ -72,7 +72,7 @@ impl RedisConnection {
         outcomes
     }
 
-    /// Sends single commands in one go.
+    /// Pipelines commands that are not transactions.
     async fn send_pipeline(&mut self, many: &[&Asked]) -> Vec<Outcome> {
         let mut pipeline = Pipeline::with_capacity(many.len());
         for call in many {
@@ -94,14 +94,13 @@ impl RedisConnection {
     }
 }
 
-/// The connection as it is now.
 struct ActiveConnection {
     wire: RedisConnection,
     generation: u64,
     last_reply: Instant,
 }
 
-/// Makes connections, and keeps one.
+/// Opens connections and caches the shared one.
 pub(super) struct Link {
     client: Client,
     cluster: Option<ClusterClient>,
@@ -123,8 +122,8 @@ impl Link {
         })
     }
 
-    /// Gives the connection with its number, made anew if there is none. Before what must not be done twice, one that has long been
-    /// silent is asked for a sign of life first.
+    /// Returns the shared connection and its generation, reconnecting if needed. With `verify`,
+    /// pings an idle connection first.
     pub(super) async fn connection(
         &self,
         verify: bool,
@@ -147,7 +146,6 @@ impl Link {
         Ok((*next, wire))
     }
 
-    /// Notes that a connection has replied.
     pub(super) async fn record_reply(&self, generation: u64) {
         if let Some(active) =
             self.current.lock().await.1.as_mut().filter(|c| c.generation == generation)
@@ -156,7 +154,7 @@ impl Link {
         }
     }
 
-    /// Gives up a connection.
+    /// Discards the connection, unless it has already been replaced.
     pub(super) async fn discard(&self, generation: u64) {
         let current = &mut self.current.lock().await.1;
         if current.as_ref().is_some_and(|active| active.generation == generation) {
@@ -164,7 +162,7 @@ impl Link {
         }
     }
 
-    /// Makes a connection of its own for a command that waits; it ends when it is dropped.
+    /// Opens a dedicated connection for a blocking command.
     pub(super) async fn dedicated(&self) -> Result<RedisConnection, RedisError> {
         self.connect(NO_TIMEOUT).await
     }

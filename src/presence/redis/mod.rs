@@ -1,8 +1,7 @@
 //! A presence against a Redis server, or a Redis Cluster.
 //!
-//! Decides which calls are retried after a break. `link` has the connection for commands, and
-//! `courier` the one for messages. Invariant: a call with an unknown outcome is retried only if it
-//! is idempotent.
+//! `link` holds the command connection and `pubsub_link` the subscriber connection. Invariant: a
+//! call with an unknown outcome is retried only if it is idempotent.
 
 mod config;
 mod link;
@@ -28,11 +27,11 @@ use super::{Asked, Error, Presence, Subscription};
 use crate::command::Reply;
 use crate::pubsub::{self, PubSub};
 
-/// The presence in a Redis. Cheap to clone; all clones are the same.
+/// A presence backed by Redis. Clones are cheap and share state.
 ///
-/// It has one connection for commands and, once something is subscribed to, one for messages; both are made again when
-/// they break. Then every topic is subscribed to again, and every subscription is told that messages may be missing. A call
-/// that waits for an element has a connection of its own.
+/// Uses one connection for commands, one for messages once subscribed, and one per blocking call.
+/// After a disconnect it reconnects, resubscribes, and reports a possible loss to every
+/// subscription.
 ///
 /// ```no_run
 /// use quorate::presence::{Presence, RedisConfig, RedisPresence};
@@ -58,13 +57,13 @@ impl fmt::Debug for RedisPresence {
     }
 }
 
-/// Whether one of them must not be done twice, so that its connection is to be known to live.
+/// Returns `true` if any call is not idempotent, so that the connection must be verified first.
 fn needs_live_link(calls: &[&Asked]) -> bool {
     !calls.iter().all(|call| call.commands.iter().all(|words| is_idempotent(words)))
 }
 
 impl RedisPresence {
-    /// Opens a presence; within a tokio runtime. It can be used at once: calls wait until the server is reached.
+    /// Opens a presence; requires a Tokio runtime. Connects lazily: calls wait for the server.
     ///
     /// # Errors
     /// [`Error::Setting`] when an address, a certificate or a database cannot be used.
@@ -80,7 +79,7 @@ impl RedisPresence {
         if self.0.listeners.is_closed() { Err(Error::ShutDown) } else { Ok(()) }
     }
 
-    /// Sends what is asked, once.
+    /// Sends `calls` once, without retrying.
     async fn send(&self, calls: &[&Asked]) -> Vec<Outcome> {
         let (generation, wire) = match self.0.link.connection(needs_live_link(calls)).await {
             Ok(wire) => wire,
@@ -189,7 +188,6 @@ impl Presence for RedisPresence {
     async fn publish(&self, topic: &str, payload: Bytes) -> Result<(), Error> {
         let topic = Bytes::copy_from_slice(topic.as_bytes());
         let reply = self.command(vec![Bytes::from_static(b"PUBLISH"), topic, payload]).await?;
-        // How many received it is not asked for.
         TypedReply::new("PUBLISH", reply)?.number().map(drop)
     }
 

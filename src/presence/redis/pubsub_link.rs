@@ -1,7 +1,7 @@
 //! The pub/sub connection to Redis, which reconnects and subscribes again.
 //!
-//! `pubsub` delivers the messages within this process. Invariant: after a break, every topic is
-//! subscribed to again, and every listener hears of the possible loss before any new message.
+//! `pubsub` delivers the messages locally. Invariant: after a disconnect, every topic is
+//! resubscribed, and every listener gets a loss notice before any new message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use super::super::listeners::Upstream;
 use super::config::RedisConfig;
 use crate::pubsub::{PubSub, Subscription as Local};
 
-/// How long the pause between two tries to connect is, at first and at most.
+/// The initial and maximum delay between connection attempts.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 
-/// How many topics one SUBSCRIBE has.
+/// Maximum number of topics per SUBSCRIBE or UNSUBSCRIBE.
 const BATCH_LEN_MAX: usize = 500;
 
-/// The topics that a subscriber listens to, each with whether the server knows.
+/// The topics that have listeners, and whether the server has confirmed each.
 #[derive(Debug, Default)]
 struct Topics {
     wanted: Mutex<BTreeMap<Bytes, watch::Sender<bool>>>,
@@ -36,7 +36,7 @@ struct Topics {
     ended: Notify,
 }
 
-/// Brings subscriptions to the server. Dropped, it ends the connection.
+/// Forwards subscriptions to the server. Closes the connection on drop.
 #[derive(Debug)]
 pub(super) struct PubSubLink {
     topics: Arc<Topics>,
@@ -44,7 +44,7 @@ pub(super) struct PubSubLink {
 }
 
 impl PubSubLink {
-    /// Starts the connection, which is made as soon as there is a topic.
+    /// Spawns the connection task, which connects once there is a topic.
     pub(super) fn start(config: &RedisConfig, pubsub: PubSub) -> Result<Self, Error> {
         let topics = Arc::new(Topics::default());
         let task = Task {
@@ -73,7 +73,7 @@ impl Upstream for PubSubLink {
         async move {
             let mut budget = RetryBudget::new(limit);
             match budget.timeout(confirmed.wait_for(|confirmed| *confirmed)).await {
-                // When no subscriber wants it any more, nothing is missed.
+                // Also succeeds if the topic was unsubscribed meanwhile.
                 Some(_known_or_gone) => Ok(()),
                 None => {
                     let text = "TRYAGAIN the server does not confirm the subscription".to_owned();
@@ -148,7 +148,7 @@ impl Task {
         }
     }
 
-    /// Takes messages until the connection breaks. `had_topics` tells whether anything was subscribed to.
+    /// Receives messages until the connection breaks. Sets `had_topics` once a topic is subscribed.
     async fn serve(
         &self,
         mut sink: PubSubSink,
@@ -167,7 +167,7 @@ impl Task {
                 message = timeout(self.reply_timeout, stream.next()) => match message {
                     Ok(Some(message)) => self.deliver(&message),
                     Ok(None) => return Ok(()),
-                    // The server has been silent for long: is it there at all?
+                    // Idle for too long: check that the server is alive.
                     Err(_elapsed) => match timeout(self.reply_timeout, sink.ping::<redis::Value>()).await {
                         Ok(pong) => drop(pong?),
                         Err(_elapsed) => return Ok(()),
@@ -186,7 +186,7 @@ impl Task {
         self.pubsub.announce(message.get_channel_name().as_bytes(), payload);
     }
 
-    /// Brings the server's topics up to what is wanted, and says which it knows.
+    /// Syncs the server's subscriptions with the wanted topics, and marks them as confirmed.
     async fn reconcile(
         &self,
         sink: &mut PubSubSink,
@@ -207,14 +207,14 @@ impl Task {
             subscribed.extend(chunk.iter().cloned());
         }
         let wanted = self.topics.wanted.lock();
-        // Also one that was given up and asked for again before the server heard of it.
+        // Not just `new`: a topic may have been removed and re-added since the last sync.
         for (_, confirmed) in wanted.iter().filter(|(topic, _)| subscribed.contains(*topic)) {
             confirmed.send_if_modified(|confirmed| !std::mem::replace(confirmed, true));
         }
         Ok(())
     }
 
-    /// The server knows no topic any more.
+    /// Marks all topics as unconfirmed and reports a possible loss.
     fn on_disconnect(&self) {
         for confirmed in self.topics.wanted.lock().values() {
             confirmed.send_replace(false);

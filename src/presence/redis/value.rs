@@ -7,22 +7,22 @@ use redis::{Cmd, ErrorKind, Pipeline, RedisError, ServerError, Value};
 
 use crate::command::{Error, Reply};
 
-/// The codes of refusals that pass by themselves; the command was not done.
+/// Codes of temporary errors, after which the command had no effect.
 const TRANSIENT_CODES: &[&str] = &["LOADING", "CLUSTERDOWN", "TRYAGAIN", "MASTERDOWN"];
 
-/// What became of a command that was sent.
+/// The outcome of sending a command.
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// It has its reply, a refusal perhaps.
+    /// The server replied, possibly with an error.
     Replied(Reply),
-    /// Surely not done, and may be if it is asked again.
+    /// The command had no effect and may be retried.
     Retry(String),
     /// The outcome is unknown: the connection broke, or the reply did not come.
     Unknown(String),
 }
 
 impl Outcome {
-    /// Takes what the `redis` crate says.
+    /// Classifies a result of the `redis` crate.
     pub(super) fn new(result: Result<Value, RedisError>) -> Self {
         let text = match result {
             Ok(Value::ServerError(error)) => refusal(&error),
@@ -71,12 +71,11 @@ fn reply(value: Value) -> Reply {
         Value::BigNumber(number) => Reply::Bulk(number.into()),
         Value::Attribute { data, .. } => reply(*data),
         Value::ServerError(error) => Error::Text(refusal(&error).into()).into(),
-        // What a later version of the crate may add.
+        // `Value` is non-exhaustive.
         other => Reply::Bulk(format!("{other:?}").into()),
     }
 }
 
-/// One command.
 pub(super) fn command(words: &[Bytes]) -> Cmd {
     let mut command = Cmd::new();
     for word in words {

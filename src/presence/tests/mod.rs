@@ -86,7 +86,7 @@ async fn stall_does_not_consume_the_retry_budget() {
     assert!(budget.spent() >= Duration::from_secs(60), "time in which it ran does count");
 }
 
-/// One of two nodes, once the other is cut off.
+/// Starts two nodes, then isolates the second.
 async fn without_a_majority(network: &MemoryNetwork) -> (Node, Node) {
     let address = |number: u8| std::net::SocketAddr::from(([10, 0, 0, number], 7000));
     let start = async |number: u8| {

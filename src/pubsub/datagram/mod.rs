@@ -26,31 +26,31 @@ use super::subscribers::deliver::MessageRef;
 use super::{Error, Kind};
 use crate::transport::{Class, Datagram, Datagrams, Peer};
 
-/// How many datagrams are taken in under one lock.
+/// Maximum number of datagrams processed per lock acquisition.
 const BATCH_MAX: usize = 64;
 
-/// What has been sent to one peer.
+/// Counters of the datagrams for one peer.
 #[derive(Debug, Default)]
 pub(super) struct SendCounters {
-    /// The number of the next one.
+    /// The next sequence number.
     next: AtomicU64,
     unsent: AtomicU64,
 }
 
-/// How unreliable messages between this node and one peer have fared.
+/// Counters of the unreliable messages between this node and one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UnreliableReport {
-    /// How many were given to the network for the peer.
+    /// Messages handed to the transport for the peer.
     pub sent: u64,
-    /// How many were not, because no link to it was up or it was too slow for so many.
+    /// Messages not sent because the link was down or congested.
     pub unsent: u64,
-    /// How many came from the peer and were delivered to whom they concern.
+    /// Messages received from the peer and passed on to any matching subscribers.
     pub received: u64,
-    /// How many from the peer have not come, up to now.
+    /// Messages from the peer that have not arrived so far.
     pub missing: u64,
-    /// How many came when a newer one of the same channel had come already, and were dropped.
+    /// Messages dropped because a newer one for the same channel had already arrived.
     pub stale: u64,
-    /// How many the peer's version does not share with this one.
+    /// Messages from the peer that could not be decoded.
     pub malformed: u64,
 }
 
@@ -70,7 +70,7 @@ impl UnreliableReport {
     }
 }
 
-/// Where one message goes.
+/// A peer to send an unreliable message to.
 struct Target {
     peer: Peer,
     peer_stream: u64,
@@ -78,7 +78,7 @@ struct Target {
 }
 
 impl Hub {
-    /// Publishes an unreliable message; gives how many subscriptions of this node it reached.
+    /// Publishes an unreliable message and returns the number of local subscriptions reached.
     pub(super) fn publish_unreliable(
         &self,
         kind: Kind,
@@ -113,7 +113,7 @@ impl Hub {
         Ok(reached)
     }
 
-    /// Takes in what peers send, until this node's pub/sub is stopped.
+    /// Delivers incoming datagrams until pub/sub stops.
     pub(super) async fn receive(self: Arc<Self>, mut inbox: Datagrams) {
         let mut stopped = pin!(self.stopped());
         let mut batch = Vec::new();
@@ -133,7 +133,7 @@ impl Hub {
 }
 
 impl State {
-    /// Gives the peers that a message goes to.
+    /// Returns the peers that have not pruned `channel`.
     fn targets(&mut self, kind: Kind, channel: &[u8]) -> Vec<Target> {
         let pruners = self.interest.pruners(kind, channel);
         let is_pruner = |id: &crate::ids::NodeId| pruners.binary_search(id).is_ok();
@@ -148,10 +148,10 @@ impl State {
         self.peer_streams.iter().filter(|(id, _)| !is_pruner(id)).map(target).collect()
     }
 
-    /// Delivers what came from a peer, if nothing newer came before it.
+    /// Delivers a peer's datagram unless it is stale.
     fn receive_unreliable(&mut self, datagram: Datagram) {
         let Datagram { remote, class, body } = datagram;
-        // What a node sends that this one does not know as a member cannot be put in order.
+        // Without a peer stream there is no state to order the sender's messages by.
         let Some(peer_stream) = self.peer_streams.get_mut(&remote.id) else { return };
         let message = Some(body).filter(|_| class == Class::Publish).and_then(wire::decode);
         let Some(message) = message else {

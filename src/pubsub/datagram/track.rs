@@ -1,8 +1,7 @@
-//! Tracks the order of one publisher's unreliable messages. Pure.
+//! Filters out stale unreliable messages of one publisher.
 //!
-//! Passes a message if it is the newest of its channel, and counts missing and late ones.
-//! Invariants: only newer messages pass; the table of channels is bounded, and forgetting a channel
-//! lets no older message pass.
+//! Only the newest message of a channel is accepted; missing and late messages are counted. The
+//! channel table is bounded, and evicting a channel never lets an older message through.
 
 use std::collections::BTreeMap;
 
@@ -11,28 +10,28 @@ use bytes::Bytes;
 use super::wire::{Source, UnreliableMessage};
 use crate::pubsub::Kind;
 
-/// How many channels of one publisher are remembered.
+/// Maximum number of channels tracked per publisher.
 const CHANNELS_MAX: usize = 1_024;
 
-/// What came from one publisher.
+/// The sequence numbers received from one publisher.
 #[derive(Debug)]
 pub(crate) struct SequenceTracker {
     source: Source,
-    /// The first number that was heard of this source.
+    /// The first sequence number received from `source`.
     first: u64,
-    /// The number after the highest one.
+    /// One past the highest sequence number received.
     next: u64,
-    /// The newest message of each channel.
+    /// The newest sequence number of each channel.
     newest: BTreeMap<(Kind, Bytes), u64>,
-    /// The same by their numbers.
+    /// The inverse of `newest`, used to evict the oldest channel.
     channels: BTreeMap<u64, (Kind, Bytes)>,
     channels_max: usize,
-    /// A lower number on a forgotten channel may be older than a message that has passed.
+    /// Lowest number accepted on an untracked channel, which may have been evicted.
     floor: u64,
     pub(crate) counts: Counts,
 }
 
-/// How the messages of one publisher fared.
+/// Receive counters for one publisher.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) received: u64,
@@ -61,7 +60,7 @@ impl SequenceTracker {
         }
     }
 
-    /// Counts a message, and tells whether it passes.
+    /// Records a message and returns `true` if it should be delivered.
     pub(crate) fn accept(&mut self, message: &UnreliableMessage) -> bool {
         let UnreliableMessage { source, number, kind, ref channel, .. } = *message;
         if source < self.source {
@@ -76,7 +75,7 @@ impl SequenceTracker {
             self.counts.missing = self.counts.missing.saturating_add(number - self.next);
             self.next = number.saturating_add(1);
         } else if number >= self.first {
-            // It was taken for missing when a later one came.
+            // This message was counted as missing when a later one arrived.
             self.counts.missing = self.counts.missing.saturating_sub(1);
         }
         let key = (kind, channel.clone());
@@ -91,11 +90,11 @@ impl SequenceTracker {
     }
 
     fn remember(&mut self, (kind, channel): (Kind, Bytes), before: Option<u64>, number: u64) {
-        // The name is a piece of the datagram.
+        // Reuse or copy the name, so that the key does not keep the datagram alive.
         let old_key = before.and_then(|before| self.channels.remove(&before));
         let key = old_key.unwrap_or_else(|| (kind, Bytes::copy_from_slice(&channel)));
         self.newest.insert(key.clone(), number);
-        // A peer that gives a number twice has the older channel forgotten.
+        // If the peer reuses a number, evict the channel that had it before.
         if let Some(other) = self.channels.insert(number, key.clone()).filter(|other| *other != key)
         {
             self.evict(&other, number);

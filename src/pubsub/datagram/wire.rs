@@ -1,4 +1,4 @@
-//! The bytes of an unreliable message.
+//! Wire format of an unreliable message.
 //!
 //! ```text
 //! generation u64 | peer stream u64 | number u64 | position u64 | kind u8 | channel length u16 | channel | payload      big-endian
@@ -13,25 +13,24 @@ use crate::transport::DATAGRAM_MAX;
 
 const CHANNEL: u8 = 0;
 const SHARDED: u8 = 1;
-/// The bytes before the channel.
 const HEADER_LEN: usize = 4 * 8 + 1 + 2;
-/// The most bytes that the channel's name and the payload of an unreliable message may have together.
+/// Maximum size of an unreliable message's channel name plus payload, in bytes.
 pub const UNRELIABLE_MAX: usize = 1_100;
 
 const _: () = assert!(HEADER_LEN + UNRELIABLE_MAX <= DATAGRAM_MAX);
 
-/// Whose numbers a message has: those of one peer stream of one start of the publisher. The greater one is the later one.
+/// Identifies a number sequence by publisher generation and peer stream. Greater means newer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Source {
     pub(crate) generation: u64,
     pub(crate) peer_stream: u64,
 }
 
-/// A message on its way to another node, which may not get there.
+/// A decoded unreliable message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UnreliableMessage {
     pub(crate) source: Source,
-    /// Grows with every message of the source.
+    /// The sequence number within `source`.
     pub(crate) number: u64,
     /// The log position of the last write of the publisher's node.
     pub(crate) position: u64,
@@ -40,7 +39,7 @@ pub(crate) struct UnreliableMessage {
     pub(crate) payload: Bytes,
 }
 
-/// Encodes a message with space for what the transport adds. Channel and payload are no larger than [`UNRELIABLE_MAX`].
+/// Encodes a message of at most [`UNRELIABLE_MAX`] bytes, reserving a byte for the transport.
 pub(super) fn encode(
     source: Source,
     number: u64,
@@ -61,7 +60,7 @@ pub(super) fn encode(
     bytes
 }
 
-/// Decodes a message; none when no node of this version sends such bytes.
+/// Decodes a message, or returns `None` if it is malformed.
 pub(super) fn decode(mut bytes: Bytes) -> Option<UnreliableMessage> {
     let source =
         Source { generation: bytes.try_get_u64().ok()?, peer_stream: bytes.try_get_u64().ok()? };

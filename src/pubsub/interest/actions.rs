@@ -1,5 +1,4 @@
-//! Carries out the interest table's actions: sends frames, resolves waiting subscriptions, and
-//! reports possible losses.
+//! Executes the interest table's actions: sends frames, resolves subscriptions, reports losses.
 //!
 //! Invariant: a graft or its acknowledgement is either queued on its stream, or the stream is
 //! broken.
@@ -17,22 +16,22 @@ use crate::pubsub::peers::wire::{self, Control, Hello};
 use crate::pubsub::subscribers::table::SubscriberId;
 use crate::pubsub::{Cause, Kind};
 
-/// The way back of the stream that is heard from one publisher.
+/// The reverse direction of an incoming peer stream, from this node back to the publisher.
 #[derive(Debug)]
 pub(crate) struct ReturnPath {
     pub(crate) outbox: Arc<Outbox>,
-    /// Told when a graft is under way.
+    /// Notified when a graft has been queued.
     pub(crate) graft_queued: Notify,
 }
 
 impl ReturnPath {
-    /// Makes one in which `space` bytes of answers may wait.
+    /// Creates a return path that can queue `capacity` bytes.
     pub(crate) fn new(capacity: u64) -> Self {
         Self { outbox: Arc::new(Outbox::new(capacity)), graft_queued: Notify::new() }
     }
 }
 
-/// What a peer has said and must not.
+/// A protocol error that breaks a peer stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProtocolError {
     #[error("a frame that a listener does not send here")]
@@ -49,7 +48,7 @@ pub(crate) enum ProtocolError {
     NoSpace,
 }
 
-/// Judges the names that a peer has sent.
+/// Validates the names in a peer's prune or graft.
 pub(crate) fn check_names(names: &[Name], limit: u64) -> Result<(), ProtocolError> {
     if names.len() > wire::NAMES_MAX {
         return Err(ProtocolError::TooManyNames { found: names.len() });
@@ -68,8 +67,7 @@ pub(crate) fn check_names(names: &[Name], limit: u64) -> Result<(), ProtocolErro
 }
 
 impl State {
-    /// Carries out what the interest table has decided. Gives what is for the caller: the ticket of a subscription, and the names
-    /// that are to be pruned on the stream that it reads.
+    /// Executes `actions`, except for the ticket and the prunes, which are returned to the caller.
     pub(crate) fn execute(&mut self, actions: Vec<Action>) -> Result<Outcome, ProtocolError> {
         let mut outcome = Outcome::default();
         for action in actions {
@@ -80,7 +78,7 @@ impl State {
                 Action::Wait(ticket) => outcome.ticket = Some(ticket),
                 Action::Resolved(ticket) => {
                     if let Some(done) = self.graft_waiters.remove(&ticket) {
-                        // The waiter may have gone.
+                        // The waiter may have been cancelled.
                         let _cancelled = done.send(());
                     }
                 }
@@ -106,26 +104,25 @@ impl State {
         if path.outbox.push_control(&Control::Graft { id, names }) {
             path.graft_queued.notify_one();
         } else {
-            // The stream ends, and with it the wait.
+            // A graft must not be lost silently. Breaking the stream also releases its waiters.
             path.outbox.discard();
         }
     }
 
-    /// Takes in what happened to the interest, where no peer is to blame and nothing is left to the caller.
+    /// Applies an event that cannot fail and leaves no work for the caller.
     pub(crate) fn update_interest(&mut self, event: Event<'_>) {
         let actions = self.interest.handle(event);
-        // Such events neither acknowledge nor refuse anything.
         let _outcome = self.execute(actions);
     }
 
-    /// Tells every subscriber that messages from a publisher are missing.
+    /// Reports a gap in a publisher's messages to every subscriber.
     pub(crate) fn report_gap(&self, publisher: NodeId, gap: Option<Gap>) {
         let Some(Gap { count }) = gap else { return };
         let cause = Cause::Link { publisher };
         self.table.active().for_each(|listener| listener.queue.report_loss(cause, count));
     }
 
-    /// Begins to hear a stream.
+    /// Registers a publisher's new incoming stream.
     pub(crate) fn open(
         &mut self,
         publisher: NodeId,
@@ -139,7 +136,7 @@ impl State {
         Ok(stream)
     }
 
-    /// Notes that a stream has ended.
+    /// Unregisters an incoming stream, unless a newer one has superseded it.
     pub(crate) fn close(&mut self, publisher: NodeId, stream: StreamId, is_clean: bool) {
         if self.arrivals.check(publisher, stream).is_err() {
             return;
@@ -159,12 +156,12 @@ impl State {
         self.update_interest(Event::Forgotten(publisher));
     }
 
-    /// Tells every subscriber that publishers unknown to this node may have come and gone.
+    /// Reports to every subscriber that messages from unknown publishers may have been missed.
     pub(crate) fn report_unknown_losses(&self) {
         self.table.active().for_each(|listener| listener.queue.report_loss(Cause::Links, None));
     }
 
-    /// Takes in a subscription that has just been put into the table; gives what it has to wait for.
+    /// Sends the grafts that a new subscription needs. Returns a handle to wait on, if any.
     pub(crate) fn on_subscribed(
         &mut self,
         subscriber: SubscriberId,
@@ -181,8 +178,8 @@ impl State {
         Some((ticket, done))
     }
 
-    /// Takes in a message that reached no subscriber; adds what is to be pruned at its publisher to `prunes`, which are to be
-    /// said under the same lock.
+    /// Counts a message that reached no subscriber and appends any resulting prune to `prunes`. The
+    /// caller must send the prunes before releasing the lock.
     pub(crate) fn on_unwanted(
         &mut self,
         publisher: NodeId,
@@ -199,27 +196,26 @@ impl State {
             Event::Unwanted { publisher, kind, channel }
         });
         if actions.iter().any(|action| matches!(action, Action::Graft { .. })) {
-            // What is to be grafted may be among them: said behind its graft, a prune would hold
-            // though this node has no note of it.
+            // Flush pending prunes first. A prune sent after its own graft would stay in force at
+            // the publisher while this node has no record of it.
             self.prune(publisher, std::mem::take(prunes));
         }
-        // Such an event neither acknowledges nor refuses anything.
+        // These events produce no action that can fail.
         let outcome = self.execute(actions).unwrap_or_default();
         prunes.extend(outcome.prunes);
     }
 
-    /// Says to a publisher what no subscriber here listens to. To be called under the lock in which that was found, so that
-    /// no graft overtakes it.
+    /// Sends prunes. Call it under the lock that produced them, so that no graft overtakes them.
     pub(crate) fn prune(&self, publisher: NodeId, names: Vec<Name>) {
         if !names.is_empty()
             && let Some(path) = self.return_paths.get(&publisher)
         {
-            // One that has no space leaves the publisher sending.
+            // A dropped prune is harmless: the publisher just keeps sending.
             let _full = path.outbox.push_control(&Control::Prune { names });
         }
     }
 
-    /// Tells whether a subscriber here listens to a channel.
+    /// Returns `true` if any local subscription matches `channel`.
     fn is_wanted(&self, kind: Kind, channel: &[u8]) -> bool {
         let mut is_wanted = false;
         self.table.matching(kind, channel, |_| is_wanted = true);
@@ -227,14 +223,14 @@ impl State {
     }
 }
 
-/// What is left to the caller of [`State::carry_out`].
+/// The work that [`State::execute`] leaves to its caller.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) ticket: Option<Ticket>,
     pub(crate) prunes: Vec<Name>,
 }
 
-/// The wait until a subscription is in effect. Dropped, it is not waited for any more.
+/// Waits for the grafts of a new subscription. Dropping it cancels the wait.
 #[derive(Debug)]
 pub(crate) struct GraftWait {
     hub: Arc<Hub>,
@@ -247,9 +243,8 @@ impl GraftWait {
         Self { hub: Arc::clone(hub), ticket, done }
     }
 
-    /// Waits for it.
     pub(crate) async fn wait(&mut self) {
-        // The sender is dropped when this node stops, and then nothing is to be waited for.
+        // The sender is dropped when the node stops, which also ends the wait.
         let _stopped = (&mut self.done).await;
     }
 }

@@ -1,7 +1,6 @@
-//! Tracks which peers do not need which channels, without losing messages when that changes. Pure:
-//! no I/O and no clock.
+//! Tracks which peers do not need which channels. A state machine without I/O or clock.
 //!
-//! Has both sides: what peers have pruned here, and what this node has pruned at publishers.
+//! A *prune* tells a publisher to stop sending a channel, and a *graft* tells it to resume.
 //! Invariant: a message published after a subscribe has resolved reaches the subscriber, or the
 //! subscriber is told that a stream broke.
 //!
@@ -15,19 +14,18 @@
 //! ```
 //!
 //! Why it holds:
-//! 1. A peer has a note of everything that a publisher withholds from it. It makes the note before
-//!    it sends the prune, and never prunes a name while a graft of it is pending. It removes a note
-//!    only on the acknowledgement, or on a newer stream.
+//! 1. A peer has a record of every channel that a publisher withholds from it. It records a prune
+//!    before sending it, and never prunes a channel whose graft is pending. It removes a record
+//!    only on the acknowledgement or on a newer stream.
 //! 2. A publisher forgets a peer's prunes when a stream to it ends and before one begins, so a
 //!    newer stream withholds nothing.
 //! 3. The acknowledgement travels on the peer stream, so later messages arrive after it.
-//! 4. A note about a publisher whose stream broke stays until there is a newer stream. A client
-//!    that subscribes meanwhile is not delayed. It is told at once that the link is broken, and
-//!    again when it is back, because the withheld messages are unknown.
+//! 4. Records for a publisher whose stream broke stay until a newer stream opens. A client that
+//!    subscribes meanwhile is not delayed. It gets a loss report immediately and again on
+//!    reconnect, because the withheld messages are unknown.
 //!
-//! Only the publisher may forget safely, because it then sends everything. So a publisher forgets
-//! whatever does not fit. A subscribing node with a full table prunes nothing until background
-//! grafts have freed space.
+//! Only the publisher can safely forget a prune, since it then just sends more, so it evicts when
+//! full. A subscribing node with a full table stops pruning until background grafts free space.
 
 pub(super) mod actions;
 mod peer_prunes;
@@ -45,50 +43,50 @@ use super::subscribers::table::SubscriberId;
 use super::{Config, Kind};
 use crate::ids::NodeId;
 
-/// A channel as prunes and grafts name it, by the kind of its subscriptions; never [`Kind::Pattern`].
+/// A channel with its namespace, as used in prunes and grafts. Never [`Kind::Pattern`].
 pub(super) type Name = (Kind, Bytes);
 
-/// What waits for grafts to be acknowledged.
+/// Identifies a subscribe call that waits for graft acknowledgements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket(u64);
 
-/// What happens around the peers.
+/// An input to the [`Interest`] state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event<'a> {
     /// A QUIC stream to this peer is about to begin or has ended, or the peer is unlinked.
     PeerReset(NodeId),
-    /// This peer has no listeners to these.
+    /// A peer has no subscribers for these channels.
     Pruned { peer: NodeId, names: Vec<Name> },
-    /// It is about to have some.
+    /// A peer wants these channels again.
     GraftRequested { peer: NodeId, id: u64, names: &'a [Name] },
-    /// A stream from this publisher begins; it is newer than all before.
+    /// A new stream from this publisher has superseded all earlier ones.
     Opened(NodeId),
-    /// The newest stream from this publisher has ended: cleanly when nothing more is published there.
+    /// The publisher's newest stream has ended. A clean end means that it has stopped publishing.
     Closed { publisher: NodeId, is_clean: bool },
     /// A publisher whose stream has ended will not open another one.
     Forgotten(NodeId),
     /// A message from this publisher reached no subscriber.
     Unwanted { publisher: NodeId, kind: Kind, channel: &'a [u8] },
-    /// The same, and the publisher waits long for its count: the channel is pruned at once.
+    /// Like `Unwanted`, but a distant publisher is waiting for the count, so prune immediately.
     UnwantedUrgent { publisher: NodeId, kind: Kind, channel: &'a [u8] },
-    /// A publisher says that it has forgotten the prunes of a graft.
+    /// A publisher has acknowledged a graft.
     Acknowledged { publisher: NodeId, id: u64 },
-    /// A subscriber on this node has subscribed, and stands in the table.
+    /// A local subscription has been added to the table.
     Subscribed { subscriber: SubscriberId, kind: Kind, name: &'a [u8] },
-    /// No subscriber waits by this ticket any more.
+    /// The wait for this ticket was cancelled.
     Cancelled(Ticket),
-    /// This subscriber is gone.
+    /// A subscriber was dropped.
     Dropped(SubscriberId),
 }
 
-/// What is to be done.
+/// An output of the [`Interest`] state machine, for the caller to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// Put this on the peer stream, behind all that waits there, or break the stream.
+    /// Queue a graft acknowledgement on the peer stream, or break the stream if that fails.
     Acknowledge { peer: NodeId, id: u64 },
-    /// Say on the way back of the publisher's stream that no subscriber listens to this.
+    /// Send a prune on the return path of the publisher's stream.
     Prune { publisher: NodeId, name: Name },
-    /// Say there that a subscriber will listen, or break the stream.
+    /// Send a graft on the return path, or break the stream if that fails.
     Graft { publisher: NodeId, id: u64, names: Vec<Name> },
     /// The subscription is in effect only when this ticket has resolved.
     Wait(Ticket),
@@ -96,18 +94,18 @@ pub(super) enum Action {
     Resolved(Ticket),
     /// Tell this subscriber that messages from the publisher may be missing.
     ReportLoss { subscriber: SubscriberId, publisher: NodeId },
-    /// The publisher has acknowledged what this node did not ask: end its stream.
+    /// The publisher acknowledged an unknown graft: close its stream.
     Refuse { publisher: NodeId, id: u64 },
 }
 
-/// The most that is noted.
+/// The pruning threshold and the size limits of the prune tables.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// How many unwanted messages it takes; zero for never.
+    /// Number of unwanted messages that triggers a prune. Zero disables pruning.
     prune_after: u32,
-    /// How many names, counted once for each peer, in either role.
+    /// Maximum number of prunes per table, one for each channel and peer.
     prunes: usize,
-    /// How many bytes of names, in either role.
+    /// Maximum total size of the channel names per table.
     bytes: u64,
 }
 
@@ -118,14 +116,14 @@ impl Limits {
     }
 }
 
-/// What is pruned between this node and one peer, for its report.
+/// Pruning statistics for one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PruneStats {
-    /// Names that this node does not send to it.
+    /// Channels that the peer has pruned at this node.
     pub(super) received: u64,
-    /// Names that it was asked not to send here.
+    /// Channels that this node has pruned at the peer.
     pub(super) sent: u64,
-    /// How many grafts were asked of it.
+    /// Grafts sent to the peer.
     pub(super) grafts: u64,
 }
 
@@ -144,12 +142,12 @@ impl Interest {
         Self { limits, remote, local, unwanted }
     }
 
-    /// Gives the peers that need not be sent a message to `channel`, in order. One lookup, none at all when nothing is pruned.
+    /// Returns the sorted peers that have pruned `channel`. Costs at most one lookup.
     pub(super) fn pruners(&self, kind: Kind, channel: &[u8]) -> &[NodeId] {
         self.remote.get(namespace(kind), channel)
     }
 
-    /// Takes in what happened and says what to do, in an order that does not depend on chance.
+    /// Applies an event and returns the resulting actions in a deterministic order.
     pub(super) fn handle(&mut self, event: Event<'_>) -> Vec<Action> {
         let limits = self.limits;
         match event {
@@ -206,19 +204,18 @@ impl Interest {
         }
     }
 
-    /// Gives the oldest graft that a publisher has not acknowledged.
+    /// Returns the oldest graft that a publisher has not acknowledged.
     pub(super) fn oldest_graft(&self, publisher: NodeId) -> Option<u64> {
         self.local.oldest_graft(publisher)
     }
 
-    /// Counts what is pruned between this node and a peer.
     pub(super) fn stats(&self, peer: NodeId) -> PruneStats {
         let (sent, grafts) = self.local.stats(peer);
         PruneStats { received: self.remote.count(peer), sent, grafts }
     }
 }
 
-/// Gives the kind by whose name a message is pruned.
+/// Returns the namespace of `kind`. Patterns share that of plain channels.
 const fn namespace(kind: Kind) -> Kind {
     match kind {
         Kind::Channel | Kind::Pattern => Kind::Channel,

@@ -1,7 +1,6 @@
 //! The publisher's side: a bounded table of which peers have pruned which channel.
 //!
-//! Invariant: when it is full, the least used prune is forgotten, and that peer gets the channel's
-//! messages again.
+//! A full table evicts a rarely used channel, whose peers then receive its messages again.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -12,33 +11,33 @@ use super::{Limits, Name};
 use crate::ids::NodeId;
 use crate::pubsub::Kind;
 
-/// How many used channels in a row are spared before one is forgotten all the same.
+/// Maximum number of recently used channels that one eviction skips.
 const EVICTION_SCAN_MAX: usize = 64;
 
-/// What peers have pruned.
+/// The channels that peers have pruned at this node.
 #[derive(Debug, Default)]
 pub(super) struct PeerPrunes {
     channels: IndexMap<Name, Pruners>,
     /// How many channels each peer has pruned.
     counts: BTreeMap<NodeId, u64>,
-    /// Invariant: the sum of all counts.
+    /// The sum of `counts`.
     pruned: usize,
-    /// Invariant: the sum of the names' lengths, each once.
+    /// Total length of the distinct channel names.
     bytes: u64,
-    /// The channel that is looked at first when one is to be forgotten.
+    /// Index of the next eviction candidate in the CLOCK algorithm.
     clock_hand: usize,
 }
 
-/// Who has pruned one channel.
+/// The peers that have pruned one channel.
 #[derive(Debug)]
 struct Pruners {
-    /// In order; never empty.
+    /// Sorted and never empty.
     peers: Vec<NodeId>,
-    /// Whether something was published since it was last looked at.
+    /// Whether the channel was published to since the clock hand last passed it.
     is_used: Cell<bool>,
 }
 
-/// A name to look up without making one.
+/// A borrowed [`Name`], for lookups without allocation.
 #[derive(Hash)]
 struct NameRef<'a>(Kind, &'a [u8]);
 
@@ -49,7 +48,7 @@ impl Equivalent<Name> for NameRef<'_> {
 }
 
 impl PeerPrunes {
-    /// Gives who has pruned a channel, in order.
+    /// Returns the sorted peers that have pruned `channel`, and marks it as used.
     pub(super) fn get(&self, kind: Kind, channel: &[u8]) -> &[NodeId] {
         if self.channels.is_empty() {
             return &[];
@@ -59,7 +58,7 @@ impl PeerPrunes {
         &pruners.peers
     }
 
-    /// Notes a peer's prune, and forgets others if there is no space.
+    /// Records a peer's prune, evicting channels if the table is full.
     pub(super) fn insert(&mut self, limits: Limits, peer: NodeId, name: Name) {
         let size = name.1.len() as u64;
         let entry = self.channels.entry(name);
@@ -76,7 +75,7 @@ impl PeerPrunes {
         }
     }
 
-    /// Forgets the channel that this node published to least recently, or nearly so.
+    /// Evicts approximately the least recently published channel.
     fn evict_one(&mut self) {
         for _ in 0..EVICTION_SCAN_MAX {
             let Some((_, pruners)) = self.channels.get_index(self.clock_hand) else {
@@ -95,7 +94,6 @@ impl PeerPrunes {
         }
     }
 
-    /// Forgets one prune of a peer.
     pub(super) fn remove(&mut self, peer: NodeId, name: &Name) {
         let Some(pruners) = self.channels.get_mut(name) else { return };
         let Ok(index) = pruners.peers.binary_search(&peer) else { return };
@@ -107,7 +105,7 @@ impl PeerPrunes {
         self.decrement(peer, 1);
     }
 
-    /// Forgets all prunes of a peer.
+    /// Removes all prunes of a peer.
     pub(super) fn clear(&mut self, peer: NodeId) {
         let Some(count) = self.counts.get(&peer).copied() else { return };
         let bytes = &mut self.bytes;
@@ -131,12 +129,12 @@ impl PeerPrunes {
         }
     }
 
-    /// Gives how many channels a peer has pruned.
+    /// Returns how many channels a peer has pruned.
     pub(super) fn count(&self, peer: NodeId) -> u64 {
         self.counts.get(&peer).copied().unwrap_or(0)
     }
 
-    /// Checks the sums against what they stand for, and the bound.
+    /// Asserts that the cached totals are correct and within the limits.
     #[cfg(test)]
     pub(super) fn check(&self, limits: Limits) {
         let pruned: usize = self.channels.values().map(|pruners| pruners.peers.len()).sum();

@@ -1,7 +1,7 @@
 //! The subscriber's side: what this node has pruned at which publisher, and its pending grafts.
 //!
-//! Invariant: a note is removed only when its publisher certainly no longer withholds the channel:
-//! on a graft's acknowledgement, on a newer stream, or when the publisher ends.
+//! A record is removed only when the publisher certainly no longer withholds the channel: on a
+//! graft's acknowledgement, on a newer stream, or when the publisher stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -15,47 +15,47 @@ use crate::pubsub::Kind;
 use crate::pubsub::peers::wire;
 use crate::pubsub::subscribers::table::SubscriberId;
 
-/// After how many times as many unwanted messages a publisher that goes on is told again: it has forgotten.
+/// A prune is resent after this many times `prune_after` messages, in case it was evicted.
 const PRUNE_RESEND_FACTOR: u32 = 64;
-/// The share of the notes that makes space when there is none.
+/// A full table evicts one in this many of its records.
 const EVICTION_DIVISOR: usize = 64;
 
-/// What is pruned where.
+/// The channels that this node has pruned at its publishers.
 #[derive(Debug, Default)]
 pub(super) struct PruneTable {
     channels: BTreeMap<Bytes, Vec<PruneRecord>>,
     sharded: BTreeMap<Bytes, Vec<PruneRecord>>,
-    /// Invariant: how many notes there are.
+    /// Total number of records.
     len: usize,
-    /// Invariant: the sum of the names' lengths, each once.
+    /// Total length of the distinct channel names.
     bytes: u64,
     publishers: BTreeMap<NodeId, Publisher>,
-    /// The grafts that were not acknowledged, by their ids. Invariant: every name in one has a note that says so.
+    /// Unacknowledged grafts by id. The record of each grafted name refers back to its graft.
     grafts: BTreeMap<u64, Graft>,
     /// How many grafts each ticket waits for.
     tickets: BTreeMap<Ticket, usize>,
-    /// The last number given to a graft or a ticket.
+    /// The last id assigned to a graft or a ticket.
     last_number: u64,
-    /// Where making space goes on.
+    /// The name after which the next eviction resumes.
     eviction_cursor: Option<Name>,
 }
 
-/// That one publisher was told not to send a channel.
+/// Records that one publisher was told not to send a channel.
 #[derive(Clone, Copy, Debug)]
 struct PruneRecord {
     publisher: NodeId,
-    /// The graft of it that is under way.
+    /// The id of the pending graft that undoes this prune.
     graft: Option<u64>,
 }
 
 #[derive(Debug, Default)]
 struct Publisher {
     is_open: bool,
-    /// How many notes there are about it.
+    /// Number of channels pruned at this publisher.
     prunes: u64,
-    /// How many grafts it was asked for.
+    /// Number of grafts sent to this publisher.
     grafts: u64,
-    /// Who subscribed to something it may withhold, or waited for it, while its stream was broken.
+    /// Subscribers of channels left pruned by a broken stream, due a loss report on reconnect.
     to_notify: BTreeSet<SubscriberId>,
 }
 
@@ -87,8 +87,8 @@ impl PruneTable {
         self.last_number
     }
 
-    /// A newer stream withholds nothing; this node cannot know what an earlier, broken one
-    /// withheld.
+    /// Clears a publisher's prunes, since a new stream withholds nothing, and reports possible
+    /// losses.
     pub(super) fn on_opened(&mut self, publisher: NodeId) -> Vec<Action> {
         self.remove_records(publisher);
         let mut actions = Vec::new();
@@ -144,7 +144,7 @@ impl PruneTable {
         actions
     }
 
-    /// Notes that a publisher is told not to send a channel, after `times` as many unwanted messages as it takes.
+    /// Prunes a channel whose unwanted messages have reached the threshold `times` times.
     pub(super) fn on_unwanted(
         &mut self,
         limits: Limits,
@@ -184,7 +184,7 @@ impl PruneTable {
         actions
     }
 
-    /// Grafts some channels that no subscriber waits for, unless that is under way.
+    /// Frees records by grafting some channels, unless such a graft is already pending.
     fn make_space(&mut self) -> Vec<Action> {
         if self
             .grafts
@@ -216,7 +216,7 @@ impl PruneTable {
         actions
     }
 
-    /// Gives the notes in the order of their names, those behind `from` first.
+    /// Iterates over the records in name order, starting after `from` and wrapping around.
     fn iter_after(&self, from: Option<Name>) -> impl Iterator<Item = (Name, &Vec<PruneRecord>)> {
         let (kind, channel) = from.unwrap_or((Kind::Channel, Bytes::new()));
         let is_sharded = kind == Kind::Sharded;
@@ -229,7 +229,7 @@ impl PruneTable {
         rest.chain(others).chain(channels()).chain(is_sharded.then(sharded).into_iter().flatten())
     }
 
-    /// Grafts what is noted of a new subscription.
+    /// Grafts the pruned channels that match a new subscription.
     pub(super) fn on_subscribed(
         &mut self,
         subscriber: SubscriberId,
@@ -284,7 +284,7 @@ impl PruneTable {
         actions
     }
 
-    /// Gives the notes that a subscription is concerned by.
+    /// Returns the records whose channel matches a subscription.
     fn matching(&self, kind: Kind, name: &[u8]) -> Vec<(Name, PruneRecord)> {
         let expand = |kind: Kind, channel: &Bytes, records: &[PruneRecord]| {
             let pairs = records.iter().map(|record| ((kind, channel.clone()), *record));
@@ -307,7 +307,7 @@ impl PruneTable {
             .collect()
     }
 
-    /// Begins to graft at one publisher, in pieces that fit frames; gives their ids.
+    /// Starts grafts at one publisher, split to fit frames, and returns their ids.
     fn graft(
         &mut self,
         publisher: NodeId,
@@ -330,7 +330,7 @@ impl PruneTable {
         ids
     }
 
-    /// Takes a graft out, and resolves the tickets that waited for it alone.
+    /// Removes a graft and resolves the tickets that were waiting only for it.
     fn finish_graft(&mut self, id: u64, actions: &mut Vec<Action>) -> Option<Graft> {
         let graft = self.grafts.remove(&id)?;
         for ticket in &graft.tickets {
@@ -370,7 +370,7 @@ impl PruneTable {
         self.grafts.iter().find(|(_, graft)| graft.publisher == publisher).map(|(id, _)| *id)
     }
 
-    /// Says in a note which graft of it is under way.
+    /// Sets or clears the pending graft of a record.
     fn set_graft(&mut self, publisher: NodeId, (kind, channel): &Name, graft: Option<u64>) {
         let records = self.map_mut(*kind).get_mut(channel).into_iter().flatten();
         records
@@ -415,21 +415,21 @@ impl PruneTable {
         }
     }
 
-    /// Tells whether a publisher may withhold a channel.
+    /// Returns `true` if a publisher may withhold a channel.
     #[cfg(test)]
     pub(super) fn has(&self, publisher: NodeId, kind: Kind, channel: &[u8]) -> bool {
         let records = self.map(kind).get(channel);
         records.is_some_and(|records| records.iter().any(|record| record.publisher == publisher))
     }
 
-    /// Tells whether nothing is under way.
+    /// Returns `true` if no graft, ticket or loss report is pending.
     #[cfg(test)]
     pub(super) fn is_idle(&self) -> bool {
         let must_notify = self.publishers.values().any(|entry| !entry.to_notify.is_empty());
         self.grafts.is_empty() && self.tickets.is_empty() && !must_notify
     }
 
-    /// Checks the sums against what they stand for, and the bound.
+    /// Asserts that the cached totals are correct and within the limits.
     #[cfg(test)]
     pub(super) fn check(&self, limits: Limits) {
         let spaces = || self.channels.iter().chain(&self.sharded);
@@ -448,7 +448,7 @@ impl PruneTable {
         }
     }
 
-    /// Gives how many channels are pruned at a publisher, and how many grafts it was asked for.
+    /// Returns the number of channels pruned at a publisher and of grafts sent to it.
     pub(super) fn stats(&self, publisher: NodeId) -> (u64, u64) {
         self.publishers.get(&publisher).map_or((0, 0), |entry| (entry.prunes, entry.grafts))
     }

@@ -1,19 +1,18 @@
 //! Counts unwanted messages by publisher and channel, in a fixed table of hashes.
 //!
-//! Invariant: a count is too low by at most what was forgotten for rarer channels. It may belong to
-//! another channel, which at worst causes an early prune.
+//! Counts are approximate: an eviction resets one, and a hash collision at worst prunes early.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::ids::NodeId;
 use crate::pubsub::Kind;
 
-/// How many counts stand together; the one that was not raised for the longest makes space.
+/// Slots per row. A full row evicts its least recently used slot.
 const SLOTS_PER_ROW: usize = 4;
-/// How many such rows there are: 256 KiB in all.
+/// Number of rows, for a total of 256 KiB.
 const ROWS: usize = 4_096;
 
-/// The counts. Takes no memory before the first.
+/// A set-associative table of counters, allocated on first use.
 #[derive(Debug, Default)]
 pub(super) struct UnwantedCounter {
     rows: Vec<[Slot; SLOTS_PER_ROW]>,
@@ -21,13 +20,13 @@ pub(super) struct UnwantedCounter {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Slot {
-    /// Zero when it is empty.
+    /// The key's hash, or zero for an empty slot.
     tag: u64,
     count: u32,
 }
 
 impl UnwantedCounter {
-    /// Counts one message more, and gives the count.
+    /// Increments a counter and returns its new value.
     pub(super) fn count(&mut self, publisher: NodeId, kind: Kind, channel: &[u8]) -> u32 {
         if self.rows.is_empty() {
             self.rows = vec![[Slot::default(); SLOTS_PER_ROW]; ROWS];
@@ -40,7 +39,7 @@ impl UnwantedCounter {
         let index = row.iter().position(|slot| slot.tag == tag);
         let count = index.and_then(|index| row.get(index)).map_or(0, |slot| slot.count);
         let slot = Slot { tag, count: count.wrapping_add(1) };
-        // The latest one first.
+        // Move the slot to the front to keep the row in LRU order.
         if let Some(prefix) = row.get_mut(..=index.unwrap_or(SLOTS_PER_ROW - 1)) {
             prefix.rotate_right(1);
         }

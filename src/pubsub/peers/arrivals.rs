@@ -1,8 +1,7 @@
-//! Tracks the incoming streams of peers. Pure.
+//! Tracks each publisher's incoming stream and counts missing messages.
 //!
-//! Knows each publisher's current stream, and counts missing messages. Invariant: only a
-//! publisher's newest stream is accepted, and its numbers only grow, so no message arrives twice or
-//! out of order.
+//! Only a publisher's newest stream is accepted, and its sequence numbers only grow, so no message
+//! arrives twice or out of order.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,7 @@ use crate::ids::NodeId;
 #[derive(Debug, Default)]
 pub(crate) struct InboundStreams(BTreeMap<NodeId, InboundStream>);
 
-/// Names one stream of a publisher; the greater one is the newer one.
+/// Identifies one stream of a publisher. Greater means newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct StreamId {
     generation: u64,
@@ -21,41 +20,41 @@ pub(crate) struct StreamId {
 }
 
 impl StreamId {
-    /// Gives the number that the publisher has given it.
+    /// Returns the number that the publisher assigned to the stream.
     pub(crate) const fn attempt(self) -> u64 {
         self.attempt
     }
 }
 
-/// What is known about one publisher.
+/// The receive state for one publisher.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InboundStream {
     stream: StreamId,
     peer_stream: u64,
     is_open: bool,
-    /// Whether its last stream has ended because nothing more is published there.
+    /// Whether the last stream ended because the publisher stopped cleanly.
     is_clean: bool,
-    /// The number that the next message should have.
+    /// The expected sequence number of the next message.
     expected: u64,
-    /// How many messages came.
+    /// Number of messages received.
     pub(crate) received: u64,
-    /// How many are known to be missing.
+    /// Number of messages known to be lost.
     pub(crate) missed: u64,
 }
 
-/// Messages that are missing.
+/// A gap in a publisher's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gap {
-    /// How many; none when the count is unknown, and perhaps none at all.
+    /// Number of lost messages, or `None` if unknown and possibly zero.
     pub(crate) count: Option<u64>,
 }
 
 impl Gap {
-    /// What may be missing of a peer stream that has ended.
+    /// A gap of unknown size.
     pub(crate) const UNKNOWN: Self = Self { count: None };
 }
 
-/// Why nothing more is to be read from a stream.
+/// The reason to stop reading a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SequenceError {
     #[error("a newer stream has taken its place")]
@@ -65,9 +64,10 @@ pub(crate) enum SequenceError {
 }
 
 impl InboundStreams {
-    /// Begins to hear a stream instead of the one before. A later QUIC stream of the same peer stream shows what the break has cost.
-    /// On another peer stream, or after a restart of the publisher, the losses are unknown, unless the one before was ended
-    /// cleanly and this one is heard from its first message on.
+    /// Makes a stream the publisher's current one and returns any gap before it.
+    ///
+    /// The gap is exact if the same peer stream reconnects. For a new peer stream or generation it
+    /// is unknown, unless the previous stream ended cleanly and this one starts at message 0.
     pub(crate) fn open(
         &mut self,
         publisher: NodeId,
@@ -109,7 +109,7 @@ impl InboundStreams {
         Ok((stream, gap))
     }
 
-    /// Takes in the number that the next message has; gives how many are missing before it.
+    /// Advances to sequence number `first` and returns the gap before it, if any.
     pub(crate) fn start_run(
         &mut self,
         publisher: NodeId,
@@ -119,7 +119,6 @@ impl InboundStreams {
         skip(self.current(publisher, stream)?, first)
     }
 
-    /// Counts a message.
     pub(crate) fn count_message(
         &mut self,
         publisher: NodeId,
@@ -131,7 +130,7 @@ impl InboundStreams {
         Ok(())
     }
 
-    /// Tells whether a stream is the one that is heard.
+    /// Fails unless `stream` is the publisher's current stream.
     pub(crate) fn check(
         &mut self,
         publisher: NodeId,
@@ -149,8 +148,7 @@ impl InboundStreams {
         inbound.ok_or(SequenceError::Superseded)
     }
 
-    /// Notes that a stream has ended. Its numbers are remembered until [`Arrivals::forget`], so that what is missing will be
-    /// counted.
+    /// Marks a stream as ended. Its state stays until [`InboundStreams::forget`], to count losses.
     pub(crate) fn close(&mut self, publisher: NodeId, stream: StreamId, is_clean: bool) {
         if let Ok(inbound) = self.current(publisher, stream) {
             inbound.is_open = false;
@@ -158,20 +156,19 @@ impl InboundStreams {
         }
     }
 
-    /// Forgets a peer whose stream has ended, and gives what may be missing of it.
+    /// Removes a publisher whose stream has ended. Returns a gap unless the end was clean.
     pub(crate) fn forget(&mut self, publisher: NodeId) -> Option<Gap> {
         self.0.get(&publisher).filter(|inbound| !inbound.is_open)?;
         let inbound = self.0.remove(&publisher)?;
         (!inbound.is_clean).then_some(Gap::UNKNOWN)
     }
 
-    /// Gives what came from a peer.
     pub(crate) fn get(&self, publisher: NodeId) -> Option<&InboundStream> {
         self.0.get(&publisher)
     }
 }
 
-/// Goes on to message `next`; those between are missing.
+/// Advances to message `next`, counting the skipped messages as lost.
 fn skip(inbound: &mut InboundStream, next: u64) -> Result<Option<Gap>, SequenceError> {
     let expected = inbound.expected;
     let gap =

@@ -11,16 +11,16 @@ use tokio::sync::{Notify, watch};
 
 use super::wire::{self, Control};
 
-/// The most bytes that are written in one go, but for a single frame that is larger.
+/// Maximum bytes per write, unless a single frame is larger.
 const BATCH_MAX: usize = 256 * 1024;
-/// What a frame weighs beside its bytes.
+/// Memory overhead of a queued frame.
 const OVERHEAD: u64 = size_of::<Entry>() as u64;
-/// How much more than the limit may wait of what must not be missing.
+/// Extra capacity beyond the limit for frames that must not be dropped.
 const URGENT_RESERVE: u64 = 64 * 1024;
-/// What a frame takes on a stream beside its bytes.
+/// Size of a frame's length prefix on the wire.
 const PREFIX_LEN: u64 = 4;
 
-/// A bounded queue of frames for one stream after another.
+/// A bounded queue of frames that survives reconnects of its stream.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     limit: u64,
@@ -29,13 +29,12 @@ pub(crate) struct Outbox {
     status: watch::Sender<Status>,
 }
 
-/// Whether the outbox still takes frames, and what is to become of those in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Status {
     Open,
-    /// No more frames; those that wait are still to be sent.
+    /// No new frames are accepted, but queued frames are still sent.
     Finished,
-    /// Nothing more is to be sent.
+    /// No new frames are accepted, and queued frames were dropped.
     Discarded,
 }
 
@@ -43,19 +42,19 @@ enum Status {
 struct QueuedFrames {
     entries: VecDeque<Entry>,
     bytes: u64,
-    /// How many messages were pushed: the number of the next one.
+    /// The sequence number of the next message pushed.
     next: u64,
-    /// The number after the last message that the receiver knows of, by having been sent it or told of its loss.
+    /// One past the last sequence number that was sent or reported to the receiver as lost.
     announced: u64,
     dropped: u64,
-    /// How many messages, and how many bytes with everything, were taken to be written.
+    /// Messages, and total bytes of all frames, handed to the writer.
     sent: u64,
     sent_bytes: u64,
 }
 
 #[derive(Debug)]
 struct Entry {
-    /// For messages.
+    /// The sequence number, if the frame is a message.
     number: Option<u64>,
     frame: Bytes,
 }
@@ -66,7 +65,7 @@ impl Entry {
     }
 }
 
-/// How full an outbox is.
+/// An outbox's current size and lifetime counters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OutboxStats {
     pub(crate) bytes: u64,
@@ -81,7 +80,7 @@ impl Outbox {
         Self::starting_at(0, limit)
     }
 
-    /// One whose first message has this number; who hears it from the beginning misses those before.
+    /// Creates an outbox whose sequence starts at `number`. A nonzero start signals earlier losses.
     pub(crate) fn starting_at(number: u64, limit: u64) -> Self {
         Self {
             limit,
@@ -95,13 +94,13 @@ impl Outbox {
         }
     }
 
-    /// Numbers a message and appends it; gives false when it was dropped instead.
+    /// Queues one message. Returns `false` if it was dropped.
     #[cfg(test)]
     fn push_message(&self, frame: Bytes) -> bool {
         self.push_messages(&[frame]) == 1
     }
 
-    /// Numbers messages and appends them, up to the first that does not fit. Gives how many it has kept.
+    /// Numbers all messages and queues them until one does not fit. Returns the number queued.
     pub(crate) fn push_messages(&self, frames: &[Bytes]) -> usize {
         let size =
             |frames: &[Bytes]| frames.iter().map(|it| OVERHEAD + it.len() as u64).sum::<u64>();
@@ -114,7 +113,7 @@ impl Outbox {
             if bytes > space {
                 break;
             }
-            // The frames share their memory: some of them must not keep all of it.
+            // The frames share one allocation. Copy them so that a few do not pin all of it.
             let frame = if is_partial { Bytes::copy_from_slice(frame) } else { frame.clone() };
             let entry = Entry { number: Some(number), frame };
             queue.bytes += entry.cost();
@@ -124,22 +123,22 @@ impl Outbox {
         queue.next += frames.len() as u64;
         queue.dropped += (frames.len() - kept) as u64;
         drop(queue);
-        // Also for dropped ones: when nothing else waits, their number is told alone.
+        // Notify even if all were dropped, so that the writer reports the gap.
         self.notify.notify_one();
         kept
     }
 
-    /// Appends a control frame; gives false when it was dropped instead.
+    /// Queues a control frame. Returns `false` if it was dropped.
     pub(crate) fn push_control(&self, control: &Control) -> bool {
         self.push_within(self.limit, wire::control(control))
     }
 
-    /// Appends a control frame that must not be missing, for which there is some space beyond the limit.
+    /// Queues a critical control frame, which may use the reserve beyond the limit.
     pub(crate) fn push_urgent(&self, control: &Control) -> bool {
         self.push_within(self.limit.saturating_add(URGENT_RESERVE), wire::control(control))
     }
 
-    /// Appends any frame but a message's; gives false when it was dropped instead.
+    /// Queues an unnumbered frame. Returns `false` if it was dropped.
     pub(crate) fn push_frame(&self, frame: Bytes) -> bool {
         self.push_within(self.limit, frame)
     }
@@ -163,7 +162,7 @@ impl Outbox {
         true
     }
 
-    /// Gives the number of the first message that will be taken, to be told to a new receiver.
+    /// Returns the sequence number at which a new stream starts, and marks it as announced.
     pub(crate) fn start_stream(&self) -> u64 {
         let mut queue = self.queue.lock();
         let first = queue.entries.iter().find_map(|entry| entry.number);
@@ -171,11 +170,11 @@ impl Outbox {
         queue.announced
     }
 
-    /// Waits for frames and takes as many as go into one write, each run of messages behind its number. Gives none when the
-    /// outbox has ended and is empty.
+    /// Waits for the next batch of frames, with a `Run` frame before each sequence of consecutive
+    /// messages. Returns `None` once the outbox is closed and empty.
     ///
     /// # Cancel safety
-    /// Safe: frames are taken only when they are returned.
+    /// This method is cancel safe: cancelling it loses no frames.
     pub(crate) async fn take(&self) -> Option<Vec<Bytes>> {
         loop {
             let frames = self.try_take();
@@ -212,7 +211,7 @@ impl Outbox {
             frames.push(entry.frame);
         }
         if queue.entries.is_empty() && queue.announced < queue.next {
-            // The last ones were dropped.
+            // The newest messages were dropped. Report the gap with an empty run.
             queue.announced = queue.next;
             frames.push(wire::control(&Control::Run { first: queue.next }));
         }
@@ -221,13 +220,13 @@ impl Outbox {
         frames
     }
 
-    /// Takes no more frames; those that wait can still be taken.
+    /// Closes the outbox but keeps the queued frames for sending.
     pub(crate) fn finish(&self) {
         self.status.send_modify(|status| *status = (*status).max(Status::Finished));
         self.notify.notify_one();
     }
 
-    /// Takes no more frames and forgets those that wait.
+    /// Closes the outbox and drops the queued frames.
     pub(crate) fn discard(&self) {
         self.status.send_replace(Status::Discarded);
         let mut queue = self.queue.lock();
@@ -238,36 +237,31 @@ impl Outbox {
         self.notify.notify_one();
     }
 
-    /// Tells whether it takes frames.
     pub(crate) fn is_open(&self) -> bool {
         *self.status.borrow() == Status::Open
     }
 
-    /// Tells whether nothing more is to be sent.
     pub(crate) fn is_discarded(&self) -> bool {
         *self.status.borrow() == Status::Discarded
     }
 
-    /// Waits until it takes no more frames.
+    /// Waits until the outbox is finished or discarded.
     pub(crate) async fn ended(&self) {
-        // The sender lives in this outbox, so the wait ends only by what it waits for.
+        // Cannot fail: `self` owns the sender.
         let mut status = self.status.subscribe();
         let _ended = status.wait_for(|status| *status != Status::Open).await;
     }
 
-    /// Waits until nothing more is to be sent.
     pub(crate) async fn discarded(&self) {
-        // As above.
         let mut status = self.status.subscribe();
         let _ended = status.wait_for(|status| *status == Status::Discarded).await;
     }
 
-    /// Gives how many bytes may wait in it.
+    /// Returns the capacity in bytes.
     pub(crate) const fn limit(&self) -> u64 {
         self.limit
     }
 
-    /// Tells how full it is.
     pub(crate) fn stats(&self) -> OutboxStats {
         let queue = self.queue.lock();
         let frames = queue.entries.len() as u64;

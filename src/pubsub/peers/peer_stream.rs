@@ -1,5 +1,4 @@
-//! This node's peer stream to one peer. Whenever its QUIC stream breaks, it opens another, until
-//! the peer is unlinked.
+//! The outgoing peer stream to one peer, which reconnects until the peer is unlinked.
 //!
 //! ```text
 //! link ──► Dialling ──hello sent──► Up ──broken──► pause ──► Dialling …          unlink or stop: end
@@ -29,16 +28,16 @@ use crate::transport::{
     self, CAPABILITIES_SINCE, Class, FrameReceiver, FrameSender, Peer, Purpose, Transport,
 };
 
-/// What streams of this module are for. Messages belong to no group and no incarnation.
+/// The purpose of all peer streams. Messages belong to no Raft group or formation.
 pub(crate) const PURPOSE: Purpose =
     Purpose { class: Class::Publish, group: GroupId(0), formation: FormationId::NONE };
 
-/// How long a peer stream that only the peer itself has asked for is dialled in vain.
+/// How long to redial a peer that requested a stream but is not known to be a member.
 const UNCONFIRMED_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a finished peer stream waits until its peer has received everything.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How this node reaches its peers.
+/// The transport and identity with which this node reaches its peers.
 #[derive(Debug)]
 pub(crate) struct Links {
     pub(crate) transport: Transport,
@@ -46,48 +45,48 @@ pub(crate) struct Links {
     pub(crate) generation: u64,
 }
 
-/// What the tables know about a peer stream.
+/// The state of an outgoing peer stream.
 #[derive(Debug)]
 pub(crate) struct PeerStream {
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) address: SocketAddr,
     /// Whether a stream is open.
     pub(crate) is_up: bool,
-    /// Whether the peer has let a count time out, and answered nothing since.
+    /// Whether a query to the peer timed out and the peer has not replied since.
     pub(crate) is_silent: bool,
-    /// Whether the process behind the stream has ended, though the link does not show it yet.
+    /// Whether the peer's process is known to be dead, even if the link still looks up.
     is_dead: bool,
-    /// Whether the node knows the peer as a member, and not only the peer says so.
+    /// Whether the peer is a known member, rather than having only requested the stream.
     is_confirmed: bool,
-    /// Whether the peer behind the open stream knows [`Control::ReplyTo`].
+    /// Whether the connected peer supports [`Control::ReplyTo`].
     supports_reply_to: bool,
-    /// How many streams were opened.
+    /// Number of QUIC streams opened so far.
     pub(crate) streams: u64,
     /// How many messages were not sent because no subscriber at the peer listens.
     pub(crate) withheld: u64,
-    /// Which stream is open, or was the last one.
+    /// The id of the current or most recent QUIC stream.
     pub(crate) attempt: u64,
     pub(crate) number: u64,
     /// The position of the last [`Control::Behind`].
     log_fence: u64,
-    /// The unreliable messages to the peer, and those that came from it.
+    /// State of the unreliable messages to and from the peer.
     pub(crate) datagrams: Arc<datagram::SendCounters>,
     pub(crate) tracker: datagram::SequenceTracker,
     task: Option<JoinHandle<()>>,
 }
 
 impl PeerStream {
-    /// Keeps what is sent from now on behind the messages of the log up to `position`.
+    /// Orders all later frames after the log's messages up to `position`.
     pub(crate) fn fence_after(&mut self, position: u64) {
         if self.log_fence != position && self.outbox.push_control(&Control::Behind { position }) {
             self.log_fence = position;
         }
     }
 
-    /// Sends the [`Control::ReplyTo`] of the next message, if the peer knows it.
+    /// Sends the [`Control::ReplyTo`] for the next message, if the peer supports it.
     pub(crate) fn send_reply_to(&self, reply_to: &Bytes) {
         if self.is_up && self.supports_reply_to {
-            // Without it the reply goes to all.
+            // If the hint is dropped, the reply is simply broadcast.
             let _full = self.outbox.push_frame(reply_to.clone());
         }
     }
@@ -96,7 +95,7 @@ impl PeerStream {
         self.outbox.finish();
     }
 
-    /// Tells whether an answer is worth waiting for.
+    /// Returns `true` if the peer can be expected to reply.
     pub(crate) const fn is_responsive(&self) -> bool {
         self.is_up && !self.is_silent && !self.is_dead
     }
@@ -107,7 +106,8 @@ impl PeerStream {
 }
 
 impl Hub {
-    /// Begins a peer stream, or brings its address up to date; none when this node is alone or has stopped.
+    /// Starts a peer stream or updates its address. Returns `None` if this node is standalone, has
+    /// stopped or is `peer` itself.
     pub(crate) fn link(
         self: &Arc<Self>,
         peer: NodeId,
@@ -117,7 +117,7 @@ impl Hub {
         self.link_locked(&mut self.state(), peer, address, is_confirmed)
     }
 
-    /// As [`Hub::link`], with the lock held.
+    /// Like [`Hub::link`], for a caller that holds the lock.
     pub(crate) fn link_locked(
         self: &Arc<Self>,
         state: &mut State,
@@ -134,7 +134,7 @@ impl Hub {
             peer_stream.is_confirmed |= is_confirmed;
             return Some(Arc::clone(&peer_stream.outbox));
         }
-        // What was published before this peer stream began is number 0, all of it.
+        // Start at 1 if anything was published before, so that the peer sees a gap.
         let first = u64::from(state.traffic.published > 0);
         let limit = self.config.outbox_max.as_u64();
         let outbox = Arc::new(Outbox::starting_at(first, limit));
@@ -172,7 +172,7 @@ impl State {
         if let Some(peer_stream) = self.peer_streams.remove(&peer) {
             peer_stream.outbox.discard();
             if peer_stream.is_confirmed && self.arrivals.get(peer).is_none() {
-                // What it has published never had a way here.
+                // The peer's stream never arrived here, so any messages it published were lost.
                 self.report_gap(peer, Some(Gap::UNKNOWN));
             }
             self.update_interest(Event::PeerReset(peer));
@@ -182,7 +182,7 @@ impl State {
         self.forget(peer);
     }
 
-    /// The process of a peer has ended; its link may take a while to show it.
+    /// Marks a peer as dead without waiting for its link to time out.
     pub(crate) fn mark_dead(&mut self, peer: NodeId) {
         if let Some(peer_stream) = self.peer_streams.get_mut(&peer) {
             peer_stream.is_dead = true;
@@ -191,7 +191,7 @@ impl State {
         self.update_requests(requests::Event::Unlinked(peer));
     }
 
-    /// Peers have not answered in time. They are not waited for again until they answer something.
+    /// Marks peers that timed out. Queries do not wait for them until they reply again.
     pub(crate) fn mark_silent(&mut self, peers: &BTreeSet<NodeId>) {
         for peer in peers {
             if let Some(peer_stream) = self.peer_streams.get_mut(peer) {
@@ -200,20 +200,20 @@ impl State {
         }
     }
 
-    /// Nothing will be answered on the stream that was open to a peer.
+    /// Stops waiting for `peer` in all pending counts and queries.
     fn abandon_queries(&mut self, peer: NodeId) {
         self.counts.remove_peer(peer);
         self.queries.remove_peer(peer);
     }
 
-    /// Gives the peer stream that `outbox` belongs to, unless another one has taken its place.
+    /// Returns the peer stream that owns `outbox`, unless it has been replaced.
     fn peer_stream(&mut self, peer: NodeId, outbox: &Arc<Outbox>) -> Option<&mut PeerStream> {
         self.peer_streams
             .get_mut(&peer)
             .filter(|peer_stream| Arc::ptr_eq(&peer_stream.outbox, outbox))
     }
 
-    /// A stream is open: gives the hello that it begins with.
+    /// Marks the peer stream as connected and returns the hello to send.
     fn on_connected(
         &mut self,
         target: &Peer,
@@ -239,7 +239,7 @@ impl State {
         Some(hello)
     }
 
-    /// The stream has ended, or none could be opened since `since`. Gives whether to dial again.
+    /// Marks the peer stream as disconnected since `since`. Returns `true` to redial.
     fn on_disconnected(&mut self, peer: NodeId, outbox: &Arc<Outbox>, since: Instant) -> bool {
         let Some(peer_stream) = self.peer_stream(peer, outbox) else { return false };
         peer_stream.is_up = false;
@@ -247,7 +247,7 @@ impl State {
         if is_expired {
             self.unlink(peer);
         } else {
-            // What is published from now on waits for the next stream, which withholds nothing.
+            // New messages are queued for the next stream, which must start without prunes.
             self.update_interest(Event::PeerReset(peer));
             self.abandon_queries(peer);
             self.update_requests(requests::Event::Down(peer));
@@ -256,7 +256,7 @@ impl State {
     }
 }
 
-/// One peer stream from its beginning to its end.
+/// Drives a peer stream, reconnecting with exponential backoff.
 async fn run(hub: Arc<Hub>, peer: NodeId, outbox: Arc<Outbox>) {
     let mut backoff = hub.config.redial_min;
     let mut last_up = Instant::now();
@@ -273,6 +273,8 @@ async fn run(hub: Arc<Hub>, peer: NodeId, outbox: Arc<Outbox>) {
                 tracing::debug!(%peer, was_up, "peer stream broke: {reason}");
                 if was_up {
                     last_up = Instant::now();
+                    // Reset the backoff only after a stable connection, so a flapping peer still
+                    // backs off.
                     if opened.elapsed() > hub.config.redial_max {
                         backoff = hub.config.redial_min;
                     }
@@ -291,13 +293,12 @@ async fn run(hub: Arc<Hub>, peer: NodeId, outbox: Arc<Outbox>) {
     }
 }
 
-/// Why a stream ended.
 struct StreamError {
     was_up: bool,
     reason: transport::Error,
 }
 
-/// One QUIC stream of a peer stream. Gives `Ok` when there is nothing more to send.
+/// Opens and drives one QUIC stream. Returns `Ok` when there is nothing more to send.
 async fn run_stream(hub: &Arc<Hub>, peer: NodeId, outbox: &Arc<Outbox>) -> Result<(), StreamError> {
     let dial_error = |reason| StreamError { was_up: false, reason };
     let Some(links) = &hub.links else { return Ok(()) };
@@ -329,11 +330,10 @@ async fn write(
         sender.send_all(&mut frames).await?;
     }
     if outbox.is_discarded() {
-        // A clean end would say that nothing is missing.
+        // Do not finish the stream: a clean end would signal that no messages were lost.
         return Ok(());
     }
     sender.finish();
-    // A peer that takes longer is not waited for.
     let _timed_out = timeout(FINISH_TIMEOUT, sender.stopped()).await;
     Ok(())
 }
@@ -373,7 +373,7 @@ async fn read(
 }
 
 impl Hub {
-    /// Handles a peer's answer on a peer stream.
+    /// Handles a control frame from the return path of a peer stream.
     fn handle_control(
         &self,
         peer: NodeId,

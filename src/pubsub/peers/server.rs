@@ -20,16 +20,15 @@ use crate::pubsub::interest::{Event, Name};
 use crate::pubsub::subscribers::deliver::MessageRef;
 use crate::transport::{FrameReceiver, FrameSender, Inbound, Remote};
 
-/// How many bytes of answers may wait for a peer, if two messages are not larger.
+/// Capacity of a return path in bytes, raised if needed to fit two maximum-size messages.
 const RETURN_PATH_CAPACITY: u64 = 32 * 1024 * 1024;
-/// How long a stream may take until its hello is there.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
-/// A publisher with a longer round trip is not left to wait for a count of zero twice.
+/// Above this round-trip time, a single counted message without subscribers triggers a prune.
 const DISTANT_RTT: Duration = Duration::from_millis(25);
-/// How many frames are taken in under one lock.
+/// Maximum number of buffered frames added to a batch, which is processed under one lock.
 const BATCH_MAX: usize = 128;
 
-/// Why an incoming stream is not read any further.
+/// The reason an incoming stream was dropped.
 #[derive(Debug, thiserror::Error)]
 enum ServeError {
     #[error(transparent)]
@@ -51,7 +50,7 @@ enum ServeError {
 }
 
 impl ServeError {
-    /// Tells whether the peer is at fault, and not the network.
+    /// Returns `true` if the peer is at fault rather than the network.
     const fn is_fault(&self) -> bool {
         match self {
             Self::Wire(_)
@@ -139,22 +138,22 @@ async fn receive_hello(receiver: &mut FrameReceiver) -> Result<Option<Hello>, Se
     }
 }
 
-/// What frames that are taken in together add up to.
+/// Work accumulated while processing a batch of frames.
 #[derive(Default)]
 struct FrameBatch {
-    /// Messages to one channel that came one after the other and are not delivered yet.
+    /// Consecutive messages to one channel that are not yet delivered.
     run: Vec<Publication>,
-    /// How many subscriptions each of them reached; kept for its memory.
+    /// Reusable buffer for the number of subscriptions that each message of the run reached.
     reached: Vec<u64>,
     counts: Vec<(u64, u64)>,
     prunes: Vec<Name>,
     questions: Vec<(u64, Question)>,
-    /// The position of the log for which the following frames wait.
+    /// The log position to wait for before processing further frames.
     fence: Option<u64>,
 }
 
 impl FrameBatch {
-    /// Tells whether a message belongs to the run.
+    /// Returns `true` if a message belongs to the run.
     fn continues_run(&self, publication: &Publication) -> bool {
         self.run.first().is_none_or(|first| {
             (first.kind, &first.channel) == (publication.kind, &publication.channel)
@@ -162,15 +161,15 @@ impl FrameBatch {
     }
 }
 
-/// Takes in the frames of one stream. Dropped, it says that the stream has ended.
+/// Processes the frames of one stream, and unregisters the stream on drop.
 struct Reader<'a> {
     hub: &'a Arc<Hub>,
     remote: &'a Remote,
     stream: StreamId,
-    /// Whether the publisher has ended it, and publishes nothing more.
+    /// Whether the publisher finished the stream cleanly.
     is_clean: bool,
     return_path: &'a ReturnPath,
-    /// What was applied here when a wait for the log ended in vain.
+    /// The applied position at which the last wait for the log timed out.
     stuck_at: Option<u64>,
 }
 
@@ -192,8 +191,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Waits until the messages of the log up to a position are delivered, for `causal_wait_max` at most. A node whose log stands still
-    /// waits only once.
+    /// Waits up to `causal_wait_max` for the log's messages up to `position` to be delivered. Skips
+    /// the wait if the log has not advanced since the last timeout.
     async fn await_log(&mut self, position: u64) {
         let positions = &self.hub.positions;
         if self.stuck_at != Some(positions.applied()) {
@@ -202,20 +201,21 @@ impl Reader<'_> {
         }
     }
 
-    /// Takes in frames under one lock, up to one that says to wait, and answers their counts together; gives what is left to do.
+    /// Processes frames under one lock, up to the next fence, and replies with their counts.
+    /// Returns the work that must happen outside the lock.
     fn process_batch(&self, frames: impl Iterator<Item = Bytes>) -> Result<FrameBatch, ServeError> {
         let mut batch = FrameBatch::default();
         let mut state = self.hub.state();
         state.arrivals.check(self.remote.id, self.stream)?;
         let result = self.process_frames(&mut state, frames, &mut batch);
-        // What was counted as received is delivered, whatever came behind it.
+        // Deliver the messages already counted as received, even if a later frame was invalid.
         self.deliver(&mut state, &mut batch);
         let (prunes, counts) =
             (std::mem::take(&mut batch.prunes), std::mem::take(&mut batch.counts));
         state.prune(self.remote.id, prunes);
         drop(state);
         if !counts.is_empty() {
-            // A peer that does not read its answers gets none.
+            // Dropped if the peer does not drain its return path.
             let _full = self.return_path.outbox.push_control(&Control::Counts(counts));
         }
         result.map(|()| batch)
@@ -247,7 +247,7 @@ impl Reader<'_> {
                     break;
                 }
                 Frame::Control(control) => self.handle_control(state, control)?,
-                // One that is meant for an earlier stream is given up already.
+                // The sender has already failed any request that it queued for an earlier stream.
                 Frame::Request(request) if request.attempt == self.stream.attempt() => {
                     state.on_request(request, &self.return_path.outbox);
                 }
@@ -258,8 +258,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Delivers the peer's messages to one channel. When no subscriber wants one for the n-th time,
-    /// its name is to be pruned.
+    /// Delivers the batch's current run and collects the resulting counts and prunes.
     fn deliver(&self, state: &mut State, batch: &mut FrameBatch) {
         let FrameBatch { run, reached, counts, prunes, .. } = batch;
         let Some(&Publication { kind, .. }) = run.first() else { return };
@@ -300,14 +299,14 @@ impl Reader<'_> {
             Control::Attach { id } => {
                 let Remote { id: peer, address, .. } = *self.remote;
                 if let Some(outbox) = self.hub.link_locked(state, peer, address, false) {
-                    // A full outbox answers the next time it is asked.
+                    // If the outbox is full, the peer will retry.
                     let _full = outbox.push_control(&Control::Attached { id });
                 }
             }
             Control::Attached { id } => state.complete_attach(id, self.remote.id),
             Control::Seek { id, channel } => {
                 let has_responder = state.requests.has_responder(&channel);
-                // A peer that does not read its answers gets none.
+                // Dropped if the peer does not drain its return path.
                 let _full =
                     self.return_path.outbox.push_control(&Control::SeekReply { id, has_responder });
             }
@@ -316,7 +315,7 @@ impl Reader<'_> {
                     state.replies.expect(&reply, self.remote.id);
                 }
             }
-            // What an earlier stream was asked for: this one withholds nothing that it did.
+            // Stale acknowledgement: opening this stream already completed the earlier grafts.
             Control::Grafted { attempt, .. } if attempt != self.stream.attempt() => {}
             Control::Grafted { id, .. } => {
                 let publisher = self.remote.id;
@@ -338,7 +337,7 @@ impl Reader<'_> {
 
     async fn answer(&self, id: u64, question: &Question) {
         let emit = |answer, is_last| {
-            // A peer that does not read its answers gets none.
+            // Dropped if the peer does not drain its return path.
             self.return_path.outbox.push_control(&Control::Answer { id, answer, is_last })
         };
         self.hub.answer(question, emit).await;
@@ -352,12 +351,12 @@ impl Drop for Reader<'_> {
 }
 
 impl State {
-    /// A member says that its peer stream is up.
+    /// Completes the attach request that `peer` has confirmed.
     fn complete_attach(&mut self, id: u64, peer: NodeId) {
         if self.pending_attaches.get(&id).is_some_and(|(target, _)| *target == peer)
             && let Some((_, done)) = self.pending_attaches.remove(&id)
         {
-            // The asker may have gone.
+            // The caller may have been cancelled.
             let _cancelled = done.send(());
         }
     }

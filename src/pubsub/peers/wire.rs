@@ -22,25 +22,23 @@ const MESSAGE: u8 = 0;
 const CONTROL: u8 = 1;
 const CHANNEL: u8 = 0;
 const SHARDED: u8 = 1;
-/// The bytes of a message's frame before the channel.
+/// Size of a message frame's fixed header.
 const HEADER_LEN: usize = 1 + 1 + 8 + 8 + 4;
-/// The most bytes of a control frame: what one may make this node allocate stays a small multiple of it.
+/// Maximum size of a control frame, which also bounds the allocations for decoding it.
 const CONTROL_MAX: usize = 1024 * 1024;
-/// Lists are cut into pieces of about this many bytes, so that they fit control frames.
+/// Approximate chunk size in bytes for splitting lists across control frames.
 pub(crate) const CHUNK_BYTES: usize = 256 * 1024;
-/// The most names in one prune or graft.
+/// Maximum number of names in one prune or graft.
 pub(crate) const NAMES_MAX: usize = CHUNK_BYTES / 8 + 2;
 
-/// Everything that goes over a peer stream.
+/// A decoded frame of a peer stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
-    /// Something was published.
     Message(Publication),
-    /// Anything else.
     Control(Control),
     /// A request to a responder.
     Request(frame::Request),
-    /// The reply to one.
+    /// A responder's reply.
     Reply(frame::Reply),
 }
 
@@ -48,7 +46,7 @@ pub(crate) enum Frame {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Publication {
     pub(crate) kind: Kind,
-    /// Not zero: the publisher wants to know how many subscriptions it reached. Several messages may have the same.
+    /// Nonzero if the publisher wants the receiver count. The messages of a run share one id.
     pub(crate) count_id: u64,
     /// The log position of the last write of the publisher's node.
     pub(crate) position: u64,
@@ -56,77 +54,77 @@ pub(crate) struct Publication {
     pub(crate) payload: Bytes,
 }
 
-/// What a peer stream carries beside messages. The publisher says the first five and the last three, the listener the others, on the
-/// way back.
+/// A control frame. `Counts`, `Answer`, `SeekReply`, `Refused`, `Prune` and `Graft` travel on the
+/// return path; the publisher sends all others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Control {
     /// The first frame of a stream.
     Hello(Hello),
-    /// The messages that follow are numbered from `first` on, each one higher, until the next run.
+    /// The following messages are numbered consecutively from `first`.
     Run { first: u64 },
-    /// Open a peer stream to this node, and send on it [`Control::Attached`].
+    /// Asks the receiver to open a peer stream back and send [`Control::Attached`] on it.
     Attach { id: u64 },
-    /// What is published from now on comes by this peer stream.
+    /// Confirms that the sender's later messages will arrive on this peer stream.
     Attached { id: u64 },
-    /// Please answer.
+    /// A query about the receiver's subscriptions.
     Query { id: u64, question: Question },
-    /// How many subscriptions messages have reached, by their count ids.
+    /// Pairs of count id and number of subscriptions reached, one per message.
     Counts(Vec<(u64, u64)>),
-    /// A piece of the answer to a query.
+    /// One chunk of the answer to a query.
     Answer { id: u64, answer: Answer, is_last: bool },
-    /// Is there a responder to this channel? Said by the publisher, for one of its requests.
+    /// Asks whether the receiver has a responder for `channel`.
     Seek { id: u64, channel: Bytes },
-    /// The answer to it.
+    /// The reply to [`Control::Seek`].
     SeekReply { id: u64, has_responder: bool },
     /// There will be no reply to a request.
     Refused { id: u64, refusal: frame::Refusal },
-    /// No subscriber here listens to these channels: do not send what is published to them.
+    /// Asks the publisher to stop sending these channels.
     Prune { names: Vec<Name> },
-    /// A subscriber here is about to listen to these: send it again from now on, and say so.
+    /// Asks the publisher to resume sending these channels and to acknowledge that.
     Graft { id: u64, names: Vec<Name> },
-    /// What is published from now on to the channels of that graft comes by this peer stream. `attempt` is that of the stream
-    /// by which the graft came; on any other stream this says nothing.
+    /// Acknowledges a graft. Valid only on the stream `attempt`, on which the graft arrived.
     Grafted { attempt: u64, id: u64 },
-    /// What follows was published after the messages of the log up to this position. From level 3 on.
+    /// Later frames must wait for the log's messages up to `position`. Needs feature level 3.
     Behind { position: u64 },
-    /// The next message on `channel` is a call. Its reply on `reply` is for this node alone. Not for release 0.2.0.
+    /// The next message on `channel` is a call whose reply on `reply` only the sender needs. Not
+    /// supported by release 0.2.0.
     ReplyTo { channel: Bytes, reply: Bytes },
 }
 
 /// The first frame of each QUIC stream of a peer stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
-    /// The publisher's start. With `attempt` it says which of two streams is the newer one.
+    /// The publisher's generation. Streams are ordered by generation, then by `attempt`.
     pub(crate) generation: u64,
     /// Grows with every stream that the publisher opens.
     pub(crate) attempt: u64,
-    /// Which peer stream this is. Message numbers continue across its QUIC streams.
+    /// The id of the peer stream. Sequence numbers continue across its QUIC streams.
     pub(crate) peer_stream: u64,
-    /// The number of the first message that may come.
+    /// The sequence number at which this stream starts.
     pub(crate) next: u64,
 }
 
-/// What a node may be asked about its own subscribers.
+/// A query about a node's local subscribers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Question {
-    /// Which names have a subscriber.
+    /// Lists the names that have a subscriber.
     Names { kind: Kind, pattern: Option<Bytes> },
-    /// How many listen to each of these.
+    /// Counts the direct subscribers of each channel.
     Counts { kind: Kind, channels: Vec<Bytes> },
-    /// How many subscriptions a message to each of these reaches, with those by patterns. From level 3 on.
+    /// Counts the subscriptions, including patterns, that match each name. Needs feature level 3.
     Receivers { names: Vec<Name> },
 }
 
-/// What it answers.
+/// The answer to a [`Question`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    /// To [`Question::Names`].
+    /// Answers [`Question::Names`].
     Names(Vec<Bytes>),
-    /// To [`Question::Counts`] and [`Question::Receivers`], in the same order.
+    /// Answers [`Question::Counts`] or [`Question::Receivers`], in the order asked.
     Counts(Vec<u64>),
 }
 
-/// Bytes that no node of this version sends.
+/// An error in decoding a frame.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("message frame of {0} bytes is cut short")]
@@ -139,7 +137,7 @@ pub(crate) enum Error {
     Malformed(#[from] codec::Error),
 }
 
-/// Encodes a message and gives its frame.
+/// Encodes a single message.
 #[cfg(test)]
 pub(crate) fn message(
     kind: Kind,
@@ -151,7 +149,7 @@ pub(crate) fn message(
     messages(kind, count_id, channel, [(position, payload)].into_iter()).remove(0)
 }
 
-/// Encodes messages to one channel, each a position and a payload. Their frames share one piece of memory.
+/// Encodes a run of `(position, payload)` messages into frames that share one allocation.
 pub(crate) fn messages<'a>(
     kind: Kind,
     count_id: u64,
@@ -172,7 +170,7 @@ pub(crate) fn messages<'a>(
     sizes.map(|size| buffer.split_to(size)).collect()
 }
 
-/// Encodes anything else.
+/// Encodes a control frame.
 pub(crate) fn control(control: &Control) -> Bytes {
     let mut frame = BytesMut::with_capacity(32);
     frame.put_u8(CONTROL);
@@ -211,7 +209,8 @@ fn decode_publication(mut frame: Bytes) -> Option<Publication> {
     Some(Publication { kind, count_id, position, channel, payload: frame })
 }
 
-/// Cuts a list into pieces of about [`PIECE_MAX`] bytes and no more than [`NAMES_MAX`] names; at least one, perhaps empty.
+/// Splits a list into chunks of about [`CHUNK_BYTES`] bytes and at most [`NAMES_MAX`] names. Always
+/// returns at least one chunk, which may be empty.
 pub(crate) fn chunks<T>(names: Vec<T>, length: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let mut chunks = Vec::new();
     let mut chunk = Vec::new();

@@ -11,15 +11,15 @@ use crate::pubsub::Kind;
 use crate::pubsub::hub::Hub;
 use crate::pubsub::peers::wire::{Answer, CHUNK_BYTES, Question};
 
-/// How many names are looked at under one lock.
+/// Maximum number of names read per lock acquisition.
 const NAMES_PER_LOCK: usize = 1024;
 
 impl Hub {
-    /// Answers a question in pieces that fit frames, at least one, and gives each of them with whether it is the last one to
-    /// `give`, until that wants no more.
+    /// Answers a query by calling `emit(chunk, is_last)` at least once. Stops if it returns
+    /// `false`.
     ///
     /// # Cancel safety
-    /// Safe: what was given is given, and the rest is not.
+    /// Cancelling only truncates the answer.
     pub(crate) async fn answer(
         &self,
         question: &Question,
@@ -74,7 +74,7 @@ impl Hub {
                 size += name.len() + size_of::<u64>();
                 chunk.push(name);
             }
-            // Messages, and the sending of the pieces so far, come first.
+            // Let messages and the chunks emitted so far go out first.
             tokio::task::yield_now().await;
         }
         emit(Answer::Names(chunk), true);

@@ -1,7 +1,7 @@
 //! Sends a query to all nodes and waits for the answers. Also asks a member to open its peer
 //! stream.
 //!
-//! Invariant: no query outlives its deadline, and a dropped one leaves nothing behind.
+//! Every query has a deadline, and dropping a query removes its state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -21,17 +21,16 @@ use crate::pubsub::peers::outbox::Outbox;
 use crate::pubsub::peers::wire::{self, Answer, Control, Question};
 use crate::pubsub::{Error, Kind, Reach};
 
-/// How long after a member was asked for its peer stream it is asked again.
 const ATTACH_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Hub {
-    /// Gives the names that a subscriber in the cluster listens to, in order, and whether every peer has answered.
+    /// Returns the names subscribed to anywhere in the cluster, and whether every peer replied.
     pub(crate) async fn names(
         self: &Arc<Self>,
         kind: Kind,
         pattern: Option<Bytes>,
     ) -> (BTreeSet<Bytes>, bool) {
-        // A pattern too long for a frame is applied here alone.
+        // A pattern too long for a frame is applied locally afterwards.
         let filter = pattern.clone().filter(|pattern| pattern.len() <= wire::CHUNK_BYTES);
         let answers = self.query_all(Question::Names { kind, pattern: filter }).await;
         let mut names = BTreeSet::new();
@@ -47,14 +46,14 @@ impl Hub {
         (names, answers.is_complete)
     }
 
-    /// Gives how many subscribers in the cluster listen to each channel.
+    /// Returns the cluster-wide number of direct subscribers of each channel.
     pub(crate) async fn subscriber_counts(
         self: &Arc<Self>,
         kind: Kind,
         channels: Vec<Bytes>,
     ) -> Vec<Reach> {
         let limit = self.config.name_limit();
-        // No subscriber listens to a name that is too long, and a name asked twice is counted once.
+        // Skip duplicates, and names too long to have a subscriber.
         let names = channels.iter().filter(|name| name.len() as u64 <= limit).cloned();
         let names: BTreeSet<Bytes> = names.collect();
         let (mut counts, mut is_whole) = (BTreeMap::<Bytes, u64>::new(), true);
@@ -73,7 +72,7 @@ impl Hub {
         channels.iter().map(|name| Reach { count: count(name), is_whole }).collect()
     }
 
-    /// Gives how many subscriptions in the cluster a message to each channel reaches.
+    /// Returns how many subscriptions in the cluster a message to each channel reaches.
     pub(crate) async fn receivers(self: &Arc<Self>, names: Vec<Name>) -> Vec<u64> {
         let mut counts = Vec::with_capacity(names.len());
         for names in wire::chunks(names, |(_, channel)| channel.len()) {
@@ -89,8 +88,8 @@ impl Hub {
         counts
     }
 
-    /// Asks this node and every peer whose stream is up, and gives the answers that came in time. A peer that was silent the last
-    /// time is asked, too, so that it is known to be back, but not waited for.
+    /// Queries this node and all connected peers, and returns the answers that arrive in time.
+    /// Silent peers are queried too, to detect their recovery, but are not awaited.
     async fn query_all(self: &Arc<Self>, question: Question) -> Aggregate<Vec<Answer>> {
         let deadline = Instant::now() + self.config.count_timeout;
         let mut local = Vec::new();
@@ -106,7 +105,7 @@ impl Hub {
         }
     }
 
-    /// Asks the peers; `own` is what this node answers.
+    /// Sends the query to the peers. `local` is this node's own answer.
     fn start_query(self: &Arc<Self>, question: Question, local: Vec<Answer>) -> PendingQuery {
         let mut state = self.state();
         let id = state.queries.next_id();
@@ -155,7 +154,7 @@ impl Hub {
     }
 }
 
-/// A question under way. Dropped, it is not waited for any more.
+/// A query in flight, cancelled on drop.
 struct PendingQuery {
     hub: Arc<Hub>,
     id: u64,
@@ -163,7 +162,7 @@ struct PendingQuery {
 }
 
 impl PendingQuery {
-    /// Gives what has come so far.
+    /// Stops waiting and returns the answers received so far.
     fn give_up(&mut self) -> Aggregate<Vec<Answer>> {
         let mut state = self.hub.state();
         let answers = state.queries.give_up(self.id).map(|(sum, silent)| {
@@ -171,7 +170,7 @@ impl PendingQuery {
             Aggregate { sum, is_complete: false }
         });
         drop(state);
-        // Between the deadline and the lock they may have come after all.
+        // The query may have completed between the timeout and taking the lock.
         let answers = answers.or_else(|| self.answers.try_recv().ok());
         answers.unwrap_or(Aggregate { sum: Vec::new(), is_complete: false })
     }
@@ -179,12 +178,12 @@ impl PendingQuery {
 
 impl Drop for PendingQuery {
     fn drop(&mut self) {
-        // None when it has ended already.
+        // `None` if the query has already completed.
         let _given_up = self.hub.state().queries.give_up(self.id);
     }
 }
 
-/// A request for a member's peer stream. Dropped, it is forgotten.
+/// An attach request in flight, cancelled on drop.
 struct PendingAttach {
     hub: Arc<Hub>,
     id: u64,
@@ -192,9 +191,9 @@ struct PendingAttach {
 }
 
 impl PendingAttach {
-    /// Asks once the peer to open its peer stream; gives whether it came up before it is time to ask again.
+    /// Sends one attach request. Returns `true` if it is confirmed before the next retry is due.
     async fn try_once(&mut self, outbox: &Outbox, deadline: Instant) -> bool {
-        // When the outbox is full there is still the next time.
+        // If the outbox is full, the next retry sends the request.
         let _full = outbox.push_control(&Control::Attach { id: self.id });
         let retry_at = deadline.min(Instant::now() + ATTACH_RETRY_INTERVAL);
         tokio::select! {

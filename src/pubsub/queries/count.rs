@@ -1,6 +1,6 @@
 //! Waits for the receiver counts of a run: messages that were published together to one channel.
 //!
-//! `tally.rs` adds up the answers. Invariant: a dropped wait leaves nothing behind.
+//! `tally.rs` adds up the answers. Dropping a wait removes its state.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::pubsub::Reach;
 use crate::pubsub::hub::{Hub, State};
 
 impl State {
-    /// Takes in a peer's counts, each with the id of its run.
+    /// Adds a peer's `(run id, count)` pairs to the pending tallies.
     pub(crate) fn add_counts(&mut self, peer: NodeId, counts: &[(u64, u64)]) {
         for run in counts.chunk_by(|one, next| one.0 == next.0) {
             let Some((id, _)) = run.first() else { continue };
@@ -24,7 +24,7 @@ impl State {
     }
 }
 
-/// The counts of messages that were published together, known or not.
+/// The receiver counts of a run, which may still be pending.
 #[derive(Debug)]
 pub(crate) struct Counts {
     len: usize,
@@ -37,7 +37,7 @@ enum Stage {
     Pending(PendingCounts),
 }
 
-/// Counts under way. Dropped, they are not waited for any more.
+/// A wait for the peers' counts, cancelled on drop.
 #[derive(Debug)]
 struct PendingCounts {
     hub: Arc<Hub>,
@@ -48,13 +48,13 @@ struct PendingCounts {
 
 impl Drop for PendingCounts {
     fn drop(&mut self) {
-        // None when it has ended already.
+        // `None` if the count has already completed.
         let _given_up = self.hub.state().counts.give_up(self.id);
     }
 }
 
 impl Counts {
-    /// Begins to wait for the peers that have something open.
+    /// Starts waiting for the peers whose counts are pending in `initial`.
     pub(in crate::pubsub) fn begin(
         hub: &Arc<Hub>,
         state: &mut State,
@@ -74,7 +74,7 @@ impl Counts {
         }
     }
 
-    /// How many messages there are.
+    /// Returns the number of messages in the run.
     pub(in crate::pubsub) const fn len(&self) -> usize {
         self.len
     }
@@ -85,7 +85,7 @@ impl Counts {
         self.wait().await.map_or_else(|| vec![0; len], |result| result.sum.sums)
     }
 
-    /// The same for a run of one message.
+    /// Waits for the count of a single-message run.
     pub(in crate::pubsub) async fn wait_one(self) -> Reach {
         let result = self.wait().await;
         let count = result.as_ref().and_then(|result| result.sum.sums.first().copied());
@@ -105,7 +105,7 @@ impl Counts {
         }
         let mut state = pending.hub.state();
         let Some((sum, silent)) = state.counts.give_up(pending.id) else {
-            // It has come between the deadline and the lock.
+            // The count completed between the timeout and taking the lock.
             return pending.tally.try_recv().ok();
         };
         state.mark_silent(&silent);

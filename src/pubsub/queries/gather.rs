@@ -1,4 +1,4 @@
-//! Collects several peers' answers to one query. Pure: the caller keeps time.
+//! Collects the peers' answers to queries. The caller handles timeouts.
 //!
 //! Invariant: every query ends exactly once, when the last peer has answered or is lost, or when
 //! the caller gives up.
@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use crate::ids::NodeId;
 
-/// Questions under way. `A` is what the answers add up to.
+/// The queries in flight. `A` accumulates the answers to one query.
 #[derive(Debug)]
 pub(crate) struct Collector<A> {
     last_id: u64,
@@ -19,17 +19,17 @@ pub(crate) struct Collector<A> {
 #[derive(Debug)]
 struct Query<A> {
     sum: A,
-    /// Whether no peer that was to be asked is missing so far.
+    /// Whether no peer has been skipped or lost so far.
     is_complete: bool,
     remaining: BTreeSet<NodeId>,
     done: oneshot::Sender<Aggregate<A>>,
 }
 
-/// What answers added up to.
+/// The accumulated answers to a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Aggregate<A> {
     pub(crate) sum: A,
-    /// Whether every peer has answered that there is; otherwise there may be more.
+    /// Whether every peer has answered. If not, `sum` may be too low.
     pub(crate) is_complete: bool,
 }
 
@@ -40,13 +40,13 @@ impl<A> Default for Collector<A> {
 }
 
 impl<A> Collector<A> {
-    /// Gives an id that was not given before; never zero.
+    /// Returns a fresh nonzero id.
     pub(crate) const fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
     }
 
-    /// Waits for `peers` to answer `id`. Their sum, begun with `begun`, comes by the receiver; at once when there are none.
+    /// Registers query `id`. The receiver yields `initial` plus the answers once `peers` are done.
     pub(crate) fn begin(
         &mut self,
         id: u64,
@@ -60,8 +60,7 @@ impl<A> Collector<A> {
         receiver
     }
 
-    /// Takes an answer, or a piece of one if it is not the last. An answer that no query waits for
-    /// is ignored.
+    /// Adds one chunk of a peer's answer. Unexpected answers are ignored.
     pub(crate) fn add_answer(
         &mut self,
         id: u64,
@@ -75,7 +74,7 @@ impl<A> Collector<A> {
         });
     }
 
-    /// The same, where `add` tells whether the piece was the last.
+    /// Like [`Self::add_answer`], but `add` returns whether the chunk was the last.
     pub(crate) fn add_with(&mut self, id: u64, peer: NodeId, add: impl FnOnce(&mut A) -> bool) {
         let Some(query) = self.queries.get_mut(&id) else { return };
         if query.remaining.contains(&peer) && add(&mut query.sum) {
@@ -84,7 +83,7 @@ impl<A> Collector<A> {
         }
     }
 
-    /// No answer will come from `peer` any more.
+    /// Stops waiting for `peer` and marks the affected queries as incomplete.
     pub(crate) fn remove_peer(&mut self, peer: NodeId) {
         let ids: Vec<u64> = self.queries.keys().copied().collect();
         for id in ids {
@@ -97,12 +96,12 @@ impl<A> Collector<A> {
         }
     }
 
-    /// Ends a question; gives what has come so far and who has not answered. None when it has ended before.
+    /// Cancels a pending query and returns its partial result and the peers that did not answer.
     pub(crate) fn give_up(&mut self, id: u64) -> Option<(A, BTreeSet<NodeId>)> {
         self.queries.remove(&id).map(|query| (query.sum, query.remaining))
     }
 
-    /// Gives how many questions are under way.
+    /// Returns the number of queries in flight.
     pub(crate) fn len(&self) -> usize {
         self.queries.len()
     }
@@ -111,7 +110,7 @@ impl<A> Collector<A> {
         if self.queries.get(&id).is_some_and(|query| query.remaining.is_empty())
             && let Some(query) = self.queries.remove(&id)
         {
-            // The asker may have gone.
+            // The caller may have been cancelled.
             let _cancelled =
                 query.done.send(Aggregate { sum: query.sum, is_complete: query.is_complete });
         }

@@ -1,4 +1,4 @@
-//! Questions to all nodes, such as how many subscribers received a message, and their answers.
+//! Cluster-wide queries, such as how many subscribers received a message.
 
 pub(super) mod answer;
 pub(super) mod broadcast;

@@ -1,7 +1,6 @@
 //! A count of receivers, and whether that count is complete.
 //!
-//! Tells "no subscribers" apart from "a peer did not answer". Invariant: a count is complete only
-//! if every peer has answered.
+//! Distinguishes "no subscribers" from "a peer did not answer".
 
 use std::sync::Arc;
 
@@ -12,14 +11,14 @@ use crate::pubsub::{Error, Kind, PubSub};
 /// How many subscriptions in the cluster a message has reached, or would reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reach {
-    /// Those that are known.
+    /// The number of subscriptions counted.
     pub count: u64,
-    /// Whether there are no others: every peer has answered, or has said before that it has no listeners.
+    /// Whether the count is complete: every peer has answered or has pruned the channel.
     pub is_whole: bool,
 }
 
 impl Reach {
-    /// Tells whether there surely was no subscriber.
+    /// Returns `true` if there was certainly no subscriber.
     #[must_use]
     pub const fn is_nobody(self) -> bool {
         self.count == 0 && self.is_whole
@@ -27,10 +26,10 @@ impl Reach {
 }
 
 impl PubSub {
-    /// Publishes as [`PubSub::publish`] does; the future tells whom it has reached, and whether these are all.
+    /// Like [`PubSub::publish`], but the future also reports whether the count is complete.
     ///
     /// # Errors
-    /// As [`PubSub::publish`].
+    /// See [`PubSub::publish`].
     pub fn publish_reaching(
         &self,
         kind: Kind,
@@ -40,7 +39,8 @@ impl PubSub {
         Ok(self.hub().publish(kind, channel, payload, true)?.wait_one())
     }
 
-    /// The same for a call whose receiver publishes one reply to `reply`. That reply reaches this node and the receiver's, and no other.
+    /// Publishes a call whose receiver sends one reply on `reply`. The reply is routed only to this
+    /// node and the receiver's own.
     pub(crate) fn publish_call(
         &self,
         channel: &[u8],
@@ -50,14 +50,16 @@ impl PubSub {
         Ok(self.hub().publish_call(channel, payload, reply)?.wait_one())
     }
 
-    /// Asks how many subscribers in the cluster listen to each of `channels` by its name, and whether these are all.
+    /// Returns the cluster-wide number of direct subscribers of each channel, and whether it is
+    /// complete.
     ///
-    /// Cost: a question to each peer, and at most `count_timeout` for one that does not answer though its link is alive.
+    /// Queries every peer, and waits up to `count_timeout` for a connected peer that does not
+    /// reply.
     pub async fn listeners(&self, kind: Kind, channels: Vec<Bytes>) -> Vec<Reach> {
         Arc::clone(self.hub()).subscriber_counts(kind, channels).await
     }
 
-    /// Tells whether any subscriber on this node listens to a channel by its name.
+    /// Returns `true` if `channel` has a direct subscriber on this node.
     #[must_use]
     pub fn is_heard_here(&self, kind: Kind, channel: &[u8]) -> bool {
         self.hub().state().table.listeners(kind, channel) > 0

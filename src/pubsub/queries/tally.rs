@@ -1,4 +1,4 @@
-//! How many subscriptions each message of a run has reached so far. Pure.
+//! Sums the number of subscriptions that each message of a run has reached.
 //!
 //! The messages of a run share one id, and a peer answers them in order. Invariant: a peer adds to
 //! each message's count at most once.
@@ -7,16 +7,16 @@ use std::ops::Range;
 
 use crate::ids::NodeId;
 
-/// The sums of one run, and what each peer has still to answer.
+/// The counts of one run so far, and the answers still expected from each peer.
 #[derive(Debug)]
 pub(crate) struct Tally {
     pub(crate) sums: Vec<u64>,
-    /// The places in `sums`, in the order of the peers' ids.
+    /// The indices of `sums` that each peer has yet to answer, sorted by peer.
     pub(crate) pending: Vec<(NodeId, Range<usize>)>,
 }
 
 impl Tally {
-    /// Adds a peer's next answers. Tells whether it has answered everything.
+    /// Adds a peer's next answers. Returns `true` if it has answered everything.
     pub(crate) fn add(&mut self, peer: NodeId, counts: impl Iterator<Item = u64>) -> bool {
         let position = self.pending.binary_search_by_key(&peer, |(id, _)| *id);
         let Some((_, pending)) = position.ok().and_then(|at| self.pending.get_mut(at)) else {

@@ -1,4 +1,4 @@
-//! Why a request has no reply, by what the caller can do about it.
+//! Request errors, classified by how the caller can react.
 //!
 //! Invariant: [`RequestError::effect_is_none`] is true only if no responder has received the
 //! request, and none ever will.
@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use crate::ids::NodeId;
 
-/// Why a request has no reply.
+/// The reason a request got no reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// This channel has no responder in the cluster: this node and every linked peer have said so. Go elsewhere.
+    /// Neither this node nor any linked peer has a responder for the channel.
     #[error("no responders")]
     NoResponders,
-    /// The process of the responder has died, or the link to it broke. It may have done what it was asked.
+    /// The responder's process died or its link broke. The request may have been handled.
     #[error("the responder on node {node} is gone")]
     Gone {
-        /// Its node.
+        /// The responder's node.
         node: NodeId,
     },
     /// The responder took the request and dropped it without a reply.
@@ -26,69 +26,70 @@ pub enum RequestError {
     /// There was no reply in time.
     #[error("no reply within {} ms{}", waited.as_millis(), unsent(*was_sent))]
     Timeout {
-        /// The time that was given.
+        /// The timeout that elapsed.
         waited: Duration,
-        /// Whether a responder may have got the request.
+        /// Whether a responder may have received the request.
         was_sent: bool,
     },
-    /// Every responder there has too much to do. Retry later.
+    /// All responders on the chosen node are at their limit. Retry later.
     #[error("responder is busy: {waiting} {unit} wait, the limit is {limit}")]
     Busy {
-        /// How much it has to answer still.
+        /// The responder's current load, measured in `unit`.
         waiting: u64,
         /// `responder_requests_max` or `responder_bytes_max`.
         limit: u64,
-        /// What is counted.
+        /// The unit of `waiting` and `limit`.
         unit: Unit,
     },
-    /// Too many requests of this node are under way. Retry later.
+    /// This node has too many requests in flight. Retry later.
     #[error("too much is asked at once: {waiting} {unit} wait for replies, the limit is {limit}")]
     TooMany {
-        /// How much waits for replies.
+        /// The amount in flight, measured in `unit`.
         waiting: u64,
         /// `requests_max` or `requests_bytes_max`.
         limit: u64,
-        /// What is counted.
+        /// The unit of `waiting` and `limit`.
         unit: Unit,
     },
-    /// Too much waits for the link to the responder's node. Retry later.
+    /// The outbox to the responder's node is full. Retry later.
     #[error("{waiting} bytes wait for node {node}, the limit is {limit}")]
     LinkFull {
-        /// That node.
+        /// The responder's node.
         node: NodeId,
-        /// How much waits.
+        /// The bytes currently queued.
         waiting: u64,
-        /// The limit.
+        /// The limit in bytes.
         limit: u64,
     },
-    /// The request is too large. Give up on it.
+    /// The request is too large. Do not retry.
     #[error("request of {size} bytes exceeds message_max of {limit} bytes")]
     TooLarge {
-        /// How many bytes the channel and the payload have.
+        /// The size of channel and payload in bytes.
         size: u64,
-        /// The limit.
+        /// The limit in bytes.
         limit: u64,
     },
-    /// The channel's name is too long. Give up on it.
+    /// The channel name is too long. Do not retry.
     #[error("name of {size} bytes exceeds name_max of {limit} bytes")]
     NameTooLong {
-        /// How many bytes it has.
+        /// The name's length in bytes.
         size: u64,
-        /// The limit.
+        /// The limit in bytes.
         limit: u64,
     },
-    /// The responder has replied, but the reply is larger than a message may be, or than there is space for on the way back.
+    /// The responder replied, but the reply exceeds `message_max` or the free space to send it
+    /// back.
     #[error("reply of {size} bytes exceeds the {limit} bytes that there is room for")]
     ReplyTooLarge {
-        /// How many bytes it has.
+        /// The reply's size in bytes.
         size: u64,
-        /// How many it may have.
+        /// The limit in bytes.
         limit: u64,
     },
-    /// This node has stopped. Go to another one.
+    /// This node has stopped. Use another node.
     #[error("this node has stopped{}", unsent(*was_sent))]
     Closed {
-        /// Whether a responder may have got the request.
+        /// Whether a responder may have received the request.
         was_sent: bool,
     },
 }
@@ -97,12 +98,12 @@ const fn unsent(was_sent: bool) -> &'static str {
     if was_sent { "" } else { ", and the request was not sent" }
 }
 
-/// What is counted against a limit.
+/// The unit of a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
-    /// Requests.
+    /// Number of requests.
     Requests,
-    /// Bytes of their channels and payloads.
+    /// Bytes of the requests' channels and payloads.
     Bytes,
 }
 
@@ -116,7 +117,7 @@ impl fmt::Display for Unit {
 }
 
 impl RequestError {
-    /// Tells whether surely no responder has got the request, nor ever will: it may be made again.
+    /// Returns `true` if no responder has received or will receive the request, so a retry is safe.
     #[must_use]
     pub const fn effect_is_none(&self) -> bool {
         match self {

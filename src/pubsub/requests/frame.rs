@@ -1,5 +1,4 @@
-//! The encoding of requests and replies on a peer stream. Everything else about them uses control
-//! frames.
+//! Wire format of requests and replies. Lookups and refusals use control frames.
 //!
 //! ```text
 //! request   0x02 | attempt u64 | id u64 | channel length u32 | channel | payload          big-endian
@@ -19,15 +18,14 @@ pub(in crate::pubsub) const REPLY: u8 = 3;
 /// A request on its way to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::pubsub) struct Request {
-    /// The stream that it is meant for. On another one, the asking node knows already that it was lost.
+    /// The stream that the request was queued for. On any other, the sender has already failed it.
     pub(in crate::pubsub) attempt: u64,
-    /// What the reply is to be marked with.
+    /// The id that the reply must carry.
     pub(in crate::pubsub) id: u64,
     pub(in crate::pubsub) channel: Bytes,
     pub(in crate::pubsub) payload: Bytes,
 }
 
-/// A reply on its way back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::pubsub) struct Reply {
     pub(in crate::pubsub) id: u64,
@@ -43,7 +41,7 @@ pub(in crate::pubsub) enum Refusal {
     Busy { waiting: u64, limit: u64, is_bytes: bool },
     /// The responder has dropped the request.
     Declined,
-    /// There is no space for the reply on the way back.
+    /// The reply is too large to send.
     TooLarge { size: u64, limit: u64 },
 }
 
@@ -68,7 +66,7 @@ pub(in crate::pubsub) fn reply(id: u64, payload: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// Decodes a request without its first byte; none when it is cut short.
+/// Decodes a request after its tag byte. Returns `None` if it is truncated.
 pub(in crate::pubsub) fn decode_request(mut frame: Bytes) -> Option<Request> {
     let attempt = frame.try_get_u64().ok()?;
     let id = frame.try_get_u64().ok()?;
@@ -80,7 +78,7 @@ pub(in crate::pubsub) fn decode_request(mut frame: Bytes) -> Option<Request> {
     Some(Request { attempt, id, channel, payload: frame })
 }
 
-/// Decodes a reply without its first byte; none when it is cut short.
+/// Decodes a reply after its tag byte. Returns `None` if it is truncated.
 pub(in crate::pubsub) fn decode_reply(mut frame: Bytes) -> Option<Reply> {
     let id = frame.try_get_u64().ok()?;
     Some(Reply { id, payload: frame })

@@ -26,21 +26,20 @@ struct Backlog {
     is_closed: bool,
 }
 
-/// A request that waits.
 #[derive(Debug)]
 pub(super) struct QueuedRequest {
     pub(super) payload: Bytes,
-    /// What it weighs against the limits.
+    /// The size counted against the responder's limit.
     pub(super) size: u64,
     pub(super) origin: Origin,
 }
 
-/// Where the reply goes.
+/// The sender of a request, to which the reply goes.
 #[derive(Clone, Debug)]
 pub(super) enum Origin {
-    /// To a caller on this node.
+    /// A caller on this node.
     Local { id: u64 },
-    /// To a peer, on the way back of the stream that the request came by.
+    /// A peer, reached through the return path of the stream that carried the request.
     Peer { outbox: Arc<Outbox>, id: u64 },
 }
 
@@ -49,29 +48,28 @@ impl Inbox {
         Self { channel, backlog: Mutex::default(), notify: Notify::new() }
     }
 
-    /// Appends a request.
     pub(super) fn push(&self, queued: QueuedRequest) {
         self.backlog.lock().requests.push_back(queued);
         self.notify.notify_one();
     }
 
-    /// Takes the oldest request if there is one, and tells whether more may come.
+    /// Pops the oldest request, if any, and also returns whether the queue is closed.
     fn try_take(&self) -> (Option<QueuedRequest>, bool) {
         let mut backlog = self.backlog.lock();
         let queued = backlog.requests.pop_front();
         let (has_more, is_closed) = (!backlog.requests.is_empty(), backlog.is_closed);
         drop(backlog);
         if has_more || is_closed {
-            // Several tasks may wait for requests of one responder, and several arrivals wake one of them only.
+            // Pass the wakeup on: several tasks may wait, and notifications coalesce.
             self.notify.notify_one();
         }
         (queued, is_closed)
     }
 
-    /// Waits for a request; none when the queue is closed.
+    /// Waits for a request. Returns `None` once the queue is closed.
     ///
     /// # Cancel safety
-    /// Safe: a request is taken only when it is returned.
+    /// This method is cancel safe: cancelling it loses no request.
     pub(super) async fn take(&self) -> Option<QueuedRequest> {
         loop {
             match self.try_take() {
@@ -81,7 +79,7 @@ impl Inbox {
         }
     }
 
-    /// Takes no more requests, and gives back those that wait.
+    /// Closes the queue and returns the requests still in it.
     pub(super) fn close(&self) -> VecDeque<QueuedRequest> {
         let mut backlog = self.backlog.lock();
         backlog.is_closed = true;

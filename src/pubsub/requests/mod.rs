@@ -1,4 +1,4 @@
-//! Requests that one responder somewhere in the cluster replies to.
+//! Request/reply: each request goes to one responder somewhere in the cluster.
 //!
 //! ```text
 //! request ──► asking ──► peer stream ──► responders ──► inbox ──► Responder::next
@@ -6,9 +6,9 @@
 //!                └──────── way back of that stream ◄──────────── Request::reply
 //! ```
 //!
-//! `asking`, `responders` and `routes` are pure and decide. This file carries their decisions out
-//! on peer streams and queues. Invariant: if an error says that a request reached no responder, it
-//! never reaches one later.
+//! `pending`, `responders` and `routes` make the decisions without I/O, and this file executes
+//! them. Invariant: if an error says that a request reached no responder, it never reaches one
+//! later.
 
 mod error;
 pub(super) mod frame;
@@ -43,9 +43,9 @@ use super::subscribers::deliver::detach;
 use super::{Config, Error};
 use crate::ids::NodeId;
 
-/// What a request weighs at its responder beside its bytes.
+/// Per-request overhead counted against a responder's byte limit.
 const OVERHEAD: u64 = 256;
-/// How much of the way back is kept for what is said beside replies.
+/// Bytes of the return path that are reserved for control frames.
 const CONTROL_RESERVE: u64 = 256 * 1024;
 
 /// The requests and responders of this node.
@@ -66,12 +66,11 @@ impl Requests {
         }
     }
 
-    /// Tells whether a channel has a responder on this node.
     pub(super) fn has_responder(&self, channel: &[u8]) -> bool {
         self.responders.has(channel)
     }
 
-    /// Gives how many requests of this node are under way, and how many responders it has.
+    /// Returns the number of pending requests and the number of responders.
     pub(super) fn counts(&self) -> (usize, usize) {
         (self.pending.len(), self.responders.len())
     }
@@ -81,13 +80,13 @@ impl fmt::Debug for Requests {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (pending, responders) = self.counts();
         f.debug_struct("Requests")
-            .field("asking", &pending)
+            .field("pending", &pending)
             .field("responders", &responders)
             .finish()
     }
 }
 
-/// A request under way. Dropped, it is not waited for any more.
+/// The caller's handle to a request in flight, which is cancelled on drop.
 struct RequestHandle {
     hub: Arc<Hub>,
     id: u64,
@@ -95,10 +94,10 @@ struct RequestHandle {
 }
 
 impl RequestHandle {
-    /// Ends the request, unless it has ended.
+    /// Returns the timeout error, or the result if it has just arrived.
     fn give_up(&mut self, waited: Duration) -> Result<Bytes, RequestError> {
         let was_sent = self.hub.state().requests.pending.was_sent(self.id);
-        // Between the deadline and the lock it may have come after all.
+        // The reply may have arrived between the timeout and taking the lock.
         match (self.reply.try_recv(), was_sent) {
             (Ok(result), _) => result,
             (Err(_), was_sent) => {
@@ -163,7 +162,7 @@ impl Hub {
         Ok(RequestHandle { hub: Arc::clone(self), id, reply })
     }
 
-    /// Opens a responder.
+    /// Registers a responder for `channel`.
     pub(super) fn respond(self: &Arc<Self>, channel: &[u8]) -> Result<Responder, Error> {
         let mut state = self.state();
         if state.is_stopped {
@@ -178,7 +177,7 @@ impl Hub {
 }
 
 impl State {
-    /// Lets the requests of this node take in what happened, and does what follows.
+    /// Feeds an event to the pending requests and executes all resulting actions.
     pub(super) fn update_requests(&mut self, event: Event) {
         let mut actions = VecDeque::from(self.requests.pending.handle(event));
         while let Some(action) = actions.pop_front() {
@@ -212,7 +211,7 @@ impl State {
             }
             Action::End { id, result } => {
                 if let Some(done) = self.requests.calls.remove(&id) {
-                    // Who asked may have gone.
+                    // The caller may have been cancelled.
                     let _cancelled = done.send(result);
                 }
                 None
@@ -220,7 +219,7 @@ impl State {
         }
     }
 
-    /// Hands a request to a responder of this node; gives the reason when none can have it.
+    /// Queues a request for a local responder. Returns a refusal if none can take it.
     fn dispatch(&mut self, channel: &[u8], payload: Bytes, origin: Origin) -> Option<Refusal> {
         let size = OVERHEAD + (channel.len() + payload.len()) as u64;
         let requests = &mut self.requests;
@@ -238,7 +237,7 @@ impl State {
         }
     }
 
-    /// Tells who asked that there is no reply.
+    /// Sends a refusal to the request's origin.
     fn reject(&mut self, origin: Origin, refusal: Refusal) {
         match origin {
             Origin::Local { id } => {
@@ -248,7 +247,7 @@ impl State {
         }
     }
 
-    /// Takes in a peer's request, which came on a stream whose way back is `answers`.
+    /// Handles a peer's request. `outbox` is the return path of the stream it arrived on.
     pub(super) fn on_request(&mut self, request: frame::Request, outbox: &Arc<Outbox>) {
         let frame::Request { id, channel, payload, .. } = request;
         let payload = detach(&payload);
@@ -258,14 +257,12 @@ impl State {
         }
     }
 
-    /// Takes in a peer's reply.
     pub(super) fn on_reply(&mut self, peer: NodeId, reply: frame::Reply) {
         let frame::Reply { id, payload } = reply;
         let payload = detach(&payload);
         self.update_requests(Event::Replied { site: ResponderSite::Peer(peer), id, payload });
     }
 
-    /// Takes in a peer's word that there is no reply.
     pub(super) fn on_refusal(&mut self, peer: NodeId, id: u64, refusal: Refusal) {
         self.update_requests(Event::Refused { site: ResponderSite::Peer(peer), id, refusal });
     }
@@ -282,15 +279,15 @@ impl State {
     }
 }
 
-/// Tells a peer that there is no reply. One that reads so little that not even this can wait for it loses its stream, and so
-/// learns that replies are missing.
+/// Sends a refusal to a peer. If even that does not fit, breaks the stream so that the peer learns
+/// that replies were lost.
 fn refuse(outbox: &Outbox, id: u64, refusal: Refusal) {
     if !outbox.push_control(&Control::Refused { id, refusal }) {
         outbox.discard();
     }
 }
 
-/// Sends a reply on the way back, or the reason why it does not fit.
+/// Sends a reply on the return path, or a refusal if the reply does not fit.
 fn reply(outbox: &Outbox, id: u64, payload: &[u8]) {
     let size = payload.len() as u64;
     let space = outbox.limit().saturating_sub(outbox.stats().bytes).saturating_sub(CONTROL_RESERVE);

@@ -1,4 +1,4 @@
-//! This node's pending requests: where each is sent, and how it ends. Pure.
+//! State machine that routes and completes this node's pending requests, without I/O.
 //!
 //! ```text
 //! Asked ──► Here ──none here──► (route) ──► Sent ──reply, refusal, end of the link──► End
@@ -8,9 +8,8 @@
 //!                           └──► …
 //! ```
 //!
-//! Keeps what is known about peers' responders, and limits the pending requests. Invariants: every
-//! request ends exactly once; it goes to one node at a time, and to the next only after the last
-//! has reported no responder; it ends with "no responders" only after every node has said so.
+//! Every request ends exactly once. It goes to one node at a time, and to the next only after the
+//! last has reported no responder. It fails with "no responders" only once every node has said so.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,10 +21,10 @@ use super::routes::Routes;
 use crate::ids::NodeId;
 use crate::pubsub::Config;
 
-/// What a request weighs beside its bytes.
+/// Per-request overhead counted against the byte limit.
 const OVERHEAD: u64 = 256;
 
-/// The most that may wait for replies.
+/// Limits on the requests in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) requests: u64,
@@ -38,27 +37,25 @@ impl Limits {
     }
 }
 
-/// Where responders may be.
+/// The location of a responder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::pubsub) enum ResponderSite {
-    /// On this node.
     Local,
-    /// On a linked peer.
     Peer(NodeId),
 }
 
-/// What happens around requests.
+/// An input to [`PendingRequests`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::pubsub) enum Event {
-    /// A caller on this node asks.
+    /// A local caller has made a request.
     Asked { id: u64, channel: Bytes, payload: Bytes },
-    /// Who asked waits no longer.
+    /// The caller has stopped waiting.
     Cancelled { id: u64 },
-    /// A peer says whether it has a responder to the channel of a request.
+    /// A peer reports whether it has a responder for a request's channel.
     SeekReply { peer: NodeId, id: u64, has_responder: bool },
     /// The responder has replied.
     Replied { site: ResponderSite, id: u64, payload: Bytes },
-    /// There is no reply, and the reason.
+    /// The request was refused.
     Refused { site: ResponderSite, id: u64, refusal: Refusal },
     /// A request could not be queued for the peer.
     LinkFull { peer: NodeId, id: u64, waiting: u64, limit: u64 },
@@ -66,15 +63,15 @@ pub(in crate::pubsub) enum Event {
     Linked(NodeId),
     /// The peer stream is up; `attempt` names its QUIC stream.
     Up { peer: NodeId, attempt: u64 },
-    /// The stream has ended, and with it all that was to be answered on it.
+    /// The stream has ended, and its outstanding replies are lost.
     Down(NodeId),
-    /// The peer is no member any more.
+    /// The peer is no longer a member.
     Unlinked(NodeId),
-    /// This node stops.
+    /// This node is stopping.
     Stopped,
 }
 
-/// What is to be done.
+/// An output of [`PendingRequests`], for the caller to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     /// Hand the request to a responder of this node, or refuse it.
@@ -83,18 +80,18 @@ pub(super) enum Action {
     Seek { peer: NodeId, id: u64, channel: Bytes },
     /// Send the request to a peer.
     Send { peer: NodeId, attempt: u64, id: u64, channel: Bytes, payload: Bytes },
-    /// Tell who asked.
+    /// Deliver the result to the caller.
     End { id: u64, result: Result<Bytes, RequestError> },
 }
 
-/// The requests under way.
+/// This node's requests in flight.
 #[derive(Debug)]
 pub(super) struct PendingRequests {
     limits: Limits,
     requests: BTreeMap<u64, Request>,
-    /// Invariant: the sum of the costs of all requests.
+    /// The total cost of `requests`.
     bytes: u64,
-    /// The linked peers, with the stream that is open to each.
+    /// The linked peers, each with the id of its open stream, if any.
     peers: BTreeMap<NodeId, Option<u64>>,
     routes: Routes,
 }
@@ -116,9 +113,9 @@ impl Request {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Stage {
-    /// A responder has it, or will be given it.
+    /// The request was dispatched to this site.
     Sent(ResponderSite),
-    /// It is kept back until one of these says that it has a responder. Never empty.
+    /// The request is held until one of these peers reports a responder. Never empty.
     Seeking(BTreeSet<NodeId>),
 }
 
@@ -128,29 +125,28 @@ impl PendingRequests {
         Self { limits, requests, bytes: 0, peers, routes }
     }
 
-    /// Tells why no more may be asked now, if it is so.
+    /// Returns an error if a new request of `size` bytes would exceed a limit.
     pub(super) fn check_limits(&self, size: u64) -> Option<RequestError> {
         let (waiting, limit) = (self.requests.len() as u64, self.limits.requests);
         if waiting >= limit {
             return Some(RequestError::TooMany { waiting, limit, unit: Unit::Requests });
         }
         let (waiting, limit) = (self.bytes, self.limits.bytes);
-        // A request that is alone may have any size that a message may have.
+        // A lone request is limited only by `message_max`.
         let is_over = waiting > 0 && waiting.saturating_add(size) > limit;
         is_over.then_some(RequestError::TooMany { waiting, limit, unit: Unit::Bytes })
     }
 
-    /// Tells whether a responder may have got a request; none when it has ended.
+    /// Returns whether a responder may have received the request, or `None` if it has ended.
     pub(super) fn was_sent(&self, id: u64) -> Option<bool> {
         self.requests.get(&id).map(|request| matches!(request.stage, Stage::Sent(_)))
     }
 
-    /// Gives how many requests are under way.
     pub(super) fn len(&self) -> usize {
         self.requests.len()
     }
 
-    /// Takes in what happened and says what to do, in order.
+    /// Applies an event and returns the actions to execute, in order.
     pub(super) fn handle(&mut self, event: Event) -> Vec<Action> {
         match event {
             Event::Asked { id, channel, payload } => self.start(id, channel, payload),
@@ -196,7 +192,7 @@ impl PendingRequests {
         Some(request)
     }
 
-    /// Ends a request that is at `place`. Anything else is an answer that no caller waits for.
+    /// Completes a request if it was sent to `site`. Any other result is stale and ignored.
     fn end(
         &mut self,
         site: ResponderSite,
@@ -219,7 +215,7 @@ impl PendingRequests {
         if let ResponderSite::Peer(peer) = site
             && matches!(refusal, Refusal::NoResponder | Refusal::Busy { .. })
         {
-            // When it is busy, the next one may ask for another.
+            // Also drop the route to a busy peer, so that the next request may find another.
             self.routes.invalidate(&request.channel, peer);
         }
         let error = match refusal {
@@ -239,13 +235,13 @@ impl PendingRequests {
         self.end(site, id, Err(error))
     }
 
-    /// Finds another place for a request that the last one has no responder for.
+    /// Routes a request onward after its last site had no responder.
     fn reroute(&mut self, id: u64) -> Vec<Action> {
         let Some(request) = self.requests.get(&id) else { return Vec::new() };
         let cached = self.routes.get(&request.channel);
         let cached = cached.filter(|peer| !request.refused.contains(peer));
         let remaining = || self.peers.keys().filter(|peer| !request.refused.contains(peer));
-        // A single peer that can be asked can as well be given the request.
+        // With only one candidate, skip the lookup and send the request directly.
         let sole_peer = || remaining().next().copied().filter(|_| remaining().nth(1).is_none());
         if let Some(peer) = cached.or_else(sole_peer)
             && let Some(Some(attempt)) = self.peers.get(&peer)
@@ -313,7 +309,7 @@ impl PendingRequests {
         self.requests.iter().filter_map(seek).collect()
     }
 
-    /// Nothing will be answered on the stream that was open to a peer.
+    /// Fails the requests that were sent to `peer`.
     fn on_disconnected(&mut self, peer: NodeId) -> Vec<Action> {
         self.routes.forget(peer);
         let stage = Stage::Sent(ResponderSite::Peer(peer));

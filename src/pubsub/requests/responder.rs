@@ -15,8 +15,8 @@ use super::responders::ResponderId;
 use crate::pubsub::Error;
 use crate::pubsub::hub::Hub;
 
-/// Takes the requests to one channel, one after the other. Dropped, it responds no more: requests that waited for it go to
-/// another responder if there is one, and those it has taken can still be replied to.
+/// Receives the requests for one channel. On drop, queued requests go to another responder if there
+/// is one. Requests already received can still be answered.
 pub struct Responder {
     hub: Arc<Hub>,
     id: ResponderId,
@@ -28,17 +28,17 @@ impl Responder {
         Self { hub, id, inbox }
     }
 
-    /// Gives the channel that it responds to.
+    /// Returns the channel that this responder serves.
     #[must_use]
     pub fn channel(&self) -> &Bytes {
         &self.inbox.channel
     }
 
-    /// Waits for the next request; none when the node has stopped. Take the next one before the last is replied to if they
-    /// are to be handled beside each other.
+    /// Waits for the next request, or returns `None` once the node has stopped. To handle requests
+    /// concurrently, call this again before replying.
     ///
     /// # Cancel safety
-    /// Safe: a request is taken only when it is returned.
+    /// This method is cancel safe: cancelling it loses no request.
     pub async fn next(&self) -> Option<Request> {
         let QueuedRequest { payload, size, origin } = self.inbox.take().await?;
         let handle = ReplyHandle { hub: Arc::clone(&self.hub), responder: self.id, size, origin };
@@ -58,7 +58,7 @@ impl Drop for Responder {
         state.requests.responders.close(self.id);
         state.requests.inboxes.remove(&self.id);
         for QueuedRequest { payload, origin, .. } in self.inbox.close() {
-            // Another responder of this node may take it.
+            // Offer the request to another local responder.
             if let Some(refusal) = state.dispatch(&self.inbox.channel, payload, origin.clone()) {
                 state.reject(origin, refusal);
             }
@@ -66,14 +66,14 @@ impl Drop for Responder {
     }
 }
 
-/// A request that waits for a reply. Dropped without one, it is declined.
+/// A received request. Dropping it without replying declines it.
 pub struct Request {
     channel: Bytes,
     payload: Bytes,
     handle: Option<ReplyHandle>,
 }
 
-/// The right to answer once.
+/// A single-use handle for answering a request.
 struct ReplyHandle {
     hub: Arc<Hub>,
     responder: ResponderId,
@@ -82,22 +82,23 @@ struct ReplyHandle {
 }
 
 impl Request {
-    /// Gives the channel that it was made to.
+    /// Returns the channel that the request was sent to.
     #[must_use]
     pub const fn channel(&self) -> &Bytes {
         &self.channel
     }
 
-    /// Gives what is asked.
+    /// Returns the request's body.
     #[must_use]
     pub const fn payload(&self) -> &Bytes {
         &self.payload
     }
 
-    /// Replies. Who asked may have gone or wait no longer; that is not told.
+    /// Sends the reply. Succeeds even if the requester is gone or has stopped waiting.
     ///
     /// # Errors
-    /// [`Error::MessageTooLarge`]; who asked is told, too.
+    /// [`Error::MessageTooLarge`] if the reply exceeds `message_max`. The requester gets an error
+    /// too.
     pub fn reply(mut self, payload: Bytes) -> Result<(), Error> {
         let Some(handle) = self.handle.take() else { return Ok(()) };
         let (size, limit) = (payload.len() as u64, handle.hub.config.message_max.as_u64());
@@ -119,7 +120,7 @@ impl ReplyHandle {
                 state.update_requests(Event::Replied { site: ResponderSite::Local, id, payload });
             }
             (Origin::Peer { outbox, id }, Ok(payload)) => {
-                // A large reply is copied; not under the lock.
+                // Release the lock first: encoding copies the reply, which may be large.
                 drop(state);
                 super::reply(&outbox, id, &payload);
             }

@@ -1,4 +1,4 @@
-//! This node's responders and their load. Pure.
+//! This node's responders and their load.
 //!
 //! Chooses among a channel's responders by round robin. Invariant: no responder has more open
 //! requests than its limits allow.
@@ -11,11 +11,11 @@ use indexmap::IndexMap;
 use super::error::Unit;
 use crate::pubsub::{Config, Error};
 
-/// Names a responder of this node for the life of the process.
+/// Identifies a local responder for the lifetime of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ResponderId(u64);
 
-/// The most that is taken.
+/// Limits on the number of responders and on each one's load.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) name: u64,
@@ -35,14 +35,17 @@ impl Limits {
     }
 }
 
-/// Who gets a request.
+/// The result of choosing a responder for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Choice {
-    /// This one, to whose load it was added.
+    /// The chosen responder. The request has been added to its load.
     Chosen(ResponderId),
-    /// There are some, and all have as much as they may.
-    Busy { waiting: u64, limit: u64, unit: Unit },
-    /// There is none.
+    /// All responders of the channel are at a limit.
+    Busy {
+        waiting: u64,
+        limit: u64,
+        unit: Unit,
+    },
     NoResponder,
 }
 
@@ -62,7 +65,7 @@ struct RoundRobin {
     next: usize,
 }
 
-/// What one responder has to answer.
+/// The unanswered requests of one responder.
 #[derive(Debug)]
 struct Load {
     channel: Bytes,
@@ -78,7 +81,7 @@ impl Responders {
     /// Adds a responder.
     ///
     /// # Errors
-    /// When the name is too long, or there are as many as may be.
+    /// Fails if the name is too long or there are too many responders.
     pub(super) fn open(&mut self, channel: &[u8]) -> Result<ResponderId, Error> {
         let (size, limit) = (channel.len() as u64, self.limits.name);
         if size > limit {
@@ -96,7 +99,7 @@ impl Responders {
         Ok(id)
     }
 
-    /// Removes a responder with all that it has to answer.
+    /// Removes a responder and its load.
     pub(super) fn close(&mut self, responder: ResponderId) {
         let Some(load) = self.loads.remove(&responder) else { return };
         let Some(group) = self.channels.get_mut(&load.channel) else { return };
@@ -106,12 +109,12 @@ impl Responders {
         }
     }
 
-    /// Tells whether a channel has a responder on this node.
+    /// Returns `true` if a channel has a responder on this node.
     pub(super) fn has(&self, channel: &[u8]) -> bool {
         self.channels.contains_key(channel)
     }
 
-    /// Chooses who gets a request of `size` bytes.
+    /// Chooses a responder for a request of `size` bytes, by round robin.
     pub(super) fn choose(&mut self, channel: &[u8], size: u64) -> Choice {
         let Some(group) = self.channels.get_mut(channel) else { return Choice::NoResponder };
         let count = group.responders.len();
@@ -133,7 +136,7 @@ impl Responders {
         busy
     }
 
-    /// Takes an answered request from a responder's load.
+    /// Subtracts an answered request from a responder's load.
     pub(super) fn release(&mut self, responder: ResponderId, size: u64) {
         if let Some(load) = self.loads.get_mut(&responder) {
             load.requests = load.requests.saturating_sub(1);
@@ -141,14 +144,13 @@ impl Responders {
         }
     }
 
-    /// Gives how many responders there are.
     pub(super) fn len(&self) -> usize {
         self.loads.len()
     }
 }
 
 impl Limits {
-    /// Tells why a responder can take no request of `size` bytes. One that has nothing to do takes any.
+    /// Returns `Busy` if `size` more bytes would exceed a limit. An idle responder takes any size.
     fn check(&self, load: &Load, size: u64) -> Option<Choice> {
         let (waiting, limit) = (load.requests, self.requests);
         if waiting >= limit {

@@ -1,7 +1,4 @@
-//! A cache of which node last had a responder for a channel. Pure.
-//!
-//! Evicts the least used entries. Invariant: it stays within its limits, and has no entry for a
-//! forgotten node.
+//! A bounded LRU cache of the node that last had a responder for each channel.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +7,9 @@ use indexmap::IndexMap;
 
 use crate::ids::NodeId;
 
-/// How many routes are remembered.
+/// Maximum number of cached routes.
 const COUNT_MAX: usize = 16_384;
-/// How many bytes their names may have together.
+/// Maximum total size of the cached channel names.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 #[derive(Debug, Default)]
@@ -31,7 +28,7 @@ struct Route {
 }
 
 impl Routes {
-    /// Gives the node that last had a responder.
+    /// Returns the node that last had a responder.
     pub(super) fn get(&mut self, channel: &[u8]) -> Option<NodeId> {
         let route = self.by_channel.get_mut(channel)?;
         self.last_use += 1;
@@ -56,7 +53,7 @@ impl Routes {
         }
     }
 
-    /// Forgets a route if it leads to this node.
+    /// Removes the route for `channel` if it leads to `node`.
     pub(super) fn invalidate(&mut self, channel: &[u8], node: NodeId) {
         if self.by_channel.get(channel).is_some_and(|route| route.node == node) {
             self.remove(channel);

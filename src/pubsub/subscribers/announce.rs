@@ -1,6 +1,4 @@
 //! Delivers messages and loss reports to this node's subscribers only.
-//!
-//! Invariant: none of them is sent to other nodes.
 
 use bytes::Bytes;
 
@@ -8,8 +6,8 @@ use super::deliver::MessageRef;
 use crate::pubsub::{Cause, Draft, Error, Kind, PubSub};
 
 impl PubSub {
-    /// Gives a message of the log entry at `position` to the listeners of this node. If this node was asked for the entry, what it
-    /// publishes from now on stays behind that message on other nodes too.
+    /// Delivers a message from the log entry at `position` locally. If this node proposed the
+    /// entry, its later messages are ordered after this one on other nodes too.
     pub(crate) fn announce_logged(
         &self,
         draft: &Draft,
@@ -29,26 +27,26 @@ impl PubSub {
         Ok(())
     }
 
-    /// Lets each subscriber of this node know that messages of log entries are missing.
+    /// Reports to every local subscriber that messages from log entries were lost.
     pub(crate) fn announce_logged_lost(&self, count: Option<u64>) {
         let state = self.hub().state();
         state.table.active().for_each(|listener| listener.queue.report_loss(Cause::Links, count));
     }
 
-    /// Refuses a message that is too large.
+    /// Checks a message against the size limits.
     pub(crate) fn check(&self, draft: &Draft) -> Result<(), Error> {
         self.hub().check(&draft.channel, &draft.payload)
     }
 
-    /// Gives a message to the listeners of this node alone; gives how many subscriptions it reached.
+    /// Delivers a message on this node only. Returns the number of subscriptions reached.
     pub fn announce(&self, channel: &[u8], payload: Bytes) -> u64 {
         let post = MessageRef { channel, payload: &payload, position: 0 };
         self.hub().state().deliver(Kind::Channel, post)
     }
 
-    /// Lets each subscriber of this node know, as [`Cause::Keyspace`], that messages were not announced to channels that begin
-    /// with one of `prefixes`, if it listens to a channel or by a pattern that may be meant: how many, or none when the count
-    /// is unknown. Cost: O(subscriptions of this node).
+    /// Reports a [`Cause::Keyspace`] loss to each local subscriber with a subscription that may
+    /// match a channel starting with one of `prefixes`. `count` is `None` if unknown. Takes O(local
+    /// subscriptions) time.
     pub fn announce_lost(&self, prefixes: &[&[u8]], count: Option<u64>) {
         let state = self.hub().state();
         let affected = state
@@ -58,7 +56,8 @@ impl PubSub {
     }
 }
 
-/// Tells whether a subscription may be to a channel that begins with `prefix`: by a pattern, as far as it has no signs.
+/// Returns `true` if a subscription may match a channel that starts with `prefix`. A pattern is
+/// compared only up to its first metacharacter.
 fn may_match(kind: Kind, name: &[u8], prefix: &[u8]) -> bool {
     let is_meta = |byte: &u8| matches!(byte, b'*' | b'?' | b'[' | b'\\');
     match (kind, name.iter().position(is_meta)) {

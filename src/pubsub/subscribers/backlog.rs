@@ -1,9 +1,9 @@
-//! Queued messages in arrival order, some of which may be dropped or replaced. Pure.
+//! Queued messages in arrival order, some of which may be dropped or replaced.
 //!
-//! Counts their bytes, but enforces no limit. Invariants: `strict` and `loose` are each in arrival
-//! order, and the next message is the older of their fronts; `latest` lists exactly the messages
-//! that a newer one of the same subscription and channel would replace; a replaced message leaves
-//! an empty slot, and empty slots outnumber messages by only a few.
+//! Tracks their size but enforces no limit. `strict` holds undroppable and `loose` droppable
+//! messages; the next message is the older of the two fronts. `latest` indexes exactly the
+//! replaceable messages. Replacing one leaves an empty slot, and empty slots never outnumber
+//! messages by more than a few.
 //!
 //! ```text
 //! push_strict ──► strict ─┐
@@ -19,48 +19,47 @@ use tokio::time::Instant;
 
 use crate::pubsub::{Kind, Message};
 
-/// How many empty places are left alone however few messages there are.
+/// Number of empty slots that are always tolerated before compacting.
 const GAPS_MIN: usize = 32;
-/// An empty queue with space for more than this gives its memory back.
+/// An empty queue with a larger capacity than this frees its memory.
 const IDLE_CAPACITY_MAX: usize = 256;
 
-/// What waits.
+/// The messages queued for one subscriber.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     strict: VecDeque<Entry>,
     loose: VecDeque<LooseSlot>,
-    /// The number of the first place of `loose`; those behind it are numbered on.
+    /// Absolute index of the first slot of `loose`. `latest` stores absolute indices.
     first_slot: u64,
     gaps: usize,
     latest: IndexMap<Key, u64>,
-    /// How many entries were pushed.
+    /// Number of entries pushed so far, which orders entries across both queues.
     pushed: u64,
-    /// The bytes of `strict`, with bookkeeping.
+    /// Size of `strict` in bytes, including overhead.
     pub(crate) strict_bytes: u64,
-    /// The bytes of all, with bookkeeping.
+    /// Size of both queues in bytes, including overhead.
     pub(crate) bytes: u64,
-    /// How many messages were published that wait here or are stood for by one that does.
+    /// Number of queued messages plus the messages that they replaced.
     pub(crate) published: u64,
 }
 
-/// A message that waits.
 #[derive(Debug)]
 pub(crate) struct QueuedMessage {
     pub(crate) message: Message,
-    /// Until when it may wait for the state of this node; none when that has it already. A message that replaces an older one
-    /// keeps the earlier of both, so that the wait stays bounded.
+    /// Deadline of the causal wait, or `None` if no wait is needed. A replacement keeps the earlier
+    /// deadline, so that the wait stays bounded.
     pub(crate) due: Option<Instant>,
 }
 
 impl QueuedMessage {
-    /// Gives what it weighs against the limits.
+    /// Returns the size counted against the queue limits.
     pub(crate) fn cost(&self) -> u64 {
         let Message { pattern, channel, payload, .. } = &self.message;
         let pattern = pattern.as_ref().map_or(0, |pattern| pattern.len());
         (channel.len() + payload.len() + pattern + size_of::<LooseSlot>()) as u64
     }
 
-    /// Gives how many published messages it stands for, itself included.
+    /// Returns the number of published messages that this one represents, including itself.
     const fn published(&self) -> u64 {
         self.message.replaced.saturating_add(1)
     }
@@ -72,15 +71,15 @@ struct Entry {
     queued: QueuedMessage,
 }
 
-/// A place in `loose`; empty when its message was replaced.
+/// A slot in `loose`, empty if its message was replaced.
 #[derive(Debug, Default)]
 struct LooseSlot {
     entry: Option<Entry>,
-    /// Whether `latest` names it.
+    /// Whether the slot is indexed in `latest`.
     is_latest: bool,
 }
 
-/// A subscription and a channel that it brings messages of.
+/// A subscription and channel. Messages with equal keys replace each other.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Key {
     kind: Kind,
@@ -120,7 +119,7 @@ impl Backlog {
         Entry { sequence: self.pushed, queued }
     }
 
-    /// Takes out the message that waits of the same subscription and channel, if one does, and has `newer` stand for it.
+    /// Removes the queued message that `newer` replaces. Returns `true` if there was one.
     pub(crate) fn replace(&mut self, newer: &mut QueuedMessage) -> bool {
         if self.latest.is_empty() {
             return false;
@@ -140,7 +139,7 @@ impl Backlog {
         true
     }
 
-    /// Moves the messages together. Takes as many steps as there were replacements since the last time, and a few.
+    /// Removes the empty slots. The cost is amortised over the replacements that created them.
     fn compact(&mut self) {
         self.loose.retain(|slot| slot.entry.is_some());
         self.gaps = 0;
@@ -152,13 +151,13 @@ impl Backlog {
         }
     }
 
-    /// Drops the oldest message that may be dropped, and gives for how many it stood.
+    /// Drops the oldest droppable message and returns how many messages it represented.
     pub(crate) fn drop_oldest(&mut self) -> Option<u64> {
         self.loose_front()?;
         self.pop_loose().map(|dropped| dropped.published())
     }
 
-    /// Tells whether the oldest message may be dropped; none when nothing waits.
+    /// Returns whether the oldest message is in `loose`, or `None` if the backlog is empty.
     fn is_loose_next(&mut self) -> Option<bool> {
         let loose = self.loose_front();
         let strict = self.strict.front().map(|entry| entry.sequence);
@@ -169,7 +168,7 @@ impl Backlog {
         }
     }
 
-    /// Shows the oldest message.
+    /// Returns the oldest message without removing it.
     pub(crate) fn front(&mut self) -> Option<&QueuedMessage> {
         let entry = match self.is_loose_next()? {
             true => self.loose.front()?.entry.as_ref(),
@@ -178,7 +177,7 @@ impl Backlog {
         entry.map(|entry| &entry.queued)
     }
 
-    /// Takes the oldest message.
+    /// Removes and returns the oldest message.
     pub(crate) fn pop(&mut self) -> Option<Message> {
         let queued = match self.is_loose_next()? {
             true => self.pop_loose(),
@@ -195,7 +194,7 @@ impl Backlog {
         Some(queued)
     }
 
-    /// Takes the first place of `loose`, which holds a message: see [`Backlog::loose_front`].
+    /// Pops the first slot of `loose`. Call [`Backlog::loose_front`] first to skip empty slots.
     fn pop_loose(&mut self) -> Option<QueuedMessage> {
         let LooseSlot { entry, is_latest } = self.loose.pop_front()?;
         self.first_slot += 1;
@@ -207,7 +206,8 @@ impl Backlog {
         Some(queued)
     }
 
-    /// Brings the oldest message of `loose` to its front, and gives when it came.
+    /// Discards leading empty slots and returns the sequence number of the oldest droppable
+    /// message.
     fn loose_front(&mut self) -> Option<u64> {
         loop {
             match self.loose.front()? {
@@ -236,17 +236,17 @@ impl Backlog {
         }
     }
 
-    /// Tells whether messages wait, and none of them may be dropped.
+    /// Returns `true` if the backlog is non-empty and holds only undroppable messages.
     pub(crate) fn is_strict(&self) -> bool {
         self.loose.is_empty() && !self.strict.is_empty()
     }
 
-    /// Gives how many messages wait.
+    /// Returns the number of queued messages.
     pub(crate) fn len(&self) -> usize {
         (self.strict.len() + self.loose.len()).saturating_sub(self.gaps)
     }
 
-    /// Gives how many places there are, the empty ones too.
+    /// Returns the number of slots, including empty ones.
     #[cfg(test)]
     pub(crate) fn slot_count(&self) -> usize {
         self.strict.len() + self.loose.len()

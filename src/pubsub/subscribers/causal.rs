@@ -5,8 +5,8 @@
 //!                        └─ no ─► waits, no longer than causal_wait_max from its arrival ──► delivered, marked
 //! ```
 //!
-//! Decides about the head of one queue. Invariant: a message waits only for its own position, and
-//! at most for the limit after its arrival.
+//! Only the head of a queue is checked. A message waits only for its own position, and at most
+//! `causal_wait_max` from its arrival.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,24 +17,24 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-/// How far the state of this node has come, which pub/sub itself knows nothing of.
+/// Reports the progress of this node's replicated state to pub/sub.
 pub trait Positions: fmt::Debug + Send + Sync {
-    /// The position of this node's last write that was answered; 0 if there is none.
+    /// Returns the log position of this node's last acknowledged write, or 0 if there is none.
     fn written(&self) -> u64;
 
-    /// The position up to which this node's state is readable here.
+    /// Returns the log position up to which the state is readable on this node.
     fn applied(&self) -> u64;
 
-    /// Waits until [`Positions::applied`] is no less than `position`. It need not end.
+    /// Waits until [`Positions::applied`] reaches `position`. May never complete.
     fn reached(&self, position: u64) -> BoxFuture<'_, ()>;
 
-    /// Waits until the messages of the log up to `position` are delivered here. It need not end.
+    /// Waits until the log's messages up to `position` are delivered locally. May never complete.
     fn announced(&self, position: u64) -> BoxFuture<'_, ()> {
         self.reached(position)
     }
 }
 
-/// For a process without replicated state: nothing is written, and nothing is waited for.
+/// [`Positions`] for a process without replicated state. Never waits.
 #[derive(Debug)]
 pub(crate) struct Stateless;
 
@@ -52,28 +52,28 @@ impl Positions for Stateless {
     }
 }
 
-/// What one queue lets pass, and what it makes wait.
+/// Decides whether the head of a queue must wait for the local state to catch up.
 #[derive(Debug)]
 pub(crate) struct CausalGate {
     positions: Arc<dyn Positions>,
     wait_max: Duration,
     is_causal: AtomicBool,
-    /// The highest position that was waited for in vain, and what was applied then.
+    /// The highest position whose wait timed out, and the applied position at that time.
     timed_out: Mutex<Option<(u64, u64)>>,
 }
 
-/// What is to be done with the head of a queue.
+/// The decision for the message at the head of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It goes, and the state has what its publisher had written.
+    /// Deliver the message: no wait is needed.
     Deliver,
-    /// It goes, and the state has not.
+    /// Deliver the message although the local state is still behind it.
     DeliverAhead,
-    /// It waits.
+    /// Hold the message back.
     Wait(Wait),
 }
 
-/// What a head waits for, and how long.
+/// The log position to wait for, and the deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wait {
     position: u64,
@@ -94,13 +94,13 @@ impl CausalGate {
         self.is_causal.load(Ordering::Relaxed)
     }
 
-    /// Gives until when a message that comes now may wait; none when it need not wait at all.
+    /// Returns the wait deadline for a message arriving now, or `None` if it need not wait.
     pub(crate) fn due(&self, position: u64) -> Option<Instant> {
         let must_wait = position > 0 && self.is_causal() && position > self.positions.applied();
         must_wait.then(|| Instant::now() + self.wait_max)
     }
 
-    /// Judges the head of the queue, by what [`CausalGate::due`] said of it.
+    /// Checks the head of the queue, given its deadline from [`CausalGate::due`].
     pub(crate) fn check(&self, position: u64, due: Option<Instant>) -> Verdict {
         let Some(until) = due.filter(|_| self.is_causal()) else {
             return Verdict::Deliver;
@@ -110,7 +110,7 @@ impl CausalGate {
             return Verdict::Deliver;
         }
         let mut timed_out = self.timed_out.lock();
-        // While nothing moves, who has waited for a position in vain does not wait for it again.
+        // While the state is stalled, do not wait again for a position that already timed out.
         let skip_up_to =
             timed_out.filter(|(_, then)| *then == applied).map_or(0, |(position, _)| position);
         if position <= skip_up_to {
@@ -123,10 +123,10 @@ impl CausalGate {
         Verdict::DeliverAhead
     }
 
-    /// Waits until the head is to be judged again.
+    /// Waits until the position is applied or the deadline passes.
     ///
     /// # Cancel safety
-    /// Safe: nothing is kept in it.
+    /// This method is cancel safe.
     pub(crate) async fn wait(&self, wait: Wait) {
         tokio::select! {
             biased;

@@ -11,10 +11,10 @@ use crate::pubsub::hub::{Listener, State};
 use crate::pubsub::interest::Event;
 use crate::pubsub::{Kind, Message, Policy};
 
-/// Smaller messages are copied out of the buffer they came in, which may be much larger than they are.
+/// Smaller payloads are copied, so that they do not pin a much larger receive buffer.
 const COPY_MAX: usize = 16 * 1024;
 
-/// A message on its way to listeners.
+/// A borrowed message that is being delivered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MessageRef<'a> {
     pub(crate) channel: &'a [u8],
@@ -23,7 +23,7 @@ pub(crate) struct MessageRef<'a> {
     pub(crate) position: u64,
 }
 
-/// Copies the channel and the small payloads of a run into one piece of memory.
+/// Copies the channel and the small payloads of a run into one allocation.
 fn detach_run(channel: &[u8], run: &[MessageRef<'_>]) -> (Bytes, Vec<Bytes>) {
     let payloads = || run.iter().map(|post| post.payload);
     let small = || payloads().filter(|payload| payload.len() < COPY_MAX);
@@ -37,13 +37,13 @@ fn detach_run(channel: &[u8], run: &[MessageRef<'_>]) -> (Bytes, Vec<Bytes>) {
     (channel, payloads().map(split).collect())
 }
 
-/// Gives a payload that does not keep a much larger buffer alive.
+/// Returns a payload that does not keep a much larger buffer alive.
 pub(crate) fn detach(payload: &Bytes) -> Bytes {
     if payload.len() < COPY_MAX { Bytes::copy_from_slice(payload) } else { payload.clone() }
 }
 
 impl State {
-    /// Delivers a message to the listeners of this node; gives how many subscriptions it reached.
+    /// Delivers a message locally and returns the number of subscriptions reached.
     pub(crate) fn deliver(&mut self, kind: Kind, post: MessageRef<'_>) -> u64 {
         let mut reached = [0];
         self.deliver_run(kind, &[post], &mut reached);
@@ -51,7 +51,7 @@ impl State {
         reached
     }
 
-    /// Delivers messages to one channel, in their order; adds to `reached` how many subscriptions each of them reached.
+    /// Delivers a run in order and adds each message's subscription count to `reached`.
     pub(crate) fn deliver_run(&mut self, kind: Kind, run: &[MessageRef<'_>], reached: &mut [u64]) {
         let Some(MessageRef { channel, .. }) = run.first() else { return };
         let mut owned = None;
@@ -60,7 +60,7 @@ impl State {
         self.table.matching(kind, channel, |matched| {
             let Listener { queue, policy } = matched.listener;
             let (channel, payloads) = &*owned.get_or_insert_with(|| detach_run(channel, run));
-            // A queue that may keep a part of the run gets copies.
+            // A queue that may drop part of the run gets copies, so the rest cannot pin the buffer.
             let is_shared = *policy == Policy::Disconnect || run.len() == 1;
             let share = |bytes: &Bytes| if is_shared { bytes.clone() } else { detach(bytes) };
             let pattern = (matched.kind == Kind::Pattern).then(|| matched.name.clone());

@@ -1,28 +1,27 @@
-//! The losses that a subscriber has yet to be told about, summed by cause. Pure and bounded.
+//! A subscriber's unreported losses, summed by cause in bounded memory.
 //!
-//! Invariants: every count is reported exactly once; an uncounted loss is reported in addition, and
-//! hides no count.
+//! Every count is reported exactly once. An uncounted loss is reported separately.
 
 use std::collections::BTreeMap;
 
 use crate::pubsub::{Cause, Lost};
 
-/// From how many causes on further publishers are not told apart: what they lose is told as [`Cause::Links`].
+/// Beyond this many causes, losses from further publishers are merged into [`Cause::Links`].
 const CAUSES_MAX: usize = 64;
 
-/// The losses that wait to be told.
+/// Losses that have not been reported yet.
 #[derive(Debug, Default)]
 pub(crate) struct Losses(BTreeMap<Cause, LossCount>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct LossCount {
     counted: u64,
-    /// Whether more is missing that this node could not count.
+    /// Whether there are further losses of unknown size.
     has_uncounted: bool,
 }
 
 impl Losses {
-    /// Adds a loss to what waits; none means that the count is unknown. Nothing is not a loss.
+    /// Records a loss. `None` means an unknown count, and a count of zero is ignored.
     pub(crate) fn add(&mut self, cause: Cause, count: Option<u64>) {
         if count == Some(0) {
             return;
@@ -36,7 +35,7 @@ impl Losses {
         }
     }
 
-    /// Takes the next loss to tell: of each cause first what was counted, then that there is more.
+    /// Removes the next report. For each cause, the counted loss precedes the uncounted one.
     pub(crate) fn take(&mut self) -> Option<Lost> {
         let mut first = self.0.first_entry()?;
         let (cause, missing) = (*first.key(), first.get_mut());

@@ -12,36 +12,37 @@ use memchr::memmem::find;
 use super::table::{Listeners, SubscriberId};
 use crate::command::glob;
 
-/// The longest beginning or ending by which patterns are found.
+/// Maximum length of a prefix or suffix anchor.
 const ANCHOR_MAX: usize = 64;
-/// The lengths of the parts by which patterns are found that have neither.
+/// The allowed lengths of infix anchors.
 const INFIX_LENGTHS: [usize; 4] = [8, 4, 2, 1];
-/// How many parts of one pattern are weighed against each other at most.
+/// Maximum number of infix anchors considered per pattern.
 const INFIX_CANDIDATES_MAX: usize = 64;
-/// From how many patterns on a group is avoided by those that can stand elsewhere.
+/// Group size from which new patterns prefer another anchor.
 const LARGE_GROUP: usize = 8;
 
-/// The patterns that are found together.
+/// The patterns that share an anchor.
 type Group<L> = BTreeMap<Bytes, Listeners<L>>;
 
 /// The patterns of this node.
 ///
-/// A pattern is found by its beginning, its ending or a part inside of it, up to its signs: by the first of these whose group is
-/// small, so that 10,000 patterns that begin alike are found by what tells them apart. Cost of finding what matches a
-/// channel: one lookup for each different length of beginnings and endings, for each of at most four lengths of parts one for
-/// each byte of the channel, and one glob match for each pattern of the groups found and for each that is nothing but signs.
+/// Each pattern is indexed by an *anchor*: the first literal prefix, suffix or infix whose group is
+/// still small. So 10,000 patterns with a common prefix are indexed by what distinguishes them.
+///
+/// Matching a channel costs one lookup per distinct prefix and suffix length, up to four lookups
+/// per byte for infixes, and one glob match per candidate or unanchored pattern.
 #[derive(Debug)]
 pub(crate) struct Patterns<L> {
-    /// Every pattern with where it stands.
+    /// The anchor of each pattern.
     anchors: IndexMap<Bytes, Anchor>,
     prefixes: AnchorIndex<L>,
     suffixes: AnchorIndex<L>,
     infixes: AnchorIndex<L>,
-    /// Those that have no byte that stands for itself.
+    /// Patterns without any literal byte.
     unanchored: Group<L>,
 }
 
-/// By what a pattern is found.
+/// The literal part of a pattern under which it is indexed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Anchor {
     Prefix(Range<usize>),
@@ -50,11 +51,11 @@ enum Anchor {
     Unanchored,
 }
 
-/// Groups of patterns by what they have in common.
+/// Groups of patterns, keyed by their anchor's bytes.
 #[derive(Debug)]
 struct AnchorIndex<L> {
     groups: IndexMap<Bytes, Group<L>>,
-    /// How many groups have an anchor of that length.
+    /// Number of groups for each anchor length.
     lengths: BTreeMap<usize, usize>,
 }
 
@@ -88,7 +89,7 @@ impl<L> Patterns<L> {
         group.entry(pattern).or_default().insert(subscriber, listener);
     }
 
-    /// Removes a listener, and the pattern with the last one.
+    /// Removes a listener, and also the pattern if it has no listeners left.
     pub(crate) fn remove(&mut self, pattern: &[u8], subscriber: SubscriberId) {
         let Some(placement) = self.anchors.get(pattern).cloned() else { return };
         let was_last = match self.index_for(&placement) {
@@ -102,7 +103,7 @@ impl<L> Patterns<L> {
         }
     }
 
-    /// Gives each pattern that matches `channel`, with who listens by it.
+    /// Returns the patterns that match `channel`, with their listeners.
     pub(crate) fn matching<'a>(
         &'a self,
         channel: &'a [u8],
@@ -111,7 +112,7 @@ impl<L> Patterns<L> {
         candidates.filter(|(pattern, _)| glob::matches(pattern, channel))
     }
 
-    /// Gives the groups that a channel leads to.
+    /// Returns the groups whose patterns may match `channel`.
     fn groups<'a>(&'a self, channel: &'a [u8]) -> impl Iterator<Item = &'a Group<L>> {
         let prefixes = self.prefixes.lengths_up_to(channel.len());
         let prefixes =
@@ -124,18 +125,18 @@ impl<L> Patterns<L> {
         groups.chain(std::iter::once(&self.unanchored))
     }
 
-    /// Tells how many patterns are held against `channel`.
+    /// Returns the number of patterns that are tested against `channel`.
     #[cfg(test)]
     pub(crate) fn candidates(&self, channel: &[u8]) -> usize {
         self.groups(channel).map(BTreeMap::len).sum()
     }
 
-    /// Gives every pattern.
+    /// Returns every pattern.
     pub(crate) fn names(&self) -> impl ExactSizeIterator<Item = &Bytes> {
         self.anchors.keys()
     }
 
-    /// Tells whether nothing is left, not even of the index.
+    /// Returns `true` if no patterns and no index entries remain.
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
         let indexes = [&self.prefixes, &self.suffixes, &self.infixes];
@@ -144,7 +145,7 @@ impl<L> Patterns<L> {
             && indexes.iter().all(|index| index.groups.is_empty() && index.lengths.is_empty())
     }
 
-    /// Chooses by what a new pattern is found: by the first that is not crowded, else by the least crowded.
+    /// Chooses a new pattern's anchor: the first with a small group, or else the smallest group.
     fn choose(&self, pattern: &[u8]) -> Anchor {
         let literals = glob::literals(pattern);
         let prefix = literals.first().filter(|first| first.start == 0).map(|first| {
@@ -189,7 +190,7 @@ impl<L> Patterns<L> {
     }
 }
 
-/// Gives parts of the longest kind that `literals` have, the last ones first: names differ more often at their ends.
+/// Returns infix anchors of the longest usable length, last first: names tend to differ at the end.
 fn infix_anchors(literals: Vec<Range<usize>>) -> impl Iterator<Item = Anchor> {
     let longest = literals.iter().map(Range::len).max().unwrap_or(0);
     let length = INFIX_LENGTHS.into_iter().find(|length| *length <= longest).unwrap_or(1);
@@ -200,7 +201,7 @@ fn infix_anchors(literals: Vec<Range<usize>>) -> impl Iterator<Item = Anchor> {
     parts.take(INFIX_CANDIDATES_MAX).map(Anchor::Infix)
 }
 
-/// Removes a listener from a group; tells whether it was the last one of its pattern.
+/// Removes a listener from a group. Returns `true` if it was the pattern's last listener.
 fn remove_from<L>(group: &mut Group<L>, pattern: &[u8], subscriber: SubscriberId) -> bool {
     let Some(listeners) = group.get_mut(pattern) else { return false };
     listeners.remove(&subscriber);
@@ -218,16 +219,16 @@ impl<L> Default for AnchorIndex<L> {
 }
 
 impl<L> AnchorIndex<L> {
-    /// Gives the group of an anchor, which it makes if there is none.
+    /// Returns the group for `anchor`, creating it if needed.
     fn get_or_insert(&mut self, anchor: &[u8]) -> &mut Group<L> {
         if !self.groups.contains_key(anchor) {
             *self.lengths.entry(anchor.len()).or_default() += 1;
         }
-        // A copy, which does not keep the first pattern of the group in memory.
+        // Copy the anchor, so that the key does not keep the first pattern alive.
         self.groups.entry(Bytes::copy_from_slice(anchor)).or_default()
     }
 
-    /// Removes a listener, and the group with the last one; tells whether it was the last one of its pattern.
+    /// Like [`remove_from`], but also removes the group once it is empty.
     fn remove(&mut self, anchor: &[u8], pattern: &[u8], subscriber: SubscriberId) -> bool {
         let Some(group) = self.groups.get_mut(anchor) else { return false };
         let was_last = remove_from(group, pattern, subscriber);
@@ -247,9 +248,10 @@ impl<L> AnchorIndex<L> {
         self.lengths.range(..=length).map(|(length, _)| *length)
     }
 
-    /// Gives each group once whose anchor stands anywhere in `channel`.
+    /// Returns each group whose anchor occurs in `channel`, once.
     fn contained_in<'a>(&'a self, channel: &'a [u8]) -> impl Iterator<Item = &'a Group<L>> {
         let lookups = self.lengths.len().saturating_mul(channel.len());
+        // Scan the anchors or look up every window of the channel, whichever is less work.
         let matches: BTreeSet<usize> = if self.groups.len() < lookups {
             let anchors = self.groups.keys().enumerate();
             let is_inside = |(_, anchor): &(usize, &Bytes)| find(channel, anchor).is_some();

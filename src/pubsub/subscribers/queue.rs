@@ -16,21 +16,21 @@ use super::causal::{CausalGate, Verdict, Wait};
 use super::losses::Losses;
 use crate::pubsub::{Cause, Delivery, Error, Message, Policy, QueueLimits};
 
-/// What waits for a subscriber.
+/// The pending messages and loss reports of one subscriber.
 #[derive(Debug)]
 pub(crate) struct Queue {
     limits: QueueLimits,
-    /// Lets the head of a causal queue wait for the state.
+    /// Holds back a causal subscriber's messages until the local state has caught up.
     pub(crate) gate: CausalGate,
     inner: Mutex<Inner>,
-    /// Something has arrived, or the queue has ended.
+    /// Notified when an item arrives or the queue ends.
     readable: Notify,
-    /// The queue has ended, or may end by the clock from now on.
+    /// Notified when the queue ends or its soft-limit timer starts.
     end_changed: Notify,
     totals: Arc<Totals>,
 }
 
-/// A receiver that waits. Dropped, it does not.
+/// Decrements the number of waiting receivers on drop.
 struct WaiterGuard<'a>(&'a Queue);
 
 impl Drop for WaiterGuard<'_> {
@@ -41,10 +41,10 @@ impl Drop for WaiterGuard<'_> {
     }
 }
 
-/// What can be taken from the queue now.
+/// The result of polling the queue.
 enum Next {
     Delivery(Delivery),
-    /// The head waits for the state, and what is behind it for the head.
+    /// The head message is waiting for the local state, which blocks the queue.
     Blocked(Wait),
     Empty,
 }
@@ -54,29 +54,29 @@ struct Inner {
     backlog: Backlog,
     losses: Losses,
     counters: Counters,
-    /// Since when what may not be dropped has been above the soft limit without a break.
+    /// Since when the undroppable messages have continuously exceeded the soft limit.
     soft_since: Option<Instant>,
-    /// Set once, when no more will come.
+    /// The reason the queue ended. Set at most once.
     end: Option<Error>,
-    /// What waited when the queue overflowed: freed by its owner and not by a publisher.
+    /// The backlog at overflow, kept so that the subscriber frees it rather than a publisher.
     discarded: Option<Box<Backlog>>,
-    /// How many receivers have found nothing to take and wait for an arrival.
+    /// Number of receivers waiting for an item.
     waiters: usize,
 }
 
-/// What subscribers did not get, of one or of all that a node has had.
+/// Loss counters of one subscriber, or of all subscribers that a node has had.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     /// Messages dropped because the subscriber was too slow.
     pub lost_slow: u64,
-    /// Messages that were lost on the way from their publishers, and keyspace notifications that this node did not give, as
-    /// far as they could be counted. One counts for each subscriber that is told of it.
+    /// Messages known to be lost in transit, plus skipped keyspace notifications. Each is counted
+    /// once per subscriber that it is reported to.
     pub lost_link: u64,
-    /// How often messages were lost that this node could not count.
+    /// Number of losses of unknown size.
     pub lost_uncounted: u64,
     /// Messages that a later one has replaced: see [`Policy::LatestOnly`].
     pub replaced: u64,
-    /// Subscribers that were ended because they were too slow.
+    /// Subscribers disconnected for being too slow.
     pub overflows: u64,
 }
 
@@ -108,27 +108,25 @@ fn add_count(local: &mut u64, total: &AtomicU64, amount: u64) {
     total.fetch_add(amount, Ordering::Relaxed);
 }
 
-/// How full one subscriber's queue is, and what was lost there.
+/// The size and loss counters of a subscriber's queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueReport {
-    /// How many messages wait.
+    /// Number of queued messages.
     pub queued: u64,
-    /// What they weigh.
+    /// Size of the queued messages in bytes, including overhead.
     pub queued_bytes: u64,
-    /// What was lost since it was opened.
+    /// Losses since the subscriber was created.
     pub counters: Counters,
 }
 
-/// What became of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PushOutcome {
-    /// It waits to be received.
     Queued,
-    /// There was no space for it, though nothing else could be dropped: it is lost, and will be told.
+    /// The message cannot fit, even by dropping others. It is reported as lost.
     Dropped,
-    /// It was one too many: the queue is over, and its owner is to be dropped from the tables.
+    /// The message overflowed and ended the queue. The caller must remove the subscriber.
     Overflowed,
-    /// The queue was over before.
+    /// The queue had already ended.
     Ended,
 }
 
@@ -146,8 +144,7 @@ impl Queue {
         result
     }
 
-    /// Appends messages, makes space for them as the policies of those that wait and of their own say, and tells of each what
-    /// became of it. Their receiver is woken once.
+    /// Queues messages under `policy` and passes each outcome to `report`. Wakes the receiver once.
     pub(crate) fn push_all(
         &self,
         policy: Policy,
@@ -155,7 +152,7 @@ impl Queue {
         mut report: impl FnMut(PushOutcome),
     ) {
         let mut inner = self.inner.lock();
-        // Who receives was told of those that wait already, and these change nothing about them.
+        // The receiver was already woken for the queued messages, and this push keeps the head.
         let is_notified = policy == Policy::Disconnect && inner.backlog.is_strict();
         for message in messages {
             let queued = QueuedMessage { due: self.gate.due(message.position), message };
@@ -205,7 +202,7 @@ impl Queue {
         PushOutcome::Queued
     }
 
-    /// Drops the oldest messages that may be dropped until `size` more bytes fit, as far as it goes.
+    /// Drops the oldest droppable messages until `size` more bytes fit or none are left.
     fn make_space(&self, inner: &mut Inner, size: u64) {
         let hard = self.limits.hard.as_u64();
         let mut lost: u64 = 0;
@@ -229,8 +226,7 @@ impl Queue {
         inner.losses.add(cause, lost);
     }
 
-    /// Lets the subscriber know, before its next message, that messages are missing: how many, or
-    /// none when the count is unknown.
+    /// Reports a loss to the subscriber before its next message. `None` means an unknown count.
     pub(crate) fn report_loss(&self, cause: Cause, report_loss: Option<u64>) {
         let mut inner = self.inner.lock();
         if inner.end.is_none() {
@@ -240,7 +236,7 @@ impl Queue {
         self.readable.notify_one();
     }
 
-    /// Gives the limit that is exceeded, if one is.
+    /// Updates the soft-limit timer and returns the exceeded limit, if any.
     fn check_limits(&self, inner: &mut Inner) -> Option<u64> {
         let (hard, soft) = (self.limits.hard.as_u64(), self.limits.soft.as_u64());
         if inner.backlog.bytes > hard {
@@ -255,7 +251,7 @@ impl Queue {
         (now.duration_since(since) > self.limits.soft_time).then_some(soft)
     }
 
-    /// Ends the queue, with all that waits in it.
+    /// Ends the queue with an overflow error and discards its messages.
     fn overflow(&self, inner: &mut Inner, limit: u64) {
         let backlog = std::mem::take(&mut inner.backlog);
         let (messages, bytes) = (backlog.published, backlog.bytes);
@@ -274,7 +270,7 @@ impl Queue {
         self.end_changed.notify_one();
     }
 
-    /// Takes what is to be told next, if there is something and it need not wait: losses before messages.
+    /// Returns the next item if one is ready. Loss reports come before messages.
     pub(crate) fn try_receive(&self) -> Result<Option<Delivery>, Error> {
         Ok(match self.next(false)? {
             Next::Delivery(delivery) => Some(delivery),
@@ -282,7 +278,7 @@ impl Queue {
         })
     }
 
-    /// Takes what is to be told next and all that waits behind it, until it weighs `bytes_max`; gives how much it took.
+    /// Appends ready items to `buffer` until about `bytes_max` bytes, and returns their number.
     pub(crate) fn try_receive_many(
         &self,
         buffer: &mut Vec<Delivery>,
@@ -315,7 +311,8 @@ impl Queue {
         }
     }
 
-    /// As [`Queue::try_receive`]; a receiver that `sleeps` when there is nothing counts as a sleeper from then on.
+    /// Polls the queue. If nothing is ready and `will_wait` is set, registers the caller as a
+    /// waiter.
     fn next(&self, will_wait: bool) -> Result<Next, Error> {
         let mut inner = self.inner.lock();
         let next = self.next_locked(&mut inner);
@@ -330,12 +327,13 @@ impl Queue {
             }
             Err(_) => inner.discarded.take(),
         };
+        // Free the discarded backlog outside the lock, so that publishers do not wait for it.
         drop(inner);
         drop(discarded);
         next
     }
 
-    /// Wakes another receiver for what is left: only the first arrival has woken one.
+    /// Wakes another receiver if messages remain, since a burst of pushes wakes only one.
     fn wake_next(&self, inner: &Inner) {
         if inner.waiters > 0 && inner.backlog.len() > 0 {
             self.readable.notify_one();
@@ -352,7 +350,7 @@ impl Queue {
         let is_ahead = match self.gate.check(head.message.position, head.due) {
             Verdict::Deliver => false,
             Verdict::DeliverAhead => true,
-            // The state of a node that has stopped does not go on.
+            // A stopped node's state will never catch up.
             Verdict::Wait(_) if inner.end.is_some() => true,
             Verdict::Wait(wait) => return Ok(Next::Blocked(wait)),
         };
@@ -364,7 +362,7 @@ impl Queue {
         Ok(Next::Delivery(Delivery::Message(message)))
     }
 
-    /// Takes what is to be told next, and waits for it if need be.
+    /// Waits for the next message or loss report.
     pub(crate) async fn receive(&self) -> Result<Delivery, Error> {
         loop {
             let next = self.next(true)?;
@@ -385,13 +383,13 @@ impl Queue {
         }
     }
 
-    /// Has a causal queue begin, or end, to let messages wait for the state.
+    /// Enables or disables causal delivery.
     pub(crate) fn set_causal(&self, is_causal: bool) {
         self.gate.set_causal(is_causal);
         self.readable.notify_one();
     }
 
-    /// Waits until no more will come, and says why. Takes nothing; what waits may still be there.
+    /// Waits until the queue ends and returns the reason. Queued messages may remain.
     pub(crate) async fn ended(&self) -> Error {
         loop {
             let deadline = {
@@ -413,27 +411,26 @@ impl Queue {
         }
     }
 
-    /// Lets what waits be received, and then nothing more.
+    /// Closes the queue. Queued messages can still be received.
     pub(crate) fn close(&self) {
         self.inner.lock().end.get_or_insert(Error::Closed);
         self.notify_end();
     }
 
-    /// Tells how full it is.
     pub(crate) fn report(&self) -> QueueReport {
         let inner = self.inner.lock();
         let (queued, queued_bytes) = (inner.backlog.len() as u64, inner.backlog.bytes);
         QueueReport { queued, queued_bytes, counters: inner.counters }
     }
 
-    /// Gives how many places the backlog takes, the empty ones too.
+    /// Returns the backlog's number of slots, including empty ones.
     #[cfg(test)]
     pub(crate) fn slot_count(&self) -> usize {
         self.inner.lock().backlog.slot_count()
     }
 }
 
-/// Waits until a deadline has passed; for ever without one. Timers count in milliseconds, so it waits one more.
+/// Sleeps until 1 ms after `deadline`, which is the timer resolution, or forever if `None`.
 async fn sleep_past(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => sleep_until(deadline + std::time::Duration::from_millis(1)).await,

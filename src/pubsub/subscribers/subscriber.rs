@@ -1,4 +1,4 @@
-//! One subscriber on this node, as a client's connection holds it.
+//! The handle through which a client subscribes and receives messages.
 //!
 //! Invariants: after `subscribe` has returned, every later publish on a linked node arrives; after
 //! `unsubscribe` has returned, nothing more enters the queue.
@@ -15,7 +15,7 @@ use crate::pubsub::interest::Event;
 use crate::pubsub::interest::actions::GraftWait;
 use crate::pubsub::{Delivery, Error, Kind, Policy};
 
-/// Listens to channels and patterns, with a bounded queue of its own. Dropped, it listens to nothing any more.
+/// A set of subscriptions with one bounded queue. Dropping it unsubscribes from everything.
 pub struct Subscriber {
     hub: Arc<Hub>,
     id: SubscriberId,
@@ -27,41 +27,42 @@ impl Subscriber {
         Self { hub, id, queue }
     }
 
-    /// Makes it causal: each message that comes from now on is held back until this node's state has what the publisher's node
-    /// had written before it published, so that a local read sees it. Order is kept: what is
-    /// behind waits too. After `causal_wait_max` the message comes nevertheless, with [`is_ahead`](crate::pubsub::Message::is_ahead).
+    /// Enables causal delivery: each new message is held until this node has applied the publishing
+    /// node's earlier writes, so that a local read sees them. Order is preserved. After
+    /// `causal_wait_max` the message is delivered anyway, with
+    /// [`is_ahead`](crate::pubsub::Message::is_ahead) set.
     #[must_use = "it gives the subscriber back"]
     pub fn causal(self) -> Self {
         self.set_causal(true);
         self
     }
 
-    /// Begins or ends to hold messages back, as [`Subscriber::causal`] says; nothing waits any longer once it is off.
+    /// Enables or disables [causal delivery](Subscriber::causal). Disabling releases held messages.
     pub fn set_causal(&self, is_causal: bool) {
         self.queue.set_causal(is_causal);
     }
 
-    /// Tells whether it is causal.
+    /// Returns `true` if causal delivery is enabled.
     #[must_use]
     pub fn is_causal(&self) -> bool {
         self.queue.gate.is_causal()
     }
 
-    /// Subscribes with [`Policy::Disconnect`]. In effect on this node when it returns, and on every linked node when the
-    /// [`Subscription`] has been awaited: every later publish there arrives here.
+    /// Subscribes with [`Policy::Disconnect`]. Takes effect on this node immediately, and on all
+    /// linked nodes once [`Subscription::in_effect`] completes.
     ///
     /// # Errors
-    /// [`Error::NameTooLong`], [`Error::SubscriberFull`] and [`Error::TableFull`] at a limit; [`Error::Closed`] when this
-    /// subscriber has overflowed or the node has stopped.
+    /// [`Error::NameTooLong`], [`Error::SubscriberFull`] and [`Error::TableFull`] at a limit;
+    /// [`Error::Closed`] when this subscriber has overflowed or the node has stopped.
     pub fn subscribe(&self, kind: Kind, name: &[u8]) -> Result<Subscription, Error> {
         self.subscribe_with(kind, name, Policy::Disconnect)
     }
 
-    /// Subscribes, and says what becomes of the subscription's messages when this subscriber does not keep up. Where it is
-    /// subscribed already, the policy holds for what comes from now on.
+    /// Subscribes with an overflow policy. If already subscribed, changes the policy for new
+    /// messages.
     ///
     /// # Errors
-    /// As [`Subscriber::subscribe`].
+    /// See [`Subscriber::subscribe`].
     pub fn subscribe_with(
         &self,
         kind: Kind,
@@ -76,58 +77,57 @@ impl Subscriber {
         Ok(Subscription { is_new, wait: wait.map(|wait| GraftWait::new(&self.hub, wait)) })
     }
 
-    /// Unsubscribes; gives false when it was not subscribed. Messages that came before wait still: take them with
-    /// [`Subscriber::try_receive`] before telling a client that it is unsubscribed.
+    /// Unsubscribes, or returns `false` if not subscribed. Earlier messages stay queued: drain them
+    /// with [`Subscriber::try_receive`] before confirming to a client.
     #[must_use = "a client is told whether it was subscribed"]
     pub fn unsubscribe(&self, kind: Kind, name: &[u8]) -> bool {
         self.hub.state().table.unsubscribe(self.id, kind, name)
     }
 
-    /// Gives what it is subscribed to, in no certain order.
+    /// Returns the subscribed names of one kind, in arbitrary order.
     #[must_use]
     pub fn subscriptions(&self, kind: Kind) -> Vec<Bytes> {
         self.hub.state().table.subscriptions(self.id, kind)
     }
 
-    /// Gives how many channels and patterns it is subscribed to: the number in the answers to SUBSCRIBE and PSUBSCRIBE.
+    /// Returns the number of subscribed channels and patterns, as `SUBSCRIBE` and `PSUBSCRIBE` do.
     #[must_use]
     pub fn count(&self) -> usize {
         let state = self.hub.state();
         state.table.count_of(self.id, Kind::Channel) + state.table.count_of(self.id, Kind::Pattern)
     }
 
-    /// Gives how many sharded channels it is subscribed to: the number in the answers to SSUBSCRIBE.
+    /// Returns the number of subscribed sharded channels, as `SSUBSCRIBE` does.
     #[must_use]
     pub fn sharded_count(&self) -> usize {
         self.hub.state().table.count_of(self.id, Kind::Sharded)
     }
 
-    /// Waits for the next message, or for the news that some are missing. One publisher's messages come in the order in which
-    /// they were published.
+    /// Waits for the next message or loss report. Each publisher's messages arrive in order.
     ///
     /// # Errors
-    /// [`Error::Overflow`] when this subscriber was too slow; [`Error::Closed`] when the node has stopped. Nothing comes
-    /// after either.
+    /// [`Error::Overflow`] if this subscriber was too slow, or [`Error::Closed`] if the node has
+    /// stopped. Both are final.
     ///
     /// # Cancel safety
-    /// Safe: a message is taken only when it is returned.
+    /// This method is cancel safe: cancelling it loses no message.
     pub async fn receive(&self) -> Result<Delivery, Error> {
         self.queue.receive().await
     }
 
-    /// Takes the next message if it is there, and need not wait for this node's state.
+    /// Returns the next delivery without waiting, or `None` if none is ready.
     ///
     /// # Errors
-    /// As [`Subscriber::receive`].
+    /// See [`Subscriber::receive`].
     pub fn try_receive(&self) -> Result<Option<Delivery>, Error> {
         self.queue.try_receive()
     }
 
-    /// Takes what is there and need not wait for this node's state, at once and in order, until it weighs about `bytes_max`;
-    /// gives how much it was, perhaps nothing. Cheaper than one [`Subscriber::try_receive`] after the other.
+    /// Appends ready deliveries to `buffer`, up to about `bytes_max` bytes, and returns their
+    /// number, which may be 0. Cheaper than calling [`Subscriber::try_receive`] repeatedly.
     ///
     /// # Errors
-    /// As [`Subscriber::receive`]; then nothing was taken.
+    /// See [`Subscriber::receive`]. Nothing is appended on error.
     pub fn try_receive_many(
         &self,
         buffer: &mut Vec<Delivery>,
@@ -136,28 +136,27 @@ impl Subscriber {
         self.queue.try_receive_many(buffer, bytes_max)
     }
 
-    /// Waits until no more messages will come, and says why; for who does not receive at the moment. Those that wait may
-    /// still be there.
+    /// Waits until the subscriber ends and returns the reason, without consuming queued messages.
     ///
     /// # Cancel safety
-    /// Safe: it takes nothing.
+    /// This method is cancel safe.
     pub async fn ended(&self) -> Error {
         self.queue.ended().await
     }
 
-    /// Gives a view of its queue for others than its owner.
+    /// Returns a handle for monitoring this subscriber's queue.
     #[must_use]
     pub fn meter(&self) -> Meter {
         Meter(Arc::clone(&self.queue))
     }
 }
 
-/// Tells how full a subscriber's queue is, and what was lost there.
+/// A read-only handle to the size and loss counters of a subscriber's queue.
 #[derive(Clone, Debug)]
 pub struct Meter(Arc<Queue>);
 
 impl Meter {
-    /// Reads it.
+    /// Returns the queue's current statistics.
     #[must_use]
     pub fn read(&self) -> QueueReport {
         self.0.report()
@@ -169,22 +168,23 @@ impl Meter {
 #[must_use = "publishes on other nodes are sure to arrive only once this has been awaited"]
 pub struct Subscription {
     is_new: bool,
-    /// None when it is in effect everywhere.
+    /// `None` if the subscription is already in effect on all nodes.
     wait: Option<GraftWait>,
 }
 
 impl Subscription {
-    /// Tells whether it was not there before.
+    /// Returns `true` if the subscription did not exist before.
     #[must_use]
     pub const fn is_new(&self) -> bool {
         self.is_new
     }
 
-    /// Waits until it is in effect on every linked node: one round trip to those that publish to this channel and had been
-    /// told that no subscriber listens here, and nothing otherwise. Gives [`Subscription::is_new`].
+    /// Waits until the subscription is in effect on every linked node, and returns
+    /// [`Subscription::is_new`]. Takes one round trip if publishers had been told to stop sending
+    /// the channel, and otherwise completes immediately.
     ///
     /// # Cancel safety
-    /// Safe: the subscription stays, and comes into effect all the same.
+    /// This method is cancel safe. The subscription still takes effect.
     pub async fn in_effect(self) -> bool {
         if let Some(mut wait) = self.wait {
             wait.wait().await;
@@ -202,7 +202,7 @@ impl fmt::Debug for Subscriber {
 impl Drop for Subscriber {
     fn drop(&mut self) {
         let mut state = self.hub.state();
-        // The hub's lock is not held while what stood for the subscriber is dropped.
+        // Keep the listener so that it is dropped after the hub's lock is released.
         let _listener = state.table.remove(self.id);
         state.update_interest(Event::Dropped(self.id));
         drop(state);

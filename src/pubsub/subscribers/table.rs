@@ -1,4 +1,4 @@
-//! The subscriptions of all local subscribers, and their limits. Pure.
+//! The subscriptions of all local subscribers, and their limits.
 //!
 //! Invariant: a subscription is in its subscriber's set exactly if the subscriber is listed under
 //! that name.
@@ -11,11 +11,11 @@ use indexmap::{IndexMap, IndexSet};
 use super::patterns::Patterns;
 use crate::pubsub::{Config, Error, Kind};
 
-/// Names a subscriber of this node for the life of the process.
+/// Identifies a local subscriber for the lifetime of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct SubscriberId(u64);
 
-/// Who listens to one name.
+/// The subscribers of one channel or pattern.
 pub(crate) type Listeners<L> = BTreeMap<SubscriberId, L>;
 
 /// One subscription that a message reaches.
@@ -28,7 +28,7 @@ pub(crate) struct Match<'a, L> {
     pub(crate) name: &'a Bytes,
 }
 
-/// The most that the table takes.
+/// Limits on name length and on the number of subscriptions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) name: u64,
@@ -76,8 +76,7 @@ impl<L> SubscriberEntry<L> {
     }
 }
 
-/// The subscriptions of this node. `L` is what stands for a subscriber, or for one of its subscriptions, where messages are
-/// delivered.
+/// This node's subscriptions. `L` is the delivery handle stored per subscriber and subscription.
 #[derive(Debug)]
 pub(crate) struct Table<L> {
     limits: Limits,
@@ -85,7 +84,7 @@ pub(crate) struct Table<L> {
     sharded: IndexMap<Bytes, Listeners<L>>,
     pub(crate) patterns: Patterns<L>,
     subscribers: BTreeMap<SubscriberId, SubscriberEntry<L>>,
-    /// Invariant: the sum of all subscribers' subscriptions.
+    /// Total number of subscriptions.
     pub(crate) count: usize,
     last_id: u64,
 }
@@ -103,7 +102,7 @@ impl<L: Clone> Table<L> {
         }
     }
 
-    /// Adds a subscriber that listens to nothing yet. `listener` stands for it where it is not about one subscription.
+    /// Adds a subscriber without subscriptions. `listener` is its subscriber-wide handle.
     pub(crate) fn add(&mut self, listener: L) -> SubscriberId {
         self.last_id += 1;
         let id = SubscriberId(self.last_id);
@@ -112,7 +111,7 @@ impl<L: Clone> Table<L> {
         id
     }
 
-    /// Removes a subscriber with all its subscriptions, and gives what stood for it.
+    /// Removes a subscriber and its subscriptions, and returns its listener.
     pub(crate) fn remove(&mut self, subscriber: SubscriberId) -> Option<L> {
         let entry = self.subscribers.remove(&subscriber)?;
         self.count -= entry.count();
@@ -122,10 +121,10 @@ impl<L: Clone> Table<L> {
         Some(entry.listener)
     }
 
-    /// Adds a subscription, for which `listener` stands; false when it was there already, with another one perhaps.
+    /// Adds a subscription. If it already exists, replaces its listener and returns `false`.
     ///
     /// # Errors
-    /// When a limit is reached, or the subscriber is not in the table any more.
+    /// Fails if a limit is reached or the subscriber has been removed.
     pub(crate) fn subscribe(
         &mut self,
         subscriber: SubscriberId,
@@ -150,7 +149,7 @@ impl<L: Clone> Table<L> {
         if self.count >= limits.total {
             return Err(Error::TableFull { count: self.count, limit: limits.total });
         }
-        // A copy of its own: what was handed in may be a small piece of a large read buffer.
+        // Copy the name, which may be a small slice of a large read buffer.
         let name = Bytes::copy_from_slice(name);
         entry.names_mut(kind).insert(name.clone());
         self.count += 1;
@@ -158,7 +157,6 @@ impl<L: Clone> Table<L> {
         Ok(true)
     }
 
-    /// Puts a subscriber among the listeners of a name.
     fn add_listener(&mut self, subscriber: SubscriberId, kind: Kind, name: Bytes, listener: L) {
         let channels = match kind {
             Kind::Pattern => return self.patterns.insert(name, subscriber, listener),
@@ -168,7 +166,7 @@ impl<L: Clone> Table<L> {
         channels.entry(name).or_default().insert(subscriber, listener);
     }
 
-    /// Removes a subscription; false when there was none.
+    /// Removes a subscription. Returns `false` if it did not exist.
     pub(crate) fn unsubscribe(
         &mut self,
         subscriber: SubscriberId,
@@ -184,7 +182,6 @@ impl<L: Clone> Table<L> {
         true
     }
 
-    /// Takes a subscriber from the listeners of a name.
     fn remove_listener(&mut self, subscriber: SubscriberId, kind: Kind, name: &[u8]) {
         let channels = match kind {
             Kind::Pattern => return self.patterns.remove(name, subscriber),
@@ -198,7 +195,7 @@ impl<L: Clone> Table<L> {
         }
     }
 
-    /// Shows every subscription that a message to `channel` reaches: those by the channel first, then those by patterns.
+    /// Visits every subscription that matches `channel`: direct ones first, then patterns.
     pub(crate) fn matching(&self, kind: Kind, channel: &[u8], mut visit: impl FnMut(Match<'_, L>)) {
         let channels = match kind {
             Kind::Channel | Kind::Pattern => &self.channels,
@@ -220,18 +217,18 @@ impl<L: Clone> Table<L> {
         }
     }
 
-    /// Gives what a subscriber listens to.
+    /// Returns a subscriber's subscribed names of one kind.
     pub(crate) fn subscriptions(&self, subscriber: SubscriberId, kind: Kind) -> Vec<Bytes> {
         let entry = self.subscribers.get(&subscriber);
         entry.map_or_else(Vec::new, |entry| entry.names(kind).iter().cloned().collect())
     }
 
-    /// Gives how many names of one kind have a subscriber.
+    /// Returns a subscriber's number of subscriptions of one kind.
     pub(crate) fn count_of(&self, subscriber: SubscriberId, kind: Kind) -> usize {
         self.subscribers.get(&subscriber).map_or(0, |entry| entry.names(kind).len())
     }
 
-    /// Gives every name of one kind that has a subscriber.
+    /// Returns every name of one kind that has a subscriber.
     pub(crate) fn names(&self, kind: Kind) -> Box<dyn ExactSizeIterator<Item = &Bytes> + '_> {
         match kind {
             Kind::Channel => Box::new(self.channels.keys()),
@@ -240,15 +237,17 @@ impl<L: Clone> Table<L> {
         }
     }
 
-    /// Gives up to `count` names of one kind that stand before the place `end`, and the place of the first of them. Who goes on
-    /// from there until place 0 gets every name that stays: one that is removed is replaced by the last one, which was given.
+    /// Returns up to `count` names before index `end`, and the index of the first one.
+    ///
+    /// Paging backwards to 0 misses no surviving name, because a removal only moves the last name
+    /// to a lower index.
     pub(crate) fn names_before(&self, kind: Kind, end: usize, count: usize) -> (Vec<Bytes>, usize) {
         let end = end.min(self.names(kind).len());
         let from = end.saturating_sub(count);
         (self.names(kind).skip(from).take(end - from).cloned().collect(), from)
     }
 
-    /// Gives how many subscribers listen to a channel by its name.
+    /// Returns the number of direct subscribers of `channel`.
     pub(crate) fn listeners(&self, kind: Kind, channel: &[u8]) -> usize {
         let channels = match kind {
             Kind::Channel | Kind::Pattern => &self.channels,
@@ -257,7 +256,7 @@ impl<L: Clone> Table<L> {
         channels.get(channel).map_or(0, BTreeMap::len)
     }
 
-    /// Gives how many different names of one kind have a subscriber.
+    /// Returns how many different names of one kind have a subscriber.
     pub(crate) fn name_count(&self, kind: Kind) -> usize {
         match kind {
             Kind::Channel => self.channels.len(),
@@ -266,7 +265,7 @@ impl<L: Clone> Table<L> {
         }
     }
 
-    /// Gives what stands for each subscriber with a subscription of which `is_meant` holds.
+    /// Returns the listener of each subscriber with a subscription that satisfies `predicate`.
     pub(crate) fn listeners_where(
         &self,
         predicate: impl Fn(Kind, &[u8]) -> bool,
@@ -278,22 +277,22 @@ impl<L: Clone> Table<L> {
         self.subscribers.values().filter(is_match).map(|entry| &entry.listener)
     }
 
-    /// Gives what was handed in for a subscriber by [`Table::add`].
+    /// Returns the listener that was passed to [`Table::add`].
     pub(crate) fn listener(&self, subscriber: SubscriberId) -> Option<&L> {
         self.subscribers.get(&subscriber).map(|entry| &entry.listener)
     }
 
-    /// Gives what was handed in for each subscriber that listens to something.
+    /// Returns the listener of each subscriber that has a subscription.
     pub(crate) fn active(&self) -> impl Iterator<Item = &L> {
         self.subscribers.values().filter(|entry| entry.count() > 0).map(|entry| &entry.listener)
     }
 
-    /// Gives what was handed in for each subscriber by [`Table::add`].
+    /// Returns the listener of every subscriber.
     pub(crate) fn all(&self) -> impl Iterator<Item = &L> {
         self.subscribers.values().map(|entry| &entry.listener)
     }
 
-    /// The same, each with one of the names that it is subscribed to, and how many it has.
+    /// Returns each subscriber's listener, one of its names, and its number of subscriptions.
     pub(crate) fn summaries(&self) -> impl Iterator<Item = (&L, Option<&Bytes>, usize)> {
         self.subscribers.values().map(|entry| {
             let SubscriberEntry { channels, patterns, sharded, .. } = entry;

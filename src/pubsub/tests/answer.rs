@@ -1,10 +1,10 @@
-//! Long answers: their content, and that messages flow meanwhile.
+//! Tests of long query answers while subscriptions change.
 //!
 //! A name that has a subscriber throughout must be in the answer once.
 
 use super::*;
 
-/// Channels that stay, at each of the nodes.
+/// Number of channels per node that stay subscribed throughout.
 const STABLE_CHANNELS: usize = 20_000;
 
 fn stable_channel(node: u8, number: usize) -> String {
@@ -19,7 +19,7 @@ async fn no_staying_channel_is_missed_while_others_come_and_go() {
         nodes.iter().map(|node| (node.subscriber(), node.subscriber())).unzip();
     let mut expected = Vec::new();
     for (subscriber, node) in subscribers.iter().zip(1..) {
-        // Those that go stand before, between and behind those that stay.
+        // Interleave transient channels with the stable ones.
         let churner = &churners[usize::from(node) - 1];
         for number in 0..STABLE_CHANNELS {
             if number % 4 == 0 {
@@ -31,7 +31,7 @@ async fn no_staying_channel_is_missed_while_others_come_and_go() {
     }
     expected.sort();
     let churn = async {
-        // Not for ever: the paused clock goes on only when there is nothing else to do.
+        // Bounded, because the paused clock advances only when all tasks are idle.
         for number in 0..3_000 {
             for churner in &churners {
                 let _was_there =

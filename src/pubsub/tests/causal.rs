@@ -1,6 +1,4 @@
-//! Messages that wait for the state of their subscriber's node.
-//!
-//! The tests move that state's position. A wait is measured from the message's arrival.
+//! Tests of causal delivery, with manually advanced log positions.
 
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -8,7 +6,7 @@ use tokio::sync::watch;
 use super::super::hub::Hub;
 use super::*;
 
-/// The marks of a node that writes and applies when a test says so.
+/// Log positions that a test sets directly.
 #[derive(Debug)]
 struct MockPositions {
     written: watch::Sender<u64>,
@@ -38,7 +36,7 @@ struct Fixture {
     subscriber: Subscriber,
 }
 
-/// A node alone, with a causal subscriber to `c`.
+/// Creates a standalone node with a causal subscriber of channel `c`.
 fn fixture() -> Fixture {
     let (written, applied) = (watch::Sender::new(0), watch::Sender::new(0));
     let positions = Arc::new(MockPositions { written, applied });
@@ -50,7 +48,7 @@ fn fixture() -> Fixture {
 }
 
 impl Fixture {
-    /// Publishes behind a write at `position`.
+    /// Publishes after a simulated write at `position`.
     fn publish(&self, position: u64, payload: &'static str) {
         self.positions.written.send_replace(position);
         publish(&self.pubsub, "c", payload);
@@ -60,7 +58,7 @@ impl Fixture {
         self.positions.applied.send_replace(position);
     }
 
-    /// Receives a message that must come within `wait`; gives whether it came ahead of the state.
+    /// Expects `payload` within `wait` and returns the message's `is_ahead` flag.
     async fn receive(&self, wait: Duration, payload: &str) -> bool {
         let delivery = timeout(wait, self.subscriber.receive()).await.expect("it comes in time");
         let message = delivery.unwrap().message().unwrap();
@@ -118,7 +116,7 @@ async fn stalled_state_delays_once_not_per_message() {
         fixture.publish(position, "early");
         tokio::time::advance(Duration::from_millis(1)).await;
     }
-    // All came within 100 ms, so none waits for longer than 100 ms after the first one had to go.
+    // All messages arrived within 100 ms, so all time out within 100 ms of the first.
     for _ in 0..100 {
         assert!(fixture.receive(WAIT_MAX, "early").await);
     }
@@ -149,7 +147,7 @@ async fn cancelled_receive_does_not_extend_wait() {
     };
     assert!(delivery.message().unwrap().is_ahead);
     assert_eq!((before.elapsed(), timeouts), (WAIT_MAX, 11));
-    // Given up at the very moment at which the state comes, it loses nothing.
+    // Cancelling a receive just as the state catches up loses no message.
     for position in 8..100 {
         fixture.publish(position, "b");
         let result = timeout(TICK, fixture.subscriber.receive()).await;

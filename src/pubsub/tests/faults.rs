@@ -60,7 +60,7 @@ async fn peer_that_is_slow_to_answer_is_counted() {
 async fn peer_that_never_answers_over_a_live_link_is_waited_for_once() {
     let network = MemoryNetwork::new(22);
     let node = node(&network, 1).await;
-    // It takes the peer stream and reads nothing from it.
+    // Node 2 accepts the peer stream but never reads it.
     let (_transport, mut incoming) = bare_transport(&network, 2).await;
     node.link(id(2), address(2));
     let _peer_stream = timeout(TIMEOUT, incoming.accept()).await.unwrap().unwrap();
@@ -138,7 +138,7 @@ async fn peer_stream_is_dialled_again_and_its_losses_are_counted() {
         }
         if round % 2 == 0 { network.cut(address(2), address(1)) } else { network.heal() }
     }
-    // What is said while the old stream is found dead is lost, so the last word is said until it arrives.
+    // Messages are lost until the old stream is detected as dead, so publish until one arrives.
     let healed = Instant::now();
     while got.last() != Some(&(sent - 1)) {
         assert!(healed.elapsed() < TIMEOUT, "{:?}", report(&nodes[1], 1));
@@ -156,7 +156,8 @@ async fn peer_stream_is_dialled_again_and_its_losses_are_counted() {
     assert!(report(&nodes[1], 1).reconnects >= 2);
 }
 
-/// Three nodes publish to each other while links are cut and healed at random; gives what went over the network, but for what `ring` draws.
+/// Three nodes publish while links are cut and healed at random. Returns the network trace without
+/// the nondeterministic payload hash.
 async fn run_scenario(seed: u64) -> crate::transport::Trace {
     let mut rng = StdRng::seed_from_u64(seed);
     let network = MemoryNetwork::new(seed);
@@ -167,7 +168,7 @@ async fn run_scenario(seed: u64) -> crate::transport::Trace {
         subscriber
     };
     let subscribers: Vec<Subscriber> = nodes.iter().map(subscribe).collect();
-    // By listener, then by publisher: the last number heard.
+    // The last number received, indexed by subscriber and then by publisher.
     let mut last = [[0_u64; 3]; 3];
     let mut sent = 0_u64;
     let mut healed_at = None;
@@ -223,7 +224,7 @@ fn same_seed_gives_same_trace() {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         runtime.enable_all().start_paused(true).build().unwrap().block_on(run_scenario(7))
     };
-    // Periodic tasks share the beat of their thread.
+    // Periodic tasks on a thread share a tick phase, so give each run its own thread.
     let run_on_thread = || std::thread::spawn(run).join().unwrap();
     assert_eq!(run_on_thread(), run_on_thread());
 }
@@ -329,7 +330,7 @@ async fn unlinked_peer_gets_nothing_more() {
     assert_eq!(count(&nodes[1], Kind::Channel, "news").await, 1);
 }
 
-/// Opens a QUIC stream as a publisher does, to say on it what the test wants.
+/// Opens a peer stream on which the test can send arbitrary frames.
 async fn open_raw(transport: &Transport, to: u8) -> (FrameSender, FrameReceiver) {
     let peer = Peer { id: Some(id(to)), address: address(to) };
     let (sender, receiver, _) = transport.open(&peer, peers::peer_stream::PURPOSE).await.unwrap();

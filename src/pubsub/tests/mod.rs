@@ -24,7 +24,7 @@ use crate::transport::{
     Class, Credentials, Identity, Incoming, MemoryNetwork, Parts, Secret, Socket,
 };
 
-/// Long enough for anything that is going to happen.
+/// Generous timeout for events that are expected to happen.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn id(number: u8) -> NodeId {
@@ -35,7 +35,7 @@ fn address(number: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, number], 7_400))
 }
 
-/// Starts a transport of a node without pub/sub.
+/// Starts a node's transport without pub/sub.
 async fn bare_transport(network: &MemoryNetwork, number: u8) -> (Transport, Incoming) {
     let socket = Socket::Simulated(network.socket(address(number)));
     let credentials = Credentials::Secret { current: Secret::generate([1; 32]), previous: None };
@@ -52,7 +52,7 @@ async fn bare_transport(network: &MemoryNetwork, number: u8) -> (Transport, Inco
     started.await.unwrap()
 }
 
-/// Starts a transport whose incoming peer streams are handed to what `start` makes of it.
+/// Starts a transport and a pub/sub instance that serves its incoming streams.
 async fn node_with(
     network: &MemoryNetwork,
     number: u8,
@@ -100,13 +100,13 @@ async fn count(node: &PubSub, kind: Kind, channel: &str) -> u64 {
     node.publish(kind, channel.as_bytes(), Bytes::from_static(b"x"), true).unwrap().await
 }
 
-/// Subscribes without waiting for other nodes, of which there is none or all publish everything.
+/// Subscribes without waiting for grafts, for tests in which nothing is pruned.
 fn listen(subscriber: &Subscriber, kind: Kind, name: &str) {
     let subscription = subscriber.subscribe(kind, name.as_bytes()).unwrap();
     assert!(subscription.is_new(), "{name}");
 }
 
-/// Takes the next message that is here; what is told to be missing is passed over.
+/// Returns the next queued message, skipping loss reports.
 fn try_next(subscriber: &Subscriber) -> Option<Message> {
     while let Some(delivery) = subscriber.try_receive().unwrap() {
         if let Delivery::Message(message) = delivery {
@@ -116,14 +116,12 @@ fn try_next(subscriber: &Subscriber) -> Option<Message> {
     None
 }
 
-/// Receives the next message.
 async fn next_message(subscriber: &Subscriber) -> Message {
     let delivery = timeout(TIMEOUT, subscriber.receive()).await;
     let delivery = delivery.expect("nothing came").expect("the subscriber has ended");
     delivery.message().expect("nothing is missing")
 }
 
-/// Receives the next message's payload.
 async fn next_payload(subscriber: &Subscriber) -> Bytes {
     next_message(subscriber).await.payload
 }
@@ -137,7 +135,7 @@ async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Gives a node's report about its peer.
+/// Returns a node's report about its peer.
 fn report(node: &PubSub, peer: u8) -> PeerStreamReport {
     let reports = node.peer_stream_report();
     *reports.iter().find(|report| report.peer == id(peer)).expect("a peer stream")

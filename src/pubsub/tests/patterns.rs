@@ -22,7 +22,7 @@ enum Step {
 
 fn pattern() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
-        // So few that groups are crowded, and so short that many match.
+        // A small alphabet crowds the index groups, and short patterns match often.
         4 => r"[ab*?]{0,5}",
         1 => r"[ab*?\\\[\]^-]{0,6}",
         1 => r"room:[0-9]{1,2}:\*|\*:[0-9]{1,2}|\*:[0-9]{2}:room:\*|r\*:[0-9]{2}:\*|\?[ab]{9,12}\?",

@@ -22,7 +22,7 @@ fn cost(message: &Message) -> u64 {
     QueuedMessage { message: message.clone(), due: None }.cost()
 }
 
-/// A message that says which one it is.
+/// Returns a message that carries `number` as its position.
 fn numbered(channel: &'static str, number: u64, size: usize) -> Message {
     Message { position: number, ..sized_message(channel, size) }
 }
@@ -34,8 +34,8 @@ fn queue(hard: u64, soft: u64) -> Queue {
     Queue::new(limits, gate, Arc::new(Totals::default()))
 }
 
-/// Everything that can be received now, short: `c1` is message 1 to channel c, `c4+2` stands for two older ones too,
-/// `slow 3` and `link ?` are losses.
+/// Drains the queue into a summary: `c1` is message 1 on channel c, `c4+2` replaced two older
+/// messages, and `slow 3` and `link ?` are loss reports.
 fn drain(queue: &Queue) -> String {
     let mut summaries = Vec::new();
     loop {
@@ -277,7 +277,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 const HARD_LIMIT: u64 = 2_500;
 
-/// All that waits, in one list that is searched from end to end.
+/// Reference model of the queue: one list, searched linearly.
 #[derive(Default)]
 struct Model {
     waiting: VecDeque<(Policy, Message)>,
@@ -319,7 +319,7 @@ impl Model {
     }
 }
 
-/// Plays steps on the queue and on the model, until the queue is over or empty.
+/// Runs `steps` on the queue and the model until one overflows, then drains both.
 fn run_steps(steps: Vec<Step>) -> Result<(), TestCaseError> {
     let queue = queue(HARD_LIMIT, HARD_LIMIT);
     let mut model = Model::default();
@@ -359,7 +359,7 @@ fn run_steps(steps: Vec<Step>) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// Receives once; gives of how many messages that has told, none when there was nothing.
+/// Receives one delivery. Returns how many messages it accounts for, or `None` if empty.
 fn receive(queue: &Queue, model: &mut Model, last: &mut u64) -> Result<Option<u64>, TestCaseError> {
     let delivery = match queue.try_receive() {
         Ok(Some(delivery)) => delivery,
@@ -369,7 +369,7 @@ fn receive(queue: &Queue, model: &mut Model, last: &mut u64) -> Result<Option<u6
             return Ok(None);
         }
         Err(Error::Overflow { messages, .. }) if model.has_overflowed => {
-            // It stays over, and is counted once.
+            // The queue keeps returning this error, so count it only once.
             model.has_overflowed = false;
             prop_assert_eq!((model.lost_slow, model.lost_link), (0, 0));
             let waiting = model.waiting.drain(..);

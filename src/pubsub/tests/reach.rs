@@ -30,7 +30,7 @@ async fn subscriber_count_is_complete_even_when_zero() {
     assert_eq!(count_listeners(&nodes[0], ["far", "none"]).await, [complete(1), complete(0)]);
     assert!(nodes[0].is_heard_here(Kind::Channel, b"both"));
     assert!(!nodes[0].is_heard_here(Kind::Channel, b"far"));
-    // Often enough that the peers have it pruned.
+    // Publish until the peers have pruned the channel.
     for _ in 0..30 {
         assert!(reach(&nodes[0], "none").await.is_nobody());
     }
@@ -47,7 +47,7 @@ async fn silent_peer_makes_the_count_incomplete_until_unlinked() {
     let nodes = nodes(&network, 3).await;
     network.isolate(address(3));
     let incomplete = Reach { count: 0, is_whole: false };
-    // Asked in vain, silent, and at last without a link.
+    // The peer first times out, then counts as silent, and finally loses its link.
     for _ in 0..3 {
         assert_eq!(reach(&nodes[0], "none").await, incomplete);
         assert_eq!(count_listeners(&nodes[0], ["a", "b"]).await, [incomplete, incomplete]);
@@ -69,7 +69,7 @@ async fn unlinking_a_peer_mid_query_makes_the_count_incomplete() {
     assert_eq!(timeout(TIMEOUT, reach).await.unwrap(), Reach { count: 0, is_whole: false });
 }
 
-/// How many messages node `to` has received from node `from`.
+/// Returns how many messages node `to` has received from node `from`.
 fn received(nodes: &[PubSub], from: u8, to: u8) -> u64 {
     let state = nodes[usize::from(to) - 1].hub().state();
     state.arrivals.get(id(from)).map_or(0, |arrival| arrival.received)
@@ -87,7 +87,7 @@ async fn the_reply_to_a_call_reaches_only_the_node_that_asked() {
     assert_eq!(reach(&nodes[1], "reply").await, complete(1));
     assert_eq!(try_next(&caller).unwrap().channel, "reply");
     assert_eq!([1, 3, 4].map(|to| received(&nodes, 2, to)), [1, 0, 0]);
-    // Any other message goes to all, also from a node that the call did not concern.
+    // Later messages go to all nodes, whether or not the publisher took part in the call.
     for from in [1, 2] {
         assert_eq!(reach(&nodes[from], "reply").await, complete(1));
     }

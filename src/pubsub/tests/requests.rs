@@ -1,6 +1,6 @@
 //! Requests between nodes: which responder gets one, and which error a sender gets.
 //!
-//! Every request ends by itself. Where a time is guaranteed, it is checked.
+//! Every request must terminate. Guaranteed time bounds are checked too.
 
 use bytesize::ByteSize;
 use tokio::task::JoinHandle;
@@ -10,12 +10,11 @@ use crate::pubsub::peers::wire::{self, Control, Frame, Hello};
 use crate::pubsub::requests::frame;
 use crate::transport::Peer;
 
-/// Long enough for any reply.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
-/// As good as at once.
+/// The longest delay that still counts as immediate.
 const IMMEDIATE_MAX: Duration = Duration::from_millis(5);
 
-/// Replies to everything with its own mark and what was asked.
+/// Spawns a responder that replies with `<tag>:<payload>`.
 fn echo(node: &PubSub, channel: &str, tag: &'static str) -> JoinHandle<()> {
     let responder = node.respond(channel.as_bytes()).unwrap();
     tokio::spawn(async move {
@@ -30,13 +29,11 @@ async fn ask(node: &PubSub, channel: &str) -> Result<Bytes, RequestError> {
     node.request(channel.as_bytes(), "hi".into(), LONG_TIMEOUT).await
 }
 
-/// Asks beside the test.
 fn spawn_request(node: &PubSub, channel: &'static str) -> JoinHandle<Result<Bytes, RequestError>> {
     let node = node.clone();
     tokio::spawn(async move { ask(&node, channel).await })
 }
 
-/// Takes the next request.
 async fn next_request(responder: &Responder) -> Request {
     timeout(TIMEOUT, responder.next()).await.expect("nothing was asked").expect("it has ended")
 }
@@ -99,7 +96,7 @@ async fn responders_take_turns_and_inherit_queued_requests() {
     let second = nodes[1].respond(b"jobs").unwrap();
     let all: Vec<_> = (0..4).map(|_| spawn_request(&nodes[0], "jobs")).collect();
     let received = (next_request(&first).await, next_request(&second).await);
-    // What waits for the first goes to the second.
+    // Requests queued for the first responder move to the second.
     wait_until("four requests", || nodes[0].request_counts().0 == 4).await;
     drop(first);
     let rest = (next_request(&second).await, next_request(&second).await);
@@ -262,8 +259,8 @@ async fn silent_link_ends_a_request_as_soon_as_it_is_found_dead() {
     assert_eq!(waiting.await.unwrap(), Err(RequestError::Gone { node: id(2) }));
     assert!(start.elapsed() < Duration::from_secs(3), "{:?}", start.elapsed());
     held.reply("too late".into()).unwrap();
-    // The peer may be there still, so the node does not say that there is no responder; it is asked
-    // once the link is up again.
+    // The peer may still be alive, so requests wait for the link instead of failing with
+    // `NoResponders`.
     let waiting = spawn_request(&nodes[0], "jobs");
     let short = nodes[0].request(b"jobs", Bytes::new(), Duration::from_secs(1)).await;
     let waited = Duration::from_secs(1);

@@ -20,7 +20,7 @@ async fn prune(publisher: &PubSub, peer: u8, channel: &str) {
     }
 }
 
-/// Waits for the news that something is missing, and passes over messages.
+/// Waits for the next loss report, skipping messages.
 async fn next_loss(subscriber: &Subscriber) -> Lost {
     loop {
         let delivery = timeout(TIMEOUT, subscriber.receive()).await.expect("nothing was told");
@@ -67,7 +67,7 @@ async fn busy_channel_goes_only_to_subscribed_nodes() {
         );
         assert_eq!(report(&nodes[usize::from(peer) - 1], 1).prunes_made, 1);
     }
-    // From its resolve on, a new listener gets everything.
+    // Once its subscription is in effect, a new subscriber receives every message.
     let late = nodes[1].subscriber();
     assert!(late.subscribe(Kind::Channel, b"busy").unwrap().in_effect().await);
     assert_eq!(report(&nodes[0], 2).prunes_held, 0);
@@ -85,14 +85,14 @@ async fn busy_channel_goes_only_to_subscribed_nodes() {
 async fn subscribing_to_an_unpruned_channel_sends_nothing() {
     let network = MemoryNetwork::new(32);
     let nodes = nodes(&network, 3).await;
-    // So that the tables are not empty.
+    // Make the prune tables non-empty.
     prune(&nodes[1], 1, "other").await;
     let before = network.trace().sent;
     let subscriber = nodes[0].subscriber();
     for number in 0..100 {
         let name = format!("reply:{number}");
         let subscription = subscriber.subscribe(Kind::Channel, name.as_bytes()).unwrap();
-        // In effect at once: nothing is awaited that is not there.
+        // In effect immediately, because there is no prune to undo.
         assert_eq!(subscription.in_effect().now_or_never(), Some(true));
     }
     assert_eq!(network.trace().sent, before);
@@ -149,7 +149,7 @@ async fn link_failure_during_a_graft_is_reported_and_unblocks_subscribe() {
     assert!(started.elapsed() <= Duration::from_secs(10), "{:?}", started.elapsed());
     assert_eq!(next_loss(&subscriber).await, link_loss(2, None));
     network.heal();
-    // From the news on that the link is back, everything arrives.
+    // Once the link is reported up, every message arrives.
     wait_until("the link", || report(&nodes[1], 1).is_up).await;
     publish(&nodes[1], "busy", "hi");
     let mut losses = Vec::new();
@@ -333,7 +333,7 @@ async fn evicting_graft_is_sent_after_its_prune() {
     let (_node_transport, _node) = node_with(&network, 1, config, 1).await;
     let (transport, _silent) = node_with(&network, 2, Config::default(), 1).await;
     let (mut sender, mut receiver) = open_raw_stream(&transport, 1, 1).await;
-    // They are taken in together.
+    // Both messages are handled in one batch.
     let message = |channel: &[u8]| wire::message(Kind::Channel, 0, 0, channel, b"hi");
     sender.send_all(&mut vec![message(b"first"), message(b"second")]).await.unwrap();
     let names = vec![(Kind::Channel, Bytes::from_static(b"first"))];
@@ -361,7 +361,7 @@ async fn publisher_that_acknowledges_nothing_loses_its_stream() {
         panic!("a graft is due");
     };
     assert_eq!(graft_names, names);
-    // What belongs to an earlier stream says nothing.
+    // An acknowledgement for an earlier stream is ignored.
     let stale = Control::Grafted { attempt: 0, id: graft };
     sender.send(wire::control(&stale)).await.unwrap();
     let started = Instant::now();

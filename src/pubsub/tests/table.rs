@@ -11,7 +11,7 @@ use crate::pubsub::subscribers::table::*;
 
 const LIMITS: Limits = Limits { name: 64, per_subscriber: 1_000, total: 10_000 };
 
-/// What a message reaches: subscriber, kind, name; in order.
+/// The subscriptions that match a message, in delivery order.
 type Recipients = Vec<(SubscriberId, Kind, Bytes)>;
 
 fn recipients(table: &Table<()>, kind: Kind, channel: &[u8]) -> Recipients {
@@ -104,7 +104,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Every subscription in one set, searched from end to end.
+/// Reference model of the table: one set, searched linearly.
 #[derive(Default)]
 struct Model(BTreeSet<(SubscriberId, Kind, Bytes)>);
 

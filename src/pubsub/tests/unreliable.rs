@@ -6,7 +6,6 @@
 use super::*;
 use crate::transport::Link;
 
-/// Publishes a number to a channel.
 fn publish_number(node: &PubSub, channel: &str, number: u32) -> u64 {
     let payload = Bytes::copy_from_slice(&number.to_be_bytes());
     node.publish_unreliable(Kind::Channel, channel.as_bytes(), payload).unwrap()
@@ -16,7 +15,7 @@ fn number(message: &Message) -> u32 {
     u32::from_be_bytes(message.payload[..].try_into().unwrap())
 }
 
-/// Takes all that has come.
+/// Returns the channel and number of every queued message.
 fn drain(subscriber: &Subscriber) -> Vec<(Bytes, u32)> {
     let taken = std::iter::from_fn(|| try_next(subscriber));
     taken.map(|message| (message.channel.clone(), number(&message))).collect()
@@ -168,7 +167,7 @@ async fn malformed_datagrams_are_counted_and_ignored() {
     publish_number(&one, "c", 1);
     assert_eq!(number(&next_message(&subscriber).await), 1);
     assert_eq!(report(&two, 1).unreliable.malformed, 4);
-    // Who is no member is not heard.
+    // Datagrams from non-members are ignored.
     two.unlink(id(1));
     publish_number(&one, "c", 2);
     pause(100).await;

@@ -8,7 +8,7 @@ use super::*;
 
 const LIMITS: Limits = Limits { bytes: 1 << 20, elements: 1 << 16 };
 
-/// Writes a value as who has a collection does: piece by piece.
+/// Encodes a value element by element, as the keyspace does.
 fn put(value: &Value) -> (Kind, Vec<u8>) {
     let mut out = Vec::new();
     let texts = |out: &mut Vec<u8>, texts: &[Bytes]| {
@@ -163,7 +163,7 @@ fn limits_hold_for_any_declared_length() {
     let huge = [&[0, 0x81][..], &(1_u64 << 62).to_be_bytes()].concat();
     assert_eq!(error_of(&huge), "a value of more than 1048576 bytes, which is the limit");
     assert_eq!(error_of(&[0, 0x80, 0, 0x0f, 0, 0]), "cut short at byte 6");
-    // A list of so many empty strings.
+    // A list of 2^17 empty strings.
     let mut many = vec![1, 0x80, 0, 2, 0, 0];
     many.extend([0; 1 << 17]);
     assert_eq!(error_of(&many), "a value of more than 65536 elements, which is the limit");
@@ -175,7 +175,7 @@ fn limits_hold_for_any_declared_length() {
 
 #[test]
 fn a_payload_of_redis_is_read_only_with_its_checksum() {
-    // What redis-server 7.2.6 gives for DUMP behind `SET k hello`.
+    // The output of `DUMP k` after `SET k hello` in redis-server 7.2.6.
     let mut hello = *b"\x00\x05hello\x0b\x00\x0a\xad\x62\x05\x98\xab\xc9\x83";
     assert_eq!(restore(&hello, LIMITS).unwrap(), Value::String("hello".into()));
     for index in 0..hello.len() {
@@ -186,7 +186,7 @@ fn a_payload_of_redis_is_read_only_with_its_checksum() {
     assert!(matches!(restore(b"", LIMITS), Err(Error::Version { .. })));
 }
 
-/// A value in one line, without the times at which consumers asked.
+/// Formats a value on one line, omitting consumer timestamps.
 fn show(value: &Value) -> String {
     let texts =
         |texts: &[Bytes]| texts.iter().map(|text| text.escape_ascii().to_string()).collect();
@@ -231,8 +231,8 @@ fn read(file: &[u8]) -> (BTreeMap<String, String>, Vec<LeftOut>) {
     (keys, reader.left_out().iter().cloned().collect())
 }
 
-/// Files that these servers saved behind the same commands, with low limits for packed encodings, so that each type stands there in
-/// all the encodings that the version has.
+/// Each server saved its fixture after the same commands, with low limits for packed encodings, so
+/// that the file contains every encoding of that version.
 #[test]
 fn files_of_all_versions_decode_to_the_same_keys() {
     let (keys, left_out) = read(include_bytes!("redis-7.2.rdb"));
@@ -268,7 +268,7 @@ fn files_of_all_versions_decode_to_the_same_keys() {
         ("Valkey 8.1", include_bytes!("valkey-8.1.rdb")),
     ] {
         assert_eq!(read(file).0, keys, "{version}");
-        // Each byte counts, and a file that ends early is no file.
+        // Truncation at any byte must be an error.
         for length in 0..file.len() {
             let mut reader = FileReader::new(&file[..length]);
             let is_error = reader.as_mut().map_or(true, |reader| {
@@ -285,7 +285,7 @@ fn files_of_all_versions_decode_to_the_same_keys() {
     }
 }
 
-/// The forms that Redis had before version 3.2, byte by byte.
+/// Encodings from before Redis 3.2, built byte by byte.
 #[test]
 fn the_oldest_encodings_are_read() {
     let mut file = b"REDIS0002".to_vec();
@@ -295,7 +295,7 @@ fn the_oldest_encodings_are_read() {
         file.extend(value);
     };
     put(3, b"scores", b"\x03\x01a\x031.5\x01b\xfe\x01c\xff");
-    // The second value has a free byte behind it.
+    // The second value is followed by one unused byte.
     put(9, b"zipmap", b"\x0e\x02\x01f\x01\x00v\x01g\x02\x01wx-\xff");
     let ziplist = b"\x00\x00\x00\x00\x00\x00\x00\x00\x03\x00\x00\x01a\x03\xf3\x02\xc0\x2c\x01\xff";
     put(10, b"ziplist", &[&[u8::try_from(ziplist.len()).unwrap()][..], ziplist].concat());
@@ -338,7 +338,7 @@ fn fields_that_expire_are_read_as_valkey_9_writes_them() {
     assert_eq!(entry.value, Value::Hash(fields));
 }
 
-/// Files that these servers saved in cluster mode behind the same commands.
+/// Files that these servers saved in cluster mode after the same commands.
 #[test]
 fn files_of_current_servers_in_cluster_mode_are_read() {
     let entries = r#"1-1[(b"a", b"1")] 2-1[(b"a", b"2")] 3-1[(b"a", b"3")]"#;
@@ -361,7 +361,8 @@ fn files_of_current_servers_in_cluster_mode_are_read() {
     }
 }
 
-/// `XNACK` has released two entries of `jobs`. Two producers have added to `once` with `IDMP` and `IDMPAUTO`.
+/// `XNACK` has released two entries of `jobs`. Two producers have added to `once` with `IDMP` and
+/// `IDMPAUTO`.
 #[test]
 fn streams_of_redis_8_8_keep_their_released_entries() {
     let (keys, _) = read(include_bytes!("redis-8.8-streams.rdb"));

@@ -79,7 +79,7 @@ fn a_crashed_machine_brings_back_the_writes_that_only_its_journals_have() {
     one.runtime.block_on(until(|| survivor.node.status().voters.len() == 3));
     survivor.set("everywhere");
     survivor.suspend();
-    // Its links end, so that nothing waits in its socket.
+    // Wait for the survivor's links to close, so that the next write is not buffered in its socket.
     let is_disconnected =
         || one.node.status().lanes.iter().all(|it| it.peer != survivor.node.id() || !it.up);
     one.runtime.block_on(until(|| is_disconnected() && one.node.status().sessions == 2));

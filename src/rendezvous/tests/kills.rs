@@ -1,6 +1,6 @@
-//! Both processes of a machine end around a takeover, in each order.
+//! Both processes of a machine exit around a takeover, in each order.
 //!
-//! Each process is a node in its own runtime, so it can be stopped and killed.
+//! Each process is a node in its own runtime, so it can be suspended and killed.
 
 use std::sync::mpsc::{SyncSender, sync_channel};
 
@@ -13,7 +13,7 @@ use crate::rendezvous::journal_files::JournalName;
 pub(super) struct Process {
     pub(super) runtime: Runtime,
     pub(super) node: Node,
-    /// The process stands still until this is dropped.
+    /// The process stays suspended until this is dropped.
     resume_tx: Option<SyncSender<()>>,
 }
 
@@ -28,7 +28,7 @@ impl Process {
         Self { runtime, node, resume_tx: None }
     }
 
-    /// Two voters that both keep a journal.
+    /// Starts two voters that both keep a journal.
     fn pair(folder: &Path) -> (Self, Self) {
         let (a, b) = (Self::start(folder), Self::start(folder));
         let has_two_voters = |process: &Self| process.node.status().voters.len() == 2;
@@ -40,6 +40,7 @@ impl Process {
 
     pub(super) fn suspend(&mut self) {
         let ((resume_tx, resume_rx), (paused_tx, paused_rx)) = (sync_channel(0), sync_channel(0));
+        // Block the runtime's only worker thread.
         self.runtime.spawn(async move {
             paused_tx.send(()).unwrap();
             resume_rx.recv().unwrap_err();
@@ -81,7 +82,7 @@ impl Process {
     }
 }
 
-/// Gives B, which stands still, after A has gone on without it, has written more than B ever will, and was killed.
+/// Suspends B, lets A take over and write more than B ever will, kills A, and returns B.
 fn stale_survivor(folder: &Path) -> Process {
     let (a, mut b) = Process::pair(folder);
     b.suspend();

@@ -1,6 +1,4 @@
 //! Real nodes in one process, which meet in temporary folders.
-//!
-//! Every wait has a deadline.
 
 mod fleet;
 mod kills;
@@ -91,7 +89,7 @@ async fn a_joiner_bootstraps_if_its_only_seed_dies() {
     let (_temp, folder) = folder();
     let dir = cluster_dir(&folder);
     dir.secret_or_new().unwrap();
-    // It is in a cluster, as its file has it, and lives, but no node answers at its address.
+    // Fake a member that is listed and holds its lock, but never replies.
     let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let dying = ids::NodeId::from_random(7);
     let lock = dir.locks(None).hold(dying, false).unwrap();
@@ -130,7 +128,7 @@ async fn joining_an_unresponsive_member_times_out() {
             .unwrap_err();
     let text = error.to_string();
     assert!(text.contains("1 living processes"), "{text}");
-    // No process forms a cluster, however long it takes: alone in turn, but not alone.
+    // The start also times out while another process holds the startup lock.
     let _startup_lock = dir.startup_lock(Share::Alone).unwrap().unwrap();
     let error =
         startup::join_or_bootstrap(&dir, &config, DEFAULT_KEEP_STATE, Duration::from_millis(100))
@@ -185,7 +183,7 @@ async fn a_folder_of_another_user_is_refused() {
     std::fs::set_permissions(&shared, std::fs::Permissions::from_mode(0o777)).unwrap();
     let text = start(&shared).await;
     assert!(text.contains("can be changed by other users"), "{text}");
-    // Who may make files in any folder need not own it.
+    // Root can write to any folder, so ownership needs its own check.
     let (_temp, theirs) = folder();
     std::fs::create_dir(&theirs).unwrap();
     if std::os::unix::fs::chown(&theirs, Some(12_345), None).is_ok() {
@@ -237,7 +235,7 @@ fn is_saved(folder: &Path) -> bool {
     cluster_dir(folder).saved_state(Duration::MAX).unwrap().is_some()
 }
 
-/// Starts a process, writes a key and leaves; gives the folder and the file of the state.
+/// Starts a node, writes a key and leaves. Returns the folder and the path of the state file.
 async fn folder_with_saved_state() -> (TempDir, PathBuf, PathBuf) {
     let (temp, folder) = folder();
     let node = join(&folder).await;
@@ -282,7 +280,7 @@ async fn no_write_is_lost_by_processes_that_are_replaced_one_after_the_other() {
     for round in 0..4 {
         set(&nodes[0], &format!("first{round}")).await;
         nodes[0].leave().await;
-        // The next one leaves while the replacement joins, or before it does.
+        // The second node leaves while or before the replacement joins.
         let leaving = async {
             set(&nodes[1], &format!("second{round}")).await;
             nodes[1].leave().await;
@@ -319,7 +317,7 @@ async fn a_leaver_saves_the_state_if_its_successor_dies_first() {
     let dir = cluster_dir(&folder);
     let last = join(&folder).await;
     set(&last, "k").await;
-    // It is shown as a member, and its process is killed before it has the state.
+    // Fake a listed member that is killed before it receives the state.
     let dying = ids::NodeId::from_random(7);
     let lock = dir.locks(None).hold(dying, false).unwrap();
     dir.write_member(dying, "127.0.0.1:9".parse().unwrap(), None).unwrap();
@@ -356,7 +354,7 @@ async fn a_stuck_joiner_does_not_prevent_the_last_member_from_saving() {
 async fn the_last_member_saves_even_if_an_unlisted_joiner_has_taken_over() {
     let (_temp, folder) = folder();
     let last = join(&folder).await;
-    // It is in the cluster, and not yet a member in the folder.
+    // Start a node that is in the cluster but not yet listed in the folder.
     let startup_lock = cluster_dir(&folder).startup_lock(Share::Together).unwrap().unwrap();
     let mut config = last.config().clone();
     config.node.seeds = vec![last.address().to_string()];
@@ -375,7 +373,7 @@ async fn the_last_member_saves_even_if_an_unlisted_joiner_has_taken_over() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_saved_state_survives_the_death_of_the_process_loading_it() {
     let (_temp, folder, _) = folder_with_saved_state().await;
-    // It was shown already, and has not removed the file yet.
+    // Fake a process that died after it was listed but before it removed the state file.
     cluster_dir(&folder)
         .write_member(ids::NodeId::from_random(7), "127.0.0.1:1".parse().unwrap(), None)
         .unwrap();
@@ -385,7 +383,7 @@ async fn a_saved_state_survives_the_death_of_the_process_loading_it() {
     next.leave().await;
 }
 
-/// Adds the journals of `folder` to `after`, as they would lie there if all processes were killed now.
+/// Copies the journals of `folder` to `after`, as if all processes had just been killed.
 fn copy_journals(folder: &Path, after: &Path) {
     let (from, to) = (cluster_dir(folder), cluster_dir(after));
     for file in from.journals().into_iter().flat_map(|name| [name.base(), name.entries()]) {

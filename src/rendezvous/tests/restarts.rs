@@ -1,6 +1,6 @@
-//! Machines with real folders on a simulated network: how a wait ends, and what fences a state.
+//! Restarts of whole machines, with real folders on a simulated network.
 //!
-//! The simulator tries the orders of stops and starts.
+//! The simulator covers other orders of stops and starts.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -72,8 +72,8 @@ impl Fleet {
         self.network.remove(node.address());
     }
 
-    /// Stops machine 0 with the key `early`, and then machine 1 with `late` too. Returns the path of
-    /// a backup from before both.
+    /// Takes a backup, writes `early`, stops machine 0, writes `late`, and stops machine 1. Returns
+    /// the backup's path.
     async fn run_and_stop(&mut self) -> PathBuf {
         let (first, last) = (self.start(0).await, self.start(1).await);
         until_serving(&[&first, &last]).await;

@@ -1,4 +1,4 @@
-//! A fleet whose URL gets another secret.
+//! Tests of rotating the secret in a fleet's URL.
 
 use std::net::{SocketAddr, UdpSocket};
 

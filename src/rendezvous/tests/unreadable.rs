@@ -16,7 +16,7 @@ use crate::rendezvous::journal_files::JournalName;
 use crate::storage::{BackupFile, Encoder};
 use crate::time::Timestamp;
 
-/// The contents of the saved state and the journals.
+/// Returns the contents of the saved state and the journals.
 fn files(folder: &Path) -> BTreeMap<String, Vec<u8>> {
     let dir = cluster_dir(folder);
     let journals = dir.journals().into_iter().flat_map(|name| [name.base(), name.entries()]);
@@ -34,7 +34,7 @@ async fn assert_start_fails(folder: &Path, file: &Path, cause: &str) {
     assert!(files(folder) == before, "files have changed");
 }
 
-/// A folder with the journal of a killed process, which has set `first` and then `last`.
+/// Returns a folder with the journal of a killed process that has set `first` and then `last`.
 async fn folder_after_kill() -> (TempDir, PathBuf, JournalName) {
     let ((_before, before), (temp, after)) = (folder(), folder());
     let node = join(&before).await;
@@ -143,7 +143,7 @@ async fn level_3_fences_the_folder_against_release_0_2() {
     config.cluster.feature_level_max = Some(Level::V0_2.number());
     let node = start_in(&elsewhere, "game", config).await.unwrap();
     set(&node, "kept").await;
-    // A second journal of the node, which hears only what this test tells it.
+    // A second journal for the node, which receives only the entries that this test passes in.
     let journal = Journal::new(
         StoredCopies::new(cluster_dir(&folder), Place::Nowhere, DEFAULT_KEEP_STATE),
         &node,

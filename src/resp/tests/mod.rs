@@ -1,5 +1,4 @@
-//! Requests at every split of their bytes, limits and their texts, copies, and encoder against
-//! decoder.
+//! RESP tests: fragmented input, limits, error texts, zero-copy arguments and round trips.
 //!
 //! `inline.rs` has the tests of the quoting rules.
 
@@ -75,7 +74,7 @@ fn requests_are_the_same_at_every_split() {
         &[&["PING"], &["ECHO", "a"]],
     );
     check_requests(b"*1\r\n$0\r\n\r\n", &[&[""]]);
-    // The bytes behind an argument are not looked at.
+    // The two bytes after an argument are not validated.
     check_requests(
         b"*2\r\n$3\r\nGET\r\n$1\r\nkXX*1\r\n$4\r\nPING\r\n",
         &[&["GET", "k"], &["PING"]],

@@ -1,4 +1,4 @@
-//! Libraries of functions: their limits, their isolation, and their way through snapshots and files.
+//! Tests of function libraries: limits, isolation, and round trips through snapshots and files.
 
 use proptest::prelude::*;
 

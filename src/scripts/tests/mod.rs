@@ -1,4 +1,4 @@
-//! Scripts against a bare keyspace, with the replies that Redis 7.2.6 gives.
+//! Tests of scripts on a bare keyspace, with expected replies from Redis 7.2.6.
 
 mod libraries;
 
@@ -11,7 +11,7 @@ use crate::command::{Command, Error, Operation, Reply, Request};
 use crate::keyspace::{self, Interpreter, Keyspace, ScriptLimits, Stopped};
 use crate::time::Timestamp;
 
-/// Ends a script after so many instructions.
+/// Stops a script after `INSTRUCTIONS_MAX` instructions.
 #[derive(Debug, Default)]
 struct Budget(std::sync::atomic::AtomicU64);
 
@@ -25,7 +25,7 @@ impl Watch for Budget {
     }
 }
 
-/// A keyspace with a client.
+/// A keyspace with a script engine.
 pub(super) struct Harness {
     keyspace: Keyspace,
     engine: Option<Box<dyn Interpreter>>,
@@ -70,7 +70,7 @@ impl Harness {
     pub(super) fn expect(&mut self, exchanges: &[(&str, &str)]) {
         for (script, expected) in exchanges {
             let reply = self.eval(script);
-            // The name of the script is another one for each.
+            // Strip the suffix that contains the script's SHA1.
             let (message, _) = reply.split_once(" script: ").unwrap_or((&reply, ""));
             assert_eq!(message, *expected, "{script}");
         }
@@ -270,7 +270,7 @@ fn a_script_that_exceeds_a_limit_has_no_effect() {
     assert_eq!(show(&env.run(&[b"dbsize"])), ":0");
 }
 
-/// Counts how often it is asked.
+/// Counts the limit checks.
 #[derive(Debug, Default)]
 struct CheckCounter(std::sync::atomic::AtomicU64);
 

@@ -6,7 +6,7 @@
 use super::super::Survival;
 use super::*;
 
-/// Holds that a disk opens with all that was acknowledged, and takes more.
+/// Asserts that the log reopens with all acknowledged batches and accepts more.
 fn assert_recovers(disk: &SimDisk, acknowledged: usize, context: &str) {
     let (mut wal, recovered) = open(disk).unwrap_or_else(|error| panic!("{context}: {error}"));
     let actual = Model::from_recovered(&recovered);
@@ -22,9 +22,9 @@ fn assert_recovers(disk: &SimDisk, acknowledged: usize, context: &str) {
     assert_eq!(recovered.torn, None, "{context}");
 }
 
-/// How the rest of the un-synced bytes may survive.
+/// Returns the power-cut outcomes to test for `unsynced` pending bytes.
 fn survivals(call: u64, unsynced: u64) -> Vec<Survival> {
-    // Every sector of what is under way, and bytes within sectors.
+    // Cut at every sector boundary, and at selected offsets within sectors.
     let sectors = (1..=unsynced / 512).map(|sector| sector * 512);
     let bytes = [1, 8, 20, 24, 300, 499, 507, 508, 510, 511, 513, 1_023, 1_500];
     let prefixes = sectors.chain(bytes).filter(|bytes| *bytes < unsynced).map(Survival::Prefix);

@@ -12,7 +12,7 @@ fn batches() -> Vec<Vec<Write<Bytes>>> {
     workload().into_iter().filter(no_purge).take(10).collect()
 }
 
-/// A log of several segments, all of it synced.
+/// Returns a disk with a fully synced log of several segments.
 fn intact_disk() -> SimDisk {
     let disk = SimDisk::new();
     let (mut wal, _) = open(&disk).unwrap();
@@ -53,7 +53,7 @@ fn flipped_bit_is_reported_or_harmless() {
                     assert!(version != 1 && (8..12).contains(&offset));
                 }
                 Err(error) => panic!("{name} at {offset}: {error}"),
-                // In space that no frame has taken.
+                // The bit was in unused space.
                 Ok((_, recovered)) => {
                     assert_eq!(Model::from_recovered(&recovered), expected, "{name} at {offset}")
                 }
@@ -83,7 +83,7 @@ fn lost_sector_is_damage_unless_in_the_last_frame() {
             }
             match open(&damaged) {
                 Err(error) => assert!(error.to_string().contains("log-"), "{error}"),
-                // Of the last frame it cannot be told from a tear: then that frame alone is missing.
+                // In the last frame this looks like a torn write, so only that frame is lost.
                 Ok((_, recovered)) => {
                     assert_eq!(Some(name), names.last(), "sector {sector} of {name}");
                     assert_eq!(

@@ -8,7 +8,7 @@ use super::*;
 const LOG: &str = include_str!("log.hex");
 const SNAPSHOT: &str = include_str!("snapshot.hex");
 
-/// Sixteen bytes on a line; a line of zeros that is like the one before is left out as `*`.
+/// Formats a hex dump of 16 bytes per line, omitting repeated lines of zeros.
 fn hex(bytes: &[u8]) -> String {
     let mut text = String::new();
     let mut before: Option<&[u8]> = None;

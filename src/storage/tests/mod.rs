@@ -1,7 +1,7 @@
 //! The log and the snapshot files under power cuts, failures and damage, on the simulated disk.
 //!
-//! Has the shared workload and its check: acknowledged data is present, and unwritten data is not.
-//! A scenario's numbers are enough to replay it.
+//! The shared workload checks that acknowledged data is present and unwritten data is not. Every
+//! scenario is reproducible from its parameters.
 
 mod crash;
 mod damage;
@@ -37,7 +37,7 @@ fn entry(index: u64, size: usize) -> Write<Bytes> {
     Write::Entry { index, entry: pattern.bytes().cycle().take(size).collect() }
 }
 
-/// What a log holds after some batches.
+/// The expected contents of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Model {
     entries: BTreeMap<u64, Bytes>,
@@ -103,7 +103,7 @@ fn workload() -> Vec<Vec<Write<Bytes>>> {
     ]
 }
 
-/// The states after none, one, two … batches.
+/// `STATES[n]` is the expected state after `n` batches.
 static STATES: LazyLock<Vec<Model>> = LazyLock::new(|| {
     let mut states = vec![Model::new()];
     for batch in workload() {
@@ -114,7 +114,7 @@ static STATES: LazyLock<Vec<Model>> = LazyLock::new(|| {
     states
 });
 
-/// Runs the workload until it fails; gives how many batches were acknowledged.
+/// Runs the workload until it fails. Returns the number of acknowledged batches.
 fn run(disk: &SimDisk) -> usize {
     let Ok((mut wal, _)) = open(disk) else {
         return 0;
@@ -135,7 +135,7 @@ fn reopened_log_keeps_its_data_and_accepts_more() {
     drop(wal);
     let (_, recovered) = open(&disk).unwrap();
     assert_eq!(recovered.entries.iter().map(|(index, _)| *index).collect::<Vec<_>>(), [21, 22, 23]);
-    // All that was purged is gone from the disk too.
+    // Purged segments were removed from the disk.
     assert!(disk.list().unwrap().len() <= 2, "{:?}", disk.list());
 }
 
@@ -161,7 +161,7 @@ async fn group_commit_acknowledges_batches_in_order() {
     done.await.unwrap();
     assert_eq!(*acked.lock(), (0..1_000).collect::<Vec<_>>());
     drop(log);
-    // The thread lets the folder go when it ends.
+    // The folder stays locked until the writer thread exits.
     let reopened = loop {
         match RealDisk::open(folder.path()) {
             Ok(disk) => break disk,

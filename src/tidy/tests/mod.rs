@@ -15,7 +15,7 @@ fn the_project_follows_the_rules() {
     assert!(findings.is_empty(), "{} to fix:\n{}", findings.len(), findings.join("\n"));
 }
 
-/// Gives the findings of one planted file, beside a map that names `src/keyspace` only.
+/// Returns the findings for one planted file, with a code map that names only `src/keyspace`.
 fn plant(path: &str, text: &str) -> String {
     let map = Source { path: "ARCHITECTURE.md".to_owned(), text: "`src/keyspace`".to_owned() };
     let other = Source { path: "src/keyspace/b.rs".to_owned(), text: "//! h\n".to_owned() };

@@ -1,4 +1,4 @@
-//! Calls: many at once, each answer to its caller, and an end for each of them whatever happens.
+//! Tests of calls: concurrency, matching of replies, cancellation and failures.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

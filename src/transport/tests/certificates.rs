@@ -1,15 +1,15 @@
-//! Certificate files, and what happens to links when they are replaced.
+//! Tests of reloading certificate files.
 //!
-//! Each call of [`write`] makes a new authority, whose certificates no other one accepts.
+//! Each call of [`write`] creates a new, independent certificate authority.
 
 use std::path::Path;
 
 use super::*;
 
-/// An end that is far, in seconds since 1970.
+/// An expiry far in the future, in seconds since 1970.
 pub(crate) const EXPIRY: u64 = 4_102_444_800;
 
-/// Writes an authority and a certificate of it for each name; gives where they are, by name.
+/// Writes a new authority and one certificate per name. Returns the credentials in that order.
 pub(crate) fn write(folder: &Path, names: &[&str], expiry: u64) -> Vec<Credentials> {
     let authority_key = rcgen::KeyPair::generate().unwrap();
     let mut params = rcgen::CertificateParams::default();
@@ -49,7 +49,7 @@ fn expires(transport: &Transport) -> Option<u64> {
     transport.certificate_expires().map(|at| at.as_millis() / 1_000)
 }
 
-/// Waits until a node's certificate ends at that second.
+/// Waits until the node has loaded a certificate with this expiry.
 async fn wait_for_reload(transport: &Transport, expiry: u64) {
     let renewed = async {
         while expires(transport) != Some(expiry) {
@@ -75,7 +75,7 @@ async fn reloaded_certificates_apply_only_to_new_links() {
     wait_for_reload(&two, EXPIRY + 1).await;
     within_timeout(ping(&one, &PEER_TWO)).await.unwrap();
     assert!(one.links()[0].sent_bytes > sent, "the link is another one");
-    // This one knows the new authority alone, and is dialled as well as it dials.
+    // Node 3 trusts only the new authority. Test both dial directions.
     let three = start(&network, 3, &after).await;
     within_timeout(ping(&three, &PEER_TWO)).await.unwrap();
     within_timeout(ping(&two, &peer(3))).await.unwrap();
@@ -103,7 +103,7 @@ async fn unusable_files_keep_previous_certificate() {
         break_files();
         let error = two.reload_certificates().unwrap_err().to_string();
         assert!(error.contains(expected) && error.contains("game.quorate"), "{error}");
-        // Longer than the files are looked at of themselves.
+        // Long enough for the automatic reload to run.
         tokio::time::sleep(Duration::from_secs(30)).await;
         assert_eq!(expires(&two), Some(EXPIRY), "{expected}");
         let newcomer = start(&network, number, &good).await;

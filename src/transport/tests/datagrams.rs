@@ -1,4 +1,4 @@
-//! Datagrams: what fits, what is lost and counted, and what no fault may do.
+//! Tests of datagrams: size limits, loss, counters and floods.
 
 use super::*;
 
@@ -18,7 +18,7 @@ fn body(number: u32, size: usize) -> BytesMut {
     body
 }
 
-/// Takes in what comes until nothing has come for a while; gives the numbers.
+/// Receives datagrams until none arrives for 500 ms, and returns their numbers.
 async fn drain(datagrams: &mut Datagrams) -> Vec<u32> {
     let mut received = Vec::new();
     let pause = Duration::from_millis(500);
@@ -37,7 +37,7 @@ async fn the_largest_datagram_fits_the_smallest_path_and_a_larger_one_is_refused
     assert_eq!((remote.id, *class, received.len()), (id(1), Class::Publish, DATAGRAM_MAX));
     let refused = one.datagram(&PEER_TWO, Class::Publish, body(7, DATAGRAM_MAX + 1)).unwrap_err();
     assert_eq!(refused.to_string(), "publish frame of 1151 bytes exceeds the limit of 1150 bytes");
-    // Not by luck: the engine's own limit on a path of 1,200 bytes is no smaller.
+    // Check quinn's own limit too, so that the send did not succeed by luck.
     let link = one.0.0.links.get(&PEER_TWO).unwrap();
     assert!(link.connection.max_datagram_size().unwrap() > DATAGRAM_MAX);
     assert_eq!((one.datagram_report().sent, two.datagram_report().received), (1, 1));
@@ -105,7 +105,7 @@ async fn a_flood_is_bounded_and_counted_on_both_sides() {
     let kept = drain(&mut datagrams).await;
     assert_eq!(kept.len() as u64, 2_000 - report.displaced, "{report:?}");
     assert_eq!(kept.last(), Some(&1_999), "the newest are kept");
-    // The receiver no longer reads them.
+    // From here on the receiver does not read.
     for number in 0..6_000 {
         one.datagram(&PEER_TWO, Class::Publish, body(number, 4)).unwrap();
         if number % 100 == 0 {
@@ -128,7 +128,7 @@ async fn endless_flood_does_not_starve_streams() {
     let flooder = one.clone();
     let flood = tokio::spawn(async move {
         for number in 0.. {
-            // Held back or not, it goes on.
+            // Keep flooding even if a datagram is refused.
             let _sent = flooder.datagram(&PEER_TWO, Class::Publish, body(number, 30));
             if number % 500 == 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await;

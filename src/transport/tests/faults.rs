@@ -1,4 +1,4 @@
-//! Peers that die, restart, fall silent or are cut off, and how and when this side notices.
+//! Tests of detecting peers that die, restart, fall silent or are partitioned.
 
 use std::num::NonZeroU32;
 
@@ -14,7 +14,7 @@ struct EchoPair {
     receiver: FrameReceiver,
 }
 
-/// Two nodes and a stream on which node 2 sends back what node 1 sends.
+/// Starts two nodes with a stream on which node 2 echoes node 1.
 async fn echo_pair() -> EchoPair {
     let network = MemoryNetwork::new(1);
     let (one, _incoming) = NodeSpec::default().start(&network, 1).await;
@@ -27,7 +27,7 @@ async fn echo_pair() -> EchoPair {
     EchoPair { network, one, two, sender, receiver }
 }
 
-/// Waits for the stream to break and tells after how long it did.
+/// Waits for the stream to break and returns the elapsed time.
 async fn wait_for_break(receiver: &mut FrameReceiver) -> Duration {
     let before = Instant::now();
     let error = within_timeout(receiver.receive()).await.unwrap_err();
@@ -80,7 +80,7 @@ async fn a_restart_at_the_same_address_is_noticed_with_the_next_packet() {
     pair.sender.send(Bytes::from_static(b"anybody there")).await.unwrap();
     let elapsed = wait_for_break(&mut pair.receiver).await;
     assert!(elapsed < Duration::from_millis(50), "{elapsed:?}");
-    // The old node is not there any more, and a caller that asks for it is told so.
+    // Dialling the old node's id is refused.
     let error = within_timeout(ping(&pair.one, &PEER_TWO)).await.unwrap_err();
     assert!(matches!(error, Error::Refused { .. }), "{error:?}");
     let new = Peer { id: Some(id(22)), address: address(2) };
@@ -158,10 +158,10 @@ async fn stalled_send_times_out_but_slow_send_does_not() {
     pair.network.set_default(Link { rate: NonZeroU32::new(100_000), ..Link::default() });
     let EchoPair { mut sender, receiver, .. } = pair;
     let stall_timeout = Duration::from_secs(2);
-    // Both windows of 256 KiB take what is sent: five seconds, in which it moves.
+    // The two 256 KiB windows absorb this frame, so the send makes slow but steady progress.
     let start = Instant::now();
     sender.send_moving(&mut vec![Bytes::from(vec![7; 300_000])], stall_timeout).await.unwrap();
-    // The sender does not read what comes back, so that after a while nothing goes on.
+    // The sender does not read the echo, so the windows fill up and the send stalls.
     let frame = Bytes::from(vec![7; 900_000]);
     let error = sender.send_moving(&mut vec![frame], stall_timeout).await.unwrap_err();
     assert!(error.to_string().contains("took nothing for 2s"), "{error}");
@@ -198,7 +198,7 @@ async fn a_cancelled_send_ends_the_stream() {
     let (mut sender, _receiver, _) =
         within_timeout(one.open(&PEER_TWO, purpose(Class::Append))).await.unwrap();
     let mut inbound = within_timeout(incoming.accept()).await.unwrap();
-    // The peer does not read, so that this cannot be sent whole.
+    // The peer does not read, so this send cannot complete.
     let large = sender.send(Bytes::from(vec![1; 10_000_000]));
     assert!(timeout(Duration::from_millis(100), large).await.is_err());
     let error = sender.send(Bytes::from_static(b"next")).await.unwrap_err();
@@ -224,7 +224,8 @@ async fn unread_stream_does_not_block_others() {
     within_timeout(ping(&one, &PEER_TWO)).await.unwrap();
 }
 
-/// The round trip is so long that QUIC itself keeps a connection for far longer than the idle timeout.
+/// The round trip is so long that QUIC itself keeps a connection for far longer than the idle
+/// timeout.
 #[tokio::test(start_paused = true)]
 async fn stall_longer_than_idle_timeout_closes_connections() {
     let idle = Config::default().idle_timeout;

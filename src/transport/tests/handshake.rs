@@ -1,4 +1,4 @@
-//! Which nodes get a link, and what both sides report when they do not.
+//! Tests of establishing links, and of the reasons both sides report for a refusal.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use super::super::notice::Kind;
 use super::*;
 
-/// Node 1 dials node 2; gives the words in which it was refused.
+/// Dials node 2 from node 1 and returns the refusal reason.
 async fn refusal(one: NodeSpec, two: NodeSpec, dialled: Peer, warning: Kind) -> String {
     let network = MemoryNetwork::new(1);
     let (one, _incoming) = one.start(&network, 1).await;
@@ -15,7 +15,7 @@ async fn refusal(one: NodeSpec, two: NodeSpec, dialled: Peer, warning: Kind) -> 
     let error = within_timeout(ping(&one, &dialled)).await.unwrap_err();
     let Error::Refused { reason, .. } = error else { panic!("{error:?}") };
     assert!(one.0.0.warnings.has_warned(address(2), Kind::Dial), "the dialler says nothing");
-    // The verdict may travel for another moment.
+    // The close may still be in flight to node 2.
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(two.0.0.warnings.has_warned(address(1), warning), "the dialled says nothing");
     assert!(timeout(Duration::from_secs(1), incoming.accept()).await.is_err());
@@ -104,7 +104,7 @@ async fn dial_for_previous_node_does_not_block_new_node_at_same_address() {
     let (_two, incoming) = NodeSpec::default().start(&network, 2).await;
     echo(incoming);
     let gone = Peer { id: Some(id(77)), address: address(2) };
-    // The dial for the one that is gone is under way when the others are asked for.
+    // The dial for the departed node is in progress when the other dials start.
     let pings = join_all([gone, PEER_TWO, Peer { id: None, ..PEER_TWO }, gone].map(|peer| {
         let one = one.clone();
         async move { ping(&one, &peer).await }
@@ -114,7 +114,7 @@ async fn dial_for_previous_node_does_not_block_new_node_at_same_address() {
         results.iter().map(|result| result.as_ref().ok().map(|remote| remote.id)).collect();
     assert_eq!(ids, [None, Some(id(2)), Some(id(2)), None]);
     assert!(matches!(results.first(), Some(Err(Error::Refused { .. }))), "{results:?}");
-    // A link stays what it is while a caller asks for another node there.
+    // Dialling a different id at the same address leaves the existing link intact.
     let (refused, answered) =
         within_timeout(async { tokio::join!(ping(&one, &gone), ping(&one, &PEER_TWO)) }).await;
     assert!(matches!(refused, Err(Error::Refused { .. })), "{refused:?}");
@@ -151,7 +151,7 @@ async fn certificate_files_are_accepted_only_for_this_cluster() {
     echo(incoming);
     within_timeout(ping(&one, &PEER_TWO)).await.unwrap();
     drop((one, two));
-    // Of the same authority, but for another purpose: refused, whichever side it is on.
+    // A certificate from the same authority but for another name is refused on either side.
     let reason = refusal(spec(&foreign), spec(&valid), PEER_TWO, Kind::Handshake).await;
     assert!(reason.contains("www.example.com"), "{reason}");
     let reason = refusal(spec(&valid), spec(&foreign), PEER_TWO, Kind::Handshake).await;
@@ -202,14 +202,14 @@ async fn send_queues_carry_what_they_can_and_never_wait() {
     let queued = (0..200).filter(|n| queues.push(address(2), message(*n))).count();
     assert_eq!(queued, 64);
     tokio::time::sleep(TIMEOUT).await;
-    // The peer comes, and what is pushed from now on arrives, in order.
+    // Once the peer is up, new messages arrive in order.
     let (two, mut incoming) = NodeSpec::default().start(&network, 2).await;
     assert!(queues.push(address(2), message(1)) && queues.push(address(2), message(2)));
     let mut inbound = within_timeout(incoming.accept()).await.unwrap();
     for n in [1, 2] {
         assert_eq!(within_timeout(inbound.receiver.receive()).await.unwrap(), Some(message(n)));
     }
-    // It goes and comes back; the queue follows.
+    // The queue reconnects after the peer restarts.
     drop((two, inbound, incoming));
     tokio::time::sleep(Duration::from_millis(100)).await;
     let (_two, mut incoming) = NodeSpec::default().start_as(&network, 2, 22).await;
@@ -225,7 +225,7 @@ async fn a_node_that_dials_again_and_again_keeps_its_newest_connections() {
     echo(incoming);
     let mut instances = Vec::new();
     for n in 3..8 {
-        // The same node over and over, as a peer that behaves badly would.
+        // Connect repeatedly with the same id, like a misbehaving peer.
         let (one, _incoming) = NodeSpec::default().start_as(&network, n, 1).await;
         within_timeout(ping(&one, &PEER_TWO)).await.unwrap();
         instances.push(one);

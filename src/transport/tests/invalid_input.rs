@@ -1,4 +1,4 @@
-//! Non-members, and members that send invalid data: they cost little and change nothing.
+//! Tests that invalid input from non-members and members is cheap to reject and harmless.
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -6,7 +6,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::super::notice::Kind;
 use super::*;
 
-/// Two nodes; the second one sends back what it gets.
+/// Starts two nodes, of which the second echoes.
 async fn pair() -> (MemoryNetwork, Transport, Transport) {
     let network = MemoryNetwork::new(1);
     let (one, _incoming) = NodeSpec::default().start(&network, 1).await;
@@ -36,7 +36,7 @@ async fn random_packets_open_no_connection() {
         let length = rng.random_range(0..1_400);
         let mut bytes: Vec<u8> = (0..length).map(|_| rng.random()).collect();
         if round % 3 == 0 && bytes.len() > 20 {
-            // What looks like the first packet of a QUIC connection.
+            // Imitate a QUIC Initial packet.
             bytes[..6].copy_from_slice(&[0xc3, 0, 0, 0, 1, 8]);
             bytes.resize(1_200, 0);
         }
@@ -131,7 +131,7 @@ async fn a_claimed_length_allocates_nothing() {
     drop(two);
 }
 
-/// Two nodes talk over a lossy network; the trace of all that they sent, but for what `ring` draws.
+/// Runs calls over a lossy network. Returns the trace without the nondeterministic payload hash.
 async fn conversation(rng_seed: u64) -> Trace {
     let network = MemoryNetwork::new(rng_seed);
     network.set_default(Link { loss: 0.1, jitter: Duration::from_millis(3), ..Link::default() });
@@ -149,7 +149,7 @@ async fn conversation(rng_seed: u64) -> Trace {
 
 #[test]
 fn the_same_seed_gives_the_same_packets() {
-    // A runtime for each, so that all begin at the same time of their clock.
+    // Use a fresh runtime per run, so that every run starts at the same clock time.
     let run = |rng_seed| {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().start_paused(true).build().unwrap();
@@ -180,7 +180,7 @@ async fn faults_follow_the_seed() {
 #[tokio::test(start_paused = true)]
 async fn unvalidated_address_allocates_no_connection() {
     let (network, one, two) = pair().await;
-    // As from a forged address: what this node answers goes nowhere.
+    // Simulate a spoofed source address: replies never arrive.
     network.cut(address(2), address(1));
     let dial = tokio::spawn(async move { ping(&one, &PEER_TWO).await });
     tokio::time::sleep(Duration::from_secs(1)).await;

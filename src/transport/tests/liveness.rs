@@ -1,4 +1,4 @@
-//! A fleet with a link between every two nodes: what it costs while idle, and when it notices silence.
+//! Tests of a fully connected fleet: idle traffic and failure detection time.
 
 use tokio::time::{Instant, sleep};
 
@@ -6,7 +6,7 @@ use super::*;
 
 const NODES: u8 = 12;
 
-/// Nodes 1 to [`COUNT`], idle for a while.
+/// Starts nodes 1 to [`NODES`], links every pair and lets them idle.
 async fn fleet(network: &MemoryNetwork) -> Vec<Transport> {
     let mut nodes = Vec::new();
     for number in 1..=NODES {
@@ -23,7 +23,7 @@ async fn fleet(network: &MemoryNetwork) -> Vec<Transport> {
     nodes
 }
 
-/// Waits until none of these nodes has a connection with any of `gone`, and tells after how long.
+/// Waits until none of `nodes` is connected to any of `gone`, and returns the elapsed time.
 async fn wait_for_disconnect(nodes: &[Transport], gone: &[u8]) -> Duration {
     let start = Instant::now();
     let is_gone = |remote: &Remote| gone.iter().any(|number| id((*number).into()) == remote.id);

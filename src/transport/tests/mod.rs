@@ -1,6 +1,6 @@
 //! Tests of the transport: real QUIC over the memory network, with a paused clock.
 //!
-//! The pure parts have their tests beside them. Only the test over loopback uses real time.
+//! Only the loopback test uses real time.
 
 mod calls;
 pub(super) mod certificates;
@@ -19,21 +19,20 @@ use tokio::time::timeout;
 use super::*;
 use crate::ids::{FormationId, GroupId, NodeId};
 
-/// The second node, as others seek it.
 const PEER_TWO: Peer = Peer {
     id: Some(NodeId::from_random(2)),
     address: SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2)), 7_400),
 };
 
-/// Long enough for anything that is going to happen.
+/// Generous timeout for events that are expected to happen.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a node is started with.
+/// The startup options of a test node.
 struct NodeSpec {
     cluster: &'static str,
     secret: u8,
     previous: Option<u8>,
-    /// Instead of the secrets.
+    /// Overrides the secrets if set.
     credentials: Option<Credentials>,
     settings: Vec<(String, String)>,
     config: Config,
@@ -127,7 +126,7 @@ fn echo(mut incoming: Incoming) {
     });
 }
 
-/// Waits for `future`, which is to happen soon.
+/// Awaits `future`, panicking after `TIMEOUT`.
 async fn within_timeout<F: Future>(future: F) -> F::Output {
     timeout(TIMEOUT, future).await.expect("it should have happened by now")
 }

@@ -1,8 +1,8 @@
-//! Stands in for the crate of this name, by `[patch.crates-io]` of the workspace.
+//! A stub that replaces `base2histogram` through the workspace's `[patch.crates-io]`.
 //!
-//! openraft counts in histograms, whatever its features are, and shows them only with its feature `runtime-stats`, which is off here.
-//! The first histogram of the real crate makes tables of 26 MiB, which stay in each process. This one has what openraft names, and
-//! counts samples alone.
+//! openraft always records histograms, but exposes them only with `runtime-stats`, which is off.
+//! The real crate permanently allocates 26 MiB of tables on first use. This stub has the API that
+//! openraft needs and only counts samples.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -15,7 +15,7 @@ pub struct Histogram<T = ()> {
 }
 
 impl<T> Histogram<T> {
-    /// An empty one.
+    /// Creates an empty histogram.
     #[must_use]
     pub const fn new() -> Self {
         Self { samples: 0, tag: PhantomData }
@@ -31,7 +31,7 @@ impl<T> Histogram<T> {
         self.samples = self.samples.saturating_add(count);
     }
 
-    /// Tells how many samples there are; their values are not kept.
+    /// Returns the sample count. Values are not kept, so all percentiles are 0.
     #[must_use]
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats { samples: self.samples, ..PercentileStats::default() }
@@ -44,7 +44,7 @@ impl<T> Default for Histogram<T> {
     }
 }
 
-/// What a histogram shows. All but the number of samples is 0.
+/// A histogram summary. All fields except `samples` are 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say all")]
 pub struct PercentileStats {
@@ -65,18 +65,18 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Shows nothing.
+/// A chart that renders nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AsciiChart;
 
 impl AsciiChart {
-    /// An empty one.
+    /// Creates an empty chart.
     #[must_use]
     pub const fn new() -> Self {
         Self
     }
 
-    /// Takes a histogram.
+    /// Ignores the histogram.
     #[must_use]
     pub fn add(self, _name: &str, _histogram: Histogram) -> Self {
         self

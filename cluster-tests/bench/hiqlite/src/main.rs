@@ -1,7 +1,8 @@
 //! The hiqlite side of `bench hiqlite`: one of three processes with a replicated cache in memory.
 //!
-//! `../hiqlite.py` starts it, and says why it is set up like this. It answers each line of standard input with a line of JSON:
-//! `status`, or a load of `load.rs`. Invariant: it listens only on the loopback address, and writes no file.
+//! `../hiqlite.py` starts this program and explains its settings. Each line of standard input is
+//! `status` or a workload of `load.rs`, and gets a line of JSON in reply. The program listens only
+//! on loopback and writes no file.
 
 #[path = "../../../src/embedded/load.rs"]
 mod load;
@@ -12,7 +13,7 @@ use hiqlite::tls::ServerTlsConfig;
 use hiqlite::{CacheVariants, Client, Node, NodeConfig};
 
 const USAGE: &str = "usage: SECRET=... embedded-hiqlite 1|2|3 tls|plain, then a Raft port and an API port for each node";
-/// Ten times hiqlite's default, so that snapshots cost it little.
+/// Ten times hiqlite's default, to keep its snapshot cost low.
 const SNAPSHOT_ENTRIES: u64 = 100_000;
 
 /// The only cache.
@@ -93,6 +94,6 @@ async fn serve(config: NodeConfig) -> Result<(), Box<dyn Error>> {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    // The same runtime as that of `cluster-tests embedded`. TOKIO_WORKER_THREADS sets its size.
+    // Uses the same runtime as `cluster-tests embedded`. TOKIO_WORKER_THREADS sets its size.
     tokio::runtime::Runtime::new()?.block_on(serve(config().ok_or(USAGE)?))
 }

@@ -1,18 +1,17 @@
-//! What a publisher and a listener say to a server, and what a message looks like when it arrives.
+//! Minimal RESP2 and NATS wire formats for the fan-out benchmark.
 //!
-//! Owns: the bytes of RESP2 and of the NATS client protocol, as far as this tool speaks them. Does not own: sockets.
-//! Invariant: all messages of one measurement have the same length on the wire, so that a listener only compares and counts.
+//! All messages of a measurement have the same length, so listeners need no parser.
 
 use crate::harness::client::encode;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::reply::quoted;
 
-/// How long a payload is: eight bytes of its number, and filler.
+/// Payload length in bytes: an 8-byte sequence number, then padding.
 pub const PAYLOAD_LEN: usize = 128;
-/// The number of a message that only shows that a subscription is in effect.
+/// Sequence number of probe messages, which check that a subscription is active.
 pub const PROBE: u64 = u64::MAX;
 
-/// A protocol.
+/// A client protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
     /// RESP2.
@@ -21,7 +20,7 @@ pub enum Dialect {
     Nats,
 }
 
-/// Gives the payload of a message.
+/// Returns the payload for a sequence number.
 #[must_use]
 pub fn payload(number: u64) -> [u8; PAYLOAD_LEN] {
     let mut payload = [b'x'; PAYLOAD_LEN];
@@ -31,14 +30,14 @@ pub fn payload(number: u64) -> [u8; PAYLOAD_LEN] {
     payload
 }
 
-/// Gives the number that a payload begins with.
+/// Returns the sequence number of a payload.
 #[must_use]
 pub fn number(payload: &[u8]) -> Option<u64> {
     payload.first_chunk().map(|head| u64::from_be_bytes(*head))
 }
 
 impl Dialect {
-    /// What a client says first, and how the answer ends that shows that it was taken; a publisher listens to nothing.
+    /// Returns the handshake and the last bytes of its expected reply. A publisher passes `None`.
     #[must_use]
     pub fn handshake(self, listens_to: Option<&str>) -> (Vec<u8>, Vec<u8>) {
         match (self, listens_to) {
@@ -56,8 +55,7 @@ impl Dialect {
         }
     }
 
-    /// Appends what a publisher says to publish a message; if `wants_answer`, so that the server answers, which RESP does in
-    /// any case.
+    /// Appends a publish command to `out`. RESP always replies, NATS only if `wants_answer`.
     pub fn publish(self, channel: &str, sequence: u64, wants_answer: bool, out: &mut Vec<u8>) {
         let payload = payload(sequence);
         match self {
@@ -80,17 +78,17 @@ impl Dialect {
         }
     }
 
-    /// Gives a byte that stands once in each answer to a publisher, and nowhere else.
+    /// Returns a byte that occurs exactly once in each reply to a publisher, and nowhere else.
     #[must_use]
     pub const fn reply_marker(self) -> u8 {
         match self {
             Self::Resp => b':',
-            // Of PONG; the server's own PING has none.
+            // The `O` of `PONG`, which the server's own `PING` lacks.
             Self::Nats => b'O',
         }
     }
 
-    /// Gives the shape of arriving messages.
+    /// Returns the layout of messages received on `channel`.
     #[must_use]
     pub fn frame(self, channel: &str) -> Frame {
         let head = match self {
@@ -104,7 +102,7 @@ impl Dialect {
     }
 }
 
-/// The shape of an arriving message: the same bytes each time, and then the payload.
+/// The layout of a received message: a fixed header, then the payload.
 #[derive(Debug, Clone)]
 pub struct Frame {
     head: Vec<u8>,
@@ -112,16 +110,16 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// Shows the numbers of all messages that are whole in `bytes`, and gives how many bytes they took.
+    /// Calls `visit` with each complete message's number, and returns the bytes consumed.
     ///
     /// # Errors
-    /// When something else arrives.
+    /// When the bytes are not a message, or `visit` fails.
     pub fn parse(&self, bytes: &[u8], mut visit: impl FnMut(u64) -> Outcome) -> Outcome<usize> {
         const PING: &[u8] = b"PING\r\n";
         let mut rest = bytes;
         while rest.len() >= PING.len() {
             if let Some(after) = rest.strip_prefix(PING) {
-                // A NATS server looks whether its client is there; it asks too rarely to miss an answer.
+                // NATS keep-alives are so rare that they can go unanswered.
                 rest = after;
                 continue;
             }

@@ -1,7 +1,7 @@
-//! One publisher and its listeners as clients of servers, all in one place.
+//! Runs the publisher and all listeners as TCP clients on one thread.
 //!
-//! Owns: their sockets, the pace, the count of what arrived. Does not own: the servers. Invariant: the publisher is never more
-//! than the window ahead of the slowest listener, and a message that does not arrive in its place fails the measurement.
+//! The publisher stays within the window of the slowest listener. A lost or reordered message fails
+//! the measurement.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,31 +19,30 @@ use super::dialect::{Dialect, Frame, PROBE};
 use super::{Measurement, Pace};
 use crate::harness::failure::{Failure, Outcome};
 
-/// How many bytes are asked of the system at once.
+/// Buffer space reserved for each socket read.
 const READ_MAX: usize = 64 * 1024;
-/// How long anything may stand still before the measurement has failed.
+/// The measurement fails after this long without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// Between two probes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What is to be measured.
+/// The parameters of one measurement.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// What the servers speak.
+    /// The servers' protocol.
     pub dialect: Dialect,
-    /// Where they are; the publisher goes to the first.
+    /// The server addresses. The publisher uses the first.
     pub servers: Vec<SocketAddr>,
-    /// How many listeners there are in all; they go to the servers in turn.
+    /// Total number of listeners, assigned to the servers round-robin.
     pub listeners: usize,
-    /// The channel.
+    /// The channel to publish on.
     pub channel: String,
-    /// How fast.
+    /// The publisher's pacing.
     pub pace: Pace,
-    /// For how long.
+    /// How long to publish.
     pub time: Duration,
 }
 
-/// How far the listeners are.
+/// Counters shared between the listeners and the publisher.
 #[derive(Debug)]
 struct Progress {
     received: Vec<AtomicU64>,
@@ -74,10 +73,10 @@ impl Progress {
     }
 }
 
-/// Measures, in a thread of its own.
+/// Runs the measurement on a dedicated thread.
 ///
 /// # Errors
-/// When a connection ends, a message is missing, or nothing moves any more.
+/// When a connection closes, a message is missing, or delivery stalls.
 pub async fn measure(plan: Plan) -> Outcome<Measurement> {
     let work = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -118,7 +117,7 @@ async fn with_listeners(plan: &Plan) -> Outcome<Measurement> {
     }
 }
 
-/// Connects, greets, and gives what has arrived behind the answer.
+/// Connects and completes the handshake. Also returns any bytes received after its reply.
 async fn connect(
     server: SocketAddr,
     dialect: Dialect,
@@ -200,7 +199,7 @@ async fn count_replies(mut reader: OwnedReadHalf, mark: u8, progress: Arc<Progre
     }
 }
 
-/// Publishes until every listener has got something: only then are all servers known to send here.
+/// Publishes probes until every listener has received one, which proves all routes are up.
 async fn probe(
     plan: &Plan,
     writer: &mut (impl AsyncWriteExt + Unpin),
@@ -217,7 +216,7 @@ async fn probe(
         sent += 1;
         progress.wait_until(|progress| progress.answered.load(Ordering::Acquire) >= sent).await?;
         if !all_probed(progress) {
-            // Reached or not: the next probe shows.
+            // On timeout, the loop sends another probe.
             let _elapsed = timeout(PROBE_INTERVAL, progress.wait_until(all_probed)).await;
         }
         if start.elapsed() > STALL_TIMEOUT {
@@ -255,7 +254,7 @@ async fn publish(
                 .wait_until(|progress| progress.answered.load(Ordering::Acquire) >= sent)
                 .await?;
         } else {
-            // On one thread, or the listeners would wait for the window to be full.
+            // The listeners share this thread, and would otherwise run only on a full window.
             tokio::task::yield_now().await;
         }
     }

@@ -1,7 +1,8 @@
-//! Listeners and a publisher inside programs that embed a node, so that no client and no port is measured.
+//! Listeners and a publisher inside programs that embed a node, so that no client and no port is
+//! measured.
 //!
-//! Invariant: as with clients, the publisher is never more than the window ahead of the slowest listener. Each process reports
-//! its slowest on a second channel. The orders come as `FANOUT ORDER`:
+//! The publisher stays within the window of the slowest listener. Each process reports its slowest
+//! listener on a second channel. Commands arrive as `FANOUT COMMAND`:
 //!
 //! ```text
 //! listen CHANNEL COUNT EVERY PLACE               nothing; reports each EVERY messages how far the slowest here is
@@ -26,7 +27,7 @@ use crate::harness::client::{Arrival, Client, encode};
 use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::reply::Reply;
 
-/// How long anything may stand still before the measurement has failed.
+/// The measurement fails after this long without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Measures the programs at `plan.servers`; the first one publishes.
@@ -54,7 +55,7 @@ pub(super) async fn measure(plan: Plan) -> Outcome<Measurement> {
     Ok(Measurement { published, listeners, elapsed: Duration::from_micros(micros) })
 }
 
-/// Gives an order, and returns the numbers of the answer.
+/// Sends a `FANOUT` command and returns the numbers in its reply.
 async fn send_command(client: &mut Client, line: &str) -> Outcome<Vec<u64>> {
     client.send(&encode(&[b"FANOUT", line.as_bytes()])).await?;
     let arrival = client.next(STALL_TIMEOUT * 3).await?;
@@ -64,7 +65,7 @@ async fn send_command(client: &mut Client, line: &str) -> Outcome<Vec<u64>> {
     Ok(String::from_utf8_lossy(text).split(' ').filter_map(|word| word.parse().ok()).collect())
 }
 
-/// The part that runs inside each program.
+/// Handles `FANOUT` commands in the embedding process.
 pub(crate) struct Program {
     node: Node,
     group: Option<ListenerGroup>,
@@ -76,11 +77,11 @@ struct ListenerGroup {
     tasks: JoinSet<Outcome>,
 }
 
-/// How far they are.
+/// The progress of this process's listeners.
 struct Counts {
     received: Vec<AtomicU64>,
     ack_every: u64,
-    /// How many times it was told.
+    /// The progress last reported, in units of `ack_every` messages.
     last_ack: AtomicU64,
 }
 
@@ -136,7 +137,7 @@ impl Program {
         Ok(())
     }
 
-    /// Ends the listeners and tells what each has got.
+    /// Stops the listeners and returns how many messages each received.
     async fn stop_listeners(&mut self) -> Outcome<String> {
         let Some(ListenerGroup { counts, mut tasks }) = self.group.take() else {
             return Err(Failure::new("nobody listens here"));
@@ -208,7 +209,8 @@ async fn receive(subscriber: &Subscriber) -> Outcome<Bytes> {
     }
 }
 
-/// Counts messages, each of which must have the next number, and calls `tell` when the slowest has come another part further.
+/// Counts messages and checks their order. Calls `report` whenever the slowest listener has
+/// advanced by `ack_every`.
 async fn count_messages(
     subscriber: &Subscriber,
     counts: &Counts,
@@ -223,12 +225,12 @@ async fn count_messages(
             return Err(Failure::new(format!("another message came when {expected} was due")));
         }
         expected += 1;
-        // In one order with the reads below: of two that finish together, at least one must see both.
+        // SeqCst: if two listeners finish together, at least one must see both stores.
         received.store(expected, Ordering::SeqCst);
         if expected.is_multiple_of(counts.ack_every) {
             let all = counts.received.iter().map(|count| count.load(Ordering::SeqCst));
             let slowest = all.min().unwrap_or_default() / counts.ack_every;
-            // Two that come to the end of a part at the same time may both see it: one of them tells.
+            // Several listeners may see the same progress. Only the first reports it.
             if counts.last_ack.fetch_max(slowest, Ordering::AcqRel) < slowest {
                 report(slowest * counts.ack_every)?;
             }
@@ -236,7 +238,7 @@ async fn count_messages(
     }
 }
 
-/// What the processes have told the publisher.
+/// The progress that each process has reported to the publisher.
 struct AckTracker {
     acks: Subscriber,
     progress: Vec<u64>,

@@ -1,10 +1,9 @@
-//! Large fan-out: one publisher, listeners at three processes, beside redis-server and a NATS cluster.
+//! Benchmarks fan-out from one publisher to three processes, against redis-server and NATS.
 //!
-//! Owns: the sides, their turns, the table and the ratios. Does not own: how a side is driven. Invariant: every side gets the same
-//! messages at the same pace, one right after the other, and a side that loses a message has no figure.
+//! Every system gets the same messages with the same pacing. A lost message fails the measurement.
 //!
-//! The figures hold for this machine at this moment; only the ratios between sides of one run mean anything. The publisher
-//! waits when the slowest listener is a window behind, so that no side can win by losing.
+//! Only ratios within one run are meaningful. The publisher waits when the slowest listener is a
+//! window behind, so no system can win by dropping messages.
 
 pub mod dialect;
 pub mod drive;
@@ -34,19 +33,19 @@ pub struct Line {
     /// How many times each side is measured in each case
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// For how long each time
+    /// Duration of each measurement
     #[arg(long, default_value_t = 2.0, value_name = "SECONDS")]
     time: f64,
     /// How many listeners there are at each of the three processes; redis-server has all of them
     #[arg(long, value_delimiter = ',', default_values_t = [1, 10, 30])]
     listeners: Vec<usize>,
-    /// How the publisher goes on
+    /// When the publisher sends its next message
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Mode::Pipelined, Mode::Answered, Mode::Alone])]
     modes: Vec<Mode>,
     /// How many messages the slowest listener may be behind
     #[arg(long, default_value_t = 2048, value_parser = clap::value_parser!(u64).range(8..=16_384))]
     window: u64,
-    /// Only these sides
+    /// The systems to measure
     #[arg(long, value_delimiter = ',', default_values_t = System::ALL)]
     sides: Vec<System>,
 }
@@ -56,9 +55,9 @@ pub struct Line {
 pub enum Mode {
     /// At once, an eighth of the window in one write
     Pipelined,
-    /// When the server has answered the one before
+    /// When the server has acknowledged the previous message
     Answered,
-    /// When all listeners have the one before
+    /// When all listeners have received the previous message
     Alone,
 }
 
@@ -72,12 +71,12 @@ impl fmt::Display for Mode {
     }
 }
 
-/// What is measured.
+/// A system under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum System {
     /// Three nodes, clients at their Redis ports
     Quorate,
-    /// Three programs with a node inside, listeners and publisher in them
+    /// Three programs that embed a node, the listeners and the publisher
     Embedded,
     /// One redis-server
     Redis,
@@ -103,13 +102,13 @@ impl fmt::Display for System {
 /// How the publisher is paced.
 #[derive(Debug, Clone, Copy)]
 pub struct Pace {
-    /// How far it may be ahead of the slowest listener.
+    /// Maximum lead over the slowest listener, in messages.
     pub window: u64,
-    /// How many messages it sends at once.
+    /// Messages per write.
     pub step: u64,
-    /// Whether it waits for the answers of its server.
+    /// Whether the publisher waits for the server's replies.
     pub awaits_reply: bool,
-    /// After how many messages a process of its own tells how far its slowest listener is.
+    /// Number of messages between two progress reports of an embedded process.
     pub ack_every: u64,
 }
 
@@ -132,18 +131,18 @@ impl fmt::Display for Pace {
     }
 }
 
-/// What one measurement has shown; every listener has got every message.
+/// The result of a run in which every listener received every message.
 #[derive(Debug, Clone, Copy)]
 pub struct Measurement {
     /// How many messages were published.
     pub published: u64,
-    /// How many listeners each of them went to.
+    /// Number of listeners that received each message.
     pub listeners: usize,
-    /// From the first publish until the last delivery.
+    /// Time from the first publish to the last delivery.
     pub elapsed: Duration,
 }
 
-/// The servers of one side.
+/// The running servers of one system.
 enum Deployment {
     Nodes(System, Box<Cluster>),
     Redis(RedisServer),
@@ -168,7 +167,7 @@ impl Deployment {
         })
     }
 
-    /// Measures one case once, on a channel with this number.
+    /// Measures `case` once. `number` makes the channel name unique.
     #[expect(clippy::cast_precision_loss, reason = "far below what a double holds exactly")]
     async fn measure(&self, line: &Line, case: Case, number: usize, table: &mut Table) -> Outcome {
         let (name, servers, pids): (_, _, Vec<u32>) = match self {
@@ -224,7 +223,7 @@ fn total_cpu(pids: &[u32]) -> Outcome<Duration> {
     pids.iter().map(|pid| processor_time(*pid)).sum()
 }
 
-/// What is compared with one another.
+/// The parameters under which the systems are compared.
 #[derive(Debug, Clone, Copy)]
 struct Case {
     mode: Mode,
@@ -237,7 +236,7 @@ impl fmt::Display for Case {
     }
 }
 
-/// Runs everything and prints what it has shown.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// When the harness itself fails.
@@ -262,7 +261,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
                     let measured = side.measure(line, case, number, &mut table).await;
                     failed += figures::failed(&case.to_string(), measured);
                 }
-                // No side is always the first.
+                // Alternate the order, so that no system always goes first.
                 sides.reverse();
             }
         }

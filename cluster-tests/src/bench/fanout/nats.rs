@@ -1,7 +1,6 @@
 //! A NATS cluster of several servers, whose routes use TLS.
 //!
-//! Owns: their processes and configuration. Invariant: they listen on
-//! loopback only and die with their value.
+//! The servers listen on loopback only and are killed on drop.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,12 +13,10 @@ use tokio::net::TcpStream;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::{Process, find, free_addresses, wait_for};
 
-/// The servers.
 #[derive(Debug)]
 pub(super) struct NatsCluster {
     /// Where clients connect.
     pub(super) clients: Vec<SocketAddr>,
-    /// The processes.
     pub(super) processes: Vec<Process>,
     _folder: TempDir,
 }
@@ -31,10 +28,10 @@ pub(super) fn program() -> Outcome<PathBuf> {
 }
 
 impl NatsCluster {
-    /// Starts `count` servers and waits until each accepts clients. Whether they are one cluster shows with the first message.
+    /// Starts `count` servers and waits until each accepts clients. Routes may not be up yet.
     ///
     /// # Errors
-    /// When one does not within ten seconds.
+    /// When a server accepts no connection within ten seconds.
     pub(super) async fn start(program: &Path, count: usize) -> Outcome<Self> {
         let folder = tempfile::tempdir()?;
         let identity = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()])
@@ -63,7 +60,7 @@ impl NatsCluster {
     }
 }
 
-/// Everything that is not named is as the server has it.
+/// Returns a server's configuration file. All other settings keep their defaults.
 fn configuration(
     name: &str,
     client: SocketAddr,

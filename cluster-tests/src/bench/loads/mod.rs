@@ -1,7 +1,6 @@
-//! How long another client waits while one client has very much to do, on three nodes and on one redis-server.
+//! Measures read latency while another client runs a heavy load, on quorate and redis-server.
 //!
-//! Owns: the order of things, the table, the verdict. Does not own: the loads (`work`), the other clients (`probe`). Invariant: a
-//! load is judged by the slowest read at any node, also at those that it does not go to.
+//! The slowest read on any node counts, including nodes that do not receive the load.
 
 mod probe;
 mod work;
@@ -24,17 +23,16 @@ use crate::harness::process::{
 };
 use crate::harness::table::Table;
 
-/// How many files a server may open.
+/// Open-file limit of each server.
 const FILES_MAX: u64 = 1_024;
-/// How many this program needs.
+/// Open-file limit that this program needs.
 #[cfg(unix)]
 const FILES_NEEDED: u64 = 4_096;
-/// What a node may hold for one client beside the data: a reply of `resp.output_max` and a request of `resp.request_max`, as
-/// they are by default.
+/// Memory allowed for one client: the default `resp.output_max` plus `resp.request_max`.
 const CLIENT_BYTES_MAX: u64 = (256 + 64) << 20;
-/// How long servers may come to rest between two loads.
+/// Idle time before and after each load.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
-/// What a node says when a session ends that it did not end itself.
+/// Log messages that indicate a lost session.
 const SESSION_LOSS_LOGS: [&str; 2] =
     ["ending a session that was silent", "this node's session has ended"];
 
@@ -50,31 +48,28 @@ pub struct Line {
     /// Fail when another client waits longer than this for a GET
     #[arg(long, value_name = "MILLISECONDS")]
     slowest_max: Option<u64>,
-    /// Run only loads whose name contains this; those that fill a collection are needed by those behind them
+    /// Run only loads whose name contains this; some need a collection that an earlier load fills
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
 }
 
-/// What one load did to a server.
 #[derive(Debug)]
 struct LoadResult {
-    /// How long it took.
     time: Duration,
-    /// How long other clients waited, in order of length; those of the place that was worst.
+    /// Sorted read latencies on the node with the slowest read.
     delays: Vec<Duration>,
-    /// The most memory of each process beyond what it held before and after.
+    /// Peak memory of each process, minus the larger of its usage before and after.
     transient: Vec<u64>,
-    /// The most memory of each process.
+    /// Peak memory of each process.
     peaks: Vec<u64>,
-    /// What came of the load.
     summary: String,
     faults: Vec<String>,
 }
 
-/// Runs everything and prints what it has shown.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
-/// When the harness itself fails, or something that was promised is not kept.
+/// When the harness fails or a guarantee is violated.
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
     #[cfg(unix)]
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
@@ -92,7 +87,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
         Some(program) => {
             let address =
                 free_addresses(1)?.first().copied().ok_or_else(|| Failure::new("no port"))?;
-            // The same limit of a reply as ours, or a transaction would take all memory there is.
+            // Match quorate's reply limit, or the transaction load would exhaust memory.
             let args = ["--client-output-buffer-limit", "normal 268435456 0 0"];
             let program = command(&program, Some(FILES_MAX), None);
             Some(RedisServer::start_command(program, address, &args).await?)
@@ -134,7 +129,7 @@ fn report(table: &mut Table, name: &str, side: &str, result: &LoadResult) {
     table.add(&format!("{name}: MiB at most"), side, max as f64);
 }
 
-/// Puts the load on the leader, which has most to lose by it, and looks at what must not happen to the cluster.
+/// Runs the load on the leader, and checks for elections, lost sessions and excess memory.
 async fn measure_cluster(load: Load, line: &Line, cluster: &Cluster) -> Outcome<LoadResult> {
     let leader = cluster.leader().await?;
     let mut addresses = cluster.resp();
@@ -182,7 +177,7 @@ async fn measure(
     let start = Instant::now();
     let summary = load.run(first, http, requests).await;
     let time = start.elapsed();
-    // What is freed in the background is a part of the load.
+    // Background deallocation counts as part of the load.
     sleep(SETTLE_TIME).await;
     let mut worst = Vec::new();
     for probe in probes {
@@ -204,7 +199,7 @@ async fn measure(
     Ok(LoadResult { time, delays: worst, transient, peaks, summary, faults })
 }
 
-/// The term, asked of each node by HTTP, which must answer whatever clients do.
+/// Returns the highest term of all nodes, and checks that each still answers `/healthz`.
 async fn term(cluster: &Cluster) -> Outcome<u64> {
     let mut highest = 0;
     for node in &cluster.nodes {
@@ -219,7 +214,7 @@ async fn term(cluster: &Cluster) -> Outcome<u64> {
     Ok(highest)
 }
 
-/// How often nodes have logged the end of a session that its node did not close.
+/// Counts the lost sessions in the nodes' logs.
 fn ended_sessions(cluster: &Cluster) -> usize {
     let logs = cluster.nodes.iter().map(|node| node.process.log());
     let ends = |line: &str| SESSION_LOSS_LOGS.iter().any(|words| line.contains(words));

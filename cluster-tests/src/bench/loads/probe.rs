@@ -1,7 +1,7 @@
-//! Another client of a server, which reads one small value again and again.
+//! A client that measures latency by repeatedly reading one small value.
 //!
-//! Owns: a thread of its own, so that nothing that the load costs this program counts as a delay of the server. Does not own: the
-//! load. Invariant: a read that is not answered fails the run.
+//! The probe has its own thread, so that generating the load does not count as server latency. An
+//! unanswered read fails the run.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -14,14 +14,12 @@ use tokio::time::Instant;
 use crate::harness::client::encode;
 use crate::harness::failure::{Failure, Outcome};
 
-/// The key that is read.
 pub(super) const KEY: &str = "probe";
-/// How long to wait between two reads.
 const READ_INTERVAL: Duration = Duration::from_millis(1);
 /// How long a read may take before the server counts as stuck.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A client at work.
+/// Handle to a running probe thread.
 #[derive(Debug)]
 pub(super) struct Probe {
     /// Ends the thread when it is dropped.
@@ -30,7 +28,7 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    /// Connects, so that a server which is full later has it in already, and begins to read.
+    /// Starts reading. Connects first, before the load can exhaust the server's client limit.
     pub(super) fn start(address: SocketAddr) -> Outcome<Self> {
         let mut stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
@@ -48,7 +46,7 @@ impl Probe {
         Ok(Self { stop, thread })
     }
 
-    /// Gives how long each read took, in order of length.
+    /// Stops the probe and returns its latencies, sorted.
     pub(super) fn finish(self) -> Outcome<Vec<Duration>> {
         drop(self.stop);
         let ended = self.thread.join().map_err(|_| Failure::new("a reader panicked"))?;
@@ -58,7 +56,7 @@ impl Probe {
     }
 }
 
-/// Reads the value, or that there is none: FLUSHALL takes it away.
+/// Reads the probe key. A nil reply is valid, because some loads run FLUSHALL.
 fn read(stream: &mut TcpStream) -> Outcome {
     stream.write_all(&encode(&[b"GET", KEY.as_bytes()]))?;
     let mut reply = [0; 64];

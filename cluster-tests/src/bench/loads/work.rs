@@ -1,7 +1,6 @@
-//! The loads: what one client asks of a server that is much, and within its limits.
+//! Heavy workloads that a single client can put on a server.
 //!
-//! Owns: their requests, and taking the replies. Does not own: what is measured meanwhile. Invariant: requests are made before the
-//! measure begins, and replies are thrown away as they come, so that this program costs little.
+//! To keep this program's overhead low, requests are encoded in advance and replies are discarded.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -16,20 +15,17 @@ use crate::harness::client::{Arrival, Client, encode};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::http_get;
 
-/// How long a load may take.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(300);
-/// How many elements a request adds.
 const BATCH_LEN: usize = 1_000;
-/// What the last reply is, behind those of the load.
+/// Echoed after the load, to mark the end of its replies.
 const END_MARKER: &[u8] = b"that was the load";
-/// The value that a transaction reads again and again.
+/// Size of the value that the transaction load reads.
 const LARGE_VALUE_LEN: usize = 15_000_000;
-/// How often.
+/// Number of GETs in the transaction load.
 const READS: usize = 1_000;
-/// How many clients come at once.
+/// Number of concurrent connections in [`Load::Clients`].
 const CLIENTS: usize = 1_100;
 
-/// One load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Load {
     Pings,
@@ -53,7 +49,7 @@ pub(super) enum Load {
 }
 
 impl Load {
-    /// All, in the order in which one leaves what the next one needs.
+    /// All loads in run order. Some use the data of the previous load.
     pub(super) const ALL: [Self; 18] = [
         Self::Pings,
         Self::SetGrows,
@@ -75,7 +71,7 @@ impl Load {
         Self::Clients,
     ];
 
-    /// What it is, with `count` elements.
+    /// Returns the load's label for `count` elements.
     pub(super) fn name(self, count: usize) -> String {
         match self {
             Self::Pings => format!("{count} PINGs in a pipeline"),
@@ -99,7 +95,7 @@ impl Load {
         }
     }
 
-    /// Sends what must be there before the load.
+    /// Writes the data that the load needs.
     pub(super) async fn prepare(self, address: SocketAddr, count: usize) -> Outcome {
         let mut request = encode(&[b"SET", KEY.as_bytes(), b"a small value"]);
         if matches!(self, Self::Flush | Self::SetUnion | Self::SetIntersection | Self::SetPopped) {
@@ -113,7 +109,6 @@ impl Load {
         exchange(address, request).await.map(drop)
     }
 
-    /// Makes the requests of the load.
     pub(super) fn requests(self, count: usize) -> Vec<u8> {
         match self {
             Self::Pings => encode(&[b"PING"]).repeat(count),
@@ -146,7 +141,7 @@ impl Load {
         }
     }
 
-    /// Puts the load on the server, which tells its health at `http` if it does; tells what came of it.
+    /// Runs the load and returns a summary. `http` is the server's health endpoint, if any.
     pub(super) async fn run(
         self,
         address: SocketAddr,
@@ -168,7 +163,7 @@ fn fill_requests(command: &[u8], key: &[u8], count: usize) -> Vec<u8> {
     batches.flat_map(|batch| elements(&[command, key], batch, has_values)).collect()
 }
 
-/// One request with elements behind the words.
+/// Encodes one request: `words`, followed by generated elements.
 fn elements(words: &[&[u8]], numbers: Range<usize>, has_values: bool) -> Vec<u8> {
     let names: Vec<String> = numbers.map(|number| format!("element:{number}")).collect();
     let mut words = words.to_vec();
@@ -181,7 +176,7 @@ fn elements(words: &[&[u8]], numbers: Range<usize>, has_values: bool) -> Vec<u8>
     encode(&words)
 }
 
-/// Sends requests and takes all replies; tells how much came.
+/// Sends `requests`, discards the replies, and returns a summary of their size.
 async fn exchange(address: SocketAddr, mut requests: Vec<u8>) -> Outcome<String> {
     requests.extend(encode(&[b"ECHO", END_MARKER]));
     let stream = TcpStream::connect(address).await?;
@@ -214,8 +209,7 @@ async fn exchange(address: SocketAddr, mut requests: Vec<u8>) -> Outcome<String>
     Ok(summary)
 }
 
-/// Lets many clients in, all at once; each must be served or told that there are too many, and the server's health must be told
-/// while they are there.
+/// Opens many connections. Each must be served or refused, and `/healthz` must still answer.
 async fn connect_many(address: SocketAddr, http: Option<SocketAddr>) -> Outcome<String> {
     let (mut accepted, mut refused) = (Vec::new(), 0);
     for number in 0..CLIENTS {

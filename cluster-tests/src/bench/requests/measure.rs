@@ -1,7 +1,6 @@
-//! Many requests, one at a time or several at once, and how long each took.
+//! Sends many requests, sequentially or concurrently, and records their latencies.
 //!
-//! Owns: who is asked in which way, the workers, the figures. Does not own: processes. Invariant: a request that fails or is
-//! replied to wrongly ends the measure as a failure; it is never left out of it.
+//! An error or a wrong reply fails the whole measurement.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -15,13 +14,12 @@ use super::channel_name;
 use super::over_pubsub::Requester;
 use crate::harness::failure::{Failure, Outcome};
 
-/// How long one request may take before the measure fails.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How requests are made.
 #[derive(Clone, Debug)]
 pub(super) enum RequestMethod {
-    /// By the primitive.
+    /// By `Node::request`.
     Native(Node),
     /// By subscribing, publishing and unsubscribing.
     PubSub(Arc<Requester>, Arc<AtomicU64>),
@@ -46,7 +44,6 @@ impl RequestMethod {
     }
 }
 
-/// What is to be asked.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) prefix: String,
@@ -58,7 +55,7 @@ pub(super) struct Plan {
     pub(super) size: usize,
 }
 
-/// Asks, and returns how long each request took.
+/// Runs `plan` and returns the latency of each request.
 pub(super) async fn measure(method: &RequestMethod, plan: &Plan) -> Outcome<Vec<Duration>> {
     let next = Arc::new(AtomicUsize::new(0));
     let mut workers = JoinSet::new();

@@ -1,7 +1,7 @@
-//! Requests across processes: how long they take beside the same over redis-server, and how soon their failure is told.
+//! Measures request latency across processes against redis-server, and failure detection time.
 //!
-//! Owns: the cluster of three (this program with a node inside, a program with the responders, a `quorate serve`), the order
-//! of the rounds, the figures. Does not own: how a request is made. Invariant: what is compared takes turns in one run.
+//! The cluster has three nodes: this program, a responder process and a `quorate serve`. The
+//! compared methods alternate within one run.
 
 mod measure;
 mod over_pubsub;
@@ -47,17 +47,16 @@ pub struct Line {
     /// How many times the responder's process is killed while it holds a request
     #[arg(long, default_value_t = 20)]
     kills: usize,
-    /// How many times it is killed while its node leads, each time in a fresh cluster
+    /// How many times the responder is killed while its node leads, each time in a fresh cluster
     #[arg(long, default_value_t = 5)]
     leader_kills: usize,
 }
 
-/// Gives the channel with a number.
 fn channel_name(prefix: &str, number: usize) -> String {
     format!("{prefix}:{number}")
 }
 
-/// Gives an order to the program called `name`.
+/// Sends a control command to the responder process `name`.
 async fn control(node: &Node, name: &str, text: &str) -> Outcome<String> {
     let reply = node.request(name.as_bytes(), text.to_owned().into(), FORM_DEADLINE).await;
     let reply = reply.map_err(|error| Failure::new(error.to_string()).during(text))?;
@@ -65,7 +64,7 @@ async fn control(node: &Node, name: &str, text: &str) -> Outcome<String> {
     ensure(!reply.starts_with("failed"), || format!("{text}: {reply}")).map(|()| reply)
 }
 
-/// Lets a program respond under a name, and waits until `node` reaches it.
+/// Starts the responders in `program` under `name`, and waits until `node` reaches them.
 async fn respond(node: &Node, program: &Served, name: &str, redis: Option<SocketAddr>) -> Outcome {
     let redis = redis.map(|address| address.to_string()).unwrap_or_default();
     let reply = program.client().await?.ask(&format!("RESPOND {name} {redis}")).await?;
@@ -75,7 +74,7 @@ async fn respond(node: &Node, program: &Served, name: &str, redis: Option<Socket
     reachable.await.map_err(|failure| failure.during(program.process.log_tail()))
 }
 
-/// Runs everything and prints what it has shown.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// When the harness itself fails.
@@ -121,7 +120,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     Ok(figures::exit_code(failures))
 }
 
-/// All kinds of requests in turns.
+/// Measures every combination of method, channel reuse and concurrency.
 async fn time_requests(
     line: &Line,
     node: &Node,
@@ -145,7 +144,7 @@ async fn time_requests(
             }
         }
     }
-    // The reference comes first.
+    // Reversed, so that redis-server becomes the first column, the baseline.
     for ((is_fresh, concurrency, label), times) in all.into_iter().rev() {
         let channel = if is_fresh { "a fresh channel each" } else { "one channel" };
         table.add_times(&format!("{channel}, {concurrency} at a time"), label, times);
@@ -153,7 +152,7 @@ async fn time_requests(
     Ok(())
 }
 
-/// Requests to channels without a responder.
+/// Measures how fast a request without a responder fails.
 async fn time_no_responder(line: &Line, node: &Node, table: &mut Table) -> Outcome {
     let mut times = Vec::new();
     for number in 0..line.nobody {

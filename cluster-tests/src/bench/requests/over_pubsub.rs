@@ -1,7 +1,7 @@
-//! Requests as programs make them of a Redis client that can only publish and subscribe: a reply channel for each request.
+//! Request/reply over Redis pub/sub, with one reply channel per request.
 //!
-//! Owns: two connections for each side, as ioredis needs them, one of which only subscribes; what goes over them. Does not
-//! own: servers, measures. Invariant: as in ioredis, each command is written at once and many may be under way.
+//! As in ioredis, each side has a subscriber and a publisher connection. Commands are written
+//! immediately, and many may be in flight.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ const BACKLOG: usize = 65_536;
 /// How many channels are named in one SUBSCRIBE.
 const BATCH: usize = 256;
 
-/// One connection that is written by many and read by a task.
+/// A connection with a shared writer and a background reader task.
 #[derive(Debug)]
 struct Connection {
     writer: AsyncMutex<OwnedWriteHalf>,
@@ -30,7 +30,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// Connects; every reply goes to `take`.
+    /// Connects, and passes every reply to `on_reply`.
     async fn open(
         address: SocketAddr,
         on_reply: impl FnMut(Reply) + Send + 'static,
@@ -53,7 +53,7 @@ impl Drop for Connection {
     }
 }
 
-/// Reads replies until the connection ends or sends what is no reply.
+/// Reads replies until the connection closes.
 async fn read(mut reader: OwnedReadHalf, mut on_reply: impl FnMut(Reply)) {
     let mut unread = Vec::new();
     loop {
@@ -70,13 +70,12 @@ async fn read(mut reader: OwnedReadHalf, mut on_reply: impl FnMut(Reply)) {
     }
 }
 
-/// Reads a push of pub/sub: its kind, its channel and what comes third.
+/// Splits a pub/sub push into its kind, its channel, and its payload or count.
 fn parse_push(reply: &Reply) -> Option<(&[u8], &[u8], &Reply)> {
     let [kind, channel, body] = reply.elements()? else { return None };
     Some((kind.bytes()?, channel.bytes()?, body))
 }
 
-/// Who waits for something on a reply channel.
 #[derive(Debug, Default)]
 struct PendingRequest {
     subscribed: Option<oneshot::Sender<()>>,
@@ -85,7 +84,6 @@ struct PendingRequest {
 
 type PendingRequests = Arc<Mutex<BTreeMap<Vec<u8>, PendingRequest>>>;
 
-/// The side that asks.
 #[derive(Debug)]
 pub(super) struct Requester {
     subscriber: Connection,
@@ -94,7 +92,6 @@ pub(super) struct Requester {
 }
 
 impl Requester {
-    /// Opens both connections.
     pub(super) async fn connect(address: SocketAddr) -> Outcome<Self> {
         let slots = PendingRequests::default();
         let waiting = Arc::clone(&slots);
@@ -102,7 +99,7 @@ impl Requester {
             let Some((kind, channel, body)) = parse_push(&reply) else { return };
             let mut slots = waiting.lock().unwrap_or_else(PoisonError::into_inner);
             let Some(slot) = slots.get_mut(channel) else { return };
-            // Who waited may have given up.
+            // The caller may have timed out.
             if kind == b"subscribe" {
                 let _ignored = slot.subscribed.take().map(|done| done.send(()));
             } else if kind == b"message" {
@@ -143,7 +140,7 @@ impl Requester {
     }
 }
 
-/// The side that replies to everything.
+/// A responder that echoes every request.
 #[derive(Debug)]
 pub(super) struct Echo {
     subscriber: Connection,
@@ -158,13 +155,12 @@ impl Drop for Echo {
 }
 
 impl Echo {
-    /// Opens both connections.
     pub(super) async fn connect(address: SocketAddr) -> Outcome<Self> {
         let (ack_tx, acknowledged) = mpsc::channel(BACKLOG);
         let (message_tx, mut messages) = mpsc::channel::<Vec<u8>>(BACKLOG);
         let subscriber = Connection::open(address, move |reply| {
             let Some((kind, _, body)) = parse_push(&reply) else { return };
-            // A responder that is so far behind loses requests, which then fail.
+            // A full backlog drops the request, which then times out.
             if kind == b"message" {
                 let _full = message_tx.try_send(body.bytes().unwrap_or_default().to_vec());
             } else {
@@ -186,12 +182,12 @@ impl Echo {
         Ok(Self { subscriber, acknowledged: AsyncMutex::new(acknowledged), reply_task })
     }
 
-    /// Replies on `<prefix>:0` and so on from now on.
+    /// Starts replying on `count` channels, numbered from `<prefix>:0`.
     pub(super) async fn listen(&self, prefix: &str, count: usize) -> Outcome {
         self.send_batched(b"SUBSCRIBE", prefix, count).await
     }
 
-    /// Ends what [`Echo::listen`] began.
+    /// Undoes [`Echo::listen`].
     pub(super) async fn unlisten(&self, prefix: &str, count: usize) -> Outcome {
         self.send_batched(b"UNSUBSCRIBE", prefix, count).await
     }

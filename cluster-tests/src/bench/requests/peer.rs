@@ -1,6 +1,6 @@
-//! The responders inside the program with a node. `RESPOND NAME [REDIS]` starts them.
+//! The responders in the embedding process, started by `RESPOND NAME [REDIS]`.
 //!
-//! They take further orders as requests on a channel with that name. Invariant: an order is in effect when it is replied to.
+//! Control commands arrive as requests on the channel `NAME`, and take effect before their reply.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use super::channel_name;
 use super::over_pubsub::Echo;
 use crate::harness::failure::{Failure, Outcome};
 
-/// Starts to respond: by the Rust interface, at a Redis port of this node, and at the redis-server that the second word names.
+/// Starts responding through the Rust API, this node's Redis port and, if given, a redis-server.
 pub(crate) async fn start(node: &Node, words: &[Bytes]) -> Outcome<String> {
     let to_failure = |error: &dyn std::fmt::Display| Failure::new(error.to_string());
     let config =
@@ -47,7 +47,7 @@ pub(crate) async fn start(node: &Node, words: &[Bytes]) -> Outcome<String> {
     Ok(String::new())
 }
 
-/// Takes requests and never replies; tells how many it has.
+/// Holds requests without replying, and returns a watch on their count.
 fn hold(responder: Responder) -> watch::Receiver<usize> {
     let (count_tx, count) = watch::channel(0);
     tokio::spawn(async move {
@@ -68,7 +68,7 @@ struct Peer {
 }
 
 impl Peer {
-    /// Follows one order: `held`, or `open` or `close`, where, a prefix and a count.
+    /// Executes a control command: `held`, or `open|close METHOD PREFIX COUNT`.
     async fn execute(&mut self, command: &str) -> Outcome<String> {
         let words: Vec<&str> = command.split(' ').collect();
         match words[..] {
@@ -94,7 +94,7 @@ impl Peer {
             let echo = tokio::spawn(async move {
                 while let Some(request) = responder.next().await {
                     let payload = request.payload().clone();
-                    // Short replies fit.
+                    // The reply is short, so it cannot exceed the size limit.
                     drop(request.reply(payload));
                 }
             });

@@ -1,7 +1,6 @@
-//! How soon a requester is told that its responder's process is dead.
+//! Measures how soon a request fails after its responder's process is killed.
 //!
-//! Owns: the kills. Does not own: the programs. Invariant: the time counts from the signal, while the responder is known to
-//! hold the request.
+//! The time counts from the signal, which is sent once the responder holds the request.
 
 use std::fmt;
 use std::time::Duration;
@@ -17,10 +16,9 @@ use crate::harness::process::{
     Cluster, FORM_DEADLINE, Node as Served, NodeOptions, Signal, wait_for,
 };
 
-/// How long it may take at most; a link whose other end is silent is found dead by then.
+/// A silent link must have been declared dead by this time.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What one kill has shown.
 #[derive(Debug)]
 pub(super) struct KillResult {
     role: &'static str,
@@ -33,7 +31,7 @@ impl fmt::Display for KillResult {
     }
 }
 
-/// Kills a program that has joined `cluster`, again and again.
+/// Adds a responder process to `cluster` and kills it, `count` times.
 pub(super) async fn kills(count: usize, node: &Node, cluster: &Cluster) -> Rounds<KillResult> {
     figures::rounds("gone", count, async |number| {
         let name = format!("victim{number}");
@@ -66,7 +64,7 @@ pub(super) async fn leader_kills(count: usize) -> Rounds<KillResult> {
     .await
 }
 
-/// Asks the program for what it never replies to, kills it, and returns after how long that was told.
+/// Kills `program` while it holds a request, and measures how soon the request fails.
 async fn kill(node: &Node, name: &str, program: &mut Served) -> Outcome<KillResult> {
     respond(node, program, name, None).await?;
     let role = role(node, &program.id);
@@ -92,7 +90,7 @@ async fn kill(node: &Node, name: &str, program: &mut Served) -> Outcome<KillResu
     }
 }
 
-/// What the program's node is in its cluster.
+/// Describes the role of the node `id`.
 fn role(node: &Node, id: &str) -> &'static str {
     let status = node.status();
     if status.raft.leader.is_some_and(|leader| leader.to_string() == id) {

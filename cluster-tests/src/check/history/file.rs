@@ -1,7 +1,6 @@
-//! Histories as files: JSON, one line for each line.
+//! Reads and writes histories as JSON Lines.
 //!
-//! Owns: reading and writing. Does not own: the lines themselves. Empty lines and those that begin with `#` are remarks, so
-//! that histories made by hand can say what they show. Invariant: what is written is read back equal.
+//! Empty lines and lines that start with `#` are skipped, so that fixtures can have comments.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
@@ -13,7 +12,7 @@ use crate::harness::failure::{Failure, Outcome};
 /// Reads a history from text.
 ///
 /// # Errors
-/// When a line is not one of a history.
+/// When a line is malformed.
 pub fn parse(text: &str) -> Outcome<Vec<Line>> {
     parse_lines(text.lines().map(Ok))
 }
@@ -21,7 +20,7 @@ pub fn parse(text: &str) -> Outcome<Vec<Line>> {
 /// Reads a history from a file.
 ///
 /// # Errors
-/// When it cannot be read, or a line is not one of a history.
+/// When the file cannot be read, or a line is malformed.
 pub fn read(path: &Path) -> Outcome<Vec<Line>> {
     let with_path = |failure: Failure| failure.during(path.display());
     let file = File::open(path).map_err(|error| with_path(error.into()))?;
@@ -32,7 +31,7 @@ pub fn read(path: &Path) -> Outcome<Vec<Line>> {
 /// Writes a history to a file.
 ///
 /// # Errors
-/// When it cannot be written.
+/// When the file cannot be written.
 pub fn write(path: &Path, lines: &[Line]) -> Outcome {
     let mut file = BufWriter::new(File::create(path)?);
     for line in lines {
@@ -41,7 +40,6 @@ pub fn write(path: &Path, lines: &[Line]) -> Outcome {
     Ok(file.flush()?)
 }
 
-/// Writes one line.
 pub(super) fn write_line(file: &mut impl Write, line: &Line) -> Outcome {
     let text = serde_json::to_string(line).map_err(|error| Failure::new(error.to_string()))?;
     Ok(writeln!(file, "{text}")?)

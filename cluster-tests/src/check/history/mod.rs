@@ -1,8 +1,7 @@
-//! What happened in a run: operations of clients with what is known of each, messages heard, faults, processes, leaders.
+//! The history of a run: client operations, deliveries, faults, process events and leaders.
 //!
-//! Owns: the lines of a history and their form as JSON. Does not own: how they come about, who judges them (`check`). It asks no
-//! clock: times are nanoseconds since the run began, handed in by the recorder. Invariant: an operation that was begun
-//! has exactly one line, and one whose end no client saw is `unknown`, never `failed`.
+//! Times are nanoseconds since the start of the run. Every invoked operation has exactly one line.
+//! If its client saw no reply, the outcome is `unknown`, never `failed`.
 
 mod file;
 mod recorder;
@@ -14,48 +13,47 @@ use serde::{Deserialize, Serialize};
 pub use self::file::{parse, read, write};
 pub use self::recorder::{LINES_MAX, PendingOperation, Recorder};
 
-/// How many characters of an outcome are printed.
 const OUTCOME_CHARS_MAX: usize = 400;
 
 /// Nanoseconds since the run began.
 pub type Nanos = u64;
 
-/// One operation of one client, from its invocation to what is known of it.
+/// A client operation, from its invocation to its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Operation {
-    /// Who asked. A client asks one thing after the other; after an unknown outcome its number is not used again.
+    /// The client's ID. A client is sequential, and gets a new ID after an unknown outcome.
     pub client: u32,
-    /// The number of the node that it asked.
+    /// The node that the client called.
     pub node: u8,
     /// The key or channel.
     pub key: String,
-    /// What it asked.
+    /// The request.
     pub call: Call,
-    /// When it began.
+    /// The invocation time.
     pub invoked: Nanos,
-    /// When its outcome was there; for an unknown one, when the client gave up.
+    /// The time at which the reply arrived or the client gave up.
     pub returned: Nanos,
-    /// What is known of it.
+    /// The result, as far as the client knows.
     pub outcome: Outcome,
-    /// The log index at which it took effect or up to which it has read, where that was told.
+    /// The log index at which the operation wrote or read, if reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<u64>,
 }
 
-/// What is known of an operation.
+/// The result of an operation, as far as its client knows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It took effect between its invocation and its return, and this is the answer.
+    /// Took effect between invocation and return, with this answer.
     Ok(Answer),
-    /// It surely has no effect, and will never have one.
+    /// Certainly had no effect, and never will.
     Failed(String),
-    /// It may have taken effect, may still do so at any later time, or never.
+    /// May take effect at any time after the invocation, or never.
     Unknown(String),
 }
 
-/// What a client asks; each belongs to one workload. Values that are written are unique in a run.
+/// A client request. Written values are unique within a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Call {
@@ -65,9 +63,9 @@ pub enum Call {
     Write(u64),
     /// Register: sets `to` if the value is `from`. Answer: `Yes(whether it did)`.
     Cas {
-        /// What the value must be; none: there must be none.
+        /// The expected value, or `None` if the key must be absent.
         from: Option<u64>,
-        /// What it becomes.
+        /// The new value.
         to: u64,
     },
     /// Register: removes the value. Answer: `Yes(whether there was one)` or `None`.
@@ -76,7 +74,7 @@ pub enum Call {
     Add(u64),
     /// Set: removes an element. Answer: `Yes(whether it was there)` or `None`.
     Remove(u64),
-    /// Set: asks for an element. Answer: `Yes`.
+    /// Set: tests membership. Answer: `Yes`.
     Contains(u64),
     /// Set: reads all elements. Answer: `Values`.
     Members,
@@ -84,7 +82,7 @@ pub enum Call {
     FieldSet {
         /// The field.
         field: u32,
-        /// Its value.
+        /// The new value.
         value: u64,
     },
     /// Hash: reads a field. Answer: `Value`.
@@ -99,29 +97,29 @@ pub enum Call {
     Count,
     /// List: appends. Answer: `Number(the length)` or `None`.
     Append(u64),
-    /// List: reads all of it. Answer: `Values` in their order.
+    /// List: reads all elements. Answer: `Values`, in order.
     Range,
-    /// Expiry, beside `Read`, `Write`, `Delete`: sets the value for a time. Answer: `None`.
+    /// Expiry: sets the value with a TTL. Answer: `None`.
     WriteFor {
         /// The value.
         value: u64,
-        /// For how many milliseconds.
+        /// The time to live in milliseconds.
         ttl_ms: u64,
     },
-    /// Expiry: lets the value stay. Answer: `Yes(whether it had an end)`.
+    /// Expiry: removes the TTL. Answer: `Yes(whether there was one)`.
     Persist,
-    /// Bound state: sets a field that goes with the session of the node that is asked. Answer: `Yes` or `None`.
+    /// Bound state: sets a field bound to the called node's session. Answer: `Yes` or `None`.
     Bind {
         /// The field.
         field: u32,
-        /// Its value.
+        /// The new value.
         value: u64,
     },
     /// Bound state: reads all fields. Answer: `Pairs`.
     BoundFields,
-    /// Messages: publishes to the channel that is the key. Client and number name the message; a client's numbers grow.
+    /// Messages: publishes to the channel `key`. Client and number identify the message.
     Publish {
-        /// Which message of this client.
+        /// The sequence number, increasing per client.
         number: u64,
     },
 }
@@ -130,81 +128,81 @@ pub enum Call {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// It is done, and nothing more was told.
+    /// Success without a result.
     None,
-    /// A value, or that there is none.
+    /// A value, or `None` if absent.
     Value(Option<u64>),
-    /// Whether it did something, or whether something is so.
+    /// A boolean result.
     Yes(bool),
     /// A number.
     Number(i64),
-    /// Values; the order counts in a list only.
+    /// Elements. Their order matters only for a list.
     Values(Vec<u64>),
     /// Fields and their values.
     Pairs(Vec<(u32, u64)>),
 }
 
-/// Where messages were lost, as the product tells it.
+/// The cause that a node reports for lost messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LossCause {
-    /// In the subscriber's own queue.
+    /// The subscriber's queue overflowed.
     Slow,
-    /// On the way from this node.
+    /// The link from this node lost messages.
     Link(u8),
-    /// On the way from nodes that are not told apart.
+    /// Links from unspecified nodes lost messages.
     Links,
-    /// Something else was missed; no message of a client.
+    /// Only keyspace notifications were lost.
     Keyspace,
 }
 
-/// What became of the attempt to install a fault.
+/// The result of an attempt to inject a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FaultOutcome {
-    /// It is there.
+    /// The fault was injected.
     Installed,
-    /// It is surely not there.
+    /// The fault was certainly not injected.
     Skipped,
     /// The outcome is unknown.
     Indeterminate,
 }
 
-/// What happened to the process of a node.
+/// An event in the life of a node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProcessEvent {
-    /// It was started.
+    /// The process started.
     Started,
-    /// It was killed, or the power of its machine was cut.
+    /// The process was killed, or its machine lost power.
     Killed,
-    /// It was stopped, and lives.
+    /// The process was suspended.
     Paused,
-    /// It goes on.
+    /// The process was resumed.
     Continued,
-    /// It has left as planned, or was told to; its session ends at once.
+    /// The node left gracefully, or was asked to. Its session ends immediately.
     Left,
-    /// It ended by itself.
+    /// The process exited on its own.
     Ended,
-    /// It was told that its session has ended while it lives.
+    /// The running process learned that its session had ended.
     SessionEnded,
-    /// It was told that it has a session again, and that what it had bound is back.
+    /// The process learned that it has a new session and its bound state is restored.
     SessionRenewed,
 }
 
-/// What a run was.
+/// The parameters of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Head {
-    /// The seed from which all follows.
+    /// The random seed.
     pub rng_seed: u64,
-    /// How many nodes it began with.
+    /// The initial number of nodes.
     pub nodes: u8,
-    /// What clients did.
+    /// The name of the workload.
     pub workload: String,
-    /// Which faults there were.
+    /// The names of the fault families.
     pub faults: String,
-    /// When it began, for people.
+    /// The start time, for display.
     pub started: String,
 }
 
@@ -212,130 +210,130 @@ pub struct Head {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum Line {
-    /// What the run was; the first line.
+    /// The run's parameters, on the first line.
     Head(Head),
     /// An operation.
     Operation(Operation),
-    /// A subscriber got a message.
+    /// A subscriber received a message.
     Heard {
-        /// When.
+        /// The time of delivery.
         at: Nanos,
         /// The subscriber's node.
         node: u8,
-        /// Who got it.
+        /// The subscriber's ID.
         subscriber: u32,
-        /// The channel that it came by.
+        /// The channel on which the message arrived.
         channel: String,
-        /// The client that published it.
+        /// The publishing client.
         publisher: u32,
-        /// Its number.
+        /// The message's sequence number.
         number: u64,
     },
     /// A subscription is confirmed.
     Subscribed {
-        /// When the subscriber asked for it.
+        /// The time of the request.
         invoked: Nanos,
-        /// When it was confirmed.
+        /// The time of the confirmation.
         at: Nanos,
         /// The subscriber's node.
         node: u8,
-        /// Who subscribed.
+        /// The subscriber's ID.
         subscriber: u32,
-        /// To which channel.
+        /// The channel name.
         channel: String,
     },
-    /// A subscription has ended: by the subscriber's wish, or because its connection has.
+    /// A subscription ended, on request or because its connection closed.
     Unsubscribed {
-        /// When the subscriber asked for it, or when its connection was last seen.
+        /// The time of the request, or when the connection was last seen alive.
         invoked: Nanos,
-        /// When it was confirmed.
+        /// The time of the confirmation.
         at: Nanos,
         /// The subscriber's node.
         node: u8,
-        /// Who had subscribed.
+        /// The subscriber's ID.
         subscriber: u32,
-        /// To which channel.
+        /// The channel name.
         channel: String,
     },
-    /// A subscriber was told that messages are missing.
+    /// A subscriber received a loss notice.
     Lost {
-        /// When.
+        /// The time of the notice.
         at: Nanos,
         /// The subscriber's node.
         node: u8,
-        /// Who was told.
+        /// The subscriber's ID.
         subscriber: u32,
-        /// Where they were lost.
+        /// The reported cause.
         cause: LossCause,
-        /// How many, where that was told.
+        /// The number of lost messages, if reported.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         count: Option<u64>,
     },
-    /// A fault. Written when it begins, with no end, and once more with the same `at` and `family` when it has ended.
+    /// A fault. Recorded at its start, and again at its end with the same `at` and `family`.
     Fault {
-        /// When it began.
+        /// The start time.
         at: Nanos,
-        /// When it ended.
+        /// The end time, once known.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         until: Option<Nanos>,
-        /// Of which kind it is.
+        /// The kind of fault.
         family: String,
-        /// What was done to whom.
+        /// A description of the fault and its targets.
         text: String,
-        /// Whether it was there.
+        /// Whether the injection succeeded.
         outcome: FaultOutcome,
     },
-    /// Something happened to the process of a node.
+    /// An event of a node's process.
     Process {
-        /// When.
+        /// The time of the event.
         at: Nanos,
-        /// Which node.
+        /// The node's number.
         node: u8,
-        /// What.
+        /// The kind of event.
         what: ProcessEvent,
     },
-    /// A node was seen to lead.
+    /// An observation of the current leader.
     Leader {
-        /// When.
+        /// The time of the observation.
         at: Nanos,
-        /// Which node; none when there was none.
+        /// The leader, if there was one.
         node: Option<u8>,
-        /// In which term.
+        /// The Raft term.
         term: u64,
     },
-    /// What the process of a node held and had used. It has no part in any verdict.
+    /// The resource usage of a node's process. Checkers ignore it.
     Sample {
-        /// When.
+        /// The time of the sample.
         at: Nanos,
-        /// Which node.
+        /// The node's number.
         node: u8,
-        /// Bytes of memory that are resident.
+        /// Resident memory in bytes.
         resident: u64,
         /// Milliseconds of processor time since the process began.
         processor_ms: u64,
-        /// Bytes of its log, as the node tells them; none when it did not answer.
+        /// Log size in bytes, or `None` if the node did not answer.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         log: Option<u64>,
-        /// Bytes of its folder on disk; none without one.
+        /// Size of the data directory in bytes, if there is one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         data: Option<u64>,
     },
-    /// A remark for people.
+    /// A free-form annotation.
     Note {
-        /// When.
+        /// The time of the note.
         at: Nanos,
-        /// What.
+        /// The text to display.
         text: String,
     },
-    /// So many lines were not kept; no verdict is possible then.
+    /// The recorder dropped lines, so no verdict is possible.
     Overflow {
-        /// How many.
+        /// The number of dropped lines.
         lines: u64,
     },
 }
 
 impl Line {
-    /// Gives the latest time that the line speaks of.
+    /// Returns the latest timestamp in this line.
     #[must_use]
     pub fn at(&self) -> Nanos {
         match self {
@@ -355,7 +353,7 @@ impl Line {
 }
 
 impl Operation {
-    /// Gives the answer, if it surely took effect.
+    /// Returns the answer, if the operation succeeded.
     #[must_use]
     pub const fn answer(&self) -> Option<&Answer> {
         match &self.outcome {
@@ -364,19 +362,19 @@ impl Operation {
         }
     }
 
-    /// Tells whether it surely took effect.
+    /// Returns `true` if the operation certainly took effect.
     #[must_use]
     pub const fn is_ok(&self) -> bool {
         matches!(self.outcome, Outcome::Ok(_))
     }
 
-    /// Tells whether it surely has no effect.
+    /// Returns `true` if the operation certainly had no effect.
     #[must_use]
     pub const fn is_failed(&self) -> bool {
         matches!(self.outcome, Outcome::Failed(_))
     }
 
-    /// Gives when it had taken effect at the latest: an unknown one may do so for ever.
+    /// Returns the latest time at which the operation can take effect: unbounded unless it is ok.
     #[must_use]
     pub const fn effective_by(&self) -> Nanos {
         if self.is_ok() { self.returned } else { Nanos::MAX }
@@ -384,7 +382,7 @@ impl Operation {
 }
 
 impl Call {
-    /// Tells whether it changes nothing.
+    /// Returns `true` if the call is read-only.
     #[must_use]
     pub const fn is_read(&self) -> bool {
         match self {
@@ -413,7 +411,7 @@ impl Call {
     }
 }
 
-/// Writes nanoseconds as seconds.
+/// Displays nanoseconds as seconds.
 pub(crate) struct Seconds(pub(crate) Nanos);
 
 impl fmt::Display for Seconds {

@@ -1,8 +1,7 @@
-//! Takes down what happens while it happens.
+//! Records a history in memory, and optionally in a file.
 //!
-//! Owns: the lines of the run that goes on, in memory and in a file if asked. Does not own: times, which are handed in; it keeps
-//! only the latest one that it was told. Invariant: every operation that was begun gets its line, also when its client is
-//! dropped in the middle: then its outcome is unknown.
+//! Callers supply all times. If a client is dropped mid-operation, the outcome is recorded as
+//! unknown.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -13,10 +12,10 @@ use super::file::write_line;
 use super::{Call, Line, Nanos, Operation, Outcome};
 use crate::harness::failure;
 
-/// How many lines are kept, unless told otherwise.
+/// Default limit on the lines kept in memory.
 pub const LINES_MAX: usize = 8_000_000;
 
-/// Takes down a history. A clone takes down the same one.
+/// Records a history. Clones share the same history.
 #[derive(Debug, Clone)]
 pub struct Recorder(Arc<Mutex<State>>);
 
@@ -27,7 +26,7 @@ struct State {
     dropped: u64,
     latest: Nanos,
     file: Option<BufWriter<File>>,
-    /// Why the file is no longer written.
+    /// The error that stopped writing to the file.
     write_error: Option<String>,
 }
 
@@ -44,7 +43,8 @@ impl Recorder {
         Self::with_limit(LINES_MAX)
     }
 
-    /// Keeps at most `lines_max` lines in memory; what is beyond is counted, and goes to the file only.
+    /// Keeps at most `lines_max` lines in memory. Further lines are counted and go only to the
+    /// file.
     #[must_use]
     pub fn with_limit(lines_max: usize) -> Self {
         let (lines, dropped, latest) = (Vec::new(), 0, 0);
@@ -52,10 +52,10 @@ impl Recorder {
         Self(Arc::new(Mutex::new(state)))
     }
 
-    /// Writes each line, those that are there already first, to a file as well.
+    /// Also writes all past and future lines to the file at `path`.
     ///
     /// # Errors
-    /// When the file cannot be made or written.
+    /// When the file cannot be created or written.
     pub fn to_file(&self, path: &Path) -> failure::Outcome {
         let mut file = BufWriter::new(File::create(path)?);
         let mut state = self.state();
@@ -66,7 +66,7 @@ impl Recorder {
         Ok(())
     }
 
-    /// Takes down a line.
+    /// Appends a line.
     pub fn record(&self, line: Line) {
         let mut state = self.state();
         state.latest = state.latest.max(line.at());
@@ -78,13 +78,13 @@ impl Recorder {
         }
     }
 
-    /// Says what time it is, for the operations whose clients are dropped later.
+    /// Advances the time that dropped operations get as their return time.
     pub fn advance(&self, now: Nanos) {
         let mut state = self.state();
         state.latest = state.latest.max(now);
     }
 
-    /// Notes that an operation begins. The holder of the result completes it; if it is dropped, the outcome is unknown.
+    /// Starts an operation. Dropping the returned handle records an unknown outcome.
     #[must_use = "an operation that is dropped is unknown"]
     pub fn invoke(
         &self,
@@ -102,7 +102,7 @@ impl Recorder {
         PendingOperation { recorder: self.clone(), operation: Some(operation) }
     }
 
-    /// Gives the lines so far, in the order in which they were taken down.
+    /// Returns a copy of the lines, in recording order.
     #[must_use]
     pub fn lines(&self) -> Vec<Line> {
         let state = self.state();
@@ -110,7 +110,7 @@ impl Recorder {
         state.lines.iter().cloned().chain(overflow).collect()
     }
 
-    /// Takes the lines so far out of memory, and begins anew.
+    /// Removes and returns the lines in memory.
     #[must_use]
     pub fn take(&self) -> Vec<Line> {
         let mut state = self.state();
@@ -120,19 +120,19 @@ impl Recorder {
         lines
     }
 
-    /// Gives how many lines there are.
+    /// Returns the number of lines in memory.
     #[must_use]
     pub fn len(&self) -> usize {
         self.state().lines.len()
     }
 
-    /// Tells whether there is no line.
+    /// Returns `true` if no lines are in memory.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Makes sure that the file has everything.
+    /// Flushes the history file.
     ///
     /// # Errors
     /// When the file could not be written, now or before.
@@ -160,7 +160,7 @@ impl State {
     }
 }
 
-/// An operation that was begun.
+/// An operation in flight.
 #[derive(Debug)]
 pub struct PendingOperation {
     recorder: Recorder,
@@ -168,7 +168,7 @@ pub struct PendingOperation {
 }
 
 impl PendingOperation {
-    /// Takes down the operation with its outcome.
+    /// Records the operation with its outcome.
     pub fn complete(mut self, outcome: Outcome, index: Option<u64>, now: Nanos) {
         if let Some(operation) = self.operation.take() {
             let returned = now.max(operation.invoked);

@@ -1,6 +1,6 @@
-//! Tests of histories: what is written is read back, and nothing that was begun is forgotten.
+//! Tests of history files and the recorder.
 //!
-//! Owns: one line of each kind. Does not own: verdicts. Invariant: each line of the form stands in [`one_of_each`].
+//! [`one_of_each`] must cover every kind of line.
 
 use super::*;
 

@@ -1,26 +1,24 @@
-//! Operations counted by time, latency and outcome, however many there are.
+//! A histogram of operations by time, latency and outcome.
 //!
-//! Owns: the counts and what follows from them: rates, quantiles. Does not own: drawing. Invariant: memory is bounded, and every
-//! operation counts exactly once in each of the counts; when a run grows longer than its bins, neighbours become one.
+//! Memory is bounded: when a run outgrows the time spans, adjacent spans are merged.
 
 use crate::check::history::{Nanos, Operation, Outcome};
 
-/// How many spans of time there are at most.
 const SPANS_MAX: usize = 512;
-/// How many latencies are told apart within a factor of ten.
+/// Number of latency bins per factor of ten.
 pub(super) const PER_DECADE: usize = 30;
-/// From 1 µs to 1,000 s.
+/// Number of latency bins, covering 1 µs to 1,000 s.
 pub(super) const LATENCY_BINS: usize = 9 * PER_DECADE;
 
-/// What became of operations, in the order of all arrays here.
+/// Outcome names, in the order that all per-outcome arrays use.
 pub(super) const OUTCOMES: [&str; 3] = ["ok", "failed", "unknown"];
 
-/// One span of time.
+/// The counts for one time interval.
 #[derive(Debug, Clone)]
 pub(super) struct Span {
-    /// By outcome and latency, those that began in it.
+    /// Operations invoked in this span, by outcome and latency bin.
     pub(super) invoked: Box<[[u32; LATENCY_BINS]; 3]>,
-    /// By outcome, those that ended in it.
+    /// Operations that returned in this span, by outcome.
     pub(super) ended: [u32; 3],
 }
 
@@ -40,12 +38,12 @@ impl Span {
     }
 }
 
-/// All operations of a run.
+/// The histogram of a whole run.
 #[derive(Debug)]
 pub(super) struct Bins {
     width: Nanos,
     spans: Vec<Span>,
-    /// By outcome.
+    /// Operation counts by outcome.
     pub(super) totals: [u64; 3],
 }
 
@@ -100,7 +98,7 @@ impl Bins {
         self.spans = pairs.collect();
     }
 
-    /// Gives the spans, with the second at which each begins.
+    /// Returns each span with its start time in seconds.
     pub(super) fn spans(&self) -> impl Iterator<Item = (f64, &Span)> {
         let width = self.width();
         let mut at = -width;
@@ -110,12 +108,12 @@ impl Bins {
         })
     }
 
-    /// Gives how many seconds a span is long.
+    /// Returns the length of a span in seconds.
     pub(super) fn width(&self) -> f64 {
         seconds(self.width)
     }
 
-    /// Adds up all spans: by outcome and latency.
+    /// Returns the sum of all spans.
     pub(super) fn total(&self) -> Span {
         let mut total = Span::new();
         self.spans.iter().for_each(|span| total.add(span));
@@ -123,7 +121,7 @@ impl Bins {
     }
 }
 
-/// Gives the latency that the share `share` of `counts` does not exceed, in seconds, to the upper edge of its bin.
+/// Returns a latency quantile in seconds, rounded up to the upper edge of its bin.
 pub(super) fn quantile(counts: &[u32; LATENCY_BINS], share: f64) -> Option<f64> {
     let total: u32 = counts.iter().fold(0, |sum, count| sum.saturating_add(*count));
     if total == 0 {
@@ -138,7 +136,6 @@ pub(super) fn quantile(counts: &[u32; LATENCY_BINS], share: f64) -> Option<f64> 
     Some(edge(bin.unwrap_or(LATENCY_BINS - 1) + 1))
 }
 
-/// Gives where a latency is counted.
 fn latency_bin(latency: Nanos) -> usize {
     let decades = (seconds(latency) / 1e-6).max(1.0).log10();
     #[expect(
@@ -154,12 +151,11 @@ fn decade(bin: usize) -> f64 {
     bin as f64 / PER_DECADE as f64
 }
 
-/// Gives the lower edge of a bin in seconds.
+/// Returns the lower edge of a bin in seconds.
 pub(super) fn edge(bin: usize) -> f64 {
     1e-6 * 10f64.powf(decade(bin))
 }
 
-/// Turns nanoseconds into seconds.
 pub(super) fn seconds(nanos: Nanos) -> f64 {
     std::time::Duration::from_nanos(nanos).as_secs_f64()
 }

@@ -1,14 +1,13 @@
-//! What a report shows of a history, line by line.
+//! Aggregates history lines into the data for a report.
 //!
-//! Owns: which lines matter for which picture. Does not own: drawing, judging. Invariant: operations and messages are only counted,
-//! so that a history of millions needs no more memory than one of thousands; all else is kept.
+//! Operations and messages are only counted, so memory does not grow with their number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::bins::{Bins, seconds};
 use crate::check::history::{Call, FaultOutcome, Head, Line, Nanos, Outcome, ProcessEvent};
 
-/// A fault, once.
+/// A fault, merged from its start and end lines.
 #[derive(Debug, Clone)]
 pub(super) struct Fault {
     pub(super) from: f64,
@@ -19,7 +18,6 @@ pub(super) struct Fault {
     pub(super) outcome: FaultOutcome,
 }
 
-/// What a process held, at one time.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ResourceSample {
     pub(super) at: f64,
@@ -29,14 +27,13 @@ pub(super) struct ResourceSample {
     pub(super) data: Option<u64>,
 }
 
-/// Everything that a report is made of.
 #[derive(Debug, Default)]
 pub(super) struct ReportData {
     pub(super) head: Option<Head>,
     pub(super) bins: Bins,
-    /// By the kind of call and outcome.
+    /// Operation counts by kind of call and outcome.
     pub(super) calls: BTreeMap<&'static str, [u64; 3]>,
-    /// How often each reason was given, by outcome and text; at most so many texts.
+    /// Error counts by outcome and text. Texts beyond `REASONS_MAX` are grouped.
     pub(super) reasons: BTreeMap<(&'static str, String), u64>,
     pub(super) faults: Vec<Fault>,
     fault_index: BTreeMap<(Nanos, String), usize>,
@@ -48,7 +45,7 @@ pub(super) struct ReportData {
     pub(super) deliveries: u64,
     pub(super) losses: u64,
     pub(super) overflow: u64,
-    /// The latest second that a line speaks of.
+    /// The latest timestamp, in seconds.
     pub(super) end: f64,
 }
 
@@ -108,7 +105,7 @@ impl ReportData {
     }
 
     fn count_reason(&mut self, outcome: &'static str, text: &str) {
-        // Numbers differ from case to case; what is left is the kind of reason.
+        // Mask digits, so that errors that differ only in numbers are grouped.
         let text: String = text.chars().map(|c| if c.is_ascii_digit() { '#' } else { c }).collect();
         let is_full = self.reasons.len() >= REASONS_MAX;
         let key = (outcome, text);
@@ -144,7 +141,7 @@ impl ReportData {
         self.faults.push(Fault { from, until, family, text, outcome });
     }
 
-    /// Gives the families of faults in the order of their first appearance.
+    /// Returns the fault families in order of first appearance.
     pub(super) fn families(&self) -> Vec<&str> {
         let mut families = Vec::new();
         for fault in &self.faults {
@@ -155,7 +152,7 @@ impl ReportData {
         families
     }
 
-    /// Puts everything that has a time in its order, as drawing needs it; recorders of several threads may mix it up.
+    /// Sorts events by time, because concurrent threads may record them out of order.
     pub(super) fn sort(&mut self) {
         self.events.sort_by(|a, b| a.0.total_cmp(&b.0));
         self.leaders.sort_by(|a, b| a.0.total_cmp(&b.0));

@@ -1,7 +1,6 @@
-//! How latencies are spread over the whole run.
+//! Draws the latency histogram of a run.
 //!
-//! Owns: the bars. Does not own: the counts. Invariant: every operation is in one bar; counts lie by their logarithms, so that one
-//! among millions is seen.
+//! The count axis is logarithmic, so that one outlier among millions is visible.
 
 use super::bins::{Bins, LATENCY_BINS, OUTCOMES, PER_DECADE, edge};
 use super::plot::{LEFT, RIGHT, Scale, Svg, Unit, WIDTH, legend};
@@ -9,10 +8,8 @@ use super::plot::{LEFT, RIGHT, Scale, Svg, Unit, WIDTH, legend};
 const HEIGHT: f64 = 240.0;
 const TOP: f64 = 36.0;
 const BOTTOM: f64 = 32.0;
-/// How many bins are one bar.
 const BINS_PER_BAR: usize = PER_DECADE / 10;
 
-/// Draws it.
 pub(super) fn draw(bins: &Bins) -> String {
     let mut svg = Svg::new(WIDTH, HEIGHT);
     svg.text([LEFT, 16.0], "start", "title", "Operations by their latency");

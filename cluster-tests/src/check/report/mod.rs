@@ -1,7 +1,6 @@
-//! Reports that people can look at: pages with plots, each one file that needs nothing else.
+//! Renders a run as a self-contained HTML page with plots.
 //!
-//! Owns: how runs are shown. Does not own: histories, verdicts. Invariant: a page holds no address to fetch anything from,
-//! and text that came from outside is text in it, whatever it says.
+//! A page loads no external resources, and all outside text is escaped.
 
 mod bins;
 mod collect;
@@ -31,21 +30,21 @@ pub struct Line {
     /// Where to write the page
     #[arg(short, long, default_value = "report.html", value_name = "FILE")]
     output: PathBuf,
-    /// The title of the page; the name of the history without one
+    /// The title of the page; defaults to the history's path
     #[arg(long)]
     title: Option<String>,
-    /// The command that repeats the run, to be shown
+    /// The command that reproduces the run, shown on the page
     #[arg(long, default_value = "")]
     command: String,
-    /// Judge it, too, by the rules of default settings; the whole history must fit into memory for that
+    /// Also check the history with the default rules; it must then fit in memory
     #[arg(long)]
     check: bool,
 }
 
-/// Writes the report of a history that lies in a file.
+/// Writes the report for a history file.
 ///
 /// # Errors
-/// When the history cannot be read or the report not be written.
+/// When reading the history or writing the report fails.
 #[expect(clippy::print_stdout, reason = "a tool for a terminal")]
 pub fn run(line: &Line) -> Outcome {
     let title = line.title.clone().unwrap_or_else(|| line.history.display().to_string());
@@ -59,10 +58,10 @@ pub fn run(line: &Line) -> Outcome {
     Ok(())
 }
 
-/// Writes the report of a run whose history lies in a file, without having all of it in memory.
+/// Streams the history file `source` and writes its report to `path`.
 ///
 /// # Errors
-/// When the history cannot be read or the report not be written.
+/// When reading the history or writing the report fails.
 pub fn write_from_file(path: &Path, source: &Path, summary: &RunSummary) -> Outcome {
     let with_path = |failure: Failure| failure.during(source.display());
     let file = std::fs::File::open(source).map_err(|error| with_path(error.into()))?;
@@ -77,12 +76,12 @@ pub fn write_from_file(path: &Path, source: &Path, summary: &RunSummary) -> Outc
 /// Writes the report of a run to a file.
 ///
 /// # Errors
-/// When it cannot be written.
+/// When the file cannot be written.
 pub fn write(path: &Path, history: &[history::Line], summary: &RunSummary) -> Outcome {
     Ok(std::fs::write(path, html(history, summary))?)
 }
 
-/// Writes the report of a run as one page.
+/// Renders the report of a run as HTML.
 #[must_use]
 pub fn html(history: &[history::Line], summary: &RunSummary) -> String {
     let mut run = ReportData::from_lines(history);
@@ -90,7 +89,7 @@ pub fn html(history: &[history::Line], summary: &RunSummary) -> String {
     page::render(&run, summary)
 }
 
-/// Writes a page with a title and parts that are HTML or SVG.
+/// Wraps HTML or SVG fragments in a page.
 #[must_use]
 pub fn page(title: &str, parts: &[String]) -> String {
     let title = plot::escape(title);

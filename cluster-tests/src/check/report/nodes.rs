@@ -1,14 +1,13 @@
-//! The rows of the nodes: who lived, who was paused, who led in which term.
+//! Draws a timeline row per node: uptime, pauses and leadership.
 //!
-//! Owns: what follows from the events of a process and from those who were seen to lead. Does not own: the rest of the picture.
-//! Invariant: a leader's span ends where it is dead, or where another is seen to lead.
+//! A leader's span ends when it exits or when another leader is observed.
 
 use super::collect::ReportData;
 use super::plot::{LEFT, Scale, Svg};
 use super::timeline::MARKS_MAX;
 use crate::check::history::ProcessEvent;
 
-/// A span of time of one node, from and to which second.
+/// Start and end, in seconds.
 type Span = (f64, f64);
 
 /// Draws one row for each node from `y` on, and returns where the last one ends.
@@ -62,7 +61,6 @@ fn events(svg: &mut Svg, run: &ReportData, x_axis: &Scale, (node, y): (u8, f64))
     }
 }
 
-/// Names an event.
 pub(super) const fn event_name(event: ProcessEvent) -> &'static str {
     match event {
         ProcessEvent::Started => "started",
@@ -76,7 +74,7 @@ pub(super) const fn event_name(event: ProcessEvent) -> &'static str {
     }
 }
 
-/// Gives when a node lived and when it was paused. One of which no start was told has lived from the beginning.
+/// Returns a node's uptimes and pauses. Without an initial start event, it is up from time 0.
 fn spans(run: &ReportData, node: u8) -> (Vec<Span>, Vec<Span>) {
     let node_events = || run.events.iter().filter(|(_, id, _)| *id == node);
     let is_first_a_start =
@@ -105,7 +103,7 @@ fn spans(run: &ReportData, node: u8) -> (Vec<Span>, Vec<Span>) {
     (uptimes, pauses)
 }
 
-/// Gives when a node led, and in which term.
+/// Returns the start, end and term of each period in which `node` led.
 fn leader_spans(run: &ReportData, node: u8) -> Vec<(f64, f64, u64)> {
     let mut leads: Vec<(f64, f64, u64)> = Vec::new();
     for (index, (from, leader, term)) in run.leaders.iter().enumerate() {
@@ -122,7 +120,7 @@ fn leader_spans(run: &ReportData, node: u8) -> Vec<(f64, f64, u64)> {
             .find(|(at, id, event)| *id == node && (*from..next).contains(at) && is_end(event));
         let to = death.map_or(next, |death| death.0);
         match leads.last_mut() {
-            // Seen again, and nothing has changed.
+            // A repeated observation of the same term extends the span.
             Some(last) if last.2 == *term && last.1 >= *from => last.1 = to,
             _ => leads.push((*from, to, *term)),
         }

@@ -1,6 +1,4 @@
-//! The page of one run.
-//!
-//! Owns: what stands where. Does not own: the pictures. Invariant: everything that is text is escaped where it is written down.
+//! Lays out the HTML page of one run, and escapes its text.
 
 use super::bins::{OUTCOMES, quantile, seconds};
 use super::collect::ReportData;
@@ -9,12 +7,11 @@ use super::summary::{Judgement, ReportFinding, RunSummary};
 use super::{latency, nodes, resources, timeline};
 use crate::check::history::FaultOutcome;
 
-/// How many rows a table shows; the rest is counted.
+/// Maximum number of rows in a list. Further rows are only counted.
 const ROWS_MAX: usize = 3000;
 const FINDINGS_MAX: usize = 50;
 const LINES_MAX: usize = 60;
 
-/// Writes the page.
 pub(super) fn render(run: &ReportData, summary: &RunSummary) -> String {
     let mut parts = vec![header(run, summary)];
     parts.push(timeline::draw(run, &marks(summary)));
@@ -55,7 +52,7 @@ fn header(run: &ReportData, summary: &RunSummary) -> String {
     text
 }
 
-/// Gives where operations of findings were under way.
+/// Returns a timeline marker for each history line of the findings.
 fn marks(summary: &RunSummary) -> Vec<(f64, String)> {
     let mut marks = Vec::new();
     for (number, finding) in summary.findings.iter().take(FINDINGS_MAX).enumerate() {

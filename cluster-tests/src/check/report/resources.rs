@@ -1,13 +1,12 @@
-//! What processes held over time: memory, processor, log, disk.
+//! Plots resource usage over time: memory, CPU, log and disk.
 //!
-//! Owns: which line is drawn from which number. Does not own: the samples. Invariant: a kind of which there is no sample has no
-//! plot, so that an empty one cannot be taken for a flat one.
+//! A resource without samples gets no plot, because an empty plot could pass for a flat one.
 
 use super::collect::{ReportData, ResourceSample};
 use super::plot::{Band, LinePlot, Series, Unit};
 use crate::check::history::FaultOutcome;
 
-/// Draws a plot for each kind of which there are samples.
+/// Draws one plot for each resource that has samples.
 pub(super) fn draw(run: &ReportData) -> Vec<String> {
     let plots = [
         plot(run, "Memory that is resident", Unit::Bytes, |usage| {
@@ -50,7 +49,7 @@ fn plot(
     Some(LinePlot { title: title.into(), unit, end: run.end, is_log: false, series, bands }.draw())
 }
 
-/// Gives the share of a core between each two samples of one process; a new process begins anew.
+/// Returns the CPU percentage between consecutive samples, or NaN across a restart.
 fn cpu_percent(usage: &[ResourceSample]) -> Vec<(f64, f64)> {
     let pairs = usage.windows(2).filter_map(|pair| match pair {
         [prev, next] if next.at > prev.at => {
@@ -63,7 +62,7 @@ fn cpu_percent(usage: &[ResourceSample]) -> Vec<(f64, f64)> {
     pairs.collect()
 }
 
-/// Keeps at most some thousand points: of neighbours the largest, because it is the one that matters.
+/// Reduces to at most 1,000 points, keeping the maximum of each group so that peaks survive.
 fn downsample(points: Vec<(f64, f64)>) -> Vec<(f64, f64)> {
     let step = points.len().div_ceil(1000).max(1);
     let largest = |group: &[(f64, f64)]| group.iter().copied().max_by(|a, b| a.1.total_cmp(&b.1));

@@ -1,30 +1,29 @@
-//! What is told of a run beside its history.
+//! The parts of a report that do not come from the history.
 //!
-//! Owns: the verdict, findings and figures as a report shows them. Does not own: how they came about. Invariant: a run that no
-//! checker has judged is never shown as one that has passed.
+//! An unchecked run is never shown as passed.
 
 use crate::check::Verdict;
 use crate::check::history::Line;
 
-/// What a report is told.
+/// The title, verdict and statistics of a run.
 #[derive(Debug, Clone, Default)]
 pub struct RunSummary {
     /// The title of the page.
     pub title: String,
-    /// The command that repeats the run, as far as it can be repeated.
+    /// The command that reproduces the run, as far as possible.
     pub command: String,
-    /// What was judged.
+    /// The overall result.
     pub judgement: Judgement,
-    /// Broken promises.
+    /// The violations found.
     pub findings: Vec<ReportFinding>,
-    /// Other lines of the verdict: what each checker has looked at, what could not be decided.
+    /// Checker statistics and inconclusive checks.
     pub remarks: Vec<String>,
-    /// Names and values.
+    /// Extra rows of the statistics table, as name and value.
     pub figures: Vec<(String, String)>,
 }
 
 impl RunSummary {
-    /// Adds what was found, as text whose first line says what it is.
+    /// Adds a finding. The first line of `text` is its heading.
     pub fn add_finding(&mut self, text: &str) {
         let mut lines = text.lines();
         let text = lines.next().unwrap_or_default().to_owned();
@@ -32,7 +31,7 @@ impl RunSummary {
         self.findings.push(ReportFinding { text, lines: Vec::new(), details });
     }
 
-    /// Takes over what the checkers say.
+    /// Adds the checkers' verdict.
     #[must_use]
     pub fn with_verdict(mut self, verdict: &Verdict) -> Self {
         self.judgement = match (verdict.is_broken(), verdict.passed()) {
@@ -54,27 +53,27 @@ impl RunSummary {
     }
 }
 
-/// What was judged.
+/// The overall result of a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Judgement {
-    /// No checker has judged the run.
+    /// The run was not checked.
     #[default]
     None,
-    /// Every promise was kept.
+    /// All guarantees held.
     Passed,
-    /// One was broken.
+    /// A guarantee was violated.
     Broken,
-    /// It could not be decided, which counts as failed.
+    /// A check was inconclusive, which counts as a failure.
     Unknown,
 }
 
-/// A broken promise.
+/// A violation as the report displays it.
 #[derive(Debug, Clone, Default)]
 pub struct ReportFinding {
-    /// What was found.
+    /// The heading.
     pub text: String,
-    /// The lines of the history that show it.
+    /// The history lines that prove the violation.
     pub lines: Vec<Line>,
-    /// More words, each on a line of its own.
+    /// Additional lines of text.
     pub details: Vec<String>,
 }

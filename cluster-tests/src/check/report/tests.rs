@@ -1,4 +1,4 @@
-//! What must hold for the page of any run.
+//! Tests of the HTML report.
 
 use super::plot::tests::assert_well_formed;
 use super::*;
@@ -116,7 +116,7 @@ fn hostile_text_stays_text_and_nothing_is_fetched() {
     for word in ["http:", "https:", "src=", "href=", "@import", "url("] {
         assert!(!outside.contains(word), "{word}");
     }
-    // What is not written in the way of XML is only the document type and two elements that hold no text.
+    // Apart from the doctype, the page is well-formed XML.
     assert_well_formed(page.trim_start_matches("<!doctype html>"));
 }
 

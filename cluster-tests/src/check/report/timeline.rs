@@ -1,7 +1,7 @@
-//! The picture of a whole run: faults, nodes, operations, all above one another along the same time.
+//! Draws faults, nodes and operations of a run on a shared time axis.
 //!
-//! Owns: the rows and what is in each. Does not own: counting. Invariant: each fault, each change of leaders and each event of a
-//! process is in the picture, with its words; only neighbours too close to be told apart become one, with their number.
+//! Every fault, leader change and process event gets a tooltip. Only marks too close to distinguish
+//! are merged.
 
 use super::bins::{Bins, LATENCY_BINS, OUTCOMES, edge, quantile};
 use super::collect::{Fault, ReportData};
@@ -9,7 +9,7 @@ use super::nodes;
 use super::plot::{LEFT, RIGHT, Scale, Svg, Unit, WIDTH, frame, legend, path};
 use crate::check::history::FaultOutcome;
 
-/// How many marks of one row are drawn one by one.
+/// Above this many marks in a row, adjacent marks are merged.
 pub(super) const MARKS_MAX: usize = 1500;
 const ROW_HEIGHT: f64 = 18.0;
 const HEATMAP_HEIGHT: f64 = 210.0;
@@ -18,7 +18,7 @@ const QUANTILE_HEIGHT: f64 = 130.0;
 const GAP: f64 = 40.0;
 const TOP: f64 = 30.0;
 
-/// Draws the run; `marks` are the seconds at which operations of findings were under way, with what was found.
+/// Draws the timeline. `marks` holds the time and description of each finding's operations.
 pub(super) fn draw(run: &ReportData, marks: &[(f64, String)]) -> String {
     let families = run.families();
     let rows = families.len() + run.nodes.len() + usize::from(!marks.is_empty());
@@ -54,7 +54,7 @@ pub(super) fn draw(run: &ReportData, marks: &[(f64, String)]) -> String {
     svg.finish("The run: faults, nodes, latencies and rates over time")
 }
 
-/// Draws each fault as a pale column behind what the clients saw.
+/// Draws each fault as a pale column behind the operation plots.
 fn shade_faults(
     svg: &mut Svg,
     run: &ReportData,
@@ -112,7 +112,7 @@ fn fault_row(
     }
 }
 
-/// Says in one line what a fault was.
+/// Returns a one-line description of a fault.
 pub(super) fn describe(fault: &Fault) -> String {
     let outcome = match fault.outcome {
         FaultOutcome::Installed => "",
@@ -123,7 +123,7 @@ pub(super) fn describe(fault: &Fault) -> String {
     format!("{}{outcome}, {:.3} s to {until}: {}", fault.family, fault.from, fault.text)
 }
 
-/// Draws latencies as a field of small boxes, the darker the more operations; what did not go well lies above.
+/// Draws a latency heat map. Failed and unknown operations are drawn on top.
 fn heatmap(svg: &mut Svg, bins: &Bins, x_axis: &Scale, y: f64) {
     let total = bins.total();
     let is_used = |bin: &usize| total.invoked.iter().any(|counts| counts.get(*bin) > Some(&0));
@@ -141,7 +141,7 @@ fn heatmap(svg: &mut Svg, bins: &Bins, x_axis: &Scale, y: f64) {
     let max = f64::from(max.unwrap_or(1).max(2)).ln();
     let width = x_axis.at(bins.width()) - x_axis.at(0.0);
     for (outcome, class) in OUTCOMES.iter().enumerate() {
-        // Few looks, so that each is one path.
+        // Use few opacity levels, so that each needs only one SVG path.
         let mut levels: [Vec<[f64; 4]>; 6] = Default::default();
         for (at, span) in bins.spans() {
             let x = x_axis.at(at);
@@ -190,7 +190,7 @@ fn rate(svg: &mut Svg, bins: &Bins, x_axis: &Scale, y: f64) {
     }
 }
 
-/// Draws quantiles of the latency of operations that went well.
+/// Draws latency quantiles of the successful operations.
 fn quantiles(svg: &mut Svg, bins: &Bins, x_axis: &Scale, y: f64) {
     let shares = [("p50", 0.5), ("p99", 0.99), ("max", 1.0)];
     let lines: Vec<Vec<(f64, f64)>> = shares

@@ -1,9 +1,8 @@
-//! Tests of the checker of bound state, on one history that is altered.
+//! Tests the bound-state checker by altering one valid history.
 //!
-//! Owns: that history. Does not own: the others. Invariant: unaltered it passes.
-//!
-//! n0 and n1 bind five fields each at the start. n0 is killed at 10 s and its fields are gone at 12 s; it starts again at 14 s and binds
-//! other values. n1 is cut off from 30 s to 36 s: its session ends at 32 s, it hears so at 36.2 s, and has all back at 36.6 s.
+//! n0 and n1 bind five fields each at the start. n0 is killed at 10 s and its fields are gone at 12
+//! s; it restarts at 14 s and binds other values. n1 is isolated from 30 s to 36 s: its session
+//! ends at 32 s, it learns that at 36.2 s, and has restored its fields at 36.6 s.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +28,7 @@ fn process(at_ms: u64, node: u8, what: ProcessEvent) -> Line {
     Line::Process { at: at_ms * MS, node, what }
 }
 
-/// Gives what is there at a time.
+/// Returns the fields that exist at `at_ms`.
 fn fields_at(at_ms: u64) -> BTreeMap<u32, u64> {
     let fields = |node: u32, first: u64, count: u32| {
         (0..count).map(move |n| (node * 10 + n, first + u64::from(n)))
@@ -81,7 +80,7 @@ fn alter(from_ms: u64, to_ms: u64, change: impl Fn(&mut BTreeMap<u32, u64>)) -> 
     alter_reads(history(), from_ms, to_ms, change)
 }
 
-/// Alters what the reads between two times show.
+/// Applies `change` to the results of all reads in `from_ms..to_ms`.
 fn alter_reads(
     mut history: Vec<Line>,
     from_ms: u64,
@@ -140,7 +139,7 @@ fn missing_fields_of_a_live_process_are_found() {
         &alter(5_000, 5_200, |hash| hash.retain(|field, _| *field >= 10)),
         "missing while",
     );
-    // n1 has all back, so that nothing excuses it any more.
+    // By now n1 has restored its fields, so the session loss is no excuse.
     assert_finding(
         &alter(45_000, 45_200, |hash| hash.retain(|field, _| *field < 10)),
         "missing while",
@@ -152,7 +151,7 @@ fn late_removal_is_found() {
     let stays =
         |hash: &mut BTreeMap<u32, u64>| hash.extend((0..5).map(|n| (n, 100 + u64::from(n))));
     let mut history = alter(12_000, 22_000, stays);
-    // Without the new process, which replaces the fields.
+    // Drop the restarted process, which would overwrite the fields.
     let is_later = |line: &Line| match line {
         Line::Operation(Operation { call: Call::Bind { value, .. }, .. }) => *value / 100 == 2,
         line => line.at() >= 22_000 * MS || *line == process(14_000, 0, ProcessEvent::Started),
@@ -181,7 +180,7 @@ fn a_restore_may_apply_only_shortly_after_its_process_exits() {
     let restore =
         |hash: &mut BTreeMap<u32, u64>| hash.extend((0..5).map(|n| (10 + n, 300 + u64::from(n))));
     assert_finding(&alter_reads(ended.clone(), 45_000, 45_400, restore), "came back");
-    // Nothing was under way when the session had not been lost.
+    // Without a session loss, no restore can have been in flight.
     let mut kept = alter_reads(ended, 30_000, 36_350, restore);
     kept.retain(|line| *line != process(36_200, 1, ProcessEvent::SessionEnded));
     assert_finding(&alter_reads(kept, 36_350, 36_500, remove), "came back");
@@ -193,8 +192,8 @@ fn old_values_of_the_same_process_are_found() {
     assert_finding(&alter(20_000, 20_400, old), "stale");
 }
 
-/// The history in which n1 binds a field at one time and n2 at another, n2 ends then or never, and the field is n1's again when n1
-/// has its session again.
+/// Returns a history in which n1 binds a field at `first_ms`, n2 overwrites it at `second_ms` and
+/// may die at `ends_ms`, and n1's value returns when n1 renews its session.
 fn overwritten(first_ms: u64, second_ms: u64, ends_ms: Option<u64>) -> Vec<Line> {
     let mut history = history();
     let lost = second_ms.min(32_000);
@@ -216,9 +215,9 @@ fn overwritten(first_ms: u64, second_ms: u64, ends_ms: Option<u64>) -> Vec<Line>
 fn a_lost_field_may_be_restored_once_its_replacement_is_gone() {
     let verdict = verdict(&overwritten(29_000, 33_000, Some(34_000)));
     assert!(verdict.passed(), "{verdict}");
-    // The second lives.
+    // n2 is still alive, so its value must stay.
     assert_finding(&overwritten(29_000, 33_000, None), "stale");
-    // The first was not lost when it was replaced.
+    // n1 still had its session when the field was overwritten.
     assert_finding(&overwritten(20_000, 25_000, Some(34_000)), "stale");
 }
 

@@ -1,7 +1,6 @@
-//! Histories made by hand.
+//! Checks the fixture histories: those in `good` must pass, and those in `bad` must fail.
 //!
-//! Owns: that those in `good` pass and those in `bad` do not. Does not own: the histories; each says in its first line what it shows.
-//! Invariant: what stands before the first `-` in the name of a bad one is the checker that must find it.
+//! A bad history's file name starts with the checker that must catch it.
 
 use std::path::{Path, PathBuf};
 

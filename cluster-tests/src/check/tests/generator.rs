@@ -1,7 +1,6 @@
-//! Makes legal histories, and with a bug illegal ones.
+//! Generates histories of concurrent clients on a sequential store, optionally with a bug.
 //!
-//! Owns: a store that does one operation after the other, clients that overlap, bugs of the store. Does not own: verdicts. Invariant:
-//! without a bug every answer is that of the store at one moment between invocation and return.
+//! Without a bug, every reply reflects the store at one instant between invocation and return.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +10,7 @@ use crate::harness::rng::Rng;
 
 const MS: Nanos = 1_000_000;
 
-/// What the store does wrong, now and then.
+/// A bug that the store exhibits occasionally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Bug {
     LostWrite,
@@ -24,7 +23,7 @@ pub(super) enum Bug {
     LateExpiry,
 }
 
-/// What to make.
+/// The parameters of a generated history.
 pub(super) struct Plan {
     pub(super) workload: Workload,
     pub(super) bug: Option<Bug>,
@@ -111,7 +110,7 @@ impl Store {
     }
 }
 
-/// What happens to the store at a time.
+/// A scheduled change to the store. The first field is the operation's index.
 #[derive(Debug, Clone)]
 enum Effect {
     Apply(usize),
@@ -124,7 +123,7 @@ impl Plan {
         Self { workload, bug: None, operations: 250, first_key: 0, seed }
     }
 
-    /// Makes the history of two keys.
+    /// Generates a history over two keys.
     pub(super) fn history(&self) -> Vec<Line> {
         let mut rng = Rng::new(Some(self.seed ^ 0x5eed));
         let mut drafts = Vec::new();
@@ -141,7 +140,7 @@ impl Plan {
         lines
     }
 
-    /// Lets five clients begin operations, each one after the other.
+    /// Generates operations of five sequential clients, each with its time of effect, if any.
     fn drafts(&self, key: u32, rng: &mut Rng) -> Vec<(Operation, Option<Nanos>)> {
         let mut drafts = Vec::new();
         let mut idle_at = [0; 5];
@@ -208,7 +207,7 @@ impl Plan {
         }
     }
 
-    /// Does all operations in the order of their effects.
+    /// Applies the operations in the order of their effects, and fills in their replies.
     fn execute(&self, drafts: Vec<(Operation, Option<Nanos>)>, rng: &mut Rng) -> Vec<Operation> {
         let mut effects = first_effects(&drafts);
         let mut operations: Vec<Operation> = drafts.into_iter().map(|(op, _)| op).collect();
@@ -285,7 +284,7 @@ fn first_effects(drafts: &[(Operation, Option<Nanos>)]) -> BTreeMap<(Nanos, usiz
         .collect()
 }
 
-/// Gives answers of reads of one key to readers of the other.
+/// Swaps some read replies between two keys.
 fn swap_replies(one: &mut [Operation], two: &mut [Operation]) {
     let reads = |ops: &mut [Operation]| -> Vec<usize> {
         let late = ops.iter().enumerate().skip(ops.len() / 2);

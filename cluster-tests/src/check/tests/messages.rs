@@ -1,9 +1,8 @@
-//! Tests of the checker of messages, on one history that is altered.
+//! Tests the pub/sub checker by altering one valid history.
 //!
-//! Owns: that history. Does not own: the others. Invariant: unaltered it passes.
-//!
-//! Publishers 1 (n1) and 2 (n2) publish by turns to channels a and b, every 10 ms. Subscriber 10 hears a, 11 hears both and gives b up and takes
-//! it again. At 2 s the link from n1 breaks: 10 misses messages and is told.
+//! Publishers 1 (n1) and 2 (n2) alternate between channels a and b every 10 ms. Subscriber 10
+//! listens to a. Subscriber 11 listens to both, and leaves b for a while. At 2 s the link from n1
+//! breaks: subscriber 10 misses messages and gets a loss notice.
 
 use super::{is_found_by, rules, verdict};
 use crate::check::history::{
@@ -139,7 +138,7 @@ fn reordering_and_duplicates_are_found() {
     let mut history = super::messages::history();
     history.insert(index_of(&history, &delivery(10, 2, 32)), delivery(10, 2, 32));
     assert_finding(&history, "repeated");
-    // Over two channels of one publisher.
+    // Reorder one publisher's messages across two channels.
     let mut history = super::messages::history();
     let (one, two) =
         (index_of(&history, &delivery(11, 2, 30)), index_of(&history, &delivery(11, 2, 31)));

@@ -1,7 +1,6 @@
 //! Tests of the checkers: legal histories pass, planted violations are found.
 //!
-//! Owns: which plant must be found by which checker. Does not own: how histories are made (`world`, `bound`, `messages`), files made by
-//! hand (`files`), the oracle (`oracle`). Invariant: each plant is a history that passes without it.
+//! Each history with a planted bug passes without it.
 
 mod bound;
 mod files;
@@ -16,7 +15,7 @@ use super::run::Workload;
 use super::{Rules, Verdict, check};
 use crate::check::history::{Answer, Call, Line, Operation, Outcome};
 
-/// Rules for histories whose times are short.
+/// Returns rules with tolerances suited to short histories.
 fn rules() -> Rules {
     Rules {
         expiry_epsilon_ms: 5,
@@ -57,7 +56,7 @@ fn legal_histories_pass() {
     }
 }
 
-/// Each history with a bug must be found out, and each of the checkers named must do so by itself in half of them.
+/// Every seed must fail, and each listed checker must catch the bug in at least half of them.
 #[test]
 fn each_planted_bug_is_found() {
     let order = "linearizable";

@@ -1,7 +1,6 @@
-//! Compares the search with one that tries everything.
+//! Compares the linearizability search with brute force on tiny random histories.
 //!
-//! Owns: tiny random histories, and the slow search. Does not own: the models, which both use. Invariant: the slow search has neither
-//! memory nor shortcuts.
+//! Both use the same models, but brute force has no memoization or shortcuts.
 
 use crate::check::linearizable::{Entry, SearchResult, search, shrink};
 use crate::check::models::{State, Step};

@@ -1,7 +1,7 @@
-//! What the cluster promises beyond a Redis: rows go with their process, and calls to processes that are gone fail at once.
+//! Cluster-only guarantees: rows are removed with their process, and calls to it then fail fast.
 //!
-//! Owns: checks on nodes of this process, which leave one after the other. Does not own: nodes that stall or are killed, which
-//! need processes of their own. Invariant: each check begins with an empty list.
+//! Each check starts three in-process nodes. Stalls and kills need real processes and are tested
+//! elsewhere.
 
 use std::time::Duration;
 
@@ -21,10 +21,10 @@ pub const NAMES: [&str; 4] = [
     "a_call_to_who_is_gone_fails_at_once",
 ];
 
-/// Runs a check by its place.
+/// Runs the check at `index` in [`NAMES`].
 ///
 /// # Errors
-/// With what it says.
+/// When the check fails.
 pub async fn run(index: usize) -> Outcome {
     let nodes = start_nodes(3).await?;
     let outcome = match index {
@@ -63,7 +63,7 @@ async fn rows_follow_owner(nodes: &[Node]) -> Outcome {
         ensure_eq("insert", context("insert", driver.insert(&row(room, process)).await)?, true)?;
     }
     context("persist", c.persist(&row("d", "pc")).await)?;
-    // Others write about it: they neither keep it alive nor make it their own.
+    // Updates by other processes do not change a row's owner.
     let (locked, none) = (json!({ "locked": true }), Map::new());
     let locked = locked.as_object().cloned().unwrap_or_default();
     let updated = context("update", a.update("c", &locked, &none).await)?;
@@ -77,12 +77,12 @@ async fn rows_follow_owner(nodes: &[Node]) -> Outcome {
     leaving.leave().await;
     ensure_eq("without the third", ids(&a).await?, "ab".to_owned())?;
     ensure_eq("on the second", ids(&b).await?, "ab".to_owned())?;
-    // Its ids are free again, and what is said about it makes no row.
+    // The departed process's room IDs are free again, and an update creates no row.
     let updated = context("update", a.update("c", &locked, &none).await)?;
     ensure_eq("updated", updated, None)?;
     ensure_eq("insert", context("insert", b.insert(&row("c", "pb")).await)?, true)?;
     ensure_eq("cleanup", context("cleanup", a.cleanup("pb").await)?, 2)?;
-    // A living process that was cleaned away lists its rooms again.
+    // A live process can list its rooms again after a cleanup.
     context("persist", b.persist(&row("b", "pb")).await)?;
     ensure_eq("all", ids(&a).await?, "ab".to_owned())
 }
@@ -146,14 +146,14 @@ async fn ipc_calls(nodes: &[Node]) -> Outcome {
     let (one, two) = (subscribe(a, "ipc:1").await?, subscribe(a, "ipc:2").await?);
     publish(a, "p:gone", r#"["healthcheck","1",null]"#).await?;
     ensure_eq("nobody", next(&one).await?, TIMEOUT_REPLY.to_owned())?;
-    // A subscriber takes it and replies late, so the caller checks again for subscribers.
+    // The subscriber replies late, so the caller checks again that it still exists.
     let (room, other) = (subscribe(c, "$room").await?, subscribe(b, "$other").await?);
     publish(a, "$room", r#"["_reserveSeat","1",[]]"#).await?;
     next(&room).await?;
     tokio::time::sleep(Duration::from_millis(500)).await;
     publish(c, "ipc:1", "[0,true]").await?;
     ensure_eq("the reply", next(&one).await?, "[0,true]".to_owned())?;
-    // A subscriber takes it and is gone; others are not.
+    // One subscriber leaves after receiving a call. The other call is unaffected.
     publish(a, "$room", r#"["_reserveSeat","1",[]]"#).await?;
     publish(a, "$other", r#"["_reserveSeat","2",[]]"#).await?;
     next(&room).await?;

@@ -1,7 +1,6 @@
-//! Matchmaking drivers: one suite for all of them, what only the cluster promises, and how long questions take.
+//! Tests of matchmaking drivers: a shared suite, and checks specific to the cluster.
 //!
-//! Owns: the drivers that are compared, and where their rows are. Does not own: checks (`suite`, `clustered`) and measurements
-//! (`bench`). Invariant: the calls of a check go around the drivers, so that no two in a row are of the same process.
+//! Calls rotate over the drivers, so that consecutive calls come from different processes.
 
 pub mod clustered;
 pub mod suite;
@@ -22,42 +21,42 @@ use tokio::time::timeout;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::RedisServer;
 
-/// How long anything may take.
+/// Timeout for every wait in these tests.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Drivers of several processes, with one list of rooms.
+/// Drivers that share one list of rooms, each standing for a process.
 #[derive(Debug)]
 pub struct Backend {
-    /// What it is, for names of tests.
+    /// The backend's label in test names.
     pub name: &'static str,
     drivers: Vec<Arc<dyn Driver>>,
     next_index: AtomicUsize,
 }
 
 impl Backend {
-    /// One process.
+    /// Creates a single in-process driver.
     #[must_use]
     pub fn local() -> Self {
         Self::new("local", vec![Arc::new(LocalDriver::default())])
     }
 
-    /// The commands of the driver for Redis, without a Redis.
+    /// Creates a Redis driver over an in-process presence.
     #[must_use]
     pub fn commands() -> Self {
         Self::new("commands", vec![Arc::new(RedisDriver::new(LocalPresence::default()))])
     }
 
-    /// A driver over each node.
+    /// Creates one driver per node.
     #[must_use]
     pub fn cluster(nodes: &[Node]) -> Self {
         let driver = |node: &Node| Arc::new(ClusterDriver::new(node.clone())) as Arc<dyn Driver>;
         Self::new("cluster", nodes.iter().map(driver).collect())
     }
 
-    /// Three connections to a Redis.
+    /// Creates three drivers for one redis-server.
     ///
     /// # Errors
-    /// When it cannot be reached.
+    /// When the server's address is unusable.
     pub fn redis(server: &RedisServer) -> Outcome<Self> {
         let mut drivers: Vec<Arc<dyn Driver>> = Vec::new();
         for _ in 0..3 {
@@ -73,13 +72,13 @@ impl Backend {
         Self { name, drivers, next_index: AtomicUsize::new(0) }
     }
 
-    /// The driver whose turn it is.
+    /// Returns the next driver, round-robin.
     #[must_use]
     pub fn any(&self) -> &dyn Driver {
         self.at(self.next_index.fetch_add(1, Ordering::Relaxed)).as_ref()
     }
 
-    /// One of the drivers; numbers go around.
+    /// Returns the driver at `number`, wrapping around.
     ///
     /// # Panics
     /// Never: there is at least one.
@@ -93,7 +92,7 @@ impl Backend {
 /// Starts nodes of one cluster within this process, and waits until they are ready.
 ///
 /// # Errors
-/// When one does not start.
+/// When a node does not start.
 pub async fn start_nodes(count: usize) -> Outcome<Vec<Node>> {
     let mut nodes: Vec<Node> = Vec::new();
     for _ in 0..count {
@@ -109,7 +108,7 @@ pub async fn start_nodes(count: usize) -> Outcome<Vec<Node>> {
     Ok(nodes)
 }
 
-/// A listing with what most checks look at.
+/// Returns a listing with the fields that most checks use.
 #[must_use]
 pub fn listing(room: &str, process: &str) -> Listing {
     Listing {
@@ -121,19 +120,19 @@ pub fn listing(room: &str, process: &str) -> Listing {
     }
 }
 
-/// The same as a row.
+/// Returns [`listing`] as a row.
 ///
 /// # Panics
-/// Never: a listing with a room can be written.
+/// Never: a listing with a room ID always converts.
 #[must_use]
 pub fn row(room: &str, process: &str) -> Row {
     Row::try_from(&listing(room, process)).expect("it has a room")
 }
 
-/// Fails unless two values are the same.
+/// Checks that two values are equal.
 ///
 /// # Errors
-/// With both.
+/// When they differ. The failure shows both.
 pub fn ensure_eq<T: PartialEq + std::fmt::Debug>(label: &str, actual: T, expected: T) -> Outcome {
     if actual == expected {
         return Ok(());
@@ -141,18 +140,18 @@ pub fn ensure_eq<T: PartialEq + std::fmt::Debug>(label: &str, actual: T, expecte
     Err(Failure::new(format!("{label}: {actual:?}, and not {expected:?}")))
 }
 
-/// Says what a driver was asked when it failed.
+/// Converts a driver error into a failure with `label` as context.
 ///
 /// # Errors
-/// That failure.
+/// When `result` is an error.
 pub fn context<T>(label: &str, result: Result<T, Error>) -> Outcome<T> {
     result.map_err(|error| Failure::new(format!("{label}: {error}")))
 }
 
-/// Waits for what must not take long.
+/// Awaits `work` for at most [`TIMEOUT`].
 ///
 /// # Errors
-/// When it does.
+/// When the timeout expires.
 pub async fn with_timeout<T>(label: &str, work: impl Future<Output = T>) -> Outcome<T> {
     let result = timeout(TIMEOUT, work).await;
     result.map_err(|_| Failure::new(format!("{label} takes longer than {TIMEOUT:?}")))

@@ -1,7 +1,4 @@
-//! What all drivers do alike.
-//!
-//! Owns: the checks that run on every driver, each on an empty list. Does not own: what only the cluster promises. Invariant: a
-//! check that needs two processes asks two.
+//! Checks that every driver must pass, each starting from an empty room list.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -80,7 +77,7 @@ async fn ids(g: &Backend, conditions: &str, sort: &str) -> Outcome<String> {
     Ok(rows.iter().map(Row::room_id).collect())
 }
 
-/// Lists rooms `a`, `b`, `c` and so on with these fields beside those of every room.
+/// Inserts rooms `a`, `b`, `c` and so on, each with the given extra fields.
 async fn insert_rooms(g: &Backend, rooms: &[Value]) -> Outcome {
     for (letter, fields) in ('a'..).zip(rooms) {
         let mut row: Map<String, Value> = row(&letter.to_string(), "p").value();
@@ -200,7 +197,7 @@ async fn cleanup(g: &Backend) -> Outcome {
         let process = ["p1", "p10", "p2"][number % 3];
         context("insert", g.any().insert(&row(&format!("r{number}"), process)).await)?;
     }
-    // What only speaks of the process is not its own.
+    // A row that only mentions p1 in its metadata does not belong to p1.
     let mut decoy = listing("speaks", "p2");
     decoy.metadata = json!({"processId": "p1", "text": "\"processId\":\"p1\""});
     context("insert", g.any().insert(&context("a row", Row::try_from(&decoy))?).await)?;

@@ -1,7 +1,6 @@
-//! Where the suite runs: presences that are one and the same, and names that no other check uses.
+//! Fixtures of the presence suite: backends, unique key names and in-process nodes.
 //!
-//! Owns: starting nodes in this process, and which of the presences takes the next call. Does not own: checks.
-//! Invariant: the calls of a check go around the presences, so that none is answered twice in a row by the same node.
+//! Calls rotate over the presences, so that consecutive calls reach different nodes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,13 +15,13 @@ use tokio::time::timeout;
 use super::ensure_eq;
 use crate::harness::failure::{Failure, Outcome};
 
-/// How long a check may take, and how long it waits for a message.
+/// Timeout for a whole check, and for each message it awaits.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The presences that a check asks.
+/// A set of presences that share the same data.
 #[derive(Debug)]
 pub struct Backend {
-    /// What it is, for names of tests.
+    /// The backend's label in test names.
     pub name: &'static str,
     presences: Vec<Arc<dyn Presence>>,
     next_index: AtomicUsize,
@@ -30,10 +29,10 @@ pub struct Backend {
 }
 
 impl Backend {
-    /// Gathers presences that share everything.
+    /// Creates a backend from presences that share the same data.
     ///
     /// # Errors
-    /// When there is none.
+    /// When `presences` is empty.
     pub fn new(name: &'static str, presences: Vec<Arc<dyn Presence>>) -> Outcome<Self> {
         if presences.is_empty() {
             return Err(Failure::new("a suite without a presence"));
@@ -46,13 +45,13 @@ impl Backend {
         })
     }
 
-    /// Gives the presence whose turn it is.
+    /// Returns the next presence, round-robin.
     #[must_use]
     pub fn any(&self) -> &dyn Presence {
         self.at(self.next_index.fetch_add(1, Ordering::Relaxed)).as_ref()
     }
 
-    /// Gives one of the presences; numbers go around.
+    /// Returns the presence at `number`, wrapping around.
     ///
     /// # Panics
     /// Never: there is at least one.
@@ -62,26 +61,26 @@ impl Backend {
         self.presences.get(index).expect("there is at least one presence")
     }
 
-    /// Gives a name that no test has used.
+    /// Returns a unique key or topic name.
     #[must_use]
     pub fn name(&self, prefix: &str) -> String {
         format!("{prefix}:{}", self.next_name.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Runs a check within its time.
+    /// Runs a check with a timeout.
     ///
     /// # Errors
-    /// With what the check says, or that it takes too long.
+    /// When the check fails or times out.
     pub async fn run(&self, check: super::Check) -> Outcome {
         let result = timeout(TIMEOUT, check.1(self)).await;
         result.unwrap_or_else(|_| Err(Failure::new(format!("it takes longer than {TIMEOUT:?}"))))
     }
 }
 
-/// Takes the next message of a subscription, and fails if some are missing.
+/// Returns the topic and payload of the next message.
 ///
 /// # Errors
-/// When none comes, some are missing, or the subscription has ended.
+/// On a timeout, a loss notice, or the end of the subscription.
 pub async fn payload(subscription: &Subscription) -> Outcome<(String, bytes::Bytes)> {
     let next = timeout(TIMEOUT, subscription.next()).await;
     let next = next.map_err(|_| Failure::new("no message comes"))?;
@@ -91,10 +90,10 @@ pub async fn payload(subscription: &Subscription) -> Outcome<(String, bytes::Byt
     }
 }
 
-/// Nodes within this process that are one cluster.
+/// A cluster of in-process nodes.
 #[derive(Debug)]
 pub struct Nodes {
-    /// The nodes, the first of which the others join.
+    /// The nodes. The first is the seed of the others.
     pub nodes: Vec<Node>,
 }
 
@@ -102,7 +101,7 @@ impl Nodes {
     /// Starts `count` nodes and waits until they are ready.
     ///
     /// # Errors
-    /// When one does not start.
+    /// When a node does not start.
     pub async fn start(count: usize) -> Outcome<Self> {
         let mut nodes: Vec<Node> = Vec::new();
         for _ in 0..count {
@@ -121,15 +120,15 @@ impl Nodes {
         self.nodes.iter().map(open).collect()
     }
 
-    /// Starts another node, and does not wait for it.
+    /// Starts another node, without waiting until it is ready.
     ///
     /// # Errors
-    /// When it does not start.
+    /// When the node does not start.
     pub async fn join(&self) -> Outcome<Node> {
         start(self.nodes.first()).await
     }
 
-    /// Lets all leave.
+    /// Makes all nodes leave.
     pub async fn leave(self) {
         for node in self.nodes.into_iter().rev() {
             node.leave().await;
@@ -145,10 +144,10 @@ async fn start(seed: Option<&Node>) -> Outcome<Node> {
     Node::start(config).await.map_err(|error| Failure::new(error.to_string()))
 }
 
-/// Shuts the presences down; nothing comes behind it.
+/// Shuts the presences down and checks that they refuse further calls. Must run last.
 ///
 /// # Errors
-/// When one still does what it is asked.
+/// When a presence still accepts a call.
 pub async fn check_shutdown(backend: &Backend) -> Outcome {
     for number in 0..3 {
         let presence = backend.at(number);

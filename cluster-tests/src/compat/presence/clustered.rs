@@ -1,6 +1,4 @@
-//! What only a presence over nodes does: state that goes with its process, and calls before its node is ready.
-//!
-//! Owns: the checks, each with a node of its own that joins and leaves. Invariant: the nodes of the suite stay as they were.
+//! Cluster-only presence checks: bound state, and calls while a node joins or leaves.
 
 use std::time::Duration;
 
@@ -14,7 +12,7 @@ use super::{Backend, ensure_eq, gives, refused, to_failure, value, values};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::wait_for;
 
-/// Runs a check by its number; none when there is no such check.
+/// Runs check `number` and returns its name and result, or `None` past the last check.
 pub async fn run(
     number: usize,
     nodes: &Nodes,
@@ -30,7 +28,7 @@ pub async fn run(
     })
 }
 
-/// Counts on two nodes while the third, which formed the cluster, leaves.
+/// Increments on two nodes while the node that formed the cluster leaves.
 async fn leader_leaves() -> Outcome {
     let mut cluster = Nodes::start(3).await?;
     let presences = cluster.presences();
@@ -100,7 +98,7 @@ async fn bound_state(nodes: &Nodes, backend: &Backend) -> Outcome {
 async fn calls_before_ready(nodes: &Nodes, backend: &Backend) -> Outcome {
     gives!(backend.any().set("before", value("v")), ());
     let node = nodes.join().await?;
-    // It has not said that it is ready.
+    // Do not wait until the node is ready.
     let presence = ClusterPresence::new(node.clone());
     let listener = presence.listen();
     let (read, pushed, subscribed) = tokio::join!(
@@ -118,7 +116,7 @@ async fn calls_before_ready(nodes: &Nodes, backend: &Backend) -> Outcome {
     while payloads.len() < 3 {
         let next = timeout(TIMEOUT, listener.next()).await;
         let next = next.map_err(|_| Failure::new("no message comes"))?;
-        // A link that has just come up tells that there were messages before.
+        // Skip loss notices: a new link reports that earlier messages may be missing.
         payloads.extend(next.ok_or_else(|| Failure::new("it has ended"))?.payload());
     }
     // Messages of different publishers have no guaranteed order.
@@ -134,7 +132,7 @@ async fn calls_after_leave(nodes: &Nodes) -> Outcome {
     let listener = presence.subscribe("stopped").await.map_err(to_failure)?;
     node.leave().await;
     let end = async {
-        // The links that ended with it may be told before.
+        // Loss notices for the closed links may come first.
         while listener.next().await.is_some_and(|next| next.payload().is_none()) {}
     };
     timeout(TIMEOUT, end).await.map_err(|_| Failure::new("it does not end"))?;

@@ -1,6 +1,4 @@
-//! Hashes: fields, numbers in them, and the deadline that `hincrbyex` sets.
-//!
-//! Owns: checks of hset, hget, hgetall, hdel, hlen, hincrby, hincrbyex. Invariant: see the suite.
+//! Checks of the hash calls, including the TTL that `hincrbyex` sets.
 
 use bytes::Bytes;
 use quorate::command::Reply;
@@ -140,7 +138,7 @@ async fn ttl(backend: &Backend, key: &str) -> Result<i64, quorate::presence::Err
     Ok(if let Reply::Integer(seconds) = reply { seconds } else { -100 })
 }
 
-/// Expects that a key has so many seconds left.
+/// Checks that the key's TTL is within `min..=max` seconds.
 async fn expect_ttl(backend: &Backend, key: &str, min: i64, max: i64) -> Outcome {
     let seconds = ttl(backend, key).await.map_err(to_failure)?;
     ensure_eq(

@@ -1,6 +1,4 @@
-//! Leaderboards.
-//!
-//! Owns: checks of the calls on sorted sets. Invariant: see the suite.
+//! Checks of the sorted-set calls.
 
 use std::time::Duration;
 

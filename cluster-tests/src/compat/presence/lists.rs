@@ -1,6 +1,4 @@
-//! Lists, and calls that wait for an element.
-//!
-//! Owns: checks of rpush, lpush, rpop, lpop, llen, brpop. Invariant: see the suite.
+//! Checks of the list calls, including blocking pops.
 
 use std::time::Duration;
 
@@ -91,7 +89,7 @@ async fn brpop_times_out(backend: &Backend) -> Outcome {
         false,
     )?;
     gives!(backend.any().brpop(&[a], Some(Duration::from_micros(1))), None);
-    // No call waits any more.
+    // The timed-out calls must not consume a later push.
     gives!(backend.any().rpush(b, values(["e"])), 1);
     gives!(backend.any().llen(b), 1);
     Ok(())
@@ -133,7 +131,7 @@ async fn a_cancelled_brpop_consumes_nothing(backend: &Backend) -> Outcome {
         let waited = timeout(limit, backend.at(number).brpop(&[key], None)).await;
         ensure_eq("it waits", waited.is_err(), true)?;
     }
-    // Its end is told to the others in its own time.
+    // Cancellation is asynchronous, so retry until a pushed element stays.
     wait_for("the waits to end", Duration::from_secs(20), || async {
         backend.any().rpush(key, values(["e"])).await.map_err(to_failure)?;
         match backend.any().llen(key).await.map_err(to_failure)? {
@@ -175,7 +173,7 @@ fn spawn_brpop(
     })
 }
 
-/// Gives a wait the time to take its place: nothing tells of it. It is served later all the same.
+/// Allows the BRPOP time to block, since no API reports when it has.
 async fn wait_until_blocked(
     backend: &Backend,
     number: usize,
@@ -183,7 +181,7 @@ async fn wait_until_blocked(
 ) {
     let start = Instant::now();
     while start.elapsed() < Duration::from_millis(150) && !waiter.is_finished() {
-        // A call behind it on the same way.
+        // Make a round trip through the same presence.
         drop(backend.at(number).exists("nothing").await);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

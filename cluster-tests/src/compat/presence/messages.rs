@@ -1,6 +1,4 @@
-//! Topics: who gets what, from when, and until when.
-//!
-//! Owns: checks of subscribe, unsubscribe, publish, channels, set_max_listeners. Invariant: see the suite.
+//! Checks of the pub/sub calls.
 
 use std::time::Duration;
 
@@ -71,7 +69,7 @@ async fn subscriptions_of_one_process_each_get_everything(backend: &Backend) -> 
 }
 
 async fn a_subscription_is_in_effect_when_it_resolves(backend: &Backend) -> Outcome {
-    // A reply address that is used once, as a request over topics does it.
+    // Single-use reply topics, as in request/reply over pub/sub.
     for number in 0..200 {
         let topic = &backend.name("ipc");
         let reply = subscribe(backend, number, topic).await?;
@@ -86,7 +84,7 @@ async fn a_subscription_is_in_effect_when_it_resolves(backend: &Backend) -> Outc
     for number in 0..6 {
         let late = subscribe(backend, number, topic).await?;
         gives!(backend.at(number + 1).publish(topic, Bytes::from(number.to_string())), ());
-        // What another process had published before, and was on its way when this one subscribed, may come too.
+        // An earlier message that was still in flight may arrive first.
         let mut received = payload(&late).await?.1;
         let expected = number.to_string();
         while received != expected {
@@ -120,7 +118,7 @@ async fn one_publishers_messages_keep_their_order_across_topics(backend: &Backen
 
 async fn a_late_subscriber_gets_no_earlier_message(backend: &Backend) -> Outcome {
     for number in 0..3 {
-        // Another for each: what one side has published may still be on its way when the next one subscribes.
+        // Use a new topic each round, because the previous round's messages may be in flight.
         let topic = &backend.name("topic");
         gives!(backend.at(number).publish(topic, value("early")), ());
         let late = subscribe(backend, number, topic).await?;
@@ -147,7 +145,7 @@ async fn unsubscribe_ends_all_subscriptions_of_its_presence(backend: &Backend) -
     gives!(backend.at(1).publish(topic, value("1")), ());
     gives!(backend.at(1).publish(other, value("2")), ());
     expect(&listener, other, "2").await?;
-    // It can be subscribed to again.
+    // The topic can be subscribed to again.
     let again = subscribe(backend, 0, topic).await?;
     gives!(backend.at(1).publish(topic, value("3")), ());
     expect(&again, topic, "3").await
@@ -163,7 +161,7 @@ async fn unsubscribe_keeps_queued_messages(backend: &Backend) -> Outcome {
     expect(&one, topic, "1").await?;
     expect(&one, topic, "2").await?;
     gives!(backend.at(0).unsubscribe(topic), ());
-    // What had come when the first of them ended both is still there for the other.
+    // The second subscription still yields the messages queued before the unsubscribe.
     for number in 0..3 {
         expect(&two, topic, &number.to_string()).await?;
     }

@@ -1,7 +1,6 @@
-//! One suite for everything that calls itself a presence: one process, three nodes, a real Redis.
+//! A shared suite for all `Presence` implementations: local, clustered and Redis.
 //!
-//! Owns: the list of checks, and how they ask. Does not own: programs; what is started stands in `ground`.
-//! Invariant: a check knows only the trait, and passes on a real redis-server, which proves it right.
+//! Checks use only the trait. They also pass on a real redis-server, which validates them.
 
 pub mod backend;
 pub mod clustered;
@@ -23,13 +22,13 @@ use quorate::presence::Error;
 pub use self::backend::Backend;
 use crate::harness::failure::{Failure, Outcome};
 
-/// A check under way.
+/// The future of a running check.
 pub type CheckFuture<'a> = Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>;
 
-/// A check, by its name.
+/// A check and its name.
 pub type Check = (&'static str, for<'a> fn(&'a Backend) -> CheckFuture<'a>);
 
-/// Names asynchronous functions of a [`Ground`] as checks.
+/// Registers async functions that take a [`Backend`] as checks.
 macro_rules! checks {
     ($($name:ident),+ $(,)?) => {
         /// The checks of this file.
@@ -39,7 +38,7 @@ macro_rules! checks {
 }
 use checks;
 
-/// Expects that a call gives a value.
+/// Fails the check unless the call returns the expected value.
 macro_rules! gives {
     ($call:expr, $wanted:expr) => {
         $crate::compat::presence::is_given(stringify!($call), $call.await, $wanted)?
@@ -47,7 +46,7 @@ macro_rules! gives {
 }
 use gives;
 
-/// Expects that a call is refused with a text that begins so.
+/// Fails the check unless the call is refused with the expected error prefix.
 macro_rules! refused {
     ($call:expr, $wanted:expr) => {
         $crate::compat::presence::is_refused(stringify!($call), $call.await, $wanted)?
@@ -90,22 +89,18 @@ fn ensure_eq<T: PartialEq + Debug>(label: &str, actual: T, expected: T) -> Outco
     is_given(label, Ok(actual), expected)
 }
 
-/// Keeps a failure with a large value readable.
 fn truncate(text: String) -> String {
     text.chars().take(2_000).collect()
 }
 
-/// Values of texts.
 fn values<const N: usize>(texts: [&'static str; N]) -> Vec<Bytes> {
     texts.into_iter().map(Bytes::from).collect()
 }
 
-/// The value of a text.
 fn value(text: &'static str) -> Bytes {
     text.into()
 }
 
-/// What is wrong with a call, for a check that goes on only if it is well.
 fn to_failure(error: Error) -> Failure {
     Failure::new(error.to_string())
 }

@@ -1,6 +1,4 @@
-//! What follows what: calls one behind the other, messages behind writes, and the end.
-//!
-//! Owns: checks that concern several calls. Invariant: see the suite.
+//! Checks of the ordering between calls, writes and messages.
 
 use bytes::Bytes;
 use quorate::command::Reply;
@@ -71,7 +69,7 @@ async fn commands_of_one_call_take_effect_in_their_order(backend: &Backend) -> O
     ensure_eq("the replies", replies, expected)
 }
 
-/// An error by its first word, as a value.
+/// Replaces each error by its code, as a bulk string.
 fn shorten_errors(reply: Reply) -> Reply {
     if let Reply::Array(items) = reply {
         return Reply::Array(items.into_iter().map(shorten_errors).collect());
@@ -94,7 +92,7 @@ async fn unawaited_calls_keep_their_order(backend: &Backend) -> Outcome {
         let text = Bytes::from(number.to_string());
         let set = vec![value("SET"), key.clone().into(), text.clone()];
         let get = vec![value("GET"), key.clone().into()];
-        // The caller does not await it.
+        // Submit the write without awaiting its reply.
         drop(queue.submit(Asked::one(set)));
         replies.push((queue.submit(Asked::one(get)), text.clone()));
         if number.is_multiple_of(50) {

@@ -1,6 +1,6 @@
-//! What only a presence in a Redis has to overcome: connections that break, servers that restart, passwords, TLS.
+//! Redis-only presence checks: broken connections, server restarts, passwords and TLS.
 //!
-//! Owns: the checks, on servers of their own. Invariant: a lost subscription is made again, and never without a word.
+//! A lost subscription must be restored, and its subscriber must get a loss notice.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -21,13 +21,13 @@ use crate::harness::process::{RedisServer, free_addresses, wait_for};
 /// Opens presences on one server.
 ///
 /// # Errors
-/// When its address cannot be used.
+/// When the configuration is invalid.
 pub fn presences(config: &RedisConfig, count: usize) -> Outcome<Vec<Arc<dyn Presence>>> {
     let open = || RedisPresence::open(config).map_err(to_failure);
     (0..count).map(|_| Ok(Arc::new(open()?) as Arc<dyn Presence>)).collect()
 }
 
-/// The settings for a server without secrets.
+/// Returns the configuration for a server without authentication.
 #[must_use]
 pub fn config_for(address: SocketAddr) -> RedisConfig {
     RedisConfig::at(format!("redis://{address}"))
@@ -36,7 +36,7 @@ pub fn config_for(address: SocketAddr) -> RedisConfig {
 /// Starts a Redis Cluster of one server.
 ///
 /// # Errors
-/// When it does not start.
+/// When the server does not start.
 pub async fn start_cluster(program: &Path) -> Outcome<RedisServer> {
     let address = free_addresses(1)?.first().copied().ok_or_else(|| Failure::new("no port"))?;
     let bus = free_addresses(1)?.first().map(SocketAddr::port).unwrap_or_default().to_string();
@@ -52,7 +52,7 @@ pub async fn start_cluster(program: &Path) -> Outcome<RedisServer> {
     Ok(server)
 }
 
-/// Runs a check by its number; none when there is no such check.
+/// Runs check `number` and returns its name and result, or `None` past the last check.
 pub async fn run(number: usize, program: &Path) -> Option<(&'static str, Outcome)> {
     Some(match number {
         0 => ("a_broken_connection_is_made_again_and_told", broken_connection(program).await),
@@ -65,7 +65,6 @@ pub async fn run(number: usize, program: &Path) -> Option<(&'static str, Outcome
     })
 }
 
-/// Waits for the news that some messages are missing.
 async fn wait_for_loss(listener: &Subscription) -> Outcome {
     loop {
         let next = timeout(TIMEOUT, listener.next()).await;
@@ -77,7 +76,7 @@ async fn wait_for_loss(listener: &Subscription) -> Outcome {
     }
 }
 
-/// Waits until the server knows a topic again.
+/// Waits until the server lists `topic` as subscribed.
 async fn wait_until_listed(presence: &dyn Presence, topic: &str) -> Outcome {
     wait_for("a topic to be subscribed to again", Duration::from_secs(30), || async {
         let listed = presence.channels("*").await.map_err(to_failure)?;
@@ -108,10 +107,10 @@ async fn broken_connection(program: &Path) -> Outcome {
         }
         gives!(presence.set("k", value("v")), ());
         admin.ask("CLIENT KILL TYPE normal SKIPME yes").await?;
-        // It leaves the same behind, so that it may be done again; what may not goes over a connection that lives.
+        // SET is idempotent and is retried. INCR is not, but then finds a live connection.
         gives!(presence.set("k", value("v")), ());
         gives!(presence.incr("n"), round + 1);
-        // A connection is tried before use once it has been idle for 500 ms.
+        // A connection that was idle for 500 ms is probed before use.
         tokio::time::sleep(Duration::from_millis(600)).await;
         admin.ask("CLIENT KILL TYPE normal SKIPME yes").await?;
         gives!(presence.decr("n"), round);

@@ -1,6 +1,4 @@
-//! Sets.
-//!
-//! Owns: checks of sadd, smembers, sismember, srem, scard, sinter. Invariant: see the suite.
+//! Checks of the set calls.
 
 use bytes::Bytes;
 
@@ -35,7 +33,7 @@ async fn sadd_counts_new_members(backend: &Backend) -> Outcome {
         backend.any().sadd(key, Vec::new()),
         "ERR wrong number of arguments for 'sadd' command"
     );
-    // Redis keeps numbers in another form.
+    // Redis stores sets of integers in a different encoding.
     let numbers = &backend.name("set");
     gives!(backend.any().sadd(numbers, values(["10", "9", "-1"])), 3);
     gives!(backend.any().sismember(numbers, value("9")), true);

@@ -1,6 +1,4 @@
-//! Keys with strings and numbers, and the life of keys of any type.
-//!
-//! Owns: checks of set, setex, get, del, exists, expire, incr, decr. Invariant: see the suite.
+//! Checks of strings, counters, deletion and expiry.
 
 use std::time::Duration;
 
@@ -153,7 +151,7 @@ async fn del_and_exists_work_on_any_type(backend: &Backend) -> Outcome {
     gives!(backend.any().exists(key), true);
     gives!(backend.any().del(key), true);
     gives!(backend.any().del(key), false);
-    // A topic is no key.
+    // A topic does not count as a key.
     let topic = backend.any().subscribe(key).await.map_err(to_failure)?;
     gives!(backend.any().exists(key), false);
     drop(topic);
@@ -203,7 +201,6 @@ async fn concurrent_increments_add_up(backend: &Backend) -> Outcome {
     super::ensure_eq("the sums that 100 callers saw", sums, (1..=100).collect())
 }
 
-/// Waits until a key has expired.
 async fn wait_for_expiry(backend: &Backend, key: &str) -> Outcome {
     wait_for("a key to expire", Duration::from_secs(20), || async {
         match backend.any().exists(key).await.map_err(to_failure)? {
@@ -214,7 +211,7 @@ async fn wait_for_expiry(backend: &Backend, key: &str) -> Outcome {
     .await
 }
 
-/// Fails if what lives for a second is gone already.
+/// Fails if a one-second TTL that began at `start` expired early.
 fn ensure_not_early(start: Instant) -> Outcome {
     let lived = start.elapsed();
     if lived < Duration::from_millis(990) {

@@ -1,41 +1,39 @@
-//! Expectations: what a reply must look like.
+//! Matches replies against expectations.
 //!
-//! Owns: the comparison of a reply with an expectation, exact unless the script says otherwise. Does not
-//! own: reading scripts. Invariant: an expectation that names no freedom (`any`, a range, `unordered`)
-//! accepts one reply only.
+//! Matching is exact unless the script uses `any`, a range, a pattern or `unordered`.
 
 use std::collections::BTreeMap;
 
 use crate::harness::reply::Reply;
 
-/// Values that a script has kept for later use, by name.
+/// Values captured from replies, by name.
 pub type Captures = BTreeMap<String, Vec<u8>>;
 
-/// What must arrive.
+/// An expected reply or connection event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expected {
     /// Exactly this value.
     Exact(Reply),
-    /// A value of some kind, kept under a name if one is given.
+    /// Any value of this kind, optionally captured under a name.
     Any(Shape, Option<String>),
     /// An integer within these bounds, both included.
     Between(i64, i64),
     /// A bulk, simple, verbatim or error text that a `*` pattern matches.
     Like(Shape, String),
-    /// An array, set or push of such elements.
+    /// An array, set or push.
     List {
-        /// Which of the three.
+        /// The kind of aggregate.
         shape: Shape,
-        /// Whether the order counts.
+        /// Whether the order matters.
         order: Order,
-        /// What must be in it.
+        /// The expected elements.
         items: Vec<Self>,
         /// Whether further elements may follow.
         open: bool,
     },
-    /// A RESP3 map of such entries, in any order.
+    /// A RESP3 map, in any order.
     Map {
-        /// What must be in it.
+        /// The expected entries.
         pairs: Vec<(Self, Self)>,
         /// Whether there may be further entries.
         open: bool,
@@ -61,7 +59,7 @@ pub enum Shape {
     Push,
 }
 
-/// Whether the order of elements counts.
+/// How the order of elements is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
     /// Element by element.
@@ -89,7 +87,7 @@ impl Shape {
 }
 
 impl Expected {
-    /// Tells whether `reply` is what was expected, and keeps what the script wants kept.
+    /// Returns `true` if `reply` matches, and stores any named values in `captures`.
     pub fn accepts(&self, reply: &Reply, captures: &mut Captures) -> bool {
         match self {
             Self::Exact(exact) => exact == reply,
@@ -158,8 +156,8 @@ fn list_accepts(
     }
 }
 
-/// Finds for each expected group an element group of its own. Expectations are tried in the order of the
-/// script, so that one with more freedom should stand behind one with less.
+/// Matches each expected group to a distinct actual group. Matching is greedy, so scripts should
+/// list specific expectations before general ones.
 fn unordered_accepts<const N: usize>(
     expected: &[[&Expected; N]],
     open: bool,

@@ -1,7 +1,7 @@
 //! Runs scripts on the bare keyspace: no connection, no log, a clock that the script moves.
 //!
-//! Owns: words → command → reply without a connection, and time, which stands still but for `until`. Does not own:
-//! steps that need a connection; they are left out. Invariant: what RESP2 would say is what is compared.
+//! Time advances only during `until`. Steps that need a connection are skipped, and replies are
+//! compared in their RESP2 form.
 
 use std::time::Duration;
 
@@ -15,19 +15,18 @@ use super::{Captures, Repeat, Script, Step, run};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::reply::Reply;
 
-/// How far time goes between two tries of `until`.
+/// Simulated time between two attempts of `until`.
 const TICK: Duration = Duration::from_millis(50);
-/// How many tries `until` has.
 const UNTIL_ATTEMPTS: usize = 1000;
 
 /// Runs `script` on an empty keyspace and returns the number of exchanges.
 ///
 /// # Errors
-/// With the place, the request, the expectation and what came instead.
+/// On the first mismatch, with its location, request, and expected and actual reply.
 pub fn run_on_keyspace(script: &Script) -> Outcome<usize> {
     let mut runner = KeyspaceRunner {
         keyspace: Keyspace::new(Limits::default()),
-        // Any time that is later than the points in time which scripts call past.
+        // Must be later than the timestamps that scripts treat as past.
         now: Timestamp::from_millis(1_700_000_000_000),
         captures: Captures::new(),
     };
@@ -81,7 +80,7 @@ impl KeyspaceRunner {
         }
     }
 
-    /// Lets time pass and the keyspace know it, as the leader's tick does.
+    /// Advances the keyspace's clock, as the leader's tick does.
     fn tick(&mut self) {
         self.now = self.now.saturating_add(TICK);
         let noop = Request::Transaction { watched: Vec::new(), operations: Vec::new() };

@@ -1,9 +1,7 @@
-//! Command scripts: what is asked and what must be answered, as text that runs against any target.
+//! Command scripts: text files of requests and expected replies. See `README.md` for the format.
 //!
-//! Owns: the meaning of a script file (`README.md` describes its form). Does not own: which server it runs
-//! against. One set of scripts runs on the bare keyspace, on a cluster through every node and on a real
-//! redis-server, which proves that the scripts themselves are right.
-//! Invariant: every line of a script is either understood or an error; nothing is skipped in silence.
+//! The same scripts run on the bare keyspace, through every node of a cluster, and on redis-server,
+//! which validates them. An unrecognized line is an error and is never skipped.
 
 mod expect;
 mod keyspace;
@@ -18,59 +16,59 @@ pub use run::{Flavour, Target, run};
 
 use crate::harness::failure::{Failure, Outcome};
 
-/// A script file, read.
+/// A parsed script file.
 #[derive(Debug, Clone)]
 pub struct Script {
-    /// The file name without its ending.
+    /// The file name without its extension.
     pub name: String,
     /// Whether the script needs no connection and runs on the bare keyspace, too.
     pub on_keyspace: bool,
-    /// A command that older reference servers do not have: on them the script is left out.
+    /// A required command. The script is skipped on older reference servers that lack it.
     pub needs: Option<String>,
-    /// What happens, in order.
+    /// The steps, in order.
     pub steps: Vec<Step>,
 }
 
 /// One request with its expected replies.
 #[derive(Debug, Clone)]
 pub struct Step {
-    /// The line of the file it stands on.
+    /// The line number in the file.
     pub line: usize,
-    /// The request as written, for messages.
+    /// The source text, for error messages.
     pub text: String,
-    /// The connection that sends it: 0 for `A`, 1 for `B` and so on.
+    /// The connection to use: 0 for `A`, 1 for `B` and so on.
     pub connection: usize,
-    /// What is sent.
+    /// The request to send.
     pub request: Request,
-    /// How it is repeated.
+    /// How the step is repeated.
     pub repeat: Repeat,
-    /// The one kind of server that this step is for, if not for all.
+    /// Restricts the step to one kind of server.
     pub only: Option<Flavour>,
     /// Whether the step is left out on the bare keyspace because it needs a connection.
     pub needs_connection: bool,
-    /// What must arrive, in order.
+    /// The expected replies, in order.
     pub replies: Vec<ExpectedLine>,
 }
 
-/// One line of expectation.
+/// One expected reply of a step.
 #[derive(Debug, Clone)]
 pub struct ExpectedLine {
-    /// The one kind of server that this line is for, if not for all.
+    /// Restricts the expectation to one kind of server.
     pub only: Option<Flavour>,
-    /// The expectation as written, for messages.
+    /// The source text, for error messages.
     pub text: String,
-    /// What must arrive.
+    /// The parsed expectation.
     pub expected: Expected,
 }
 
-/// What a step sends.
+/// The action of a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     /// A command, sent as an array of bulks.
     Command(Vec<Vec<u8>>),
     /// Bytes sent as they are.
     Raw(Vec<u8>),
-    /// Nothing is sent; the step only looks at what arrives.
+    /// Sends nothing, and only checks incoming replies.
     Listen,
     /// The client hangs up.
     Close,
@@ -79,20 +77,20 @@ pub enum Request {
 /// How a step is repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Repeat {
-    /// It runs once.
+    /// Runs once.
     Once,
-    /// It runs until its replies are the expected ones, or a deadline passes.
+    /// Repeats until the replies match or a timeout expires.
     Until,
-    /// It runs once for each number of the range, which stands for `{i}`; each must be answered alike.
+    /// Runs once per number in the range, substituted for `{i}`, with the same expectation.
     Each(std::ops::RangeInclusive<u64>),
-    /// It is a SCAN that follows its cursor to the end; the expectation is for all elements seen.
+    /// Follows a SCAN cursor to its end. The expectation covers all returned elements.
     Scan,
 }
 
 /// Reads every `*.txt` in `folder`, in the order of their names.
 ///
 /// # Errors
-/// When the folder cannot be read, is empty, or holds a script that cannot be understood.
+/// When the folder is unreadable or empty, or a script is malformed.
 pub fn load_all(folder: &Path) -> Outcome<Vec<Script>> {
     let listing = std::fs::read_dir(folder)
         .map_err(|error| Failure::new(format!("{}: {error}", folder.display())))?;
@@ -113,7 +111,7 @@ pub fn load_all(folder: &Path) -> Outcome<Vec<Script>> {
 /// Reads one script file.
 ///
 /// # Errors
-/// When it cannot be read or understood.
+/// When the file is unreadable or malformed.
 pub fn load(path: &Path) -> Outcome<Script> {
     let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     let text = std::fs::read_to_string(path)

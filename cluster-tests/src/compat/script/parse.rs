@@ -1,13 +1,9 @@
-//! Reads the text of a script.
-//!
-//! Owns: the grammar of script lines, command quoting as redis-cli has it, and the written form of replies.
-//! Does not own: comparison. Invariant: a text that is not wholly understood is refused with its line.
+//! Parses scripts. Commands are quoted as in redis-cli, and errors name their line.
 
 use super::{Expected, ExpectedLine, Flavour, Order, Repeat, Request, Script, Shape, Step};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::reply::Reply;
 
-/// Reads a whole script.
 pub(super) fn script(name: String, text: &str) -> Outcome<Script> {
     let mut script = Script { name, on_keyspace: false, needs: None, steps: Vec::new() };
     let mut pending: Option<(usize, Option<Flavour>, String)> = None;
@@ -15,7 +11,7 @@ pub(super) fn script(name: String, text: &str) -> Outcome<Script> {
         let with_line = |failure: Failure| failure.during(format!("line {}", index + 1));
         let (only, body) = flavour(line);
         if let Some(more) = body.strip_prefix('<') {
-            // Deeper by more than the one space: a further line of the same reply.
+            // Extra indentation continues the previous reply.
             if let (true, Some((_, _, text))) =
                 (more.starts_with("  ") || more == " ]", &mut pending)
             {
@@ -247,8 +243,7 @@ impl<'a> Reader<'a> {
         Ok(word)
     }
 
-    /// Reads one expected value. `whole` tells that it is not inside brackets, so that a bare word may
-    /// hold any character.
+    /// Parses one expected value. At the top level, a bare word extends to the end of the line.
     fn expected(&mut self, is_top_level: bool) -> Outcome<Expected> {
         self.skip(b" \n");
         let order = if self.eat("unordered ") {
@@ -316,7 +311,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads what begins with a word in parentheses: `(integer) 1`, `(any bulk as x)`, `(nil)`.
+    /// Parses a value with an annotation: `(integer) 1`, `(any bulk as x)`, `(nil)`.
     fn annotated(&mut self) -> Outcome<Expected> {
         self.next()?;
         for (words, shape) in [
@@ -356,7 +351,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Reads the notes that leave freedom: `any …`, `integer low..high`.
+/// Parses the wildcard annotations `any …` and `integer low..high`.
 fn wildcard(annotation: &str) -> Outcome<Expected> {
     let unknown = || Failure::new(format!("not a kind of reply: ({annotation})"));
     if let Some((low, high)) =

@@ -1,8 +1,6 @@
 //! Runs a script over connections.
 //!
-//! Owns: connections by letter, repetition, and the report of the first exchange that went wrong. Does not
-//! own: starting servers. Invariant: whatever arrives and is not expected fails the script, be it a reply
-//! too many or bytes left over at the end.
+//! Any unexpected reply fails the script, including one left over at the end.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,9 +13,8 @@ use crate::harness::client::{Arrival, Client, REPLY_DEADLINE, encode};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::reply::Reply;
 
-/// How long `until` repeats.
 const UNTIL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a connection is watched when nothing may arrive on it.
+/// How long to wait when no reply is expected.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(120);
 
 /// The kinds of server whose replies differ on purpose.
@@ -29,21 +26,21 @@ pub enum Flavour {
     Quorate,
 }
 
-/// Where a script runs.
+/// The servers that a script runs against.
 #[derive(Debug, Clone)]
 pub struct Target {
     /// Which alternatives of the script apply.
     pub flavour: Flavour,
     /// The addresses of all nodes.
     pub nodes: Vec<SocketAddr>,
-    /// The node that connection `A` uses; `B` uses the next one, and so on around.
+    /// The node of connection `A`. `B` uses the next node and so on, wrapping around.
     pub first: usize,
 }
 
 /// Runs `script` from an empty state and returns the number of exchanges.
 ///
 /// # Errors
-/// With the place, the request, the expectation and what came instead.
+/// On the first mismatch, with its location, request, and expected and actual reply.
 pub async fn run(script: &Script, target: &Target) -> Outcome<usize> {
     let mut run = Runner { target, connections: BTreeMap::new(), captures: Captures::new() };
     run.reset().await.map_err(|failure| failure.during("before the script"))?;
@@ -64,7 +61,7 @@ pub async fn run(script: &Script, target: &Target) -> Outcome<usize> {
     Ok(exchanges)
 }
 
-/// Shortens a request for a message.
+/// Shortens `text` for an error message.
 pub(super) fn truncate(text: &str) -> String {
     let mut short: String = text.chars().take(160).collect();
     if short.len() < text.len() {
@@ -103,7 +100,7 @@ impl Runner<'_> {
         self.connections.get_mut(&letter).ok_or_else(|| Failure::new("no connection"))
     }
 
-    /// Leaves nothing of an earlier script: no keys, and no subscriptions of connections that are closing.
+    /// Removes all keys, and waits until an earlier script's subscriptions are gone.
     async fn reset(&mut self) -> Outcome {
         let node =
             *self.target.nodes.first().ok_or_else(|| Failure::new("the target has no node"))?;
@@ -207,7 +204,7 @@ impl Runner<'_> {
     }
 }
 
-/// Returns the words of a command, with the number of a repetition for `{i}` and a kept value for `${name}`.
+/// Returns the command's words, with `{i}` and `${name}` substituted.
 pub(super) fn expand(
     step: &Step,
     captures: &Captures,
@@ -233,9 +230,9 @@ pub(super) fn expand(
     words.iter().map(fill).collect()
 }
 
-/// What an iteration with a cursor has seen.
+/// The distinct elements that a SCAN has returned so far.
 pub(super) struct ScanPages {
-    /// Where the cursor stands among the words.
+    /// Position of the cursor among the command's words.
     cursor_index: usize,
     paired: bool,
     seen: Vec<Vec<Reply>>,
@@ -252,7 +249,7 @@ impl ScanPages {
         }
     }
 
-    /// Takes a page in and returns the cursor of the next one, if there is one.
+    /// Adds a page and returns the next cursor, or `None` at the end.
     pub(super) fn add(&mut self, reply: &Reply) -> Outcome<Option<Vec<u8>>> {
         let Some([cursor, Reply::Array(items)]) = reply.elements() else {
             return Err(Failure::new(format!("not a page of a scan: {reply}")));
@@ -266,14 +263,13 @@ impl ScanPages {
         Ok((cursor != b"0").then(|| cursor.to_vec()))
     }
 
-    /// Puts the cursor into the command.
     pub(super) fn set_cursor(&self, words: &mut [Vec<u8>], cursor: Vec<u8>) {
         if let Some(word) = words.get_mut(self.cursor_index) {
             *word = cursor;
         }
     }
 
-    /// Compares all that was seen; `(integer) n` in place of a list counts it.
+    /// Checks the collected elements, or only their count if `(integer) n` is expected.
     pub(super) fn check(&self, step: &Step, captures: &mut Captures) -> Outcome {
         let all = Reply::Array(self.seen.concat());
         let Some(line) = step.replies.first() else { return Err(Failure::new("no reply")) };

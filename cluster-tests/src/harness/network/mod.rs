@@ -1,10 +1,8 @@
-//! A network of this test's own: one namespace for each node, all on one bridge, and cuts between them.
+//! A private test network: one namespace per node on a shared bridge, with directed partitions.
 //!
-//! Owns: entering a private namespace (as root, or as any user where the kernel allows user namespaces), the nodes' own
-//! namespaces, the directed cuts, the routes through a switch of its own. Does not own: the nodes. The test program runs in the
-//! namespace of the bridge, so that it reaches every node whatever is cut, and nothing appears in the machine's own network.
-//! Invariant: all of it lies in private network, mount and process namespaces, which the kernel takes down with the test
-//! program, however that ends.
+//! The test program runs in the bridge's namespace, so it reaches every node despite partitions.
+//! The kernel removes the network, mount and PID namespaces when the program exits, and the host's
+//! network is untouched. Needs root or unprivileged user namespaces.
 
 mod probes;
 mod switch;
@@ -20,29 +18,29 @@ pub use self::switch::{Link, Switch, Tally};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::rng::Rng;
 
-/// Set in the program that runs inside.
+/// Environment variable that marks the process re-executed inside the namespaces.
 const INSIDE_ENV: &str = "QUORATE_TEST_NETWORK";
-/// Slots are the last byte of an address; the bridge has the last one.
+/// Last octet of the bridge's address. A node's last octet is its slot.
 const BRIDGE_OCTET: u8 = 254;
 
 /// A directed pair of slots, from the first to the second, whose packets are dropped.
 pub type Cut = (usize, usize);
 
-/// Where the program finds itself after [`enter`].
+/// The result of [`enter`].
 #[derive(Debug)]
 pub enum EnterResult {
-    /// Inside: go on.
+    /// This process is inside the namespaces and should continue.
     Inside(Network),
-    /// The program has run inside and has ended with this code.
+    /// A child process ran inside and exited with this code.
     Exited(ExitCode),
-    /// It cannot be done here, with the reason.
+    /// Namespaces are unavailable, for this reason.
     Unsupported(String),
 }
 
-/// Runs this program again inside, with the same arguments, unless it is there already.
+/// Re-executes this program in private namespaces, unless it is already inside them.
 ///
 /// # Errors
-/// When the bridge cannot be made although the namespaces can.
+/// When namespaces work but the bridge cannot be set up.
 pub fn enter() -> Outcome<EnterResult> {
     if !cfg!(target_os = "linux") {
         return Ok(EnterResult::Unsupported("network namespaces need Linux".to_owned()));
@@ -50,7 +48,7 @@ pub fn enter() -> Outcome<EnterResult> {
     if std::env::var_os(INSIDE_ENV).is_some() {
         return Network::new().map(EnterResult::Inside);
     }
-    // Tried with what root needs first, then with what any user may do.
+    // Try as root first, then with an unprivileged user namespace.
     let mut reasons = Vec::new();
     for user in [&[][..], &["--user", "--map-root-user"]] {
         let mut flags = vec!["--net", "--mount", "--pid", "--fork", "--kill-child"];
@@ -86,7 +84,7 @@ pub struct Network {
 
 impl Network {
     fn new() -> Outcome<Self> {
-        // Process ids are those of this namespace; a file system that is unmounted here must go from the nodes' namespaces too.
+        // /proc must show this namespace's PIDs, and unmounts must propagate to the nodes.
         shell("mount -t proc proc /proc && mount --make-rshared /")?;
         shell("mount -t tmpfs none /run && mkdir /run/netns")?;
         shell("ip link set lo up")?;
@@ -99,10 +97,10 @@ impl Network {
         Ok(Self { slots, probes, switch })
     }
 
-    /// Makes the namespace of `slot` unless it is there, and returns its address.
+    /// Creates the namespace of `slot` if needed, and returns its address.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When the namespace or its devices cannot be created.
     pub fn add(&mut self, slot: usize) -> Outcome<IpAddr> {
         let address = address(slot);
         if self.slots.insert(slot) {
@@ -122,16 +120,16 @@ impl Network {
     /// Returns a command that runs `program` in the namespace of `slot`.
     #[must_use]
     pub fn command(slot: usize, program: &std::path::Path) -> Command {
-        // `ip netns exec` becomes the program, so that signals reach it.
+        // `ip netns exec` execs the program, so signals reach it directly.
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &format!("n{slot}")]).arg(program);
         command
     }
 
-    /// Drops the packets of exactly these pairs from now on; none heals all.
+    /// Drops the packets of exactly these pairs from now on. An empty set heals the network.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When `nft` fails.
     pub fn cut(&self, cuts: &BTreeSet<Cut>) -> Outcome {
         let mut rules = "flush set bridge test cut\n".to_owned();
         if !cuts.is_empty() {
@@ -145,10 +143,10 @@ impl Network {
         nft(&rules)
     }
 
-    /// Returns the pairs whose packets the bridge drops now, by its own word.
+    /// Returns the cuts that nftables currently reports.
     ///
     /// # Errors
-    /// When the system cannot tell.
+    /// When `nft` fails.
     pub fn cuts(&self) -> Outcome<BTreeSet<Cut>> {
         let output =
             Command::new("nft").args(["-j", "list", "set", "bridge", "test", "cut"]).output()?;
@@ -156,7 +154,7 @@ impl Network {
         parse_cuts(&String::from_utf8_lossy(&output.stdout))
     }
 
-    /// Returns what looks whether packets arrive.
+    /// Returns the connectivity probes.
     #[must_use]
     pub const fn probes(&self) -> &Probes {
         &self.probes
@@ -168,10 +166,10 @@ impl Network {
         every_pair(&self.slots)
     }
 
-    /// Returns the switch, which is made at the first call; packets go through it after [`Network::detour`] only.
+    /// Returns the switch, creating it on first use. See [`Network::use_switch`] to enable it.
     ///
     /// # Errors
-    /// When there are no TUN devices here.
+    /// When TUN devices are unavailable.
     pub fn switch(&self, rng: &mut Rng) -> Outcome<&Switch> {
         if self.switch.get().is_none() {
             let switch = Switch::new(rng.fork())?;
@@ -179,17 +177,16 @@ impl Network {
                 plug(&switch, *slot)?;
             }
             switch.cut(&self.cuts()?);
-            // Another caller's switch, made at the same time, is as good.
+            // If another caller won the race, its switch is equivalent.
             drop(self.switch.set(switch));
         }
         self.switch.get().ok_or_else(|| Failure::new("no switch"))
     }
 
-    /// Sends what the nodes say to each other through the switch from now on, or over the bridge again. What the test's own
-    /// clients say goes over the bridge in either case.
+    /// Routes node-to-node traffic through the switch or the bridge. Clients always use the bridge.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When `ip route` fails.
     pub fn use_switch(&self, is_on: bool) -> Outcome {
         let device = switch::DEVICE;
         for slot in &self.slots {
@@ -206,22 +203,21 @@ impl Network {
     }
 }
 
-/// Makes the switch's device in the namespace of `slot`.
+/// Creates the switch's device in the namespace of `slot`.
 fn plug(switch: &Switch, slot: usize) -> Outcome {
     switch.plug(slot, &namespace_path(slot))?;
     shell(&format!("ip -n n{slot} link set {} up", switch::DEVICE))
 }
 
-/// Where the namespace of `slot` lies.
 fn namespace_path(slot: usize) -> PathBuf {
     format!("/run/netns/n{slot}").into()
 }
 
 impl Network {
-    /// Counts from now on what goes from each node to each other one.
+    /// Starts counting the traffic between each pair of nodes.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When `nft` fails.
     pub fn count_traffic(&self) -> Outcome {
         let mut counters = String::new();
         let mut rules = String::new();
@@ -234,11 +230,11 @@ impl Network {
         nft(&format!("table bridge traffic {{\n{counters}{chain}{rules}}}\n}}\n"))
     }
 
-    /// Gives the bytes of the IP packets that have gone from each node to each other one since [`Network::count`]. Packets that
-    /// the kernel carries in one piece count with one header.
+    /// Returns the IP bytes sent per pair since [`Network::count_traffic`]. Packets that the kernel
+    /// coalesces count with one header.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When `nft` fails.
     pub fn traffic(&self) -> Outcome<BTreeMap<Cut, u64>> {
         let line = ["-j", "list", "counters", "table", "bridge", "traffic"];
         let output = Command::new("nft").args(line).output()?;
@@ -266,7 +262,7 @@ fn parse_counters(text: &str) -> Outcome<BTreeMap<Cut, u64>> {
     Ok(counted)
 }
 
-/// Reads nft's list of what is cut.
+/// Parses nft's JSON listing of the cut set.
 fn parse_cuts(text: &str) -> Outcome<BTreeSet<Cut>> {
     let list: serde_json::Value = serde_json::from_str(text)
         .map_err(|error| Failure::new(format!("nft list set: {error}")))?;
@@ -283,7 +279,6 @@ fn parse_cuts(text: &str) -> Outcome<BTreeSet<Cut>> {
     elements.map(read).collect()
 }
 
-/// Every directed pair.
 fn every_pair(slots: &BTreeSet<usize>) -> BTreeSet<Cut> {
     let all: Vec<usize> = slots.iter().copied().collect();
     all.iter().flat_map(|node| block_outbound(*node, &all)).collect()
@@ -293,7 +288,7 @@ fn address(slot: usize) -> IpAddr {
     Ipv4Addr::new(10, 77, 0, u8::try_from(slot).unwrap_or(BRIDGE_OCTET)).into()
 }
 
-/// Reads [`address`] backwards.
+/// The inverse of [`address`].
 fn slot_of(address: Ipv4Addr) -> Option<usize> {
     match address.octets() {
         [10, 77, 0, slot] if slot != BRIDGE_OCTET => Some(slot.into()),
@@ -331,7 +326,7 @@ fn check_exit(label: &str, output: &std::process::Output) -> Outcome {
     Err(Failure::new(format!("{label}: {}", text.trim())))
 }
 
-/// Cuts `one` off from all `others`, both ways.
+/// Returns the cuts that separate `node` from `others` in both directions.
 #[must_use]
 pub fn isolate(node: usize, others: &[usize]) -> BTreeSet<Cut> {
     let mut cuts = block_inbound(node, others);
@@ -339,19 +334,19 @@ pub fn isolate(node: usize, others: &[usize]) -> BTreeSet<Cut> {
     cuts
 }
 
-/// Lets `one` hear nothing; it is still heard.
+/// Returns the cuts that drop all packets to `node`.
 #[must_use]
 pub fn block_inbound(node: usize, others: &[usize]) -> BTreeSet<Cut> {
     others.iter().filter(|other| **other != node).map(|other| (*other, node)).collect()
 }
 
-/// Lets no node hear `one`; it still hears.
+/// Returns the cuts that drop all packets from `node`.
 #[must_use]
 pub fn block_outbound(node: usize, others: &[usize]) -> BTreeSet<Cut> {
     others.iter().filter(|other| **other != node).map(|other| (node, *other)).collect()
 }
 
-/// Cuts every pair with one end in each half, both ways.
+/// Returns the cuts that separate `left` from `right` in both directions.
 #[must_use]
 pub fn halves(left: &[usize], right: &[usize]) -> BTreeSet<Cut> {
     left.iter().flat_map(|node| isolate(*node, right)).collect()

@@ -1,8 +1,7 @@
-//! Looks whether packets go from one node's namespace to another's.
+//! Probes connectivity between the nodes' namespaces.
 //!
-//! Owns: a socket of the test's own in each namespace, and who hears whom right now. Does not own: what follows from it. It
-//! asks the network, not the nodes: one that is stopped or dead is reached all the same. Invariant: an answer tells of packets
-//! that were sent after the question.
+//! The probes have their own sockets, so paused or dead nodes do not affect them. Each query counts
+//! only packets sent after it began.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -16,7 +15,7 @@ use crate::harness::failure::{Failure, Outcome};
 
 /// The echo port, on which no node listens.
 const PORT: u16 = 7;
-/// How long one packet may take on an idle machine and a busy one.
+/// How long each round waits for its packets. Enough for a busy machine.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(40);
 
 /// A socket in each namespace.
@@ -27,7 +26,7 @@ pub struct Probes {
 }
 
 impl Probes {
-    /// Opens one in the namespace of `slot`.
+    /// Opens a probe socket in the namespace of `slot`.
     pub(super) fn add(&mut self, slot: usize) -> Outcome {
         let socket = tap::within(&namespace_path(slot), || {
             let socket = UdpSocket::bind(SocketAddr::new(address(slot), PORT))?;
@@ -40,7 +39,7 @@ impl Probes {
         Ok(())
     }
 
-    /// Sends `count` packets of `length` bytes on each of `pairs`; for others to look at.
+    /// Sends `count` packets of `length` bytes on each of `pairs`, without awaiting them.
     pub fn send(&self, pairs: &BTreeSet<Cut>, count: usize, length: usize) {
         let round = self.round.fetch_add(1, Ordering::Relaxed);
         for _ in 0..count {
@@ -52,13 +51,13 @@ impl Probes {
         let mut packet = round.to_be_bytes().to_vec();
         packet.resize(length.max(packet.len()), b'p');
         if let Some(socket) = self.sockets.get(&from) {
-            // What cannot be sent does not arrive either, and that is the answer.
+            // A send error counts as an unreachable pair.
             drop(socket.send_to(&packet, SocketAddr::new(address(to), PORT)));
         }
     }
 
-    /// Tells on which of all pairs packets arrive now. Those in `dead` are not waited for: the answer is given when all
-    /// others have got through, and after several packets at the latest.
+    /// Returns the pairs that deliver packets. Probes until all pairs outside `dead` have delivered
+    /// one, for at most 25 rounds.
     pub async fn reachable(&self, dead: &BTreeSet<Cut>) -> BTreeSet<Cut> {
         let mut reachable = BTreeSet::new();
         let slots: BTreeSet<usize> = self.sockets.keys().copied().collect();
@@ -71,7 +70,7 @@ impl Probes {
                 self.receive(first, &mut reachable);
                 sleep(Duration::from_millis(5)).await;
             }
-            // Two turns at least, so that what is not cut although it should be has its chance to show.
+            // Run at least two rounds, so that a leaking cut has time to show.
             if turn >= 1 && all.difference(dead).all(|pair| reachable.contains(pair)) {
                 break;
             }
@@ -93,7 +92,7 @@ impl Probes {
                         }
                     }
                     Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => break,
-                    // An answer of the network to an earlier packet.
+                    // Ignore ICMP errors caused by earlier packets.
                     Err(_) => {}
                 }
             }

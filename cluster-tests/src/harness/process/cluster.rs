@@ -1,7 +1,6 @@
 //! Several `quorate serve` processes that form one cluster on loopback.
 //!
-//! Owns: the shared secret, the seeds, who leads. Does not own: what is asked of the cluster.
-//! Invariant: a cluster handed out has answered on every node.
+//! Starting a cluster returns only once every node has accepted a write.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -21,11 +20,11 @@ pub const FORM_DEADLINE: Duration = Duration::from_secs(30);
 pub struct Cluster {
     /// The nodes that run, in the order of their start.
     pub nodes: Vec<Node>,
-    /// The program that they run.
+    /// The path of the `quorate` binary.
     pub program: PathBuf,
-    /// The folder of their files.
+    /// The directory for logs and configuration.
     pub folder: TempDir,
-    /// The command lines that they were started with, in the same order.
+    /// The options of each node, in the order of `nodes`.
     pub options: Vec<NodeOptions>,
 }
 
@@ -33,16 +32,16 @@ impl Cluster {
     /// Starts `count` nodes and waits until each serves reads and writes.
     ///
     /// # Errors
-    /// When they do not within [`FORM_DEADLINE`].
+    /// When a node does not serve within [`FORM_DEADLINE`].
     pub async fn start(count: usize) -> Outcome<Self> {
         Self::start_with(count, |_, _, _| Ok(())).await
     }
 
-    /// Starts `count` nodes after `adapt` has changed their command lines; it is told the place of each from 0, and the
-    /// folder of the cluster.
+    /// Starts `count` nodes. `adapt` receives each node's index and options, and the cluster's
+    /// folder.
     ///
     /// # Errors
-    /// As [`Cluster::start`], and those of `adapt`.
+    /// As [`Cluster::start`], or when `adapt` fails.
     pub async fn start_with<F>(count: usize, mut adapt: F) -> Outcome<Self>
     where
         F: FnMut(usize, &mut NodeOptions, &Path) -> Outcome,
@@ -72,10 +71,10 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts all nodes with their command lines, in place of those that ran before, and waits until they serve.
+    /// Kills any running nodes, starts all nodes, and waits until they serve.
     ///
     /// # Errors
-    /// When they do not within [`FORM_DEADLINE`].
+    /// When a node does not serve within [`FORM_DEADLINE`].
     pub async fn restart(&mut self) -> Outcome {
         self.nodes.clear();
         let spawn = |options| Node::spawn(&self.program, options, self.folder.path());
@@ -89,7 +88,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the command line of one more node, which joins through all others.
+    /// Returns the options for a new node that has all existing nodes as seeds.
     #[must_use]
     pub fn join_options(&self, name: &str) -> NodeOptions {
         NodeOptions {
@@ -104,7 +103,7 @@ impl Cluster {
     /// Starts one more node, and waits for its ready line.
     ///
     /// # Errors
-    /// When it does not come within [`FORM_DEADLINE`].
+    /// When the node is not ready within [`FORM_DEADLINE`].
     pub async fn join(&mut self) -> Outcome {
         let listen = free_addresses(1)?.pop();
         let options =
@@ -114,10 +113,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts the program with a node inside as a member that the caller owns, and waits until it takes a write.
+    /// Adds a process with an embedded node, owned by the caller, and waits until it serves.
     ///
     /// # Errors
-    /// When it does not within [`FORM_DEADLINE`].
+    /// When the node does not serve within [`FORM_DEADLINE`].
     pub async fn join_embedded(&self, name: &str) -> Outcome<Node> {
         let options = NodeOptions { is_embedded: true, ..self.join_options(name) };
         let node = Node::start(&self.program, &options, self.folder.path()).await?;
@@ -127,7 +126,7 @@ impl Cluster {
     /// Starts a node inside this process as a member, and waits until it is ready.
     ///
     /// # Errors
-    /// When it is not within [`FORM_DEADLINE`].
+    /// When the node is not ready within [`FORM_DEADLINE`].
     pub async fn join_in_process(&self, mut config: quorate::Config) -> Outcome<quorate::Node> {
         config.node.listen = SocketAddr::from(([127, 0, 0, 1], 0));
         config.node.seeds = self.nodes.iter().map(|node| node.cluster.to_string()).collect();
@@ -139,16 +138,16 @@ impl Cluster {
         Ok(node)
     }
 
-    /// Returns where the nodes are reached; their slots count from 1.
+    /// Returns the nodes' endpoints, with slots numbered from 1.
     #[must_use]
     pub fn endpoints(&self) -> Vec<Endpoint> {
         self.nodes.iter().zip(1..).map(|(node, slot)| node.endpoint(slot)).collect()
     }
 
-    /// Waits until each of up to three nodes votes, by the word of all.
+    /// Waits until every node reports three voters, or all nodes of a smaller cluster.
     ///
     /// # Errors
-    /// When that is not so within [`FORM_DEADLINE`].
+    /// When that takes longer than [`FORM_DEADLINE`].
     pub async fn wait_for_voters(&self) -> Outcome {
         let count = self.nodes.len().min(3);
         wait_for("all to vote", FORM_DEADLINE, || async {
@@ -170,10 +169,10 @@ impl Cluster {
         self.nodes.iter().map(|node| node.resp).collect()
     }
 
-    /// Returns the place in `nodes` of the one that leads.
+    /// Returns the leader's index in `nodes`.
     ///
     /// # Errors
-    /// When no node says that it leads.
+    /// When no node leads within [`FORM_DEADLINE`].
     pub async fn leader(&self) -> Outcome<usize> {
         wait_for("a leader", FORM_DEADLINE, || async {
             for (index, node) in self.nodes.iter().enumerate() {
@@ -194,7 +193,7 @@ pub(super) fn restrict(_path: &Path) -> Outcome {
     Ok(())
 }
 
-/// Takes the secret away from the eyes of others, as the program may demand.
+/// Makes the secret file readable only by its owner.
 #[cfg(unix)]
 pub(super) fn restrict(path: &Path) -> Outcome {
     use std::os::unix::fs::PermissionsExt;

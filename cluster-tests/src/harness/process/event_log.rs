@@ -1,7 +1,4 @@
-//! What was done to the processes of a group, as it was done, and which of them run.
-//!
-//! Owns: the notes that the test has not taken yet, the process ids. Does not own: who does what.
-//! Invariant: a note is taken once.
+//! Records the process events and PIDs of a group's nodes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,7 +9,7 @@ use crate::check::history::ProcessEvent;
 
 type TimedEvent = (Instant, usize, ProcessEvent);
 
-/// The notes. A clone holds the same ones.
+/// A log of process events, shared between clones.
 #[derive(Debug, Clone, Default)]
 pub struct ProcessLog(Arc<Mutex<Inner>>);
 
@@ -23,24 +20,23 @@ struct Inner {
 }
 
 impl ProcessLog {
-    /// Notes that something happens now to the node in `slot`.
+    /// Records an event of the node in `slot` at the current time.
     pub(super) fn record(&self, slot: usize, event: ProcessEvent) {
         let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         inner.events.push((Instant::now(), slot, event));
     }
 
-    /// Notes the process that the node in `slot` is from now on.
     pub(super) fn set_pid(&self, slot: usize, pid: u32) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).pids.insert(slot, pid);
     }
 
-    /// Takes the notes so far.
+    /// Removes and returns the recorded events.
     #[must_use]
     pub fn take(&self) -> Vec<(Instant, usize, ProcessEvent)> {
         std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner).events)
     }
 
-    /// Returns the process of each node that was started; it may have ended since.
+    /// Returns the latest PID of each slot. The process may have exited since.
     #[must_use]
     pub fn pids(&self) -> BTreeMap<usize, u32> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).pids.clone()

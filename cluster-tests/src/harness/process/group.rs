@@ -1,8 +1,7 @@
-//! Nodes that come and go: a cluster whose processes are started, killed, paused and asked to leave one by one.
+//! A cluster whose processes are started, killed, paused and stopped individually.
 //!
-//! Owns: the shared secret and settings, the place (slot) of each node with its addresses and folder, the list of endpoints
-//! that clients see. Does not own: when who comes and goes. Invariant: the list of endpoints holds exactly the nodes that were
-//! ready and that the test has not killed or asked to leave.
+//! A node keeps its *slot*, with its address and folder, across restarts. The endpoint list holds
+//! exactly the nodes that became ready and have not been killed or asked to leave.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,34 +23,34 @@ use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::network::Network;
 
-/// What clients must say where the Redis port is open to a network.
+/// The Redis port's password, required when it listens beyond loopback.
 const PASSWORD: &str = "only for tests on a private network";
 /// How long a planned leave may take.
 const LEAVE_DEADLINE: Duration = Duration::from_secs(30);
 
-/// What all nodes of a group have in common.
+/// The settings shared by all nodes of a group.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// Where they live; on loopback without one.
+    /// The test network, or `None` for loopback.
     pub network: Option<Network>,
-    /// Whether they keep their state on disk.
+    /// Whether the nodes keep their state on disk.
     pub durable: bool,
-    /// The configuration file of each, without `[resp]`; `{slot}` and `{folder}` stand for its place and the group's folder.
+    /// The configuration template, without `[resp]`. `{slot}` and `{folder}` are substituted.
     pub config: String,
 }
 
-/// What one node of a group has of its own, from its next start on.
+/// Per-node settings, applied at the node's next start.
 #[derive(Debug, Clone, Default)]
 pub struct NodeOverrides {
-    /// Further variables of its environment.
+    /// Additional environment variables.
     pub environment: BTreeMap<String, String>,
-    /// Where it keeps its state, if not in the group's folder.
+    /// A data directory outside the group's folder.
     pub data_folder: Option<PathBuf>,
-    /// The program that it is, with the word that its command line begins with, if not `quorate serve`.
+    /// A program and subcommand to run instead of `quorate serve`.
     pub program: Option<(PathBuf, String)>,
 }
 
-/// The nodes.
+/// A set of node processes, addressed by slot.
 #[derive(Debug)]
 pub struct Group {
     plan: Plan,
@@ -64,7 +63,7 @@ pub struct Group {
     overrides: BTreeMap<usize, NodeOverrides>,
     endpoints: watch::Sender<Vec<Endpoint>>,
     events: ProcessLog,
-    /// Whether the nodes meet in the group's folder, without seeds.
+    /// Whether the nodes find each other by rendezvous instead of seeds.
     uses_rendezvous: bool,
 }
 
@@ -72,7 +71,7 @@ impl Group {
     /// Prepares a group without nodes.
     ///
     /// # Errors
-    /// When the program cannot be built, or the folder not be made.
+    /// When building the program or creating the folder fails.
     pub fn new(plan: Plan) -> Outcome<Self> {
         let program = binary()?;
         let folder = tempfile::tempdir()?;
@@ -97,7 +96,7 @@ impl Group {
         })
     }
 
-    /// Returns the endpoints that are open, as they change.
+    /// Returns a watch on the open endpoints.
     #[must_use]
     pub fn endpoints(&self) -> watch::Receiver<Vec<Endpoint>> {
         self.endpoints.subscribe()
@@ -109,19 +108,19 @@ impl Group {
         self.endpoints.borrow().clone()
     }
 
-    /// Returns the places of the nodes that run.
+    /// Returns the slots of the running nodes.
     #[must_use]
     pub fn slots(&self) -> Vec<usize> {
         self.nodes.keys().copied().collect()
     }
 
-    /// Returns the network, if the nodes live in one.
+    /// Returns the test network, if any.
     #[must_use]
     pub const fn network(&self) -> Option<&Network> {
         self.plan.network.as_ref()
     }
 
-    /// Ends all nodes and returns the network that they lived in.
+    /// Kills all nodes and returns the test network.
     #[must_use]
     pub fn into_network(self) -> Option<Network> {
         self.plan.network
@@ -140,18 +139,18 @@ impl Group {
         self.folder.path()
     }
 
-    /// Tells whether the nodes keep their state on disk.
+    /// Returns `true` if the nodes keep their state on disk.
     #[must_use]
     pub const fn is_durable(&self) -> bool {
         self.plan.durable
     }
 
-    /// Gives what the node in `slot` has of its own from its next start on.
+    /// Returns the settings that the node in `slot` gets at its next start.
     pub fn overrides_mut(&mut self, slot: usize) -> &mut NodeOverrides {
         self.overrides.entry(slot).or_default()
     }
 
-    /// Returns what is done to the processes, from now on.
+    /// Returns a handle to the log of process events.
     #[must_use]
     pub fn process_log(&self) -> ProcessLog {
         self.events.clone()
@@ -163,16 +162,16 @@ impl Group {
         self.nodes.get(&slot).map(|node| node.process.pid())
     }
 
-    /// Leaves the logs and data where they are when the group ends, and tells where that is.
+    /// Preserves logs and data after the group is dropped, and returns their folder.
     pub fn keep(&mut self) -> &Path {
         self.folder.disable_cleanup(true);
         self.folder.path()
     }
 
-    /// If `outcome` is a failure, keeps the logs, and adds their folder and the ends of a few to its text.
+    /// On failure, preserves the logs and appends their tails and folder to the message.
     ///
     /// # Errors
-    /// That failure.
+    /// When `outcome` is a failure.
     pub fn with_logs<T>(&mut self, outcome: Outcome<T>) -> Outcome<T> {
         outcome.map_err(|failure| {
             let tails = self.nodes.values().take(5).map(|node| node.process.log_tail() + "\n");
@@ -181,15 +180,15 @@ impl Group {
         })
     }
 
-    /// Asks all open endpoints who leads and votes.
+    /// Fetches the status of all open endpoints.
     pub async fn view(&self) -> View {
         fetch_view(&self.open()).await
     }
 
-    /// Returns the place of the node that leads, by the latest term.
+    /// Returns the slot of the leader with the highest term.
     ///
     /// # Errors
-    /// When no node does for a long time.
+    /// When no node leads within [`FORM_DEADLINE`].
     pub async fn leader(&self) -> Outcome<usize> {
         wait_for("a leader", FORM_DEADLINE, || async {
             let view = self.view().await;
@@ -198,18 +197,20 @@ impl Group {
         .await
     }
 
-    /// Starts nodes in all `slots` at once and waits until each serves. The first call forms the cluster.
+    /// Starts nodes in all `slots` at once and waits until each serves. The first call forms the
+    /// cluster.
     ///
     /// # Errors
-    /// When one does not within [`FORM_DEADLINE`].
+    /// When a node does not serve within [`FORM_DEADLINE`].
     pub async fn start(&mut self, slots: &[usize]) -> Outcome {
         self.start_staggered(slots, &[]).await
     }
 
-    /// Starts nodes in the order of `slots` with these pauses after each, and only then waits until each serves.
+    /// Starts nodes in the order of `slots` with these pauses after each, and only then waits until
+    /// each serves.
     ///
     /// # Errors
-    /// When one does not within [`FORM_DEADLINE`].
+    /// When a node does not serve within [`FORM_DEADLINE`].
     pub async fn start_staggered(&mut self, slots: &[usize], pauses: &[Duration]) -> Outcome {
         let expected =
             if self.starts.is_empty() && slots.len() > 1 { Some(slots.len()) } else { None };
@@ -244,7 +245,7 @@ impl Group {
         Ok(())
     }
 
-    /// Lets the nodes that start from now on find each other as processes of one machine do.
+    /// Makes nodes started from now on find each other by local rendezvous.
     pub const fn use_rendezvous(&mut self) {
         self.uses_rendezvous = true;
     }
@@ -254,10 +255,10 @@ impl Group {
         config.clone_into(&mut self.plan.config);
     }
 
-    /// Starts a node that must not come to serve, waits until its log has `words`, and ends it.
+    /// Starts a node that must be refused, waits until it logs `words`, and kills it.
     ///
     /// # Errors
-    /// When its log does not say so within [`FORM_DEADLINE`].
+    /// When the text is not logged within [`FORM_DEADLINE`].
     pub async fn expect_refusal(&mut self, slot: usize, words: &str) -> Outcome {
         let seeds: Vec<_> = self.nodes.values().map(|node| node.cluster).collect();
         let mut process = self.spawn(slot, None, &seeds)?;
@@ -275,7 +276,7 @@ impl Group {
         process.wait(LEAVE_DEADLINE).await.map(drop)
     }
 
-    /// Gives `slot` its address, which it keeps.
+    /// Assigns `slot` an address, which it keeps across restarts.
     fn assign_address(&mut self, slot: usize) -> Outcome {
         let listen = match &mut self.plan.network {
             Some(network) => SocketAddr::new(network.add(slot)?, 7370),
@@ -298,7 +299,7 @@ impl Group {
         let folder = self.folder.path();
         let start = self.starts.entry(slot).and_modify(|start| *start += 1).or_insert(1);
         for ending in ["log", "out"] {
-            // The first start has nothing to put aside.
+            // Keep the previous start's logs. On the first start the rename fails harmlessly.
             let earlier = format!("{name}.start{}.{ending}", start.saturating_sub(1));
             drop(std::fs::rename(folder.join(format!("{name}.{ending}")), folder.join(earlier)));
         }
@@ -334,7 +335,7 @@ impl Group {
         }
         let mut arguments = options.arguments();
         let custom_program = self.overrides.get(&slot).and_then(|text| text.program.clone());
-        // A program with a node inside has the allocator of its own choice: glibc's keeps little of what is given back if it has one arena.
+        // The embedding program uses glibc's allocator, which retains less with one arena.
         let arenas = custom_program.as_ref().map(|_| ("MALLOC_ARENA_MAX", "1"));
         let program = custom_program.map_or_else(
             || self.program.clone(),
@@ -367,18 +368,18 @@ impl Group {
         self.endpoints.send_modify(|endpoints| endpoints.retain(|endpoint| endpoint.slot != slot));
     }
 
-    /// Ends the process in `slot` as a crash does.
+    /// Kills the process in `slot`, simulating a crash.
     ///
     /// # Errors
-    /// When there is none.
+    /// When no node runs in `slot`.
     pub async fn kill(&mut self, slot: usize) -> Outcome {
         self.kill_all(&[slot]).await
     }
 
-    /// Ends the processes in all `slots` as crashes do, the next one at once, and waits until they are gone.
+    /// Kills the processes in `slots` in quick succession, and waits until they have exited.
     ///
     /// # Errors
-    /// When one does not run.
+    /// When a slot has no running node.
     pub async fn kill_all(&mut self, slots: &[usize]) -> Outcome {
         let mut dying = Vec::new();
         for slot in slots {
@@ -394,10 +395,10 @@ impl Group {
         Ok(())
     }
 
-    /// Returns why the node in `slot` stopped by itself, if it has; it then runs no longer, and no endpoint is shown.
+    /// If the node in `slot` has exited on its own, removes it and returns its error message.
     ///
     /// # Errors
-    /// When it has ended without a reason or with another code than 1, or none runs there.
+    /// When the slot is empty, or the node exited without code 1 and an error message.
     pub fn stopped(&mut self, slot: usize) -> Outcome<Option<String>> {
         let node = self.nodes.get_mut(&slot);
         let node = node.ok_or_else(|| Failure::new(format!("n{slot} does not run")))?;
@@ -413,11 +414,11 @@ impl Group {
     /// Sends a signal to the node in `slot`, which stays in the list of endpoints.
     ///
     /// # Errors
-    /// When there is none.
+    /// When no node runs in `slot`.
     pub fn signal(&mut self, slot: usize, signal: Signal) -> Outcome {
         let node = self.nodes.get_mut(&slot);
         let node = node.ok_or_else(|| Failure::new(format!("n{slot} does not run")))?;
-        // Noted on the side that says less: as stopped before it is, as going on before it does.
+        // Record first, so that the event precedes every effect of the signal.
         self.events.record(
             slot,
             match signal {
@@ -430,16 +431,16 @@ impl Group {
         node.process.signal(signal)
     }
 
-    /// Asks the nodes in `slots` to leave, all at once, and waits until they have ended well; returns how long each took.
+    /// Stops the nodes in `slots` gracefully and concurrently. Returns how long each took.
     ///
     /// # Errors
-    /// When one does not end in time, or ends with a code other than 0.
+    /// When a node does not exit in time, or exits with a non-zero code.
     pub async fn leave(&mut self, slots: &[usize]) -> Outcome<Vec<Duration>> {
         let start = Instant::now();
         let mut leaving = Vec::new();
         for slot in slots {
             let mut node = self.remove_node(*slot)?;
-            // Its session ends now, but it answers until it is gone: what is bound through it meanwhile is still its own.
+            // The session ends now, but binds until the exit still belong to this process.
             self.events.record(*slot, ProcessEvent::SessionEnded);
             node.process.signal(Signal::Term)?;
             self.remove_endpoint(*slot);
@@ -462,10 +463,10 @@ impl Group {
         self.nodes.remove(&slot).ok_or_else(|| Failure::new(format!("n{slot} does not run")))
     }
 
-    /// Fails if a process has ended that the test did not end.
+    /// Checks that no process has exited unexpectedly.
     ///
     /// # Errors
-    /// With the end of its log.
+    /// When a process has exited. The failure includes its log tail.
     pub fn ensure_running(&mut self) -> Outcome {
         for node in self.nodes.values_mut() {
             if let Some(status) = node.process.try_wait()? {
@@ -480,7 +481,7 @@ impl Group {
     /// Waits until `voters` nodes vote, all of them alive, and every node serves.
     ///
     /// # Errors
-    /// When it does not come to that within `patience`.
+    /// When that takes longer than `timeout`.
     pub async fn settle(&mut self, voters: usize, timeout: Duration) -> Outcome {
         let label = format!("{voters} live voters, and everybody ready");
         let settled = wait_for(&label, timeout, || async {

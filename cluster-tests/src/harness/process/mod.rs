@@ -1,8 +1,6 @@
-//! Starts servers as processes and ends them.
+//! Starts, signals and stops server processes.
 //!
-//! Owns: child processes with their folders and logs, free ports, signals, waiting for conditions. Does not
-//! own: what is asked of the servers. Invariant: a process started here is killed and waited for when its
-//! value is dropped, also when a test panics.
+//! A process is killed and reaped on drop, even if a test panics.
 
 mod cluster;
 mod event_log;
@@ -86,7 +84,7 @@ impl Process {
         String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
     }
 
-    /// Returns the last lines of the log, for a failure's text, and before them the first panic, if there was one.
+    /// Returns the first panic, if any, and the last lines of the log.
     #[must_use]
     pub fn log_tail(&self) -> String {
         let log = self.log();
@@ -116,19 +114,19 @@ impl Process {
     /// Returns how the process ended, if it has.
     ///
     /// # Errors
-    /// When the system cannot tell.
+    /// When polling the process fails.
     pub fn try_wait(&mut self) -> Outcome<Option<ExitStatus>> {
         Ok(self.child.try_wait()?)
     }
 
-    /// Returns why the process stopped, if it has: it must have ended with code 1 and a last line that says it.
+    /// Returns the process's fatal error message, or `None` while it runs.
     ///
     /// # Errors
-    /// When it has ended in any other way.
+    /// When the process panicked, or exited without code 1 and an error message.
     pub fn exit_reason(&mut self) -> Outcome<Option<String>> {
         let Some(status) = self.try_wait()? else { return Ok(None) };
         let log = self.log();
-        // The second is a program of these tests with a node inside.
+        // The second prefix belongs to the embedding test program.
         let message_in = |line| {
             ["quorate: ", "cluster-tests: "].iter().find_map(|it| str::strip_prefix(line, *it))
         };
@@ -139,10 +137,10 @@ impl Process {
         }
     }
 
-    /// Waits for the end of the process.
+    /// Waits for the process to exit.
     ///
     /// # Errors
-    /// When it does not end within `patience`.
+    /// When the process does not exit within `timeout`.
     pub async fn wait(&mut self, timeout: Duration) -> Outcome<ExitStatus> {
         let deadline = Instant::now() + timeout;
         loop {
@@ -186,16 +184,16 @@ impl Drop for Process {
 /// Listens for SIGTERM.
 ///
 /// # Errors
-/// When the system refuses.
+/// When the signal handler cannot be installed.
 #[cfg(unix)]
 pub fn terminations() -> std::io::Result<tokio::signal::unix::Signal> {
     tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
 }
 
-/// Does `work`. A signal drops it, and with it all processes that it has started.
+/// Runs `work` until SIGINT or SIGTERM. Dropping `work` then kills the processes it started.
 ///
 /// # Errors
-/// When a signal comes first, and those of `work`.
+/// When a signal arrives first, or `work` fails.
 pub async fn until_signal<T>(work: impl Future<Output = Outcome<T>>) -> Outcome<T> {
     let mut terminate = terminations()?;
     tokio::select! {
@@ -208,7 +206,7 @@ pub async fn until_signal<T>(work: impl Future<Output = Outcome<T>>) -> Outcome<
 /// Replaces this process by a suite in another language, through the script `run`.
 ///
 /// # Errors
-/// When that cannot be started.
+/// When the script cannot be executed.
 pub fn exec_suite(verb: &str, words: &[OsString]) -> Outcome<ExitCode> {
     let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("run"));
     command.env("QUORATE_BIN", binary()?).env("QUORATE_TEST_WITH", std::env::current_exe()?);
@@ -230,7 +228,7 @@ pub fn find(variable: &str, name: &str) -> Option<PathBuf> {
     folders.map(|folder| folder.join(name)).find(|path| path.is_file())
 }
 
-/// Makes the command that runs `program`, with limits on open files and on bytes of memory if they are given.
+/// Builds a command for `program`, with optional limits on open files and memory bytes.
 #[must_use]
 pub fn command(program: &Path, files_max: Option<u64>, data_max: Option<u64>) -> Command {
     let files = files_max.map(|count| format!("ulimit -n {count} && "));
@@ -244,7 +242,7 @@ pub fn command(program: &Path, files_max: Option<u64>, data_max: Option<u64>) ->
     command
 }
 
-/// Returns the most memory that process `pid` has held resident since the last call, in bytes.
+/// Returns the peak resident bytes of process `pid`, and resets the peak.
 ///
 /// # Errors
 /// When the process is gone, or the system has no `/proc`.
@@ -275,21 +273,21 @@ fn status_field(pid: u32, name: &str) -> Outcome<u64> {
 /// When the process is gone, or the system has no `/proc`.
 pub fn processor_time(pid: u32) -> Outcome<Duration> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // The second field is a name in brackets, which may hold anything.
+    // The second field is the command name in parentheses, which may contain any character.
     let fields = stat.rsplit_once(") ").map(|(_, rest)| rest.split_whitespace());
     let mut ticks =
         fields.into_iter().flatten().skip(11).map_while(|field| field.parse::<u64>().ok());
     match (ticks.next(), ticks.next()) {
-        // A hundred ticks a second on every Linux that there is.
+        // Linux reports these times in ticks of 10 ms.
         (Some(user), Some(system)) => Ok(Duration::from_millis(10 * (user + system))),
         _ => Err(Failure::new(format!("no times in /proc: {stat}"))),
     }
 }
 
-/// Waits until `check` returns something, asking every 10 ms.
+/// Polls `check` every 10 ms until it succeeds.
 ///
 /// # Errors
-/// When `patience` is over, with what `check` said last.
+/// When `timeout` expires, with the last failure of `check`.
 pub async fn wait_for<T, F, W>(label: &str, timeout: Duration, mut check: F) -> Outcome<T>
 where
     F: FnMut() -> W,
@@ -310,9 +308,9 @@ where
 /// Finds `count` loopback addresses whose TCP and UDP ports are free at this moment.
 ///
 /// # Errors
-/// When the system has none.
+/// When no port can be bound.
 pub fn free_addresses(count: usize) -> Outcome<Vec<SocketAddr>> {
-    // All are held until all are found, so that no two are the same.
+    // Keep the sockets open until the end, so that the ports are distinct.
     let mut sockets = Vec::new();
     while sockets.len() < count {
         let tcp = TcpListener::bind("127.0.0.1:0")?;

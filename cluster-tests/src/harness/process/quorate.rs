@@ -1,7 +1,4 @@
 //! One `quorate serve` process.
-//!
-//! Owns: finding or building the program, its command line, the `ready` line, HTTP questions to it. Does not
-//! own: clusters of several. Invariant: the program under test is never older than its sources.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,11 +15,11 @@ use crate::harness::client::Client;
 use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 
-/// Finds the `quorate` program beside this test program, and builds it if it is missing or out of date.
-/// `QUORATE_BIN` names another one.
+/// Finds the `quorate` program beside this test program, and builds it if it is missing or out of
+/// date. `QUORATE_BIN` names another one.
 ///
 /// # Errors
-/// When it cannot be built.
+/// When the build fails.
 pub fn binary() -> Outcome<PathBuf> {
     if let Some(path) = std::env::var_os("QUORATE_BIN") {
         return Ok(PathBuf::from(path));
@@ -41,7 +38,7 @@ pub fn binary() -> Outcome<PathBuf> {
         build.current_dir(&root).args([
             "build",
             "--quiet",
-            // All, so that shared dependencies have the same features as in this build and are not built twice.
+            // Build the workspace, so that dependencies keep their features and are not rebuilt.
             "--workspace",
             "--bins",
         ]);
@@ -51,9 +48,9 @@ pub fn binary() -> Outcome<PathBuf> {
         if !build.status()?.success() {
             return Err(Failure::new("`cargo build --bin quorate` failed"));
         }
-        // Cargo leaves the file alone if only comments elsewhere changed; it is up to date now.
-        // Opened to be read, for a program that runs cannot be opened to be written (ETXTBSY), and its owner may set its time.
-        // Windows needs write access for that.
+        // Cargo may leave the binary untouched, so mark it as up to date. Open it read-only, since
+        // a running program cannot be opened for writing (ETXTBSY). Only Windows needs write
+        // access.
         std::fs::File::options()
             .read(true)
             .write(cfg!(windows))
@@ -119,18 +116,18 @@ pub struct NodeOptions {
     pub http: Option<String>,
     /// Further arguments
     pub extra_args: Vec<String>,
-    /// What its environment has beside that of this process
+    /// Additional environment variables.
     pub environment: BTreeMap<String, String>,
-    /// How many files the process may open, if that is to be less than this program may
+    /// Limit on open files (`ulimit -n`).
     pub files_max: Option<u64>,
-    /// How many bytes of memory it may take (`ulimit -d`).
+    /// Limit on memory in bytes (`ulimit -d`).
     pub data_max: Option<u64>,
-    /// Whether it is the program with a node inside instead of `quorate serve`
+    /// Whether to run `cluster-tests embedded` instead of `quorate serve`.
     pub is_embedded: bool,
 }
 
 impl NodeOptions {
-    /// Gives it a configuration file with this text, in `folder`.
+    /// Writes `text` to a file in `folder` and passes it as `--config`.
     ///
     /// # Errors
     /// When the file cannot be written.
@@ -140,12 +137,12 @@ impl NodeOptions {
         Ok(std::fs::write(file, text)?)
     }
 
-    /// Lets it keep its state in `folder`.
+    /// Passes `folder` as `--data-dir`.
     pub fn set_data_dir(&mut self, folder: &Path) {
         self.extra_args.extend(["--data-dir".to_owned(), folder.display().to_string()]);
     }
 
-    /// Writes the whole command line.
+    /// Returns the command-line arguments.
     #[must_use]
     pub fn arguments(&self) -> Vec<String> {
         let verb = if self.is_embedded { "embedded" } else { "serve" };
@@ -175,13 +172,13 @@ impl NodeOptions {
 pub struct Node {
     /// The process.
     pub process: Process,
-    /// Its id, from the ready line.
+    /// The node ID, from the ready line.
     pub id: String,
-    /// Where it speaks to other nodes.
+    /// The address for traffic between nodes.
     pub cluster: SocketAddr,
-    /// Where it speaks RESP.
+    /// The address of the Redis port.
     pub resp: SocketAddr,
-    /// Where it answers HTTP.
+    /// The address of the HTTP port.
     pub http: SocketAddr,
 }
 
@@ -201,7 +198,7 @@ impl Node {
     /// Waits for the ready line of `process`.
     ///
     /// # Errors
-    /// When the process ends or the line does not come within `patience`.
+    /// When the process exits, or prints no ready line within `timeout`.
     pub async fn ready(mut process: Process, timeout: Duration) -> Outcome<Self> {
         let line = wait_for("the ready line", timeout, || {
             let line =
@@ -240,10 +237,10 @@ impl Node {
         Self::ready(Self::spawn(program, options, folder)?, super::FORM_DEADLINE).await
     }
 
-    /// Waits until the node takes a write.
+    /// Waits until the node accepts a write.
     ///
     /// # Errors
-    /// When it does not within [`super::FORM_DEADLINE`].
+    /// When that takes longer than [`super::FORM_DEADLINE`].
     pub async fn wait_until_serving(&self) -> Outcome {
         let served = wait_for("a first write", super::FORM_DEADLINE, || async {
             let mut client = self.client().await?;
@@ -259,7 +256,7 @@ impl Node {
             .map_err(|failure| Failure::new(format!("{failure}; {}", self.process.log_tail())))
     }
 
-    /// Returns where it is reached, as the node in `slot`.
+    /// Returns this node's endpoint, labelled with `slot`.
     #[must_use]
     pub fn endpoint(&self, slot: usize) -> Endpoint {
         Endpoint { slot, id: self.id.clone(), resp: self.resp, http: self.http, password: None }
@@ -268,24 +265,24 @@ impl Node {
     /// Connects to the Redis port.
     ///
     /// # Errors
-    /// When it does not accept.
+    /// When the connection fails.
     pub async fn client(&self) -> Outcome<Client> {
         Client::connect(self.resp).await
     }
 
-    /// Asks for `/status`.
+    /// Fetches `/status`.
     ///
     /// # Errors
-    /// When there is no answer, or it is no JSON.
+    /// When the request fails or the body is not JSON.
     pub async fn status(&self) -> Outcome<Value> {
         status(self.http).await
     }
 }
 
-/// Asks the node at `http` for `/status`.
+/// Fetches `/status` from the node at `http`.
 ///
 /// # Errors
-/// When there is no answer, or it is no JSON.
+/// When the request fails or the body is not JSON.
 pub async fn status(http: SocketAddr) -> Outcome<Value> {
     let (code, body) = http_get(http, "/status").await?;
     if code != 200 {
@@ -294,7 +291,7 @@ pub async fn status(http: SocketAddr) -> Outcome<Value> {
     serde_json::from_str(&body).map_err(|error| Failure::new(format!("/status: {error}: {body}")))
 }
 
-/// Asks `address` for `path` and returns the status code and the body.
+/// Sends a GET request and returns the status code and body.
 ///
 /// # Errors
 /// When there is no complete answer within five seconds.

@@ -1,7 +1,6 @@
-//! A real redis-server, the reference that proves the scripts right.
+//! Runs a real redis-server as the reference implementation.
 //!
-//! Owns: finding the program and running it with nothing on disk. Does not own: comparison.
-//! Invariant: it listens on loopback only and dies with its value.
+//! The server listens on loopback only, persists nothing, and is killed on drop.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,7 +17,7 @@ use crate::harness::reply::Reply;
 /// A running redis-server.
 #[derive(Debug)]
 pub struct RedisServer {
-    /// Where it listens.
+    /// The listening address.
     pub address: SocketAddr,
     process: Process,
     _folder: TempDir,
@@ -48,7 +47,7 @@ impl RedisServer {
         Self::start_command(Command::new(program), address, args).await
     }
 
-    /// The same for a command that ends in the program.
+    /// Like [`RedisServer::start_at`], but appends the arguments to a prepared command.
     ///
     /// # Errors
     /// When it does not answer within ten seconds.

@@ -1,7 +1,6 @@
-//! What the nodes of a cluster say of it, put together.
+//! Collects `/status` from all nodes of a cluster.
 //!
-//! Owns: asking all endpoints for `/status` at once, and who leads by the highest term. Does not own: what follows from it.
-//! Invariant: a node that does not answer within a second counts as silent, and delays the caller no longer than that.
+//! A node that does not answer within a second is omitted.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,40 +12,39 @@ use tokio::time::timeout;
 use super::quorate::status;
 use crate::harness::endpoint::Endpoint;
 
-/// How long a node may take to tell its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What one node says.
+/// The status that one node reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// Its place.
+    /// The node's slot.
     pub slot: usize,
     /// `leader`, `follower` or `observer`.
     pub role: String,
-    /// Its state: `ready` if it serves.
+    /// The node's state: `ready` if it serves.
     pub state: String,
-    /// Its term.
+    /// The node's Raft term.
     pub term: u64,
-    /// The ids of the voters, as it knows them.
+    /// The IDs of the voters, according to this node.
     pub voters: Vec<String>,
 }
 
-/// What all nodes that answer say.
+/// The statuses of all nodes that answered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct View {
-    /// One for each node that answered, in the order of the endpoints.
+    /// The statuses, in endpoint order.
     pub statuses: Vec<NodeStatus>,
 }
 
 impl View {
-    /// Returns the one that leads: of several that think so, the one of the latest term.
+    /// Returns the leader with the highest term.
     #[must_use]
     pub fn leader(&self) -> Option<&NodeStatus> {
         let leaders = self.statuses.iter().filter(|node| node.role == "leader");
         leaders.max_by_key(|node| node.term)
     }
 
-    /// Returns how many vote, and how many of them are behind `endpoints`, by the word of the leader.
+    /// Returns the number of voters that the leader reports, and how many are in `endpoints`.
     #[must_use]
     pub fn voters(&self, endpoints: &[Endpoint]) -> Option<(usize, usize)> {
         let voters = &self.leader()?.voters;
@@ -62,7 +60,7 @@ impl View {
     }
 }
 
-/// Asks all `endpoints` at once.
+/// Fetches the status of all `endpoints` concurrently.
 pub async fn fetch_view(endpoints: &[Endpoint]) -> View {
     let mut requests = JoinSet::new();
     for endpoint in endpoints {

@@ -1,7 +1,6 @@
-//! What this machine lets the tests do.
+//! Detects which fault injection tools work on this machine.
 //!
-//! Owns: trying each ability once, and the reason where one is missing. Does not own: what follows from it. Invariant: an
-//! ability is there only if it was tried and worked, inside the same namespaces in which the test runs.
+//! An ability counts only if a probe succeeded in the namespaces in which the test runs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,12 +8,12 @@ use std::process::{Command, Stdio};
 
 use super::Family;
 
-/// Something that not every machine lets every user do.
+/// A privilege or tool that some machines lack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ability {
-    /// Being root outside, not in a user namespace only.
+    /// Root on the host, not only in a user namespace.
     Root,
-    /// Namespaces, a bridge, and cuts on it; see [`crate::harness::network`].
+    /// Network namespaces with a bridge that can drop traffic; see [`crate::harness::network`].
     Network,
     /// TUN devices.
     Tun,
@@ -22,7 +21,7 @@ pub enum Ability {
     Loop,
     /// `libfaketime`, which shifts a process's wall clock.
     Faketime,
-    /// Attaching `strace` to a running process.
+    /// Attaching `probe_strace` to a running process.
     Strace,
 }
 
@@ -44,14 +43,15 @@ impl fmt::Display for Ability {
     }
 }
 
-/// All of them, with a word on each: where it was found, or why it is missing.
+/// The probe result for each ability: its location, or why it is missing.
 #[derive(Debug, Clone, Default)]
 pub struct Abilities {
     results: BTreeMap<Ability, Result<String, String>>,
 }
 
 impl Abilities {
-    /// Tries all of them. `network` is the reason that [`crate::harness::network::enter`] gave, if it could not.
+    /// Probes all abilities. `network` is the error from [`crate::harness::network::enter`], if
+    /// any.
     #[must_use]
     pub fn probe(network: Option<&str>) -> Self {
         let mut results = BTreeMap::new();
@@ -71,10 +71,10 @@ impl Abilities {
         Self { results }
     }
 
-    /// Returns what was found of `ability`: where it is, or why it is missing.
+    /// Returns the location of `ability`.
     ///
     /// # Errors
-    /// With the reason.
+    /// Returns the reason if the ability is missing.
     pub fn get(&self, ability: Ability) -> Result<&str, &str> {
         match self.results.get(&ability) {
             Some(Ok(location)) => Ok(location),
@@ -83,7 +83,7 @@ impl Abilities {
         }
     }
 
-    /// Returns why `family` cannot be run here, if so: to be printed as `left out: <family>: <reason>`.
+    /// Returns why `family` cannot run on this machine, or `None` if it can.
     #[must_use]
     pub fn missing(&self, family: Family) -> Option<String> {
         let missing = family.needs().iter().filter_map(|ability| {
@@ -107,7 +107,7 @@ impl fmt::Display for Abilities {
     }
 }
 
-/// Runs `line` with a shell, and gives what it prints or complains of.
+/// Runs a shell command. Returns its stdout on success and its stderr on failure.
 fn run_shell(line: &str) -> Result<String, String> {
     let output = Command::new("sh").args(["-c", line]).stdin(Stdio::null()).output();
     let output = output.map_err(|error| format!("sh: {error}"))?;
@@ -127,11 +127,11 @@ fn probe_root() -> Result<String, String> {
 }
 
 fn probe_tun() -> Result<String, String> {
-    // A device that goes with its maker: nothing is left behind.
+    // Delete the device at once so that nothing is left behind.
     run_shell("ip tuntap add dev probe0 mode tun && ip link del probe0").map(|_| "here".into())
 }
 
-/// Mounts a small image, and takes it away again.
+/// Mounts and unmounts a small image.
 fn probe_loop_mount() -> Result<String, String> {
     run_shell(
         "set -e; folder=$(mktemp -d); trap 'umount $folder/mnt 2>/dev/null; rm -rf $folder' EXIT; \
@@ -141,10 +141,10 @@ fn probe_loop_mount() -> Result<String, String> {
     .map(|_| "here".into())
 }
 
-/// Finds `libfaketime`, and tries it.
+/// Returns the path of a working `libfaketime`.
 ///
 /// # Errors
-/// When it is not installed, or shifts no clock.
+/// Fails if the library is not installed or does not shift the clock.
 pub fn faketime() -> Result<String, String> {
     let path = run_shell(
         "set -- /usr/lib/*/faketime/libfaketimeMT.so.1 /usr/lib/faketime/libfaketimeMT.so.1 \

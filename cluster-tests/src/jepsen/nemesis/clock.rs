@@ -1,8 +1,7 @@
-//! Wall clocks that jump, swing, or run at another rate.
+//! Clock faults: wall clocks that jump, oscillate or run at the wrong rate.
 //!
-//! Owns: the clock of each node by `libfaketime`, and the proof by the node's own INFO that it moved. Does not own: when that
-//! comes. Invariant: after `heal` each node's clock is the machine's again. Bumped and swinging clocks leave the timers alone; a
-//! rate changes those too, and is another start of the node.
+//! Faults are injected with `libfaketime` and confirmed through INFO. Jumps and oscillation leave
+//! timers alone. A rate change affects timers too, and restarts the node.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -28,32 +27,30 @@ const MODES: [Mode; 6] = [
     FAST_CLOCK,
     SLOW_CLOCK,
 ];
-/// How long a moved clock may take to be seen.
+/// Timeout for a clock shift to show in INFO.
 const SHIFT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How exact the clock is read, beside the time that the question takes.
+/// Tolerance of a clock reading, in addition to the round-trip time.
 const TOLERANCE_MS: i64 = 2;
 const DAY_MS: i64 = 24 * 3_600_000;
 
-/// What is on.
 #[derive(Debug, Clone, PartialEq)]
 enum ClockFault {
-    /// These nodes are shifted.
+    /// The clocks of these nodes are shifted.
     Bump(Vec<usize>),
-    /// This node's clock goes there and back by so many milliseconds, this often.
+    /// The node's clock offset alternates between zero and `by_ms`.
     Swing { slot: usize, by_ms: i64, period: Duration },
-    /// This node's clocks run at another rate.
+    /// The node's clocks run fast or slow.
     Rate(usize),
 }
 
-/// See the head of this file.
 #[derive(Debug, Default)]
 pub(super) struct Clock {
     active: Option<ClockFault>,
-    /// Set where other faults are on at the same time: then no node is started with another rate.
+    /// Skips rate faults, which restart a node. Set when other faults are active too.
     pub(super) avoid_restarts: bool,
 }
 
-/// Draws by how many milliseconds a clock jumps: ±11 ms to ±288 s, each power of 1.5 alike, or a day.
+/// Returns a random jump in milliseconds: a power of 1.5 from ±11 ms to ±288 s, or a day.
 fn random_jump(rng: &mut Rng) -> i64 {
     let power = 6 + i32::try_from(rng.below(27)).unwrap_or(0);
     let size = 1.5_f64.powi(power);
@@ -62,7 +59,7 @@ fn random_jump(rng: &mut Rng) -> i64 {
     if rng.below(2) == 0 { size } else { -size }
 }
 
-/// Writes milliseconds as the seconds that `libfaketime` reads.
+/// Formats milliseconds as signed seconds for `libfaketime`.
 #[must_use]
 pub(super) fn format_offset(millis: i64) -> String {
     let sign = if millis < 0 { '-' } else { '+' };
@@ -74,29 +71,30 @@ fn clock_file(env: &FaultEnv, slot: usize) -> PathBuf {
     env.group.folder().join(format!("n{slot}.clock"))
 }
 
-/// Shifts the clock of the node in `slot` to this many milliseconds beside the machine's.
+/// Sets the offset of a node's clock from the machine's.
 fn shift(env: &FaultEnv, slot: usize, millis: i64) -> Outcome {
     set_wall_clock(&clock_file(env, slot), millis)
 }
 
-/// Sets the clock that follows `file` to this many milliseconds beside the machine's.
+/// Sets the offset, in milliseconds, of the wall clock that `file` controls.
 ///
 /// # Errors
-/// When the file cannot be written.
+/// Fails if the file cannot be written.
 pub fn set_wall_clock(file: &Path, millis: i64) -> Outcome {
-    // Renamed into place, so that no process reads half of it.
+    // Rename into place so that no process reads a partial file.
     let next = file.with_extension("next");
     std::fs::write(&next, format_offset(millis) + "\n")?;
     Ok(std::fs::rename(next, file)?)
 }
 
-/// The environment of a node whose wall clock follows its file.
+/// Returns the environment variables that tie a node's wall clock to its clock file.
 fn node_faketime_vars(env: &FaultEnv, slot: usize) -> Outcome<BTreeMap<String, String>> {
     let library = env.abilities.get(Ability::Faketime).map_err(Failure::new)?;
     Ok(faketime_vars(library, &clock_file(env, slot)))
 }
 
-/// The environment of a process whose wall clock alone follows `file`, by `libfaketime` at `library`.
+/// Returns the environment variables that let `file` control a process's wall clock, but not its
+/// monotonic clock. `library` is the path of `libfaketime`.
 #[must_use]
 pub fn faketime_vars(library: &str, file: &Path) -> BTreeMap<String, String> {
     let file = file.display().to_string();
@@ -114,14 +112,14 @@ fn now() -> i64 {
     i64::try_from(WallClock::system().now().as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Reads how far the clock of the node in `slot` is beside this one, at least and at most, in milliseconds.
+/// Returns lower and upper bounds for the offset of a node's clock, in milliseconds.
 async fn offset(env: &FaultEnv, slot: usize) -> Outcome<(i64, i64)> {
     let endpoints = env.group.open();
     let endpoint = endpoints.iter().find(|endpoint| endpoint.slot == slot);
     let mut client =
         endpoint.ok_or_else(|| Failure::new(format!("n{slot} has no endpoint")))?.open().await?;
     let sent_at = now();
-    // TIME tells the time of the cluster where this machine's is far from it.
+    // Use INFO, because TIME returns cluster time when the local clock is far off.
     let reply = client.call(&[b"INFO", b"server"]).await?;
     let received_at = now();
     let text = reply.bytes().and_then(|bytes| std::str::from_utf8(bytes).ok()).unwrap_or_default();
@@ -133,11 +131,11 @@ async fn offset(env: &FaultEnv, slot: usize) -> Outcome<(i64, i64)> {
     Ok((time - received_at - TOLERANCE_MS, time - sent_at + TOLERANCE_MS))
 }
 
-/// Waits until the clock of the node in `slot` is seen `millis` beside this one.
+/// Waits until a node's clock is observed to be off by `millis`.
 async fn await_offset(env: &FaultEnv, slot: usize, millis: i64) -> Outcome {
     wait_for("the clock to be seen", SHIFT_TIMEOUT, || async {
         let (min, max) = offset(env, slot).await?;
-        // Too slow an answer cannot tell a moved clock from one that is not.
+        // A slow reply gives bounds too wide to prove that the clock moved.
         let is_conclusive = millis == 0 || max - min < millis.abs();
         if is_conclusive && (min..=max).contains(&millis) {
             return Ok(());
@@ -147,7 +145,7 @@ async fn await_offset(env: &FaultEnv, slot: usize, millis: i64) -> Outcome {
     .await
 }
 
-/// Waits until the clock of the node in `slot` is seen to run at about `percent` of this one's rate.
+/// Checks that a node's clock runs at about `percent` of the real rate.
 async fn verify_rate(env: &FaultEnv, slot: usize, percent: i64) -> Outcome {
     let (start, first) = (now(), offset(env, slot).await?.0);
     sleep(Duration::from_secs(2)).await;
@@ -159,7 +157,7 @@ async fn verify_rate(env: &FaultEnv, slot: usize, percent: i64) -> Outcome {
     Err(Failure::new(format!("n{slot} runs at {measured} % of this clock, not at {percent} %")))
 }
 
-/// Lets the node in `slot` leave and starts it again with this environment.
+/// Gracefully restarts a node with the given environment variables.
 async fn restart_with(
     env: &mut FaultEnv,
     slot: usize,
@@ -196,8 +194,8 @@ impl Clock {
         Ok(format!("n{slot} by {} s every {} ms", format_offset(by_ms), period.as_millis()))
     }
 
-    /// Starts a follower with another rate. It is a follower since a leader's deadlines go by its timers, at whatever rate they
-    /// run: the checker could not tell which keys it expires early.
+    /// Restarts a follower with a different clock rate. Leaders are excluded because their timers
+    /// drive expiry, and the checker could not tell which keys expire early.
     async fn rate(env: &mut FaultEnv, slot: usize, percent: i64) -> Outcome<String> {
         let mut environment = node_faketime_vars(env, slot)?;
         environment.remove("FAKETIME_TIMESTAMP_FILE");
@@ -210,7 +208,7 @@ impl Clock {
         Ok(format!("n{slot} at {percent} %"))
     }
 
-    /// Sets every clock right.
+    /// Restores all clocks.
     pub(super) async fn undo(&mut self, env: &mut FaultEnv) -> Outcome {
         match self.active.take() {
             None => Ok(()),
@@ -284,7 +282,7 @@ impl Injector for Clock {
             Ok(slots) => slots,
             Err(failure) => return Fault::skipped(Family::Clock, mode, failure.to_string()),
         };
-        // Every other time another node's clock is wrong too, and differently.
+        // Half the time, also shift a second node's clock by a different amount.
         if mode.ends_with("bumped") && env.rng.below(2) == 0 {
             let other = env.pick_slots(1, &slots);
             slots.extend(super::recovery::running(env, &other));

@@ -1,7 +1,7 @@
-//! No space left on a node's disk.
+//! Faults that fill a node's disk.
 //!
-//! Owns: filling it, and making space. Does not own: when that comes. Invariant: a node that stops has said that its disk is full,
-//! or the run fails; one that goes on is left alone; it is started again only after there is space.
+//! A node that stops must report the full disk, or the run fails. It is restarted only after space
+//! has been freed. A node that keeps running is left alone.
 
 use std::time::Duration;
 
@@ -14,14 +14,12 @@ use crate::harness::failure::{Failure, Outcome};
 
 const MODES: [(Mode, Target); 2] =
     [("leader's disk full", Target::Leader), ("follower's disk full", Target::Follower)];
-/// Counted in the books when a node stops, so that a report can tell it from one that went on.
+/// Recorded when a node stops, so that reports can distinguish it from one that kept running.
 const NODE_STOPPED: Mode = "a full disk stops a node, which says so";
-/// The size of the writes that make a log ask for space.
+/// Size of the writes that force the log to grow.
 const WRITE_BYTES: usize = 256 * 1024;
-/// What the system says of a full disk.
 const ENOSPC_MESSAGE: &str = "No space left on device";
 
-/// See the head of this file.
 #[derive(Debug, Default)]
 pub(super) struct Disk {
     full_slot: Option<usize>,
@@ -29,7 +27,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// Makes space, and starts the node if it has stopped.
+    /// Frees the space and restarts the node if it stopped.
     pub(super) async fn undo(&mut self, env: &mut FaultEnv) -> Outcome {
         let Some(slot) = self.full_slot.take() else { return Ok(()) };
         if let Some(volume) = env.volumes.get(&slot) {
@@ -41,7 +39,7 @@ impl Disk {
         if std::mem::take(&mut self.stopped) { start_staggered(env, &[slot]).await } else { Ok(()) }
     }
 
-    /// Notices that the node has stopped, which it must have done for the right reason.
+    /// If the node has stopped, checks that it reported the full disk.
     fn check_stopped(&mut self, env: &mut FaultEnv, slot: usize) -> Outcome {
         let reason = env.group.stopped(slot)?;
         reason.map_or(Ok(()), |reason| self.check_stop_reason(env, slot, &reason))

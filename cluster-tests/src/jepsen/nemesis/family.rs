@@ -1,7 +1,4 @@
-//! The families of faults by their names.
-//!
-//! Owns: the list, its texts, and what each family needs of the machine. Does not own: what they do. Invariant: every
-//! family is in [`Family::ALL`], but `none`, and `mixed-alive`, which `mixed` contains; its text reads back as itself.
+//! The fault families, their names and the abilities that they need.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,21 +10,21 @@ use crate::harness::failure::Failure;
 /// One family of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Family {
-    /// No faults at all: the comparison.
+    /// No faults, as a baseline.
     None,
-    /// The leader alone on its side.
+    /// The leader is cut off from all other nodes.
     IsolatedLeader,
-    /// Two sides that chance draws.
+    /// A random split into two halves.
     Halves,
-    /// A third of the nodes, a minority, on one side.
+    /// A third of the nodes is cut off from the rest.
     MinorityThird,
-    /// Every node hears a majority, no two of them the same.
+    /// Every node reaches a different majority.
     MajoritiesRing,
-    /// Two sides, and one node that hears both.
+    /// Two sides, with one node that reaches both.
     Bridge,
-    /// Cuts in one direction only.
+    /// Links that drop traffic in one direction only.
     OneWay,
-    /// A partition that comes and goes several times a second.
+    /// A partition that is rapidly installed and healed.
     Flapping,
     /// Loss, delay, duplication, corruption, reordering, an MTU hole, a slow link.
     Packets,
@@ -35,9 +32,9 @@ pub enum Family {
     Pause,
     /// Processes killed and started again.
     Kill,
-    /// The wall clock bumped, strobed, running at another rate.
+    /// Wall clocks that jump, oscillate or run at the wrong rate.
     Clock,
-    /// The machine's power cut: what was not synced is gone.
+    /// A power cut, which loses unsynced data.
     PowerCut,
     /// No space left on a node's disk.
     FullDisk,
@@ -47,7 +44,7 @@ pub enum Family {
     Membership,
     /// Faults of all families, one after another and together.
     Mixed,
-    /// The same without those that end processes, so that each shows what it keeps over a long time.
+    /// Like `Mixed`, but no process is terminated, so that long-term resource growth shows.
     MixedAlive,
 }
 
@@ -72,7 +69,7 @@ impl Family {
         Self::Mixed,
     ];
 
-    /// Returns its name, as the command line and the histories have it.
+    /// Returns the name used on the command line and in histories.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -97,7 +94,7 @@ impl Family {
         }
     }
 
-    /// Returns what it cannot do without. A mix leaves out what the machine cannot do, and says so.
+    /// Returns the required abilities. Mixes need none: they skip and report unsupported families.
     #[must_use]
     pub const fn needs(self) -> &'static [Ability] {
         match self {
@@ -123,7 +120,8 @@ impl Family {
         }
     }
 
-    /// Returns how long a fault of it lasts, at least and at most: a mix holds until several of its families have moved.
+    /// Returns the minimum and maximum duration of a fault. Mixes last longer so that several
+    /// families get a turn.
     #[must_use]
     pub const fn duration_range(self) -> (Duration, Duration) {
         let is_mix = matches!(self, Self::Mixed | Self::MixedAlive);
@@ -131,7 +129,7 @@ impl Family {
         (Duration::from_secs(min), Duration::from_secs(max))
     }
 
-    /// Tells whether its nodes must keep their state on disk for the faults to mean anything.
+    /// Returns `true` if the family's faults need nodes that persist their state.
     #[must_use]
     pub const fn needs_disk(self) -> bool {
         matches!(self, Self::Kill | Self::PowerCut | Self::FullDisk | Self::SyncError | Self::Mixed)

@@ -1,7 +1,6 @@
-//! A partition that comes and goes.
+//! A partition that is repeatedly installed and healed.
 //!
-//! Owns: how often it does, and what is cut. Does not own: the shapes of partitions. Invariant: the first cut is seen to be there
-//! before the fault counts, and at the end all is seen to be whole.
+//! Only the first cut and the final heal are verified.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +12,7 @@ use super::{Family, Fault, FaultEnv, FaultStatus, Injector, Mode};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::network::{Cut, isolate};
 
-/// How long the network stays cut, and how long whole.
+/// Range of intervals between cutting and restoring the network.
 const FLAP_INTERVAL: (Duration, Duration) =
     (Duration::from_millis(300), Duration::from_millis(1500));
 
@@ -22,7 +21,6 @@ const HALVES: Mode = "flapping halves";
 const LINK: Mode = "flapping link";
 const MODES: &[Mode] = &[LEADER, HALVES, LINK];
 
-/// See the head of this file.
 #[derive(Debug, Default)]
 pub(super) struct Flapping {
     cuts: BTreeSet<Cut>,

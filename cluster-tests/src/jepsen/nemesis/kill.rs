@@ -1,8 +1,7 @@
-//! Processes killed and started again.
+//! Faults that kill and restart processes.
 //!
-//! Owns: who is killed, the order of their starts, whose data is wiped. Does not own: when that comes. Invariant: nothing is lost by
-//! design: more than a minority is killed only where the nodes keep their state on disk, and data is wiped of one node only, while
-//! all others have theirs; the next fault waits until that node has been replaced.
+//! No fault justifies data loss: a majority is killed only if nodes persist their state, and only
+//! one node's data is wiped at a time. The next fault waits until that node is replaced.
 
 use super::recovery::{await_recovery, names, start_staggered};
 use super::target::Target;
@@ -19,12 +18,11 @@ const MODES: [(Mode, Target); 6] = [
     (KILL_AND_WIPE, Target::Follower),
 ];
 
-/// See the head of this file.
 #[derive(Debug, Default)]
 pub(super) struct Kill {
     dead: Vec<usize>,
     should_wipe: bool,
-    /// Set where other faults are on at the same time: then no data is wiped.
+    /// Disables wiping. Set when other faults are active too.
     pub(super) keep_data: bool,
 }
 
@@ -41,10 +39,10 @@ impl Kill {
     }
 }
 
-/// Takes away what the node in `slot`, which does not run, has on disk.
+/// Deletes the data folder of a stopped node.
 ///
 /// # Errors
-/// When the system refuses.
+/// Fails on an I/O error.
 pub(super) fn wipe(env: &FaultEnv, slot: usize) -> Outcome {
     let folder = env.group.data_folder(slot);
     if folder.exists() { Ok(std::fs::remove_dir_all(folder)?) } else { Ok(()) }

@@ -1,8 +1,7 @@
-//! Nodes that join and leave.
+//! Membership faults: nodes join, leave and are replaced under load.
 //!
-//! Owns: which nodes come and go while the others serve. Does not own: when that begins. Invariant: no node leaves
-//! where only three are, and there are never more than two beyond those of the field; a node goes only when every vote is with a
-//! live node; after `heal` exactly the nodes of the field run.
+//! No node leaves a cluster of three, and at most two extra nodes run. A node is removed only when
+//! all voters are alive. After `heal`, exactly the regular slots are occupied.
 
 use std::time::Duration;
 
@@ -20,18 +19,14 @@ const LEAVE: Mode = "a node leaves";
 const LEADER_LEAVE: Mode = "the leader leaves";
 const REPLACE: Mode = "a dead node is replaced";
 const MODES: [Mode; 4] = [JOIN, LEAVE, LEADER_LEAVE, REPLACE];
-/// The fewest nodes.
 const NODES_MIN: usize = 3;
-/// How many nodes there may be beyond those of the field.
 const EXTRA_NODES_MAX: usize = 2;
 
-/// See the head of this file.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
     changed: bool,
 }
 
-/// What may be done next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     Join,
@@ -39,7 +34,7 @@ enum Step {
     Replace,
 }
 
-/// Draws what is done next with `live` nodes, of whom `most` may be.
+/// Picks a random change that is allowed with `live` nodes out of at most `max`.
 fn random_step(rng: &mut Rng, live: usize, max: usize) -> Option<Step> {
     let mut steps = Vec::new();
     if live < max {
@@ -48,23 +43,23 @@ fn random_step(rng: &mut Rng, live: usize, max: usize) -> Option<Step> {
     if live > NODES_MIN {
         steps.push(Step::Leave);
     }
-    // The dead one and the fresh one count both, for a while.
+    // The dead node and its replacement both count for a while.
     if live > NODES_MIN && live < max {
         steps.push(Step::Replace);
     }
     rng.pick(&steps)
 }
 
-/// Returns the places that may be taken: those of the field, and two more.
+/// Returns the regular slots plus the extra ones.
 fn all_slots(env: &FaultEnv) -> Vec<usize> {
     let last = env.slots.iter().max().copied().unwrap_or(0);
     env.slots.iter().copied().chain(last + 1..=last + EXTRA_NODES_MAX).collect()
 }
 
-/// Starts `count` nodes that have never been here.
+/// Starts `count` nodes with empty data folders.
 async fn join(env: &mut FaultEnv, count: usize) -> Outcome<Vec<usize>> {
     let free = all_slots(env).into_iter().filter(|slot| env.group.pid(*slot).is_none());
-    // Those beyond the field first, so that it is one of its own nodes that will have left.
+    // Prefer the extra slots, so that the node that has left is a regular one.
     let mut free: Vec<usize> = free.collect();
     free.reverse();
     free.truncate(count);
@@ -76,7 +71,7 @@ async fn join(env: &mut FaultEnv, count: usize) -> Outcome<Vec<usize>> {
     Ok(free)
 }
 
-/// Lets the node in `slot` leave, and sees that its vote is gone.
+/// Stops a node gracefully and checks that it is no longer a voter.
 async fn leave(env: &mut FaultEnv, slot: usize) -> Outcome {
     let id = env
         .group
@@ -96,11 +91,11 @@ async fn leave(env: &mut FaultEnv, slot: usize) -> Outcome {
     }
 }
 
-/// Kills the node in `slot` for good and starts another in its stead.
+/// Kills a node permanently and starts a replacement.
 async fn replace(env: &mut FaultEnv, slot: usize) -> Outcome<Vec<usize>> {
     env.group.kill(slot).await?;
     let joined = join(env, 1).await?;
-    // The other may have taken its very place.
+    // The replacement may have reused the slot.
     if !joined.contains(&slot) {
         wipe(env, slot)?;
     }
@@ -115,7 +110,7 @@ impl Membership {
             return Ok(names(&join(env, count).await?));
         }
         let target = if mode == LEADER_LEAVE { Target::Leader } else { Target::Follower };
-        // Three must be left.
+        // Add a node first if fewer than three would remain.
         let joined = if env.slots.len() <= NODES_MIN && mode != REPLACE {
             format!(" after {} came", names(&join(env, 1).await?))
         } else {
@@ -148,7 +143,7 @@ impl Membership {
         }
     }
 
-    /// Brings back exactly the nodes of the field.
+    /// Refills the regular slots and removes the extra nodes.
     pub(super) async fn undo(&mut self, env: &mut FaultEnv) -> Outcome {
         if !std::mem::take(&mut self.changed) {
             return Ok(());

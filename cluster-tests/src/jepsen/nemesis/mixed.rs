@@ -1,9 +1,8 @@
-//! Faults of several families, together and one after another, and times without any.
+//! Mixes of several fault families, concurrent and sequential, with fault-free periods.
 //!
-//! Owns: which families hold at the same time, and the order in which they begin and end. Does not own: the faults. Invariant:
-//! families coincide only where none keeps another from being seen, and where nothing can be lost by design: of those that end
-//! processes or break disks there is one at a time, no data is wiped beside another fault, and what cuts the network is healed
-//! before anything is started again. Under `mixed-alive` no process ends.
+//! Families overlap only if neither masks the other and no data loss is justified. At most one of
+//! them kills processes or breaks disks, no data is wiped during another fault, and the network is
+//! healed before any restart. Under `mixed-alive` no process is terminated.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,25 +16,23 @@ use crate::harness::rng::Rng;
 
 const NO_FAULTS: Mode = "no faults for a while";
 const MODES: [Mode; 3] = ["one family", "two families together", "three families together"];
-/// How many families the mixes after the first ones have, each once in an order that chance gives, then again.
+/// Sizes of the mixes after the first three, cycled in random order.
 const SIZES: [Mode; 6] = [NO_FAULTS, MODES[0], MODES[1], MODES[1], MODES[2], MODES[2]];
-/// How long there are no faults at the most.
 const FAULT_FREE_MAX: Duration = Duration::from_secs(5);
-/// How long one family of a mix holds before the next one has its turn to move.
+/// How long one family's `hold` runs before the next family takes over.
 const TIME_SLICE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(2_500));
 
-/// See the head of this file.
 #[derive(Debug)]
 pub(super) struct Mixed {
     /// `mixed` or `mixed-alive`.
     family: Family,
     injectors: BTreeMap<Family, FamilyInjector>,
     active: Vec<Family>,
-    /// How many mixes there were. The first ones have one family, two and three, so that a short run has seen them.
+    /// The first three mixes have one, two and three families, so that short runs cover all sizes.
     mix_count: usize,
 }
 
-/// What families have in common for the rules of mixing.
+/// A group of families that share the same mixing rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Cut,
@@ -67,7 +64,7 @@ const fn kind(family: Family) -> Kind {
     }
 }
 
-/// Tells whether a family is in the mix of this name.
+/// Returns `true` if `mix` includes `family`.
 const fn is_in_mix(family: Family, mix: Family) -> bool {
     match kind(family) {
         Kind::Cut | Kind::Packets | Kind::Clock | Kind::Pause => true,
@@ -76,14 +73,14 @@ const fn is_in_mix(family: Family, mix: Family) -> bool {
     }
 }
 
-/// Tells whether two families may hold at the same time.
+/// Returns `true` if two families may be active at the same time.
 fn may_coincide(one: Family, other: Family) -> bool {
     let (one, other) = (kind(one), kind(other));
     let fits = |one: Kind, other: Kind| match one {
-        // A node that is started takes its machine's clock as it finds it, so none is started by a wrong one.
+        // A starting node trusts its wall clock, so never restart one during a clock fault.
         Kind::Clock => matches!(other, Kind::Cut | Kind::Packets | Kind::Pause),
         Kind::Cut => matches!(other, Kind::Pause | Kind::Crash),
-        // A sync that fails is seen by writes, a change of members by votes: neither comes about behind a cut or a pause.
+        // Sync and membership faults need commits to show, which a cut or a pause would block.
         Kind::Packets => matches!(other, Kind::Pause | Kind::Crash | Kind::Sync | Kind::Membership),
         Kind::Pause => other == Kind::Crash,
         Kind::Crash | Kind::Sync | Kind::Membership | Kind::Unmixable => false,
@@ -91,7 +88,7 @@ fn may_coincide(one: Family, other: Family) -> bool {
     one != Kind::Unmixable && other != Kind::Unmixable && (fits(one, other) || fits(other, one))
 }
 
-/// Draws up to `count` of `families` that may hold together, in the order in which they begin.
+/// Picks up to `count` compatible families, sorted by install order.
 fn pick_families(rng: &mut Rng, families: &[Family], count: usize) -> Vec<Family> {
     let (mut remaining, mut picked) = (families.to_vec(), Vec::new());
     while picked.len() < count && !remaining.is_empty() {
@@ -104,19 +101,18 @@ fn pick_families(rng: &mut Rng, families: &[Family], count: usize) -> Vec<Family
     picked
 }
 
-/// Faults begin in this order and end in the order of [`end`].
 const fn install_order(family: Family) -> u8 {
     match kind(family) {
         Kind::Clock => 0,
         Kind::Sync | Kind::Membership => 1,
         Kind::Cut | Kind::Packets => 2,
         Kind::Crash => 3,
-        // Last: only who still runs is stopped.
+        // Last, so that only nodes that are still running get paused.
         Kind::Pause | Kind::Unmixable => 4,
     }
 }
 
-/// A node becomes ready only when it reaches a majority that runs: so the network first, then who is stopped, then starts.
+/// Heals the network, then pauses, then crashes: a restarted node needs a reachable majority.
 const fn heal_order(family: Family) -> u8 {
     match kind(family) {
         Kind::Cut | Kind::Packets => 0,
@@ -127,7 +123,6 @@ const fn heal_order(family: Family) -> u8 {
 }
 
 impl Mixed {
-    /// Makes the mix of this name.
     pub(super) fn new(family: Family) -> Self {
         Self { family, injectors: BTreeMap::new(), active: Vec::new(), mix_count: 0 }
     }
@@ -218,7 +213,7 @@ impl Injector for Mixed {
         for family in active {
             if let Some(injector) = self.injectors.get_mut(&family) {
                 let undone = injector.undo(env).await;
-                // All of them are ended, and the first failure is told.
+                // Undo every fault, but report only the first failure.
                 result = result.and(undone.map_err(|failure| failure.during(family)));
             }
         }
@@ -235,7 +230,7 @@ mod tests {
     fn only_compatible_families_are_picked_together() {
         let mut rng = Rng::new(Some(9));
         let mut seen = BTreeMap::new();
-        // As it is prepared: without the mix itself.
+        // Exclude the mix itself, as `prepare` does.
         let families: Vec<_> =
             Family::ALL.into_iter().filter(|it| FamilyInjector::new(*it).is_some()).collect();
         for _ in 0..3_000 {
@@ -258,7 +253,7 @@ mod tests {
                     .or_insert(0) += 1;
             }
         }
-        // Times without any, mixes of each size, and each family but the mix itself.
+        // Expect every mix size from zero to three, and every family except the mix itself.
         assert!((0..=3).all(|size| seen.contains_key(&size)), "{seen:?}");
         assert!((100..115).all(|family| seen.contains_key(&family)), "{seen:?}");
         assert!(!seen.contains_key(&115), "a mix in a mix");

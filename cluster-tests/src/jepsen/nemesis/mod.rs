@@ -1,8 +1,7 @@
-//! Does harm to a cluster of real processes, and undoes it.
+//! Injects faults into a cluster of real processes, and heals them.
 //!
-//! Owns: the families of faults, what one of them may touch, and whether a fault was really there. Does not own: when faults
-//! come and how long they stay, the load, the verdict on the data. Invariant: a fault counts as installed only after it was
-//! seen to be there; whatever is not known to be there is indeterminate, and counts for nothing.
+//! A fault counts as installed only once its effect has been observed. Otherwise it is
+//! indeterminate and does not count.
 
 mod abilities;
 mod clock;
@@ -34,37 +33,37 @@ use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::{Group, wait_for};
 use crate::harness::rng::Rng;
 
-/// How long the cluster may take to say who leads before a fault that needs a leader is left out.
+/// How long to wait for a leader before skipping a fault that needs one.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a nemesis may touch.
+/// The cluster and resources that a nemesis acts on.
 #[derive(Debug)]
 pub struct FaultEnv {
-    /// The nodes, and through them the network.
+    /// The nodes and their network.
     pub group: Group,
-    /// The places of the nodes that belong there when no fault is on.
+    /// Slots of the nodes that run when no fault is active.
     pub slots: Vec<usize>,
-    /// All chance of the faults.
+    /// Source of all randomness in the faults.
     pub rng: Rng,
-    /// What this machine can do.
+    /// The fault injection tools available on this machine.
     pub abilities: Abilities,
-    /// What has happened so far.
+    /// Counts of the faults attempted so far.
     pub modes: FaultStats,
-    /// The modes of each family that have not had their turn.
+    /// Modes not yet used in the current cycle, by family.
     unused_modes: BTreeMap<Family, Vec<Mode>>,
-    /// Disks of their own, where a family has asked for them. They go after the nodes.
+    /// Per-node file systems, if a family needs them. Declared last so that they outlive the nodes.
     volumes: BTreeMap<usize, volume::Volume>,
 }
 
 impl FaultEnv {
-    /// Makes one, with the books empty.
+    /// Creates an environment with no faults recorded.
     #[must_use]
     pub fn new(group: Group, slots: Vec<usize>, rng: Rng, abilities: Abilities) -> Self {
         let (modes, unused_modes, volumes) = Default::default();
         Self { group, slots, rng, abilities, modes, unused_modes, volumes }
     }
 
-    /// Draws one of `modes`: each once in an order that chance gives, then all again.
+    /// Picks one of `modes` at random, using each once before repeating any.
     pub fn next_mode(&mut self, family: Family, modes: &[Mode]) -> Mode {
         let remaining = self.unused_modes.entry(family).or_default();
         if remaining.is_empty() {
@@ -74,10 +73,10 @@ impl FaultEnv {
         if remaining.is_empty() { "none" } else { remaining.swap_remove(at) }
     }
 
-    /// Returns the place of the node that leads, by the latest term of those that answer.
+    /// Returns the slot of the leader with the highest term among the nodes that reply.
     ///
     /// # Errors
-    /// When no node says so within ten seconds.
+    /// Fails if no node reports being leader within ten seconds.
     pub async fn leader(&self) -> Outcome<usize> {
         wait_for("a leader", LEADER_TIMEOUT, || async {
             let view = self.group.view().await;
@@ -86,13 +85,13 @@ impl FaultEnv {
         .await
     }
 
-    /// Returns how many nodes can be lost without losing the majority: all nodes vote as far as this count goes.
+    /// Returns the size of the largest minority, counting all nodes as voters.
     #[must_use]
     pub fn minority(&self) -> usize {
         self.slots.len().saturating_sub(1) / 2
     }
 
-    /// Draws `count` different places, none of them in `except`.
+    /// Picks `count` distinct slots at random, excluding `except`.
     pub fn pick_slots(&mut self, count: usize, except: &[usize]) -> Vec<usize> {
         let mut remaining: Vec<usize> =
             self.slots.iter().copied().filter(|slot| !except.contains(slot)).collect();
@@ -104,10 +103,10 @@ impl FaultEnv {
     }
 }
 
-/// What each family does. One value lives for a whole run.
+/// Injects and heals the faults of one family. An instance lives for a whole run.
 trait Injector {
-    /// What must have been installed at least once in a run with this many nodes; the nemesis sees to it that it comes to each
-    /// of them before it comes to any a third time.
+    /// Returns the modes that a run with `nodes` nodes must install at least once. Each is
+    /// attempted before any mode is used a third time.
     fn required(&self, nodes: usize) -> Vec<Mode>;
 
     /// Called once, before the first node is started.
@@ -115,20 +114,21 @@ trait Injector {
         Ok(())
     }
 
-    /// Begins a fault.
+    /// Injects a fault.
     async fn install(&mut self, env: &mut FaultEnv) -> Fault;
 
-    /// Lets it last; a fault that goes on and off, or that moves, does so in here.
+    /// Keeps the fault active for `time`. Intermittent and moving faults change state here.
     async fn hold(&mut self, _env: &mut FaultEnv, time: Duration) -> Outcome {
         tokio::time::sleep(time).await;
         Ok(())
     }
 
-    /// Ends it, and sees that it is over. Called after each [`Harm::install`], whatever came of that.
+    /// Heals the fault and verifies that it is gone. Called after every [`Injector::install`], even
+    /// a failed one.
     async fn heal(&mut self, env: &mut FaultEnv) -> Outcome;
 }
 
-/// The one that does it.
+/// Injects the faults of one [`Family`].
 #[derive(Debug)]
 pub struct Nemesis {
     family: Family,
@@ -142,7 +142,6 @@ enum AnyInjector {
     Mixed(Box<mixed::Mixed>),
 }
 
-/// What one family does.
 #[derive(Debug)]
 enum FamilyInjector {
     Partition(partition::Partition),
@@ -157,7 +156,7 @@ enum FamilyInjector {
     Membership(membership::Membership),
 }
 
-/// Calls `$call` on what the family does.
+/// Evaluates `$call` on the injector inside any variant.
 macro_rules! each {
     ($one:expr, $inner:ident => $call:expr) => {
         match $one {
@@ -197,7 +196,7 @@ impl FamilyInjector {
         })
     }
 
-    /// Ends the fault where others may still be on; whether the cluster is whole is not asked.
+    /// Removes the fault without waiting for recovery, since other faults may still be active.
     async fn undo(&mut self, env: &mut FaultEnv) -> Outcome {
         match self {
             Self::Partition(it) => it.heal(env).await,
@@ -237,7 +236,7 @@ impl Injector for FamilyInjector {
 }
 
 impl Nemesis {
-    /// Makes the one for `family`.
+    /// Creates the nemesis for `family`.
     #[must_use]
     pub fn new(family: Family) -> Self {
         let injector = match (family, FamilyInjector::new(family)) {
@@ -250,13 +249,13 @@ impl Nemesis {
         Self { family, injector }
     }
 
-    /// Returns its family.
+    /// Returns the fault family.
     #[must_use]
     pub const fn family(&self) -> Family {
         self.family
     }
 
-    /// Returns what a run with this many nodes must have seen installed; [`Modes::missing`] compares.
+    /// Returns the modes that a run with `nodes` nodes must install. See [`FaultStats::missing`].
     #[must_use]
     pub fn required(&self, nodes: usize) -> Vec<Mode> {
         match &self.injector {
@@ -266,10 +265,10 @@ impl Nemesis {
         }
     }
 
-    /// Makes ready what the faults need. Call it once, before the first node is started.
+    /// Sets up the resources for the faults. Call once, before the first node starts.
     ///
     /// # Errors
-    /// When the system refuses what the abilities have promised.
+    /// Fails if a system operation fails although the probe for it succeeded.
     pub async fn prepare(&mut self, env: &mut FaultEnv) -> Outcome {
         match &mut self.injector {
             AnyInjector::None => Ok(()),
@@ -278,7 +277,7 @@ impl Nemesis {
         }
     }
 
-    /// Begins a fault, and writes what came of it into the field's books.
+    /// Injects a fault and records the outcome in `env`.
     pub async fn install(&mut self, env: &mut FaultEnv) -> Fault {
         let fault = match &mut self.injector {
             AnyInjector::None => Fault::skipped(Family::None, "none", "no faults are wanted"),
@@ -289,10 +288,10 @@ impl Nemesis {
         fault
     }
 
-    /// Lets the fault last for `time`.
+    /// Keeps the fault active for `time`.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// Fails if a system operation fails.
     pub async fn hold(&mut self, env: &mut FaultEnv, time: Duration) -> Outcome {
         match &mut self.injector {
             AnyInjector::None => {
@@ -304,10 +303,10 @@ impl Nemesis {
         }
     }
 
-    /// Ends the fault. Call it after every [`Nemesis::install`], whatever came of that.
+    /// Heals the fault. Call after every [`Nemesis::install`], even a failed one.
     ///
     /// # Errors
-    /// When the fault is not seen to be over: the run has failed, not the cluster.
+    /// Fails if the fault cannot be confirmed gone. This counts against the run, not the cluster.
     pub async fn heal(&mut self, env: &mut FaultEnv) -> Outcome {
         match &mut self.injector {
             AnyInjector::None => Ok(()),

@@ -1,7 +1,6 @@
-//! What became of the faults of a run.
+//! Fault outcomes, and their counts per mode.
 //!
-//! Owns: the three outcomes of a fault, the count of each mode, and what a run lacks. Does not own: whether a fault is there,
-//! which the families find out. Invariant: only an installed fault counts for what a run must have seen.
+//! Only an installed fault counts towards the modes that a run requires.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,45 +10,45 @@ use super::Family;
 /// One kind of fault within a family, such as `leader in minority`.
 pub type Mode = &'static str;
 
-/// What came of a fault.
+/// The outcome of an attempt to inject a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FaultStatus {
-    /// It was seen to be there; what it is in words.
+    /// The fault was observed. Holds its description.
     Installed(String),
-    /// It was not tried, for this reason.
+    /// The fault was not attempted, for the given reason.
     Skipped(String),
-    /// It was tried, and may be there or not.
+    /// The fault was attempted but could not be confirmed.
     Indeterminate(String),
 }
 
-/// One fault.
+/// An attempted fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// Its family; in `mixed` that of which this one is.
+    /// The fault's family. Each part of a mix is recorded under its own family.
     pub family: Family,
-    /// Its kind within the family.
+    /// The kind of fault within the family.
     pub mode: Mode,
-    /// What came of it.
+    /// The outcome of the attempt.
     pub status: FaultStatus,
 }
 
 impl Fault {
-    /// One that is there.
+    /// Creates a fault that was observed.
     pub fn installed(family: Family, mode: Mode, detail: impl Into<String>) -> Self {
         Self { family, mode, status: FaultStatus::Installed(detail.into()) }
     }
 
-    /// One that was not tried.
+    /// Creates a fault that was not attempted.
     pub fn skipped(family: Family, mode: Mode, reason: impl Into<String>) -> Self {
         Self { family, mode, status: FaultStatus::Skipped(reason.into()) }
     }
 
-    /// One that may be there.
+    /// Creates a fault that could not be confirmed.
     pub fn indeterminate(family: Family, mode: Mode, reason: impl Into<String>) -> Self {
         Self { family, mode, status: FaultStatus::Indeterminate(reason.into()) }
     }
 
-    /// Tells whether it is surely there.
+    /// Returns `true` if the fault was observed.
     #[must_use]
     pub const fn is_installed(&self) -> bool {
         matches!(self.status, FaultStatus::Installed(_))
@@ -69,22 +68,22 @@ impl fmt::Display for Fault {
     }
 }
 
-/// How often each came of one mode.
+/// Outcome counts for one mode.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Count {
-    /// Faults that were there.
+    /// Faults that were observed.
     pub installed: usize,
     /// Faults that were not tried.
     pub skipped: usize,
-    /// Faults that may have been there.
+    /// Faults that could not be confirmed.
     pub indeterminate: usize,
 }
 
-/// The books of a run.
+/// Outcome counts for all faults of a run.
 #[derive(Debug, Clone, Default)]
 pub struct FaultStats {
     counts: BTreeMap<(Family, Mode), Count>,
-    /// Why the last one of a mode was not surely there.
+    /// The latest reason why each mode was skipped or indeterminate.
     reasons: BTreeMap<(Family, Mode), String>,
 }
 
@@ -118,7 +117,7 @@ impl FaultStats {
         matching.map(|(_, _, count)| count.installed).sum()
     }
 
-    /// Returns what of `required` was never installed, each with the reason that is known. A run that lacks one is rejected.
+    /// Returns the `required` modes that were never installed, with reasons. Any rejects the run.
     #[must_use]
     pub fn missing(&self, required: &[Mode]) -> Vec<String> {
         let missing = required.iter().filter(|mode| self.installed(mode) == 0);

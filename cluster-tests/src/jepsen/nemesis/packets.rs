@@ -1,8 +1,7 @@
-//! Bad links: loss, delay, duplication, corruption, reordering, an MTU hole, slowness.
+//! Link faults: loss, delay, duplication, corruption, reordering, MTU holes and rate limits.
 //!
-//! Owns: which links are bad and how. Does not own: the switch that makes them so. Invariant: a fault counts only after
-//! the switch has counted packets that met with it on just these links, and is over only when every node hears every other
-//! one over the bridge again.
+//! A fault counts once the switch reports affected packets. It is healed once all nodes reach each
+//! other over the bridge again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,20 +25,19 @@ const SLOW_LINK: Mode = "slow link";
 const MODES: &[Mode] =
     &[LOSS, DELAY, DUPLICATE, CORRUPT, REORDER, MTU_HOLE_HIGH, MTU_HOLE_LOW, SLOW_LINK];
 
-/// The test's own packets that must meet with the fault: so many, and so long.
+/// Number and size of the probe packets that confirm a fault.
 const PROBES: (usize, usize) = (40, 1400);
-/// How often it is looked whether they have.
+/// How many times the switch is polled for affected packets.
 const POLLS_MAX: usize = 100;
 
-/// See the head of this file.
 #[derive(Debug, Default)]
 pub(super) struct Packets {
-    /// Whether nodes come meanwhile, to whom there must be new connections, and which need the whole state and all that is written
-    /// while it is on its way.
+    /// Set if nodes join during the fault. They need new connections and enough bandwidth to catch
+    /// up, so the faults are milder.
     pub(super) nodes_join: bool,
 }
 
-/// Draws how bad a link is.
+/// Returns random link settings for `mode`, with a description.
 fn random_link(mode: Mode, env: &mut FaultEnv, nodes_join: bool) -> (Link, String) {
     let rng = &mut env.rng;
     let mut between = |from: u32, to: u32| {
@@ -67,12 +65,12 @@ fn random_link(mode: Mode, env: &mut FaultEnv, nodes_join: bool) -> (Link, Strin
             link.reorder = between(150, 300);
             format!("{} in 1000 overtaken", link.reorder)
         }
-        // QUIC's first packets pass this hole, and what path discovery has found does not.
+        // QUIC's initial packets fit, but packets of the discovered path MTU do not.
         MTU_HOLE_HIGH => {
             link.mtu = Some(1300);
             "nothing above 1300 bytes".into()
         }
-        // No new connection comes about; those that stand lose all but small packets.
+        // Handshakes fail, and established connections lose all but small packets.
         MTU_HOLE_LOW => {
             link.mtu = Some(600);
             "nothing above 600 bytes".into()
@@ -86,7 +84,6 @@ fn random_link(mode: Mode, env: &mut FaultEnv, nodes_join: bool) -> (Link, Strin
     (link, text)
 }
 
-/// How many packets have met with `mode`.
 fn affected_packets(mode: Mode, tally: &Tally) -> u64 {
     match mode {
         LOSS => tally.lost,
@@ -99,10 +96,10 @@ fn affected_packets(mode: Mode, tally: &Tally) -> u64 {
     }
 }
 
-/// Draws which links are bad: one, all of one node, or all.
+/// Picks the links to degrade: a single link, all links of one node, or all links.
 fn pick_links(env: &mut FaultEnv, leader: usize) -> (BTreeSet<Cut>, String) {
     let slots = env.slots.clone();
-    // Half of the time it is the leader's.
+    // Target the leader half the time.
     let other = env.pick_slots(1, &[leader]).first().copied().filter(|_| env.rng.below(2) == 0);
     let slot = other.unwrap_or(leader);
     match env.rng.below(3) {
@@ -118,7 +115,7 @@ fn pick_links(env: &mut FaultEnv, leader: usize) -> (BTreeSet<Cut>, String) {
     }
 }
 
-/// Makes the links bad, and waits until packets have met with it.
+/// Degrades the links and waits until packets are affected.
 async fn install(
     network: &Network,
     mode: Mode,
@@ -152,7 +149,7 @@ impl Injector for Packets {
             mode => mode,
         };
         let fault = |status| Fault { family: Family::Packets, mode, status };
-        // Chance decides where no node leads.
+        // Without a leader, use a random node.
         let leader = env.leader().await.ok();
         let leader = leader.or_else(|| env.pick_slots(1, &[]).first().copied()).unwrap_or_default();
         let (pairs, scope) = pick_links(env, leader);

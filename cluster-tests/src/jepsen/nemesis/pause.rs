@@ -1,7 +1,7 @@
-//! Processes stopped and continued.
+//! Faults that pause processes with SIGSTOP.
 //!
-//! Owns: who is stopped, and for how long: from less than an election timeout to several session timeouts. Does not own: when
-//! that comes. Invariant: every node that was stopped is continued by `heal`, however it ends.
+//! Pauses range from less than an election timeout to several session timeouts. `heal` always
+//! resumes every paused node.
 
 use std::time::Duration;
 
@@ -21,26 +21,25 @@ const MODES: [(Mode, Target); 5] = [
     ("majority paused", Target::Majority),
     ("all paused", Target::All),
 ];
-/// How long a signal may take to be seen.
+/// Timeout for a signal to change the process state.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Lengths in milliseconds, beside the election timeout (200 to 400 ms) and the session timeout (2 s): below both, around the
-/// first, between them, above both.
+/// Pause lengths below, around, between and above the election timeout (200 to 400 ms) and the
+/// session timeout (2 s).
 const PAUSE_RANGES_MS: [(u64, u64); 4] = [(20, 180), (200, 900), (1_000, 1_900), (2_500, 9_000)];
 
-/// See the head of this file.
 #[derive(Debug, Default)]
 pub(super) struct Pause {
     stopped: Vec<usize>,
 }
 
-/// Draws how long a pause lasts, and how long the time until the next one.
+/// Returns a random pause length and the gap until the next pause.
 fn random_timing(rng: &mut Rng) -> (Duration, Duration) {
     let (min, max) = rng.pick(&PAUSE_RANGES_MS).unwrap_or((20, 180));
     let length = rng.between(Duration::from_millis(min), Duration::from_millis(max));
     (length, rng.between(Duration::from_millis(10), Duration::from_millis(1_500)))
 }
 
-/// Tells by the state of a process whether it stands still; one that has ended, and that its parent has not reaped yet, never will.
+/// Returns `true` for a stopped process, `false` for a zombie, and an error for any other state.
 fn is_stopped(state: Option<char>) -> Outcome<bool> {
     match state {
         Some('T') => Ok(true),
@@ -50,8 +49,8 @@ fn is_stopped(state: Option<char>) -> Outcome<bool> {
 }
 
 impl Pause {
-    /// Stops the chosen ones, sees that each stands still, and returns who does. Another fault, a full disk say, may end one at that moment;
-    /// whether one did is asked when all is healed.
+    /// Pauses the nodes and returns the slots that did stop. Another fault, such as a full disk,
+    /// may terminate a node meanwhile; that is checked after healing.
     async fn stop(&mut self, env: &mut FaultEnv, slots: &[usize]) -> Outcome<Vec<usize>> {
         for slot in slots {
             self.stopped.push(*slot);
@@ -70,11 +69,11 @@ impl Pause {
         Ok(paused)
     }
 
-    /// Continues every node that was stopped and still lives.
+    /// Resumes every paused node that is still alive.
     pub(super) async fn undo(&mut self, env: &mut FaultEnv) -> Outcome {
         let mut result = Ok(());
         for slot in std::mem::take(&mut self.stopped) {
-            // One that another fault has ended meanwhile is not continued.
+            // Another fault may have terminated the node meanwhile.
             if env.group.pid(slot).is_none() {
                 continue;
             }

@@ -1,7 +1,7 @@
-//! The power of a node's machine cut.
+//! Simulated power cuts.
 //!
-//! Owns: who loses power, and their start after it. Does not own: when that comes. Invariant: a file system is cut off before its
-//! node is killed, so that nothing which was not synced outlives it; it is mounted anew before the node is started.
+//! The file system is cut off before the node is killed, so that no unsynced data survives. It is
+//! remounted before the node restarts.
 
 use std::time::Duration;
 
@@ -18,10 +18,9 @@ const MODES: [(Mode, Target); 4] = [
     ("minority without power", Target::Minority),
     ("all without power", Target::All),
 ];
-/// How long a file system may be in use by what was just killed.
+/// How long a killed process may keep its file system busy.
 const REMOUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// See the head of this file.
 #[derive(Debug, Default)]
 pub(super) struct Power {
     powered_off: Vec<usize>,
@@ -73,7 +72,7 @@ impl Injector for Power {
             return Fault::skipped(Family::PowerCut, mode, "a node has no image to be cut off");
         }
         let cut = disks::cut_power(&images);
-        // A disk that is cut off takes nothing any more.
+        // Confirm the cut: every disk must now reject writes.
         let writable =
             images.iter().find(|it| std::fs::write(it.folder().join("alive"), b"1").is_ok());
         let writable = writable.map(|image| image.folder().display().to_string());

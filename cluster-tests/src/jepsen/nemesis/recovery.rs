@@ -1,7 +1,6 @@
-//! The proof that a cluster is whole again, and small questions that several families ask of it.
+//! Recovery checks, process queries and restarts shared by the fault families.
 //!
-//! Owns: waiting until every node serves and votes are where they belong, writes that provoke a fault, process states. Does not
-//! own: any fault. Invariant: nothing here changes a key that a workload uses.
+//! Nothing here writes to a key that a workload uses.
 
 use std::time::Duration;
 
@@ -12,15 +11,15 @@ use crate::harness::endpoint::{Effect, attempt};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::wait_for;
 
-/// How long every node may take to serve again once a fault is over; a dead voter is replaced only after ten seconds.
+/// Timeout for recovery after a fault. Replacing a dead voter can take ten seconds alone.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// The key of the nemesis's own writes.
+/// The key that the nemesis writes to.
 const PROBE_KEY: &[u8] = b"nemesis:poke";
 
-/// Waits until a write at every open endpoint is answered, and as many live nodes vote as belong there.
+/// Waits until every open endpoint accepts a write and the voter set is healthy.
 ///
 /// # Errors
-/// When it does not come to that within a minute, or a process has ended by itself.
+/// Fails on timeout, or if a process has exited on its own.
 pub(super) async fn await_recovery(env: &mut FaultEnv) -> Outcome {
     for slot in env.slots.clone() {
         if env.group.pid(slot).is_none() {
@@ -43,28 +42,28 @@ pub(super) async fn await_recovery(env: &mut FaultEnv) -> Outcome {
             break;
         }
     }
-    // A process that has ended is the better reason.
+    // Report an exited process first: it explains a failed write.
     env.group.ensure_running()?;
     result?;
     await_voters(env).await
 }
 
-/// How many of `voters` may yet die when `live` of them live.
+/// Returns how many more of `voters` may fail when `live` of them are alive.
 const fn fault_tolerance(voters: usize, live: usize) -> usize {
     live.saturating_sub(voters / 2 + 1)
 }
 
-/// Tells whether a dead voter may stay: every live node votes already, and the largest odd number of them alone would bear no
-/// more deaths.
+/// Returns `true` if removing a dead voter gains nothing: all live nodes already vote, and the
+/// largest odd subset of them would tolerate no more failures.
 const fn may_keep_dead(voters: usize, live: usize, nodes: usize) -> bool {
     let odd = live.saturating_sub((live + 1) % 2);
     live == nodes && live > 0 && fault_tolerance(voters, live) >= fault_tolerance(odd, odd)
 }
 
-/// Waits until at least three, or all of fewer, live nodes vote, and no dead one that could be replaced or is in the way.
+/// Waits until at least three live nodes vote (all, if fewer) and no dead voter needs removal.
 ///
 /// # Errors
-/// When it does not come to that within a minute.
+/// Fails on timeout.
 pub(super) async fn await_voters(env: &FaultEnv) -> Outcome {
     let min_voters = env.slots.len().min(3);
     wait_for("votes of live nodes only", RECOVERY_TIMEOUT, || async {
@@ -84,7 +83,7 @@ pub(super) async fn await_voters(env: &FaultEnv) -> Outcome {
     .await
 }
 
-/// Makes the log grow by about `bytes` through whichever node answers, as far as one does within `patience`.
+/// Tries for up to `max_wait` to append about `bytes` to the log through any node.
 pub(super) async fn grow_log(env: &FaultEnv, bytes: usize, max_wait: Duration) {
     let value = vec![b'p'; bytes];
     let write = async {
@@ -99,14 +98,14 @@ pub(super) async fn grow_log(env: &FaultEnv, bytes: usize, max_wait: Duration) {
             }
         }
     };
-    // The reply does not matter: either the write is in the target's log, or the fault can hit no node.
+    // Ignore the result: either the write reached the target's log, or the fault cannot trigger.
     drop(tokio::time::timeout(max_wait, write).await);
 }
 
-/// Writes until the node in `slot` stops by itself, and returns the reason, if it does within `patience`.
+/// Writes until the node exits on its own. Returns its reason, or `None` after `max_wait`.
 ///
 /// # Errors
-/// When it ends without a reason.
+/// Fails if the node exits without giving a reason.
 pub(super) async fn write_until_exit(
     env: &mut FaultEnv,
     slot: usize,
@@ -127,29 +126,28 @@ pub(super) async fn write_until_exit(
     Ok(None)
 }
 
-/// Returns the places of those of `slots` whose nodes run.
+/// Returns the `slots` whose nodes are running.
 pub(super) fn running(env: &FaultEnv, slots: &[usize]) -> Vec<usize> {
     slots.iter().copied().filter(|slot| env.group.pid(*slot).is_some()).collect()
 }
 
-/// Returns the letter of the state of the process in `slot`, as the system tells it: `T` if it is stopped.
+/// Returns the `/proc` state letter of a node's process, such as `T` for stopped.
 pub(super) fn node_state(env: &FaultEnv, slot: usize) -> Option<char> {
     process_state(env.group.pid(slot)?)
 }
 
-/// Returns the same of the process with this number.
+/// Returns the `/proc` state letter of a process.
 pub(super) fn process_state(pid: u32) -> Option<char> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next())
 }
 
-/// Writes `slots` as `n1 n2`.
+/// Formats `slots` as `n1 n2`.
 pub(super) fn names(slots: &[usize]) -> String {
     let names: Vec<String> = slots.iter().map(|slot| format!("n{slot}")).collect();
     names.join(" ")
 }
 
-/// Puts `items` into an order that chance gives.
 pub(super) fn shuffled(env: &mut FaultEnv, items: &[usize]) -> Vec<usize> {
     let mut remaining = items.to_vec();
     let mut order = Vec::new();
@@ -159,10 +157,10 @@ pub(super) fn shuffled(env: &mut FaultEnv, items: &[usize]) -> Vec<usize> {
     order
 }
 
-/// Starts the nodes in `slots` in a random order, at once or with pauses between them, and waits until each serves.
+/// Starts the nodes in random order with random gaps, and waits until all are ready.
 ///
 /// # Errors
-/// When one does not in time.
+/// Fails if a node is not ready in time.
 pub(super) async fn start_staggered(env: &mut FaultEnv, slots: &[usize]) -> Outcome {
     let order = shuffled(env, slots);
     let max_gap_ms = env.rng.pick(&[0, 50, 500, 1500]).unwrap_or(0);

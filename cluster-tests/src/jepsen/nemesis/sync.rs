@@ -1,7 +1,6 @@
-//! System calls of a node's disk that fail or take long.
+//! Injects errors and delays into a node's disk system calls with `strace`.
 //!
-//! Owns: `strace` on a running node, which puts errors and delays into its calls. Does not own: when that comes. Invariant: a node
-//! whose sync or write failed stops and says so; one whose syncs are slow goes on; `strace` is gone after `heal`.
+//! A node must stop and report a failed sync or write, but keep running if syncs are only slow.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -15,7 +14,7 @@ use super::{Family, Fault, FaultEnv, Injector, Mode};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::{Process, Signal, wait_for};
 
-/// What is done to which calls, and what a node that stops for it must say; nothing where it must go on.
+/// A fault in system calls. `exit_error` is `None` if the node must keep running.
 struct SyscallFault {
     mode: Mode,
     target: Target,
@@ -66,17 +65,16 @@ const SYSCALL_FAULTS: [SyscallFault; 5] = [
         exit_error: Some(ENOSPC),
     },
 ];
-/// How long `strace` may take to attach and to meet a call, and to go.
+/// Timeout for `strace` to attach, to intercept a call, or to exit.
 const STRACE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Tells by the `/proc/PID/status` of a process whether `tracer` holds it. One that has ended counts, too: a call of the first thread
-/// that was attached may have ended it before the test looked.
+/// Returns `true` if `/proc/PID/status` shows that `tracer` is attached. An exited process counts
+/// too, because an injected error may have ended it before this check.
 fn is_attached(status: &str, tracer: u32) -> bool {
     let traced = format!("TracerPid:\t{tracer}");
     status.is_empty() || status.lines().any(|line| line == traced || line.starts_with("State:\tZ"))
 }
 
-/// See the head of this file.
 #[derive(Debug, Default)]
 pub(super) struct SyncFaults {
     strace: Option<Process>,
@@ -85,7 +83,7 @@ pub(super) struct SyncFaults {
 }
 
 impl SyncFaults {
-    /// Attaches to the node in `slot`; returns the file in which the calls are told.
+    /// Attaches `strace` to a node and returns the path of the trace file.
     async fn attach(
         &mut self,
         env: &FaultEnv,
@@ -114,7 +112,7 @@ impl SyncFaults {
         Ok(trace_file)
     }
 
-    /// Attaches, and sees that a call was met: by the end of the node, or by what `strace` tells.
+    /// Attaches `strace` and waits until the node exits or the trace shows a delayed call.
     async fn begin(
         &mut self,
         env: &mut FaultEnv,
@@ -155,7 +153,7 @@ impl SyncFaults {
         if let Some(mut strace) = self.strace.take()
             && strace.try_wait()?.is_none()
         {
-            // It may end by itself right now, with its node.
+            // Ignore the error: `strace` may be exiting together with its node.
             drop(strace.signal(Signal::Term));
             strace.wait(STRACE_TIMEOUT).await?;
         }

@@ -1,29 +1,24 @@
-//! Whom a fault hits: the leader, a follower, a few, most, all.
+//! Selects the nodes that a fault hits.
 //!
-//! Owns: the choice of nodes for those words. Does not own: what is done to them. Invariant: only nodes that run are chosen, and a
-//! choice that cannot be made as its word says is not made at all.
+//! Only running nodes are selected. Selection fails rather than return too few.
 
 use super::FaultEnv;
 use super::recovery::running;
 use crate::harness::failure::{Failure, Outcome};
 
-/// Whom.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Target {
-    /// The node that leads.
     Leader,
-    /// One that does not.
     Follower,
-    /// As many as the cluster can bear to lose.
+    /// The largest number of nodes that the cluster can lose.
     Minority,
-    /// One more than it can bear to lose; at times with the leader.
+    /// The smallest majority, with or without the leader.
     Majority,
-    /// Every node.
     All,
 }
 
 impl Target {
-    /// Returns how many of `nodes` that are.
+    /// Returns the number of targeted nodes in a cluster of `nodes`.
     pub(super) const fn count(self, nodes: usize) -> usize {
         match self {
             Self::Leader | Self::Follower => 1,
@@ -36,10 +31,10 @@ impl Target {
         }
     }
 
-    /// Chooses.
+    /// Returns the slots of the nodes to hit.
     ///
     /// # Errors
-    /// When no node leads, or too few nodes run.
+    /// Fails if there is no leader or too few nodes are running.
     pub(super) async fn choose(self, env: &mut FaultEnv) -> Outcome<Vec<usize>> {
         let live = running(env, &env.slots);
         let count = self.count(env.slots.len());
@@ -53,7 +48,7 @@ impl Target {
                 except.push(env.leader().await?);
                 env.pick_slots(count, &except)
             }
-            // With the leader every other time, where one is known.
+            // Half the time, include the leader on purpose.
             Self::Minority | Self::Majority => {
                 let leader = if env.rng.below(2) == 0 { env.leader().await.ok() } else { None };
                 let mut chosen: Vec<usize> =

@@ -1,7 +1,6 @@
-//! Disks of their own for nodes: what a power cut or a full disk is done to.
+//! Per-node file systems for power-cut and full-disk faults.
 //!
-//! Owns: one small file system for each node, made before its first start. Does not own: the faults. Invariant: what was made
-//! goes with the field, after the nodes.
+//! Each is created before its node first starts, and removed after the nodes have stopped.
 
 use std::path::Path;
 
@@ -9,20 +8,20 @@ use super::{Ability, FaultEnv};
 use crate::harness::disks::{self, Image, Tmpfs};
 use crate::harness::failure::Outcome;
 
-/// The size of each: far more than a node needs in a run, so that only a fault fills it.
+/// Far more than a node needs in a run, so that only a fault fills the volume.
 const VOLUME_BYTES: u64 = 768 * 1024 * 1024;
 
 /// The file system that one node keeps its state on.
 #[derive(Debug)]
 pub(super) enum Volume {
-    /// One in a file, which can lose its power.
+    /// A loop-mounted image, which supports power cuts.
     Image(Image),
-    /// One in memory, where this machine mounts no files.
+    /// A tmpfs, used where loop mounts are unavailable.
     Tmpfs(Tmpfs),
 }
 
 impl Volume {
-    /// Returns where it is mounted.
+    /// Returns the mount point.
     pub(super) fn folder(&self) -> &Path {
         match self {
             Self::Image(image) => image.folder(),
@@ -30,23 +29,22 @@ impl Volume {
         }
     }
 
-    /// Takes all the space that is left.
+    /// Fills all remaining space.
     ///
     /// # Errors
-    /// When there is space left all the same.
+    /// Fails if space remains afterwards.
     pub(super) fn fill(&self) -> Outcome {
         disks::fill(self.folder())
     }
 
-    /// Makes space again.
+    /// Frees the space taken by [`Self::fill`].
     ///
     /// # Errors
-    /// When the system refuses.
+    /// Fails on an I/O error.
     pub(super) fn clear(&self) -> Outcome {
         disks::clear(self.folder())
     }
 
-    /// Returns the image, if it is one.
     pub(super) const fn image(&self) -> Option<&Image> {
         match self {
             Self::Image(image) => Some(image),
@@ -55,10 +53,10 @@ impl Volume {
     }
 }
 
-/// Gives each node of the field a disk of its own, unless it has one. Before their first start.
+/// Creates a volume for each node that has none. Call before the nodes first start.
 ///
 /// # Errors
-/// When the system refuses.
+/// Fails if a file system cannot be created or mounted.
 pub(super) async fn prepare(env: &mut FaultEnv) -> Outcome {
     let use_images = [Ability::Root, Ability::Loop].iter().all(|it| env.abilities.get(*it).is_ok());
     for slot in env.slots.clone() {

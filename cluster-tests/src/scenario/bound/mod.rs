@@ -1,7 +1,7 @@
-//! State that dies with its process: kills and stalls its holder, and watches from the other nodes.
+//! Kills and pauses the holder of bound state while readers watch from the other nodes.
 //!
-//! Owns: the order of the rounds and their times. Does not own: what is held, how it is seen. Invariant: a round passes only
-//! if no reader ever saw half of what was bound, and counters fell back by exactly the share.
+//! A round passes only if no reader ever sees part of the bound state, and counters drop by exactly
+//! the holder's share.
 
 mod state;
 mod watch;
@@ -21,10 +21,10 @@ use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
 use crate::harness::process::{Cluster, FORM_DEADLINE, Process, Signal, wait_for};
 
-/// How long it may take until what was bound is gone, or back.
+/// Timeout for bound state to disappear or reappear.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The command line.
+/// Command-line arguments.
 #[derive(Debug, Args)]
 pub struct BoundArgs {
     /// How many times each holder is killed, each time in a fresh cluster
@@ -33,7 +33,7 @@ pub struct BoundArgs {
     /// How many times a holder is stopped and continued
     #[arg(long, default_value_t = 3)]
     stalls: usize,
-    /// For how long it is stopped
+    /// How long each stop lasts
     #[arg(long, default_value_t = 10.0, value_name = "SECONDS")]
     stall: f64,
     /// How many hash fields, and how many keys, are bound
@@ -41,7 +41,7 @@ pub struct BoundArgs {
     bound: usize,
 }
 
-/// The command line of the program that holds state until it is killed.
+/// Arguments of the helper program that holds bound state until it is killed.
 #[derive(Debug, Args)]
 pub struct HoldArgs {
     /// The Redis port of a node
@@ -52,11 +52,11 @@ pub struct HoldArgs {
     bound: usize,
 }
 
-/// What one round has shown.
+/// The result of one round.
 #[derive(Debug, Clone)]
 pub struct Round {
     holder: String,
-    /// From the kill or stop of who had bound something until it is gone.
+    /// Time from killing or pausing the holder until its state was gone.
     pub gone_after: Duration,
     back_after: Option<Duration>,
     renewal: Option<String>,
@@ -72,10 +72,10 @@ impl fmt::Display for Round {
     }
 }
 
-/// Runs all rounds and prints what they have shown.
+/// Runs all rounds and prints their results.
 ///
 /// # Errors
-/// When the harness itself fails.
+/// Fails if the harness itself fails.
 pub async fn run(args: &BoundArgs) -> Outcome<ExitCode> {
     let data = BoundData { fields: args.bound, keys: args.bound };
     let stall = Duration::from_secs_f64(args.stall);
@@ -108,11 +108,11 @@ pub async fn run(args: &BoundArgs) -> Outcome<ExitCode> {
     Ok(figures::exit_code(nodes.failed + clients.failed + stalled.failed + programs.failed))
 }
 
-/// Binds everything through the Redis port at `address`, then stays connected.
+/// Writes the bound state through a node's Redis port, then stays connected.
 ///
 /// # Errors
-/// When the node refuses, or the connection ends.
-#[expect(clippy::print_stdout, reason = "the line tells the one that started this program")]
+/// Fails if the node rejects a write or closes the connection.
+#[expect(clippy::print_stdout, reason = "signals readiness to the parent process")]
 pub async fn hold(args: &HoldArgs) -> Outcome<ExitCode> {
     let data = BoundData { fields: args.bound, keys: args.bound };
     let mut client = bind(args.address, data, "CONNECTION").await?;
@@ -124,7 +124,7 @@ pub async fn hold(args: &HoldArgs) -> Outcome<ExitCode> {
     }
 }
 
-/// Writes what is bound through a connection that it hands out.
+/// Writes `data` bound to `scope`, and returns the connection used.
 async fn bind(address: SocketAddr, data: BoundData, scope: &str) -> Outcome<Client> {
     let mut client = Client::connect(address).await?;
     write(&mut client, &[vec![b"QUORATE.BIND".to_vec(), b"ON".to_vec(), scope.into()]]).await?;
@@ -132,7 +132,7 @@ async fn bind(address: SocketAddr, data: BoundData, scope: &str) -> Outcome<Clie
     Ok(client)
 }
 
-/// Sends all lines at once and takes their replies.
+/// Pipelines the commands and checks that none fails.
 async fn write(client: &mut Client, commands: &[Vec<Vec<u8>>]) -> Outcome {
     let mut bytes = Vec::new();
     for command in commands {
@@ -152,7 +152,7 @@ async fn write(client: &mut Client, commands: &[Vec<Vec<u8>>]) -> Outcome {
     Ok(())
 }
 
-/// A cluster of three in which another client has written what stays.
+/// Starts three nodes and writes the unbound state.
 async fn start_cluster() -> Outcome<Cluster> {
     let cluster = Cluster::start(3).await?;
     let Some(node) = cluster.nodes.first() else { return Err(Failure::new("no node")) };
@@ -160,20 +160,19 @@ async fn start_cluster() -> Outcome<Cluster> {
     Ok(cluster)
 }
 
-/// The RESP addresses of all nodes but the one at `place`.
+/// Returns the RESP addresses of all nodes except the one at `index`.
 fn other_addresses(cluster: &Cluster, index: usize) -> Vec<SocketAddr> {
     let mut addresses = cluster.resp();
     addresses.remove(index);
     addresses
 }
 
-/// Kills a node of three, in turn the leader and the others, that had bound `hold`.
+/// Kills the node that holds `data`: the leader or a follower, depending on `number`.
 ///
 /// # Errors
-/// When it is not gone in one step, or comes back.
+/// Fails if the state does not disappear atomically, or reappears.
 pub async fn kill_node(data: BoundData, number: usize) -> Outcome<Round> {
     let mut cluster = start_cluster().await?;
-    // The leader and the two others take turns.
     let leader = cluster.leader().await?;
     let index = (leader + number) % 3;
     let addresses = other_addresses(&cluster, index);
@@ -184,7 +183,7 @@ pub async fn kill_node(data: BoundData, number: usize) -> Outcome<Round> {
     let killed = Instant::now();
     node.process.signal(Signal::Kill)?;
     let gone_after = watchers.await_state(Visibility::Gone, CHANGE_TIMEOUT).await? - killed;
-    // What is gone stays gone.
+    // The state must not reappear.
     sleep(Duration::from_millis(500)).await;
     watchers.confirm_state(Visibility::Gone).await?;
     let holder = if index == leader { "the leader" } else { "a follower" };
@@ -213,7 +212,7 @@ async fn kill_client(data: BoundData, number: usize) -> Outcome<Round> {
     })
 }
 
-/// Stops a node whose RESP client has bound to it: the same connection stays through it.
+/// Pauses a node that holds bound state. The client's connection must survive the pause.
 async fn stall_node(data: BoundData, stall: Duration, number: usize) -> Outcome<Round> {
     let mut cluster = start_cluster().await?;
     let leader = cluster.leader().await?;
@@ -231,7 +230,7 @@ async fn stall_node(data: BoundData, stall: Duration, number: usize) -> Outcome<
     Ok(Round { holder: holder.to_owned(), gone_after, back_after: Some(back), renewal: None })
 }
 
-/// Stops a program that embeds a node, binds by the Rust API and prints what it is told.
+/// Pauses a program that embeds a node, binds through the Rust API and prints its events.
 async fn stall_program(data: BoundData, stall: Duration) -> Outcome<Round> {
     let cluster = start_cluster().await?;
     let program = cluster.join_embedded("program").await?;
@@ -253,7 +252,7 @@ async fn stall_program(data: BoundData, stall: Duration) -> Outcome<Round> {
     Ok(Round { holder, gone_after, back_after: Some(back), renewal: Some(renewal) })
 }
 
-/// Returns after how long all was gone, counted from the stop, and back, counted from the continuation.
+/// Returns the time from the pause until the state is gone, and from the resume until it is back.
 async fn pause_and_resume(
     process: &mut Process,
     watchers: &mut Watchers,
@@ -262,13 +261,14 @@ async fn pause_and_resume(
     watchers.await_state(Visibility::Full, CHANGE_TIMEOUT).await?;
     let stopped = Instant::now();
     process.signal(Signal::Stop)?;
+    // Defer the error so that the process is always resumed.
     let gone = watchers.await_state(Visibility::Gone, stall).await;
     tokio::time::sleep_until(stopped + stall).await;
     let continued = Instant::now();
     process.signal(Signal::Cont)?;
     let gone = gone? - stopped;
     let back = watchers.await_state(Visibility::Full, CHANGE_TIMEOUT).await? - continued;
-    // What is back stays, and is not told of twice.
+    // The state must stay, and a duplicate event needs time to show.
     sleep(Duration::from_secs(3)).await;
     watchers.confirm_state(Visibility::Full).await?;
     Ok((gone, back))

@@ -1,27 +1,26 @@
-//! What the victim holds bound, what stays without it, and how all of it is seen in one transaction.
+//! The bound and unbound test data, and a transaction that reads all of it.
 //!
-//! Owns: the writes of both sides, the question that a reader asks, and the two answers that it may get. Does not own:
-//! connections. Invariant: every answer but these two is a broken promise.
+//! Only two replies are valid: all of the bound data, or none of it.
 
 use crate::harness::client::encode;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::reply::Reply;
 
-/// What there is to bind.
+/// The amount of data to bind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BoundData {
-    /// How many fields of one hash.
+    /// Number of fields in one hash.
     pub fields: usize,
-    /// How many keys.
+    /// Number of string keys.
     pub keys: usize,
 }
 
-/// What a reader saw.
+/// Whether a reader saw the bound data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Visibility {
-    /// All that the victim holds, and what stays.
+    /// All bound and unbound data is present.
     Full,
-    /// Only what stays.
+    /// Only the unbound data is present.
     Gone,
 }
 
@@ -32,8 +31,7 @@ fn line(text: &str) -> CommandLine {
 }
 
 impl BoundData {
-    /// The writes of the victim, which must be bound: fields, keys, a hash and a counter of its own, shares of others'
-    /// counters, and a member.
+    /// Returns the victim's bound writes: fields, keys, counters, counter shares and a set member.
     #[must_use]
     pub fn bound_writes(self) -> Vec<CommandLine> {
         let mut lines = Vec::new();
@@ -57,7 +55,7 @@ impl BoundData {
         lines
     }
 
-    /// The writes of another client, which stay.
+    /// Returns another client's writes, which must outlive the victim.
     #[must_use]
     pub fn unbound_writes() -> Vec<CommandLine> {
         let lines = [
@@ -69,7 +67,7 @@ impl BoundData {
         lines.map(line).to_vec()
     }
 
-    /// The question: one transaction over everything.
+    /// Returns an encoded transaction that reads all the data.
     #[must_use]
     pub fn query(self) -> Vec<u8> {
         let keys = (0..self.keys).map(|n| format!(" key:{n}")).collect::<String>();
@@ -94,13 +92,13 @@ impl BoundData {
         encoded.flatten().collect()
     }
 
-    /// How many replies the question has, the last of which is the answer.
+    /// Number of replies to [`Self::query`]. The last is the reply to EXEC.
     pub const QUERY_REPLIES: usize = 11;
 
-    /// Tells what the answer to the question says.
+    /// Classifies the final reply to [`Self::query`].
     ///
     /// # Errors
-    /// When it shows neither all nor nothing of what the victim holds.
+    /// Fails if the reply shows only part of the bound data.
     pub fn classify(self, reply: &Reply) -> Outcome<Visibility> {
         let elements = reply.elements().unwrap_or_default();
         if elements == self.reply_if_full() {
@@ -112,10 +110,10 @@ impl BoundData {
         }
     }
 
-    /// Tells what the number of fields alone says.
+    /// Classifies the reply to HLEN.
     ///
     /// # Errors
-    /// As [`Hold::sight`].
+    /// Fails if only some of the bound fields exist.
     pub fn classify_hlen(self, count: i64) -> Outcome<Visibility> {
         if count == to_i64(self.fields + 1) {
             Ok(Visibility::Full)

@@ -1,7 +1,6 @@
-//! Readers at the other nodes, which look without a pause.
+//! Readers that continuously poll the bound state.
 //!
-//! Owns: the readers and what they saw last. Does not own: what may be seen. Invariant: a reader ends with a failure at the
-//! first answer that shows half, and a node that refuses or is gone is no answer.
+//! A reader fails on the first reply that shows partial state. Errors and disconnects are retried.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,24 +14,21 @@ use crate::harness::client::{Arrival, Client};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::reply::Reply;
 
-/// Between two questions, so that readers leave the processor to the nodes.
+/// Keeps the readers from starving the nodes of CPU time.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// How long one answer may take; longer ones count as none.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What a reader saw last.
 #[derive(Debug, Clone, Copy)]
 struct Observation {
     state: Visibility,
-    /// When the first of the answers came that all show this.
+    /// When the reader first saw the current `state`.
     since: Instant,
-    /// When the question of the last one was asked.
+    /// When the latest query was sent.
     sent_at: Instant,
 }
 
 type LastObservation = Option<Observation>;
 
-/// Readers under way.
 #[derive(Debug)]
 pub(super) struct Watchers(Vec<Watcher>);
 
@@ -50,7 +46,7 @@ impl Drop for Watchers {
 }
 
 impl Watchers {
-    /// Starts two readers at each address: one asks for everything in one transaction, one for the fields alone.
+    /// Starts two readers per address: one runs the full transaction, the other only HLEN.
     #[must_use]
     pub(super) fn start(addresses: &[SocketAddr], data: BoundData) -> Self {
         let mut watchers = Vec::new();
@@ -66,10 +62,10 @@ impl Watchers {
         Self(watchers)
     }
 
-    /// Waits until every reader has seen `sight` in an answer to a question asked at any time; returns when the last did.
+    /// Waits until every reader sees `state`, and returns when the last one first saw it.
     ///
     /// # Errors
-    /// When one does not within `patience`, or one saw half.
+    /// Fails on timeout, or if a reader sees partial state.
     pub(super) async fn await_state(
         &mut self,
         state: Visibility,
@@ -92,10 +88,10 @@ impl Watchers {
         last.ok_or_else(|| Failure::new("no readers"))
     }
 
-    /// Waits until every reader has had an answer to a question that began after now, and sees `sight` in it.
+    /// Checks that every reader sees `state` in the reply to a query sent from now on.
     ///
     /// # Errors
-    /// When one sees something else, or has no answer within ten seconds.
+    /// Fails if a reader sees another state or gets no reply within ten seconds.
     pub(super) async fn confirm_state(&mut self, state: Visibility) -> Outcome {
         let begin = Instant::now();
         for watcher in &mut self.0 {
@@ -112,7 +108,7 @@ impl Watchers {
 }
 
 impl Watcher {
-    /// Waits for an answer as `wanted`; none when there was none before `deadline`.
+    /// Waits for an observation that satisfies `predicate`. Returns `None` at the deadline.
     async fn wait(
         &mut self,
         deadline: Instant,
@@ -169,7 +165,7 @@ async fn poll_state(
     }
 }
 
-/// Returns the reply to EXEC, or none if the connection is of no use any more.
+/// Returns the reply to EXEC, or `None` if the connection is unusable.
 async fn query_all(client: &mut Client, query: &[u8]) -> Option<Reply> {
     client.send(query).await.ok()?;
     let mut last = None;

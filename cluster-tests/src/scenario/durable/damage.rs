@@ -1,22 +1,19 @@
-//! What happens to bytes on a bad disk.
+//! Corrupts files as a bad disk would, without knowing their format.
 //!
-//! Owns: the kinds of damage and the files that they are done to. Does not own: what a node must make of it. Knows nothing of
-//! the format: the end of a file is its last byte that is not zero, because files are made larger ahead of time.
-//! Invariant: damage changes the bytes, or there is nothing to damage.
+//! Files are preallocated, so the end of the data is the last non-zero byte.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use crate::harness::failure::Outcome;
 
-/// A kind of damage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Damage {
-    /// One bit is flipped some bytes before the end of what was written: in the last record, or the one before.
+    /// Flips a bit this many bytes before the end of the data, in one of the last records.
     FlipBeforeEnd(usize),
-    /// One bit is flipped in the middle of what was written.
+    /// Flips a bit in the middle of the data.
     FlipInside,
-    /// The file ends some bytes before the end of what was written.
+    /// Truncates the file this many bytes before the end of the data.
     Truncate(usize),
     /// The last 512-byte sector with content reads as zeros.
     ZeroSector,
@@ -49,7 +46,7 @@ impl fmt::Display for Damage {
 }
 
 impl Damage {
-    /// Does it to `bytes`; tells whether that changed anything.
+    /// Damages `bytes`. Returns `true` if they changed.
     #[must_use]
     pub(super) fn apply(self, bytes: &mut Vec<u8>) -> bool {
         let Some(last) = bytes.iter().rposition(|byte| *byte != 0) else { return false };
@@ -80,10 +77,10 @@ fn flip(bytes: &mut [u8], at: usize) -> bool {
     bytes.get_mut(at).map(|byte| *byte ^= 0x10).is_some()
 }
 
-/// Lists the files below `folder` that hold something, in the order of their paths.
+/// Returns the non-empty files below `folder`, sorted by path.
 ///
 /// # Errors
-/// When the folder cannot be read.
+/// Fails if the folder cannot be read.
 pub(super) fn files(folder: &Path) -> Outcome<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in std::fs::read_dir(folder)? {

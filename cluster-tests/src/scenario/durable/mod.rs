@@ -1,7 +1,7 @@
-//! Nodes with a disk: what was acknowledged outlives every process, and damage is never served as data.
+//! Checks that acknowledged writes survive crashes, and that corrupt data is never served.
 //!
-//! Owns: the order of kills, damage, full disks and power cuts. Does not own: the load and its check. Invariant: a node that
-//! comes back has its id, and every acknowledged write is read through every node; one that cannot says why and ends with 1.
+//! A restarted node keeps its ID and serves every acknowledged write. A node that cannot recover
+//! reports why and exits with code 1.
 
 mod damage;
 
@@ -20,18 +20,17 @@ use crate::harness::figures;
 use crate::harness::load::{self, Record, Writers};
 use crate::harness::process::{Cluster, Node, NodeOptions, Process, Signal, wait_for};
 
-/// How long a node may take to come up or to say why it does not.
+/// Timeout for a node to become ready or to exit with an error.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// Writers of different rounds have ids this far apart.
 const IDS_PER_ROUND: usize = 1000;
 
-/// The command line.
+/// Command-line arguments.
 #[derive(Debug, Args)]
 pub struct DurableArgs {
     /// How many times all nodes are killed at once
     #[arg(long, default_value_t = 50)]
     rounds: usize,
-    /// How many kinds of damage are tried on each file of one node of three, and of a node alone
+    /// How many kinds of damage to try on each file, with three nodes and with one
     #[arg(long, default_value_t = 8)]
     damages: usize,
     /// How many times a disk is full
@@ -40,12 +39,11 @@ pub struct DurableArgs {
     /// How many times the power is cut; needs root and loop devices
     #[arg(long, default_value_t = 5)]
     power: usize,
-    /// Clients at each node, which write one after the other
+    /// Clients per node, each with one write in flight
     #[arg(long, default_value_t = 4)]
     writers: usize,
 }
 
-/// What one round has shown.
 #[derive(Debug, Clone)]
 struct Round {
     writes: String,
@@ -59,10 +57,10 @@ impl fmt::Display for Round {
     }
 }
 
-/// Runs everything and prints what it has shown.
+/// Runs all parts and prints their results.
 ///
 /// # Errors
-/// When the harness itself fails.
+/// Fails if the harness itself fails.
 pub async fn run(args: &DurableArgs) -> Outcome<ExitCode> {
     let mut failures = 0;
     if args.rounds > 0 {
@@ -89,10 +87,10 @@ pub async fn run(args: &DurableArgs) -> Outcome<ExitCode> {
     Ok(figures::exit_code(failures))
 }
 
-/// A snapshot each 64 KiB of the log, so that kills and damage meet snapshots and all that happens around them.
+/// Snapshots every 64 KiB of log, so that kills and damage also hit snapshots.
 const CONFIG: &str = "[consensus]\nsnapshot_log_bytes = \"64 KiB\"\n";
 
-/// Starts nodes whose data lies in `folder`, or in the cluster's own if there is none.
+/// Starts nodes that keep their data in `folder`, or by default in the cluster's folder.
 async fn start_durable(count: usize, folder: Option<&Path>) -> Outcome<Cluster> {
     Cluster::start_with(count, |index, options, root| {
         options.set_data_dir(&data_dir(folder.unwrap_or(root), index));
@@ -109,7 +107,7 @@ fn ids(cluster: &Cluster) -> Vec<String> {
     cluster.nodes.iter().map(|node| node.id.clone()).collect()
 }
 
-/// Kills all nodes, the next one at once, and waits until they are gone.
+/// Kills all nodes at once and waits for them to exit.
 async fn kill_all(cluster: &mut Cluster) -> Outcome {
     cluster.nodes.iter_mut().try_for_each(|node| node.process.signal(Signal::Kill))?;
     for node in &mut cluster.nodes {
@@ -123,7 +121,7 @@ async fn check(cluster: &Cluster, records: &[Record]) -> Outcome {
     load::check(&cluster.endpoints(), records, None).await.map(drop)
 }
 
-/// Kills all three nodes under load, again and again. With an image, their data is on it, and its power is cut first.
+/// Repeatedly kills all three nodes under load. With an `image`, cuts its power first.
 async fn kill_rounds(
     args: &DurableArgs,
     name: &str,
@@ -134,7 +132,7 @@ async fn kill_rounds(
     let (first, mut all) = (ids(&cluster), Vec::new());
     let rounds = figures::rounds(name, count, async |number| {
         let load = Writers::at(&cluster.endpoints(), args.writers, number * IDS_PER_ROUND);
-        // Between 0.3 and 1.2 seconds, so that the kill meets every stage of a log and of its snapshots.
+        // Vary the delay from 0.3 to 1.2 s to hit every stage of logging and snapshotting.
         sleep(Duration::from_millis(300 + (number as u64 * 373) % 900)).await;
         image.map_or(Ok(()), disks::Image::cut_power)?;
         kill_all(&mut cluster).await?;
@@ -172,7 +170,7 @@ async fn fill(cluster: &Cluster) -> Outcome {
     Ok(())
 }
 
-/// Strikes each file of one node while two others have all of it.
+/// Damages each file of one node in turn, while two other nodes keep intact copies.
 async fn damage_one_of_three(args: &DurableArgs) -> Outcome {
     let mut cluster = start_durable(3, None).await?;
     let folder = data_dir(cluster.folder.path(), 0);
@@ -198,7 +196,7 @@ async fn damage_one_of_three(args: &DurableArgs) -> Outcome {
     Ok(())
 }
 
-/// Strikes the file at place `at`; none if there are not so many.
+/// Damages the file at `index` and describes the damage. Returns `None` past the last file.
 fn damage_file(folder: &Path, index: usize, kind: Damage) -> Outcome<Option<String>> {
     let files = damage::files(folder)?;
     let Some(file) = files.get(index) else { return Ok(None) };
@@ -210,7 +208,7 @@ fn damage_file(folder: &Path, index: usize, kind: Damage) -> Outcome<Option<Stri
     Ok(Some(format!("{name}: {kind}{effect}")))
 }
 
-/// Starts the two whole nodes and then the damaged one, which comes back, or says why not and is replaced.
+/// Starts the two intact nodes, then the damaged one. If that exits, it is wiped and restarted.
 async fn start_damaged(cluster: &mut Cluster, folder: &Path, all: &[Record]) -> Outcome<String> {
     let options = cluster.options.clone();
     cluster.nodes.clear();
@@ -241,7 +239,7 @@ async fn start_damaged(cluster: &mut Cluster, folder: &Path, all: &[Record]) -> 
     Ok(summary)
 }
 
-/// Waits until a node serves, or has ended with code 1 and a reason, which is returned.
+/// Waits until a node is ready or exits with code 1. The inner error is its reason.
 async fn await_ready_or_exit(mut process: Process) -> Outcome<Result<Node, String>> {
     let deadline = Instant::now() + START_TIMEOUT;
     loop {
@@ -260,7 +258,7 @@ async fn await_ready_or_exit(mut process: Process) -> Outcome<Result<Node, Strin
     }
 }
 
-/// Strikes each file of a node that alone has the data: what it serves after that must be right, up to a lost end.
+/// Damages each file of a single node in turn. Only the most recent writes may be lost.
 async fn damage_a_node_alone(args: &DurableArgs) -> Outcome {
     for kind in KINDS.into_iter().take(args.damages) {
         for index in 0.. {
@@ -323,7 +321,7 @@ impl fmt::Display for FullDiskRound {
     }
 }
 
-/// Gives one of three nodes a small disk, and writes until it is full.
+/// Puts one of three nodes on a small disk and writes until the disk is full.
 async fn full_disk(args: &DurableArgs) -> Outcome<FullDiskRound> {
     let small = disks::Tmpfs::mount(disks::SMALL_SIZE)?;
     let mut cluster = Cluster::start_with(3, |index, options, root| {
@@ -345,7 +343,7 @@ async fn full_disk(args: &DurableArgs) -> Outcome<FullDiskRound> {
             let text = format!("still runs after {writes} writes of 64 KiB to a small disk");
             return Err(Failure::new(text));
         }
-        // Always the same keys: the state stays small, the log does not.
+        // Reuse the keys so that the log grows but the state stays small.
         let key = format!("filler{}", writes % 8);
         filler.call(&[b"SET", key.as_bytes(), &value]).await?;
         writes += 1;

@@ -1,7 +1,6 @@
-//! Clients in the background: those that subscribe and unsubscribe all the time, and those that publish all the time.
+//! Background clients that continuously subscribe, unsubscribe and publish.
 //!
-//! Owns: their pace, and the order of what the listeners hear. Does not own: the rounds. Invariant: a channel is let go on the board
-//! only when its unsubscription was confirmed, or the connection is gone.
+//! A channel reservation is released only once UNSUBSCRIBE is confirmed or the connection is gone.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,16 +18,14 @@ use crate::harness::pace::Pace;
 use crate::harness::pushes::{self, PubSubEvent, next_event};
 use crate::harness::rng::Rng;
 
-/// Between two attempts to connect.
 const RECONNECT_DELAY: Duration = Duration::from_millis(10);
-/// How many channels all listeners hold together.
+/// Number of subscriptions across all listeners.
 const SUBSCRIPTIONS_MAX: usize = 2_000;
-/// How many replies a publisher may wait for; it lets ticks pass until they come.
+/// A publisher skips ticks while more requests than this are in flight.
 const IN_FLIGHT_MAX: usize = 2_000;
-/// The bytes of a payload beside its name and number.
+/// Appended to the publisher name and number in each payload.
 const PADDING: &str = "................................................................";
 
-/// What the clients in the background have done.
 #[derive(Debug, Default)]
 pub(super) struct ChurnStats {
     pub(super) subscribed: u64,
@@ -50,21 +47,20 @@ impl ChurnStats {
     }
 }
 
-/// One client in the background.
 #[derive(Debug)]
 pub(super) struct ChurnClient {
     pub(super) id: usize,
     pub(super) endpoints: watch::Receiver<Vec<Endpoint>>,
     pub(super) state: Arc<RunState>,
     pub(super) rng: Rng,
-    /// Commands a second.
+    /// Commands per second.
     pub(super) rate: f64,
-    /// How many there are of its kind.
+    /// Number of clients with the same role.
     pub(super) client_count: usize,
 }
 
 impl ChurnClient {
-    /// Gives the endpoint of its own place, counted around, so that the nodes share the clients evenly.
+    /// Connects to a node chosen by client ID, which spreads the clients evenly.
     async fn connect(&mut self) -> Outcome<(Endpoint, Client)> {
         let endpoints = self.endpoints.borrow().clone();
         let index = self.id.checked_rem(endpoints.len()).unwrap_or_default();
@@ -91,7 +87,7 @@ impl ChurnClient {
                 unsubscribing: VecDeque::new(),
                 order_check: OrderCheck::default(),
             };
-            // It ends with the connection, and another one begins.
+            // An error only means that the connection ended; reconnect.
             let _result = self.listen_at(&mut listener, &mut stats).await;
             for channel in listener.subscribed.into_iter().chain(listener.unsubscribing) {
                 self.state.release((endpoint.slot, channel));
@@ -153,7 +149,7 @@ impl ChurnClient {
             let Ok((_, mut client)) = self.connect().await else { continue };
             connections += 1;
             let name = format!("p{}.{connections}", self.id);
-            // As above.
+            // An error only means that the connection ended; reconnect.
             let _result = self.publish_at(&mut client, &name, &mut stats).await;
         }
         stats
@@ -198,13 +194,12 @@ impl ChurnClient {
     }
 }
 
-/// One connection that listens.
 struct Listener {
     client: Client,
     slot: usize,
-    /// Subscribed to, the oldest first.
+    /// Oldest first.
     subscribed: VecDeque<usize>,
-    /// To be confirmed as unsubscribed, in this order.
+    /// Channels whose UNSUBSCRIBE is unconfirmed, in request order.
     unsubscribing: VecDeque<usize>,
     order_check: OrderCheck,
 }

@@ -1,7 +1,7 @@
-//! Nodes that come and go while rounds are done.
+//! Starts, stops and kills nodes while the rounds run.
 //!
-//! Owns: the schedule of joins, planned leaves and kills. Does not own: the rounds. Invariant: a voter is killed only when others
-//! had time to vote in the place of the one before, so that what is shown is the messages and not a lost majority.
+//! Voter kills are spaced so that each is replaced before the next: this tests messages, not the
+//! loss of a majority.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,19 +14,16 @@ use crate::harness::figures;
 use crate::harness::process::Group;
 use crate::harness::rng::Rng;
 
-/// The configuration that lets votes move soon.
+/// Makes the cluster replace dead voters quickly.
 pub(super) const CONFIG: &str = "[cluster]\nvoter_replace_after = \"3s\"\n";
-/// Between two events.
 const EVENT_INTERVAL: (Duration, Duration) =
     (Duration::from_millis(700), Duration::from_millis(2_500));
-/// Between two kills of voters.
 const VOTER_KILL_INTERVAL: Duration = Duration::from_secs(9);
-/// By when one must have joined and one been killed.
+/// Time within which at least one join and one kill must happen.
 const COVERAGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How many nodes more or fewer than at first there may be.
+/// How far the fleet may deviate from its initial size.
 const SIZE_SLACK: usize = 2;
 
-/// What was done to the fleet.
 #[derive(Debug, Default)]
 pub(super) struct FleetEvents {
     pub(super) joins: usize,
@@ -37,7 +34,6 @@ pub(super) struct FleetEvents {
 }
 
 impl FleetEvents {
-    /// Tells whether one has joined and one was killed.
     const fn has_join_and_kill(&self) -> bool {
         self.joins > 0 && self.kills > 0
     }
@@ -49,11 +45,11 @@ impl FleetEvents {
     }
 }
 
-/// Lets nodes come and go until the board says that all is over; they number about `nodes`. The rounds are not wanted any more when
-/// one has joined, one was killed, and a pause has gone by.
+/// Varies the fleet around `nodes` until the run stops. The rounds may end one interval after the
+/// first join and kill.
 ///
 /// # Errors
-/// When that has not happened by a deadline, or a node does what it should not.
+/// Fails if no join and kill happen in time, or a node misbehaves.
 pub(super) async fn run(
     group: &mut Group,
     nodes: usize,
@@ -82,12 +78,12 @@ pub(super) async fn run(
         let voting: Vec<usize> =
             open.iter().map(|node| node.slot).filter(|slot| !non_voting.contains(slot)).collect();
         let is_voter_due = Instant::now() > next_voter && live > 3 && voters.len() == 3;
-        // One joins, one is killed, and then chance decides: a short run has seen both.
+        // Force a join and then a kill before choosing randomly, so that short runs cover both.
         let wants_growth = live <= nodes.saturating_sub(SIZE_SLACK) || rng.below(2) == 0;
         let grow = live < nodes + SIZE_SLACK
             && if events.has_join_and_kill() { wants_growth } else { events.joins == 0 };
         let text = if grow {
-            // Now and then two at once, who must find each other, too.
+            // Sometimes start two at once, which must also discover each other.
             let count = 1 + usize::from(rng.below(3) == 0);
             let slots: Vec<usize> = (next_slot..next_slot + count).collect();
             next_slot += count;

@@ -1,8 +1,7 @@
-//! Rounds of: subscribe on one node, publish at once on another. None may be missed.
+//! Repeatedly subscribes on one node and immediately publishes on another. No message may be
+//! missed.
 //!
-//! Owns: the parts of a run and its verdict. Does not own: a round (`worker`), its judgement (`tally`), the traffic beside it (`churn`,
-//! `order`), the nodes that come and go (`coming`). Invariant: a run that did not prune although it was to do so fails: it would
-//! have shown nothing.
+//! A run that should exercise pruning fails if no channel was pruned and grafted.
 
 mod churn;
 mod fleet_changes;
@@ -31,44 +30,42 @@ use crate::harness::metrics::Counters;
 use crate::harness::process::{Group, Plan};
 use crate::harness::rng::Rng;
 
-/// How long the traffic runs before the first round, so that channels are pruned when it comes.
+/// How long background traffic runs before the first round, so that channels get pruned.
 const WARMUP: Duration = Duration::from_secs(3);
-/// How long a cluster may take to settle.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Listeners and publishers in the background, for each node.
 const LISTENERS_PER_NODE: usize = 4;
 
-/// The command line.
+/// Command-line arguments.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RoundsArgs {
-    /// How many rounds; with --fleet more, if no node has joined and been killed by then
+    /// Number of rounds; with --fleet, rounds continue until a join and a kill have happened
     #[arg(long, default_value_t = 100_000)]
     rounds: u64,
-    /// How many nodes; with --fleet about so many
+    /// Number of nodes; approximate with --fleet
     #[arg(long)]
     nodes: Option<usize>,
     /// How many clients do rounds at the same time
     #[arg(long, default_value_t = 16)]
     workers: usize,
-    /// Subscribes a second, and as many unsubscribes, on busy channels beside the rounds; 0 for none
+    /// Background subscribes (and unsubscribes) per second on busy channels; 0 for none
     #[arg(long, default_value_t = 0)]
     churn: usize,
     /// How many busy channels
     #[arg(long, default_value_t = 10_000)]
     channels: usize,
-    /// Messages a second on them
+    /// Messages per second across the busy channels
     #[arg(long, default_value_t = 4_000)]
     publishes: usize,
     /// Let nodes join, leave and be killed meanwhile
     #[arg(long)]
     fleet: bool,
-    /// Pairs of clients that look at the order of messages
+    /// Number of publisher and subscriber pairs that check message order
     #[arg(long, default_value_t = 4)]
     pairs: usize,
     /// `pubsub.prune_after` of the nodes
     #[arg(long)]
     prune_after: Option<u64>,
-    /// The seed of what is left to chance
+    /// Seed of the random number generator
     #[arg(long)]
     rng_seed: Option<u64>,
 }
@@ -78,7 +75,7 @@ impl RoundsArgs {
         self.nodes.unwrap_or(if self.fleet { 5 } else { 3 })
     }
 
-    /// Says which part of the promise this run looks at.
+    /// Returns the name of this kind of run, for reports.
     fn name(&self) -> &'static str {
         match (self.fleet, self.churn > 0) {
             (false, false) => "rounds",
@@ -100,17 +97,16 @@ impl RoundsArgs {
     }
 }
 
-/// Runs all rounds and prints what they have shown.
+/// Runs all rounds and prints their results.
 ///
 /// # Errors
-/// When a message was missed that should have come, or the run did not show what it was to show.
+/// Fails if a message was missed, or the run did not exercise what it should.
 pub async fn run(args: &RoundsArgs) -> Outcome {
     let mut group = Group::new(Plan { config: args.config(), ..Plan::default() })?;
     let result = run_rounds(args, &mut group).await;
     group.with_logs(result)
 }
 
-/// What a run has shown.
 #[derive(Default)]
 struct RunStats {
     tally: Tally,
@@ -170,7 +166,7 @@ async fn run_rounds(args: &RoundsArgs, group: &mut Group) -> Outcome {
                 return Ok(FleetEvents::default());
             }
             let events = fleet_changes::run(group, args.nodes(), &state, fleet_rng).await;
-            // Without a fleet the rounds show nothing.
+            // If the fleet driver fails, further rounds prove nothing.
             events.inspect_err(|_| state.stop())
         }
     );
@@ -180,7 +176,6 @@ async fn run_rounds(args: &RoundsArgs, group: &mut Group) -> Outcome {
     report_and_check(args, totals, &events?, &counters, elapsed)
 }
 
-/// What a task in the background gives at its end.
 enum TaskStats {
     Churn(ChurnStats),
     Order(OrderStats),
@@ -275,7 +270,7 @@ fn report_and_check(
     pruned
 }
 
-/// Tells how often channels were pruned and grafted. Fails where that never happened and should have.
+/// Prints the prune and graft counts. Fails if grafts were expected but none happened.
 fn check_prunes(args: &RoundsArgs, counters: &CounterSpan) -> Outcome {
     let name = args.name();
     let suffix = if args.fleet { ", by the nodes that live at the end" } else { "" };
@@ -301,6 +296,6 @@ fn check_prunes(args: &RoundsArgs, counters: &CounterSpan) -> Outcome {
     Ok(())
 }
 
-/// How many channels a node has pruned at its peers, and how often it has asked for such channels again.
+/// Metrics for the channels that a node has pruned at its peers, and has grafted again.
 const PRUNES_METRIC: &str = "quorate_lane_prunes_made";
 const GRAFTS_METRIC: &str = "quorate_lane_grafts_total";

@@ -1,7 +1,6 @@
-//! A publisher and a subscriber that look at nothing but order: numbers on two channels, one of which comes and goes.
+//! Checks message order across two channels while one of the subscriptions is toggled.
 //!
-//! Owns: the two connections of one pair. Does not own: the judgement (`sequence`). Invariant: what a subscriber is due is counted
-//! from the last number that was sent before its confirmation was read.
+//! A subscriber must receive every number sent after it read its subscription's confirmation.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,16 +17,14 @@ use crate::harness::failure::{Failure, Outcome};
 use crate::harness::pushes::{self, PubSubEvent, next_event};
 use crate::harness::rng::Rng;
 
-/// How long one pair of nodes is looked at.
+/// How long one pair of nodes is tested.
 const RUN_TIME: Duration = Duration::from_secs(3);
-/// Between two batches.
 const BATCH_INTERVAL: Duration = Duration::from_millis(5);
-/// How long the second channel is subscribed to, and not, on average.
+/// Typical time between subscribing to and unsubscribing from the second channel.
 const TOGGLE_INTERVAL: Duration = Duration::from_millis(60);
-/// How long the last message may take, and with nodes that go, the news that it was lost.
+/// Timeout for the last message, or for the notice that it was lost.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a pair has seen.
 #[derive(Debug, Default)]
 pub(super) struct OrderStats {
     pub(super) runs: u64,
@@ -45,7 +42,7 @@ impl OrderStats {
     }
 }
 
-/// One pair.
+/// A publisher and a subscriber.
 #[derive(Debug)]
 pub(super) struct OrderPair {
     pub(super) id: usize,
@@ -54,18 +51,18 @@ pub(super) struct OrderPair {
     pub(super) rng: Rng,
 }
 
-/// What both sides of a stretch know.
+/// State shared by the publisher and the subscriber.
 #[derive(Debug, Default)]
 struct Shared {
     /// The last number that may have been sent.
     sent: AtomicU64,
-    /// Whether the publisher has stopped, with a reply to everything.
+    /// Set if the publisher finished and every PUBLISH was acknowledged.
     all_acked: AtomicBool,
     is_over: AtomicBool,
 }
 
 impl OrderPair {
-    /// Looks at one pair of nodes after the other, until the end. Every fourth subscriber is at the publisher's node.
+    /// Tests random pairs of nodes until stopped. Both clients may use the same node.
     pub(super) async fn run(mut self) -> OrderStats {
         let mut stats = OrderStats::default();
         while !self.state.is_over() {
@@ -83,7 +80,7 @@ impl OrderPair {
             let listening = listen(to, from, &names, &shared, self.rng.fork());
             let publishing = publish(from, &names, &shared, self.rng.fork());
             let (sequence, published) = tokio::join!(listening, publishing);
-            // A publisher that was cut off has promised nothing about its last messages; the order holds all the same.
+            // If the publisher was disconnected, its last messages may be lost, but not reordered.
             let route = format!("published at n{}, heard at n{}", from.slot, to.slot);
             let note = published.err().map_or_else(String::new, |failure| format!(" ({failure})"));
             stats.received += sequence.received;
@@ -95,7 +92,7 @@ impl OrderPair {
     }
 }
 
-/// Publishes numbers in batches until the stretch is over.
+/// Publishes numbers in batches for [`RUN_TIME`].
 async fn publish(from: &Endpoint, names: &[Vec<u8>; 2], shared: &Shared, mut rng: Rng) -> Outcome {
     let published = publish_numbers(from, names, shared, &mut rng).await;
     shared.all_acked.store(published.is_ok(), Ordering::Release);
@@ -131,7 +128,7 @@ async fn publish_numbers(
     Ok(())
 }
 
-/// Listens to both channels, lets the second come and go, and judges what comes.
+/// Subscribes to both channels, toggles the second, and checks the received sequence.
 async fn listen(
     to: &Endpoint,
     from: &Endpoint,
@@ -143,14 +140,13 @@ async fn listen(
     let Ok(client) = pushes::open(to).await else { return sequence };
     let mut listener =
         OrderListener { client, names, shared, publisher: &from.id, rng, wants_second: true };
-    // When it is cut off, what it has heard is judged, and nothing more was due.
+    // After a disconnect, only the messages received so far are checked.
     if let Ok(true) = listener.listen(&mut sequence).await {
         sequence.finish(shared.sent.load(Ordering::Acquire));
     }
     sequence
 }
 
-/// The side that listens.
 struct OrderListener<'a> {
     client: Client,
     names: &'a [Vec<u8>; 2],
@@ -162,7 +158,7 @@ struct OrderListener<'a> {
 }
 
 impl OrderListener<'_> {
-    /// Listens until the end of the stretch; gives whether everything was due that was sent.
+    /// Listens until the publisher stops. Returns `true` if all sent messages had to arrive.
     async fn listen(&mut self, sequence: &mut Sequence) -> Outcome<bool> {
         let [first, second] = self.names;
         self.client.send(&encode(&[b"SUBSCRIBE", first, second])).await?;
@@ -204,7 +200,7 @@ impl OrderListener<'_> {
                     is_pending &= index == 0;
                 }
                 PubSubEvent::Lost(loss) => {
-                    // Of another publisher's link it is no excuse.
+                    // A loss on another publisher's link does not excuse a gap.
                     if loss.publisher.as_deref() == Some(self.publisher) {
                         sequence.on_loss_notice();
                     }

@@ -1,7 +1,7 @@
-//! What all clients of a run share: the busy channels and who listens to them where, the rounds that are left, the end.
+//! State shared by all clients of a run: channel reservations, round counter and stop flag.
 //!
-//! Owns: these. Does not own: connections. Invariant: one place (a channel on one node) is held by one client at a time, so that a
-//! round knows that no other client listens there.
+//! Only one client at a time reserves a channel on a node, so a round knows that it is the only
+//! subscriber there.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -9,19 +9,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::harness::rng::Rng;
 
-/// One of so many busy channels is hot.
+/// One in this many busy channels is hot.
 const HOT_ONE_IN: usize = 50;
-/// How often another channel is drawn when the place is taken.
 const RESERVE_ATTEMPTS: usize = 16;
 
-/// A channel on one node.
+/// A node's slot and a channel index.
 pub(super) type NodeChannel = (usize, usize);
 
-/// What is shared.
 #[derive(Debug)]
 pub(super) struct RunState {
     channels: usize,
-    /// How many rounds there are at least.
     min_rounds: u64,
     started: AtomicU64,
     is_extended: AtomicBool,
@@ -30,7 +27,7 @@ pub(super) struct RunState {
 }
 
 impl RunState {
-    /// Rounds go on past so many for as long as more are wanted.
+    /// With `is_extended`, rounds continue past `min_rounds` until [`Self::end_extension`].
     pub(super) fn new(min_rounds: u64, channels: usize, is_extended: bool) -> Self {
         Self {
             channels,
@@ -42,7 +39,7 @@ impl RunState {
         }
     }
 
-    /// Takes the next round; gives its number.
+    /// Claims the next round and returns its number, or `None` if the run is over.
     pub(super) fn next_round(&self) -> Option<u64> {
         let claim = |started: u64| {
             let is_due = started < self.min_rounds || self.is_extended.load(Ordering::Relaxed);
@@ -54,12 +51,11 @@ impl RunState {
         self.started.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).ok()
     }
 
-    /// Says that what the rounds had to wait for has happened.
+    /// Lets the run end once `min_rounds` is reached.
     pub(super) fn end_extension(&self) {
         self.is_extended.store(false, Ordering::Relaxed);
     }
 
-    /// Tells every client to stop.
     pub(super) fn stop(&self) {
         self.stopped.store(true, Ordering::Relaxed);
     }
@@ -68,14 +64,14 @@ impl RunState {
         self.stopped.load(Ordering::Relaxed)
     }
 
-    /// Draws a busy channel; half of the draws fall on the few hot ones.
+    /// Picks a random busy channel, half the time from the hot ones only.
     pub(super) fn pick_channel(&self, rng: &mut Rng) -> usize {
         let hot = (self.channels / HOT_ONE_IN).max(1);
         let limit = if rng.below(2) == 0 { hot } else { self.channels };
         rng.below(limit)
     }
 
-    /// Draws a channel that no client holds on the node in `slot`, and holds it.
+    /// Reserves a random free channel on the node in `slot`.
     pub(super) fn reserve(&self, slot: usize, rng: &mut Rng) -> Option<usize> {
         for _ in 0..RESERVE_ATTEMPTS {
             let channel = self.pick_channel(rng);
@@ -86,7 +82,6 @@ impl RunState {
         None
     }
 
-    /// Lets a place go.
     pub(super) fn release(&self, reservation: NodeChannel) {
         self.lock_reserved().remove(&reservation);
     }
@@ -97,7 +92,6 @@ impl RunState {
     }
 }
 
-/// The name of a busy channel.
 pub(super) fn busy_channel(channel: usize) -> String {
     format!("busy:{channel}")
 }

@@ -1,50 +1,46 @@
-//! Whether one publisher's messages come in order and whole, over two channels.
+//! Checks that one publisher's messages arrive in order and without gaps across two channels.
 //!
-//! Owns: the judgement on one subscriber, number by number. Does not own: connections or time; it is told what was subscribed,
-//! heard and lost. Invariant: a number that was due and did not come is never forgiven, unless the subscriber was told of a
-//! loss before the next number came.
+//! A gap is allowed only if a loss was reported before the next number arrived.
 
 use std::collections::BTreeMap;
 
-/// Gives the channel (0 or 1) on which a number is published; both come alone and several in a row.
+/// Returns the channel (0 or 1) for `number`. The channel alternates every three numbers.
 pub(super) const fn channel_of(number: u64) -> usize {
     if (number / 3).is_multiple_of(2) { 0 } else { 1 }
 }
 
-/// What one subscriber should hear of one publisher, who counts from 1.
+/// Checks the numbers that one subscriber receives from one publisher, counting from 1.
 #[derive(Debug, Default)]
 pub(super) struct Sequence {
-    /// For each channel: the last number that was published before its subscription was confirmed, while it is in effect.
+    /// For each subscribed channel, the last number published before the confirmation.
     since: [Option<u64>; 2],
     last: u64,
     loss_reported: bool,
     pub(super) received: u64,
     pub(super) reported_missing: u64,
-    /// Numbers that are missing, came twice, came late, or came on another channel.
+    /// Numbers that were missing, duplicated, reordered or on the wrong channel.
     pub(super) violations: Vec<String>,
 }
 
 impl Sequence {
-    /// The subscription to a channel was confirmed when `published` was the last number published.
+    /// Records that a subscription was confirmed when `published` was the last number sent.
     pub(super) fn on_subscribed(&mut self, channel: usize, published: u64) {
         if let Some(since) = self.since.get_mut(channel) {
             *since = Some(published);
         }
     }
 
-    /// The end of the subscription to a channel is asked for.
+    /// Records that UNSUBSCRIBE is about to be sent.
     pub(super) fn on_unsubscribe(&mut self, channel: usize) {
         if let Some(since) = self.since.get_mut(channel) {
             *since = None;
         }
     }
 
-    /// The subscriber was told that messages are missing.
     pub(super) const fn on_loss_notice(&mut self) {
         self.loss_reported = true;
     }
 
-    /// A number came.
     pub(super) fn on_message(&mut self, channel: usize, number: u64) {
         self.received += 1;
         if channel != channel_of(number) {
@@ -59,23 +55,23 @@ impl Sequence {
         self.loss_reported = false;
     }
 
-    /// Tells whether everything that is due up to `published` has come, or something later.
+    /// Returns `true` if the last expected number up to `published`, or a later one, has arrived.
     pub(super) fn is_caught_up(&self, published: u64) -> bool {
         let is_due = |number: &u64| {
             let since = self.since.get(channel_of(*number)).copied().flatten();
             since.is_some_and(|since| *number > since)
         };
-        // Each channel is on at least one of any six numbers in a row.
+        // Any six consecutive numbers cover both channels.
         let last = (published.saturating_sub(6)..=published).rev().find(is_due);
         last.is_none_or(|last| self.last >= last)
     }
 
-    /// Nothing comes any more, and `published` was the last number.
+    /// Checks for missing numbers up to the final one, `published`.
     pub(super) fn finish(&mut self, published: u64) {
         self.check_gap(published + 1);
     }
 
-    /// Looks for numbers that were due before `number`.
+    /// Records the expected numbers between the last received one and `number` as missing.
     fn check_gap(&mut self, number: u64) {
         let first = self.since.iter().flatten().min().copied().unwrap_or(u64::MAX);
         for due in self.last.max(first).saturating_add(1)..number {
@@ -92,7 +88,7 @@ impl Sequence {
     }
 }
 
-/// The order of what comes from many publishers, each known by a name of its own, with gaps allowed.
+/// Checks that each publisher's numbers increase. Gaps are allowed.
 #[derive(Debug, Default)]
 pub(super) struct OrderCheck {
     last: BTreeMap<Vec<u8>, u64>,
@@ -101,7 +97,7 @@ pub(super) struct OrderCheck {
 }
 
 impl OrderCheck {
-    /// Takes in a payload of the form `name:number`; others are no concern of it.
+    /// Checks a payload of the form `name:number`, and ignores any other.
     pub(super) fn on_message(&mut self, payload: &[u8]) {
         let Some(at) = payload.iter().rposition(|byte| *byte == b':') else { return };
         let (name, number) = (payload.get(..at), payload.get(at + 1..));

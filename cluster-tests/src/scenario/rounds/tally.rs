@@ -1,8 +1,7 @@
-//! What became of each round, and the verdict on all of them.
+//! Classifies and counts the outcomes of rounds.
 //!
-//! Owns: the judgement of one round from what was seen, the counts. Does not own: connections. Invariant: a message that was
-//! published after the confirmation and did not come is a miss, whatever else happened; it is forgiven only in a fleet that
-//! comes and goes, and only when the subscriber was told that the link to this publisher lost something.
+//! A message published after the subscription was confirmed must arrive. A miss is tolerated only
+//! in a changing fleet, and only if a loss was reported for that publisher's link.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,17 +10,17 @@ use std::time::Duration;
 use crate::harness::figures::{self, quantile, text};
 use crate::harness::pushes::Loss;
 
-/// Misses that are printed in full.
+/// Maximum number of failed rounds that are printed in full.
 const DETAILS_MAX: usize = 20;
 
-/// How the channel of a round came to be.
+/// The kind of channel that a round uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
-    /// No client has ever named it.
+    /// Never used before.
     Fresh,
-    /// The publisher has published to it at once before, while no client listened.
+    /// Published to just before the round, without a subscriber.
     Primed,
-    /// One of those with traffic, on a node where no client listens to it at the moment.
+    /// Carries background traffic, but has no subscriber on the subscribing node.
     Busy,
 }
 
@@ -37,42 +36,40 @@ impl Kind {
     }
 }
 
-/// What was seen of one round.
+/// The observations made during one round.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RoundLog {
     /// How long SUBSCRIBE took, if it was confirmed.
     pub(super) confirmed: Option<Duration>,
     /// Whether PUBLISH was answered with a count.
     pub(super) is_published: bool,
-    /// How long after PUBLISH was sent the message came first.
+    /// Time from sending PUBLISH until the message first arrived.
     pub(super) arrived: Option<Duration>,
-    /// How often it came.
     pub(super) deliveries: usize,
-    /// Why one of the two connections was of no more use, if it was.
+    /// Why either connection failed, if one did.
     pub(super) conn_error: Option<String>,
-    /// What the subscriber was told from SUBSCRIBE on.
+    /// Loss notices received since SUBSCRIBE.
     pub(super) losses: Vec<Loss>,
 }
 
-/// What follows from that.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It came once.
+    /// The message arrived exactly once.
     Arrived,
-    /// A node went away before both sides had done their part, so that nothing was promised.
+    /// A connection failed mid-round, so no delivery was guaranteed.
     Unknown,
-    /// It did not come, and the subscriber was told of a loss on the link to the publisher.
+    /// The message is missing, but a loss was reported for the publisher's link.
     ReportedMiss,
-    /// It did not come, and the subscriber knows nothing of it.
+    /// The message is missing and no loss was reported.
     SilentMiss,
-    /// The server neither confirmed nor published nor hung up.
+    /// SUBSCRIBE or PUBLISH got no reply, although the connection stayed open.
     Stuck,
-    /// It came more than once.
+    /// The message arrived more than once.
     Repeated,
 }
 
 impl RoundLog {
-    /// Judges the round; `publisher` is the id of the node that published.
+    /// Classifies the round. `publisher` is the ID of the publishing node.
     pub(super) fn verdict(&self, publisher: &str) -> Verdict {
         if self.deliveries > 1 {
             return Verdict::Repeated;
@@ -89,7 +86,7 @@ impl RoundLog {
         if self.has_loss_from(publisher) { Verdict::ReportedMiss } else { Verdict::SilentMiss }
     }
 
-    /// Tells whether the subscriber knows that something on the link to `publisher` was lost.
+    /// Returns `true` if a loss was reported for the link to `publisher`.
     pub(super) fn has_loss_from(&self, publisher: &str) -> bool {
         let is_match = |loss: &Loss| {
             loss.cause == "link" && loss.publisher.as_deref().is_some_and(|id| id == publisher)
@@ -108,17 +105,17 @@ pub(super) struct Tally {
     silent_misses: u64,
     stuck: u64,
     repeated: u64,
-    /// Pushes that told of a loss, whether or not anything was missed.
+    /// Number of loss notices, whether or not a message was missed.
     losses: u64,
     confirmed: Vec<Duration>,
     arrivals: Vec<Duration>,
-    /// The nodes whose messages were missed and told.
+    /// IDs of the publishing nodes of reported misses.
     lossy_publishers: BTreeSet<String>,
-    /// What went wrong, round by round.
+    /// Descriptions of the failed rounds.
     details: Vec<String>,
 }
 
-/// Who took part in a round, for the line that tells what went wrong.
+/// The channel and nodes of a round.
 #[derive(Debug, Clone)]
 pub(super) struct RoundSetup {
     pub(super) kind: Kind,
@@ -130,7 +127,6 @@ pub(super) struct RoundSetup {
 }
 
 impl Tally {
-    /// Judges and counts a round.
     pub(super) fn add(&mut self, setup: &RoundSetup, log: &RoundLog) -> Verdict {
         let verdict = log.verdict(&setup.publisher_id);
         if let Some(rounds) = self.rounds.get_mut(setup.kind as usize) {
@@ -166,7 +162,6 @@ impl Tally {
         verdict
     }
 
-    /// Adds another count to this one.
     pub(super) fn merge(&mut self, other: Self) {
         for (sum, count) in self.rounds.iter_mut().zip(other.rounds) {
             *sum += count;
@@ -184,13 +179,12 @@ impl Tally {
         self.details.extend(other.details);
     }
 
-    /// Tells how many rounds broke the promise. Being told is an excuse only where nodes come and go.
+    /// Returns the number of failed rounds. Reported misses are tolerated only if `is_fleet`.
     pub(super) const fn violations(&self, is_fleet: bool) -> u64 {
         let reported = if is_fleet { 0 } else { self.reported_misses };
         self.silent_misses + self.stuck + self.repeated + reported
     }
 
-    /// Returns the nodes whose messages were missed and told.
     pub(super) const fn lossy_publishers(&self) -> &BTreeSet<String> {
         &self.lossy_publishers
     }

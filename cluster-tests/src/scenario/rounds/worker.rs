@@ -1,7 +1,6 @@
-//! A client that does rounds: subscribes at one node, publishes at another at once, and waits for the message.
+//! A client that subscribes on one node, publishes on another and waits for the message.
 //!
-//! Owns: the connections of one client and what it sees in each round. Does not own: the verdict (`tally`). Invariant: PUBLISH is
-//! sent when the confirmation of SUBSCRIBE has been read, and not before.
+//! PUBLISH is sent as soon as the confirmation of SUBSCRIBE has been read, and never before.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,25 +17,22 @@ use crate::harness::pushes::{self, PubSubEvent, next_event};
 use crate::harness::reply::Reply;
 use crate::harness::rng::Rng;
 
-/// How long a message may take, and a confirmation, before it counts as missing.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long after PUBLISH the news of a loss may take where links break: a dead peer is noticed after about two seconds.
+/// Timeout for a loss notice after PUBLISH. Detecting a dead peer takes about two seconds.
 const LOSS_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long SUBSCRIBE may take: it may have to wait until a dead publisher is noticed.
+/// SUBSCRIBE may have to wait until a dead publisher is detected.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many messages go before, at least, to a channel that shall be pruned, and how many more at most.
+/// Messages published in advance to get a channel pruned: a minimum and a random extra.
 const PRIMERS: (usize, usize) = (6, 8);
 
-/// Which rounds are done, and how.
 #[derive(Debug, Clone)]
 pub(super) struct WorkerOptions {
-    /// Whether channels with traffic and channels that were published to before take part.
+    /// Whether to use busy and primed channels as well as fresh ones.
     pub(super) is_mixed: bool,
     /// Whether nodes come and go.
     pub(super) is_fleet: bool,
 }
 
-/// One client.
 #[derive(Debug)]
 pub(super) struct Worker {
     pub(super) id: usize,
@@ -50,7 +46,7 @@ pub(super) struct Worker {
     pub(super) tally: Tally,
 }
 
-/// The two connections of a round, and what is awaited on them.
+/// The two connections of a round.
 struct ConnPair {
     subscriber: Client,
     publisher: Client,
@@ -94,7 +90,7 @@ impl Worker {
         };
         let (log, pair) = self.play(&setup, &to, &from).await;
         let verdict = self.tally.add(&setup, &log);
-        // After anything but the usual, both connections begin anew.
+        // Reuse the connections only after a successful round.
         if let (Verdict::Arrived, Some(pair)) = (verdict, pair) {
             self.subscribers.insert(to.id, pair.subscriber);
             self.publishers.insert(from.id, pair.publisher);
@@ -104,7 +100,7 @@ impl Worker {
         }
     }
 
-    /// Plays one round; what is cut is told in the facts.
+    /// Runs one round. Returns its log, and the connections if they are still usable.
     async fn play(
         &mut self,
         setup: &RoundSetup,
@@ -147,14 +143,14 @@ impl Worker {
         if log.conn_error.is_some() {
             return (log, None);
         }
-        // What happens to the connection now changes nothing about this round, unless the message comes again.
+        // From here on, only a duplicate delivery can change the verdict.
         let is_usable = pair.unsubscribe(channel, payload.as_bytes(), &mut log).await.is_ok();
         (log, is_usable.then_some(pair))
     }
 }
 
 impl ConnPair {
-    /// Reads what is there before the round begins, and drops it.
+    /// Discards input left over from earlier rounds.
     async fn drain_stale(&mut self) -> Result<(), String> {
         loop {
             let event = next_event(&mut self.subscriber, Duration::ZERO).await;
@@ -186,7 +182,7 @@ impl ConnPair {
                 PubSubEvent::Lost(loss) => log.losses.push(loss),
                 PubSubEvent::Reply(reply) => return Err(format!("SUBSCRIBE gave {reply}")),
                 PubSubEvent::Closed => return Err("the subscriber was cut off".into()),
-                // The verdict is that it is stuck.
+                // Leaving `confirmed` unset classifies the round as stuck.
                 PubSubEvent::Nothing => return Ok(()),
                 PubSubEvent::Message { .. } | PubSubEvent::Confirmed { .. } => {}
             }
@@ -242,7 +238,7 @@ impl ConnPair {
         Ok(())
     }
 
-    /// Ends the subscription, and looks whether the message comes again meanwhile.
+    /// Unsubscribes, and counts duplicate deliveries until that is confirmed.
     async fn unsubscribe(
         &mut self,
         channel: &[u8],
@@ -258,7 +254,7 @@ impl ConnPair {
             match event.map_err(|failure| failure.to_string())? {
                 PubSubEvent::Confirmed { kind, .. } if kind == "unsubscribe" => return Ok(()),
                 PubSubEvent::Message { payload: received, .. } if received == payload => {
-                    // Too late counts as missed.
+                    // A first delivery this late still counts as a miss.
                     log.deliveries += usize::from(log.arrived.is_some());
                 }
                 PubSubEvent::Lost(loss) => log.losses.push(loss),

@@ -1,6 +1,6 @@
-//! The leader is killed or cut off. How long do clients at the other nodes wait for a write?
+//! Measures the write outage on the other nodes when the leader is killed or isolated.
 //!
-//! Invariant: an isolation passes only if every other node took writes before the cut was healed.
+//! An isolation passes only if every other node accepts writes before the cut is healed.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -19,29 +19,29 @@ use crate::harness::load::Writers;
 use crate::harness::network::{self, Network};
 use crate::harness::process::{Group, Plan};
 
-/// Each node counts as a host of its own and sees no other's lock, so a dead node is only silent.
+/// Hides the nodes' lock files from each other, so that only timeouts reveal a dead node.
 const SEPARATE_HOSTS: &str =
     "[node]\nhost = \"host-{slot}\"\nlock_dir = \"{folder}/locks-{slot}\"\n";
 
-/// The command line.
+/// Command-line arguments.
 #[derive(Debug, Clone, clap::Args)]
 pub struct FailoverArgs {
-    /// How many leaders to kill, each of a fresh cluster on one host, where the others see at once that its process is gone
+    /// Leader kills on a single host, where a death is detected at once; each uses a new cluster
     #[arg(long, visible_alias = "rounds", default_value_t = 20)]
     kills: usize,
-    /// How many to kill where each node is on a host of its own, so that the others can only wait for it
+    /// Leader kills on separate hosts, where a death is detected only by timeout
     #[arg(long, default_value_t = 0)]
     kills_apart: usize,
     /// How many times to cut the leader off from all others, both ways
     #[arg(long, default_value_t = 0)]
     pub isolations: usize,
-    /// For how long each time
+    /// How long each isolation lasts
     #[arg(long, default_value_t = 3.0, value_name = "SECONDS")]
     isolated: f64,
-    /// How many nodes there are; several numbers repeat everything
+    /// Cluster sizes; all rounds are repeated for each
     #[arg(long, value_delimiter = ',', default_value = "3")]
     nodes: Vec<usize>,
-    /// Clients at each node, which write one after the other
+    /// Clients per node, each with one write in flight
     #[arg(long, default_value_t = 4)]
     writers: usize,
     /// How long the load goes on before the fault
@@ -55,10 +55,10 @@ pub struct FailoverArgs {
     output: Option<PathBuf>,
 }
 
-/// Plays all rounds, and prints how their gaps are spread.
+/// Runs all rounds and prints the distribution of their write gaps.
 ///
 /// # Errors
-/// When the plots cannot be written, or the nodes for the isolations do not start.
+/// Fails if the plots cannot be written or the cluster for the isolations does not start.
 pub async fn run(args: &FailoverArgs, mut network: Option<Network>) -> Outcome<ExitCode> {
     let timing = Timing::seconds(args.before, args.after);
     let (mut stats, mut failed) = (Vec::new(), 0);
@@ -104,7 +104,7 @@ pub async fn run(args: &FailoverArgs, mut network: Option<Network>) -> Outcome<E
 /// Kills the leader of three nodes on one host, under a short load.
 ///
 /// # Errors
-/// When an acknowledged write is lost, or the others do not recover.
+/// Fails if an acknowledged write is lost or the other nodes do not recover.
 pub async fn kill_once() -> Outcome<Round> {
     kill("", 3, 2, Timing::seconds(0.5, 0.5)).await
 }

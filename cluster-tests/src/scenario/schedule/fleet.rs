@@ -15,16 +15,16 @@ use crate::harness::load::{Style, Writers};
 use crate::harness::process::Group;
 use crate::harness::rng::Rng;
 
-/// The command line.
+/// Command-line arguments.
 #[derive(Debug, Clone, clap::Args)]
 pub struct FleetArgs {
-    /// The sizes that the fleet takes on, one after the other
+    /// The sequence of fleet sizes
     #[arg(long, value_delimiter = ',', default_value = "1,3,7,20,5,1")]
     sizes: Vec<usize>,
-    /// How long it keeps each size
+    /// How long to stay at each size
     #[arg(long, default_value_t = 40.0, value_name = "SECONDS")]
     hold: f64,
-    /// The least time between two kills; a new process takes the place of each that was killed
+    /// Minimum time between kills; each killed process is replaced
     #[arg(long, default_value_t = 15.0, value_name = "SECONDS")]
     kill_every: f64,
     /// How many nodes may be asked to leave, or started, at once
@@ -33,10 +33,10 @@ pub struct FleetArgs {
     /// How many clients write
     #[arg(long, default_value_t = 8)]
     writers: usize,
-    /// The seed of what is left to chance
+    /// Seed of the random number generator
     #[arg(long)]
     rng_seed: Option<u64>,
-    /// How long other than three nodes may vote while at least three live: `voter_replace_after` and some slack
+    /// Longest allowed time without exactly three live voters: `voter_replace_after` plus slack
     #[arg(long, default_value_t = 15.0, value_name = "SECONDS")]
     voters_late: f64,
     /// How long one client may be without an acknowledged write
@@ -47,7 +47,7 @@ pub struct FleetArgs {
 /// Takes the fleet through its sizes, and prints the timeline.
 ///
 /// # Errors
-/// When a write is lost, a client waits too long, or too few nodes vote for too long.
+/// Fails if a write is lost, a client waits too long, or voters are missing for too long.
 pub async fn run(args: &FleetArgs) -> Outcome {
     let (start, rng) = (Instant::now(), Rng::new(args.rng_seed));
     figures::note(format!("seed {}", rng.rng_seed()));
@@ -99,7 +99,7 @@ impl Fleet<'_> {
         Ok(())
     }
 
-    /// Starts or ends processes until `size` live, and kills one whenever that is due.
+    /// Starts or stops processes until `size` are running, and kills one whenever a kill is due.
     async fn resize(&mut self, group: &mut Group, size: usize) -> Outcome {
         loop {
             self.kill_if_due(group).await?;
@@ -129,7 +129,7 @@ impl Fleet<'_> {
         if Instant::now() < self.next_kill || live.len() < 3 {
             return Ok(());
         }
-        // Half of the kills hit the leader, which chance would seldom choose among twenty.
+        // Aim half the kills at the leader, which a uniform choice among twenty would rarely hit.
         let leader = group.view().await.leader().map(|leader| leader.slot);
         let victim = leader.filter(|_| self.rng.below(2) == 0);
         let Some(victim) = victim.or_else(|| self.rng.pick(&live)) else { return Ok(()) };

@@ -1,7 +1,4 @@
-//! How the gaps of many rounds are spread: as a line, as plots, as a table for other programs.
-//!
-//! Owns: the figures that are told of a distribution. Does not own: the plots' look. Invariant: every round that passed is in
-//! the table.
+//! Reports the distribution of write gaps as a summary line, plots and CSV.
 
 use std::fmt;
 use std::path::Path;
@@ -16,9 +13,9 @@ use crate::harness::figures::{quantile, text};
 #[derive(Debug, Clone)]
 pub(super) struct GapStats {
     name: String,
-    /// Invariant: sorted.
+    /// Sorted in ascending order.
     gaps: Vec<Duration>,
-    /// The same in the order of the rounds.
+    /// The gaps in round order.
     rounds: Vec<Duration>,
 }
 

@@ -1,6 +1,6 @@
-//! The leader leaves on purpose. How long do clients at the other nodes wait for a write?
+//! Measures the write outage on the other nodes when the leader leaves gracefully.
 //!
-//! Invariant: at a node that stays, no write fails and no connection ends.
+//! On the remaining nodes, no write may fail and no connection may close.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::harness::failure::{Outcome, ensure};
 use crate::harness::figures::{self, quantile};
 use crate::harness::load::Writers;
 
-/// The command line.
+/// Command-line arguments.
 #[derive(Debug, Clone, clap::Args)]
 pub struct LeavesArgs {
     /// How many leaders leave, one after the other; a new node takes the place of each
@@ -18,7 +18,7 @@ pub struct LeavesArgs {
     /// How many nodes there are before each leave
     #[arg(long, default_value_t = 4)]
     nodes: usize,
-    /// Clients at each node, which write one after the other
+    /// Clients per node, each with one write in flight
     #[arg(long, default_value_t = 4)]
     writers: usize,
     /// How long the load goes on before and after each leave
@@ -29,10 +29,10 @@ pub struct LeavesArgs {
     median_max: Option<u64>,
 }
 
-/// Plays all rounds on one cluster.
+/// Runs all rounds on one cluster.
 ///
 /// # Errors
-/// When a write is lost or fails, or the median gap is above the limit.
+/// Fails if a write is lost or rejected, or the median gap exceeds the limit.
 pub async fn run(args: &LeavesArgs) -> Outcome {
     let (mut gaps, mut durations, voters) = (Vec::new(), Vec::new(), args.nodes.min(3));
     on_cluster(&mut group("")?, [args.nodes, voters], async |group| {

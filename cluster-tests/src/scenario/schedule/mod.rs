@@ -1,7 +1,7 @@
-//! One runner for all scenarios that write, disturb the cluster and read back. Each schedule is a file here.
+//! The runner shared by the scenarios that write, disturb the cluster and read back.
 //!
-//! Owns the order of a round and the conditions that all share. A schedule says what happens, and adds its own conditions.
-//! Invariant: a round passes only if every node that still runs takes writes again and has what was acknowledged.
+//! A round passes only if every surviving node accepts writes again and has all acknowledged ones.
+//! Each scenario adds its own checks.
 
 pub mod failover;
 pub mod fleet;
@@ -21,19 +21,17 @@ use crate::harness::figures::text;
 use crate::harness::load::{self, Record, Writers};
 use crate::harness::process::{Group, Plan, wait_for};
 
-/// How long a cluster may take to have all its voters.
+/// Timeout for a cluster to reach its target number of voters.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The writers of two rounds on one cluster have ids this far apart.
 const IDS_PER_ROUND: usize = 10_000;
 
-/// The times of a round.
 #[derive(Debug, Clone, Copy)]
 struct Timing {
     /// How long the load runs before the disturbance.
     before: Duration,
-    /// How long it runs after all nodes take writes again.
+    /// How long the load runs after all nodes accept writes again.
     after: Duration,
-    /// Writes that were acknowledged this shortly before the disturbance may be lost.
+    /// Writes acknowledged within this time before the disturbance may be lost.
     loss_window: Option<Duration>,
 }
 
@@ -44,16 +42,16 @@ impl Timing {
     }
 }
 
-/// What a round has shown.
+/// The result of one round.
 #[derive(Debug)]
 pub struct Round {
-    /// What each writer knows.
+    /// The record of each writer.
     pub records: Vec<Record>,
     /// The nodes that were disturbed.
     victims: Vec<usize>,
-    /// The longest time between two acknowledged writes at another node, from the disturbance on.
+    /// The longest gap between acknowledged writes on an undisturbed node, from the disturbance on.
     gap: Option<Duration>,
-    /// How many spared writes are lost.
+    /// Number of writes lost within the loss window.
     lost: usize,
     /// When the load ended.
     ended: Instant,
@@ -95,7 +93,7 @@ impl fmt::Display for Round {
     }
 }
 
-/// Starts a cluster in the slots from 1 on, and plays `rounds` on it. Keeps the logs if that fails.
+/// Starts a cluster in slots `1..=nodes` and runs `rounds` on it. Keeps the logs on failure.
 async fn on_cluster<T>(
     group: &mut Group,
     [nodes, voters]: [usize; 2],
@@ -121,7 +119,7 @@ fn group(config: &str) -> Outcome<Group> {
     Group::new(Plan { config: config.to_owned(), ..Plan::default() })
 }
 
-/// Plays one round under the load of `writers`. `disturb` returns the nodes whose gaps do not count.
+/// Runs one round under load. `disturb` returns the nodes whose write gaps are ignored.
 async fn run_round(
     group: &mut Group,
     writers: Writers,
@@ -145,7 +143,7 @@ async fn run_round(
     Ok(Round { records, victims, gap, lost, ended })
 }
 
-/// Tells whether a write was acknowledged at this node within `time`.
+/// Returns `true` if the node in `slot` acknowledged a write during `time`.
 fn acked_during(round: &Round, slot: usize, time: &std::ops::Range<Instant>) -> bool {
     let records = round.records.iter().filter(|record| record.slot == slot);
     records.flat_map(|record| &record.times).any(|at| time.contains(at))

@@ -1,6 +1,7 @@
-//! A rolling restart: each node leaves on purpose, and a new process takes its place.
+//! A rolling restart: each node leaves gracefully and is replaced by a new process.
 //!
-//! Invariant: no reply is an error. A connection may end before the leaving node has read a command; that command has no effect.
+//! Invariant: no reply is an error. A connection may end before the leaving node has read a
+//! command; that command has no effect.
 
 use std::time::Duration;
 
@@ -13,19 +14,19 @@ use crate::harness::load::{Style, Writers};
 use crate::harness::process::{Group, Plan};
 use crate::harness::rng::Rng;
 
-/// The command line.
+/// Command-line arguments.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RollingArgs {
     /// How many nodes there are, each of which is restarted once
     #[arg(long, default_value_t = 5)]
     nodes: usize,
-    /// How many clients write, one command after the other
+    /// Number of clients, each with one write in flight
     #[arg(long, default_value_t = 20)]
     writers: usize,
-    /// Keep the state on disk, so that each node comes back as the same one
+    /// Keep the state on disk, so that each node restarts with the same identity
     #[arg(long)]
     disk: bool,
-    /// The seed of what is left to chance
+    /// Seed of the random number generator
     #[arg(long)]
     rng_seed: Option<u64>,
     /// The worst write delay above which the run fails
@@ -36,7 +37,7 @@ pub struct RollingArgs {
 /// Restarts each node once.
 ///
 /// # Errors
-/// When a write fails, is lost, or takes effect without a reply.
+/// Fails if a write is rejected, is lost, or takes effect without a reply.
 pub async fn run(args: &RollingArgs) -> Outcome {
     let (mut rng, voters) = (Rng::new(args.rng_seed), args.nodes.min(3));
     figures::note(format!("seed {}", rng.rng_seed()));

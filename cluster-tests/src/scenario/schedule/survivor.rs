@@ -1,6 +1,6 @@
-//! The majority on one host is killed or stopped, and the rest goes on by itself.
+//! Kills or pauses enough processes on one host to lose the quorum. The rest must keep serving.
 //!
-//! Invariant: those that go on begin a new epoch, and a stopped process follows that epoch when it continues.
+//! The survivors start a new epoch, which a paused process adopts when it resumes.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use crate::harness::figures;
 use crate::harness::load::Writers;
 use crate::harness::process::{Group, Signal, status, wait_for};
 
-/// Writes that were acknowledged this shortly before three of five died may have reached only the dead.
+/// Writes acknowledged this shortly before three of five nodes die may exist only on those three.
 const LOSS_WINDOW: Duration = Duration::from_millis(200);
-/// How long a process is stopped, and after how much of that the other must take writes: twice the session timeout.
+/// The length of a pause, and when the other process must accept writes (two session timeouts).
 const STALL_TIMES: [Duration; 2] = [Duration::from_secs(6), Duration::from_secs(4)];
 
-/// The command line.
+/// Command-line arguments.
 #[derive(Debug, clap::Args)]
 pub struct SurvivorArgs {
     /// How many times one of two processes is killed, the leader and the follower in turn
@@ -31,12 +31,12 @@ pub struct SurvivorArgs {
     /// How many times one of two is stopped and continued
     #[arg(long, default_value_t = 2)]
     stalls: usize,
-    /// Clients at each node, which write one after the other
+    /// Clients per node, each with one write in flight
     #[arg(long, default_value_t = 4)]
     writers: usize,
 }
 
-/// Plays all rounds. Every second one hits the leader.
+/// Runs all rounds. Every second round targets the leader.
 pub async fn run(args: &SurvivorArgs) -> ExitCode {
     let mut failed = 0;
     for (name, nodes, count) in
@@ -99,7 +99,7 @@ async fn stop(writers: usize, number: usize) -> Outcome<Round> {
     .await
 }
 
-/// Returns the epoch of these nodes, once they agree on it and on their incarnation.
+/// Waits until the nodes agree on their epoch and formation, and returns the epoch.
 async fn epoch(endpoints: &[Endpoint]) -> Outcome<u64> {
     wait_for("one epoch", Duration::from_secs(10), || async {
         let mut reports = Vec::new();

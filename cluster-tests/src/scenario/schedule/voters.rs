@@ -1,6 +1,6 @@
-//! Measures for how long other than three nodes vote while three or more live.
+//! Measures how long a cluster of three or more nodes lacks exactly three live voters.
 //!
-//! Does not own the limit. Invariant: while no leader says who votes, that counts as a shortage.
+//! Time without a leader that reports the voters counts as a shortage.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::harness::endpoint::Endpoint;
 use crate::harness::process::fetch_view;
 
-/// The times without three live voters.
+/// Tracks the longest period without three live voters.
 #[derive(Debug, Default)]
 pub(super) struct VoterShortage {
     pub(super) longest: Duration,
@@ -19,7 +19,7 @@ pub(super) struct VoterShortage {
 }
 
 impl VoterShortage {
-    /// Asks the nodes five times a second, for ever.
+    /// Polls the nodes five times per second, forever.
     pub(super) async fn watch(&mut self, endpoints: &watch::Receiver<Vec<Endpoint>>) -> Infallible {
         loop {
             let live = endpoints.borrow().clone();
@@ -29,7 +29,7 @@ impl VoterShortage {
         }
     }
 
-    /// `voters` is how many vote and how many of those live.
+    /// Records a sample. `voters` holds the total and the live number of voters.
     fn record(&mut self, now: Instant, live: usize, voters: Option<(usize, usize)>) {
         if live < 3 || voters == Some((3, 3)) {
             self.since = None;

@@ -1,7 +1,6 @@
-//! A node inside this program, with a subscriber of Rust that never calls `receive`.
+//! Tests an embedded node whose Rust subscriber stops calling `receive`.
 //!
-//! Owns: that node, its readers, its slow one. Does not own: the load, which comes from a process. Invariant: the slow one and some
-//! readers share one node, so that whatever it holds up would show.
+//! Normal readers share the node with the slow subscriber, so any stall that it causes shows.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,9 +17,8 @@ use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
 use crate::harness::sequence::SequenceCheck;
 
-/// How long a message may take when one is due.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many subscribers of this node read.
+/// Number of normal subscribers on the embedded node.
 const READERS: usize = 2;
 
 /// Measures both policies.
@@ -108,11 +106,11 @@ async fn subscriber(node: &Node, policy: Policy) -> Outcome<Subscriber> {
     Ok(subscriber)
 }
 
-/// How a slow one ends when it receives at last.
+/// The result when a slow subscriber resumes receiving.
 enum CatchUp {
-    /// It was ended before, and so many messages were lost.
+    /// The subscriber had been closed, losing this many messages.
     Overflow { messages: u64 },
-    /// It has received up to what was published when it woke.
+    /// The subscriber reached the last message published before it resumed.
     Complete(SequenceCheck),
 }
 
@@ -149,7 +147,7 @@ fn record_delivery(check: &mut SequenceCheck, delivery: Delivery) -> Outcome {
     Ok(())
 }
 
-/// Those that read, at the node of the slow one.
+/// The normal subscribers on the embedded node.
 struct Readers {
     stop: Arc<AtomicBool>,
     tasks: Vec<JoinHandle<Outcome<SequenceCheck>>>,

@@ -1,7 +1,6 @@
-//! One publisher that is never idle, and the subscribers that read.
+//! The background load: a publisher at full speed and subscribers that keep up.
 //!
-//! Owns: their connections, the count of deliveries, the memory of a process over time. Does not own: the slow one. Invariant: a reader
-//! that misses a message, or is cut off, ends the run.
+//! The run fails if a reader misses a message or is disconnected.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,14 +16,12 @@ use crate::harness::process::{Cluster, Node, resident};
 use crate::harness::pushes::{PubSubEvent, next_event, subscribe};
 use crate::harness::sequence::SequenceCheck;
 
-/// How many PUBLISH go into one write.
+/// Number of PUBLISH commands per socket write.
 const BATCH: usize = 64;
-/// How long anything may take.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between two looks at the memory.
+/// Interval for sampling memory and for checking the stop flag.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The load under way.
 #[derive(Debug)]
 pub(super) struct Load {
     shared: Arc<Shared>,
@@ -43,7 +40,7 @@ struct Shared {
 }
 
 impl Shared {
-    /// Keeps the first failure for the one who measures.
+    /// Stores the first failure for the measuring task, and passes `outcome` on.
     fn record<T>(&self, label: &str, outcome: Outcome<T>) -> Outcome<T> {
         outcome.map_err(|failure| {
             let failure = failure.during(label);
@@ -87,22 +84,22 @@ impl Load {
         Ok(Self { shared, publisher, readers })
     }
 
-    /// Gives the last number that may have been published.
+    /// Returns the last number that may have been published.
     pub(super) fn sent(&self) -> u64 {
         self.shared.sent.load(Ordering::Acquire)
     }
 
-    /// Gives the count of deliveries, for those who read elsewhere.
+    /// Returns the delivery counter, so that other readers can add to it.
     pub(super) fn counter(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.shared.delivered)
     }
 
-    /// Lets the load run until it is even.
+    /// Runs the load for `time` so that its rate stabilizes.
     pub(super) async fn warm_up(&self, time: Duration) -> Outcome {
         self.rate(time).await.map(drop)
     }
 
-    /// Measures how many messages a second reach all readers together.
+    /// Measures deliveries per second across all readers.
     pub(super) async fn rate(&self, time: Duration) -> Outcome<f64> {
         let (start, before) = (Instant::now(), self.delivered());
         sleep(time).await;
@@ -144,7 +141,7 @@ async fn open(node: &Node) -> Outcome<Client> {
     reply.error_text().map_or(Ok(client), |text| Err(Failure::new(text)))
 }
 
-/// Keeps a window of messages under way until the end.
+/// Keeps up to `window` messages in flight until stopped.
 async fn publish(mut client: Client, window: usize, size: usize, shared: &Shared) -> Outcome {
     let mut in_flight = 0_usize;
     let mut is_over = false;
@@ -198,13 +195,13 @@ async fn read(mut client: Client, shared: &Shared) -> Outcome<SequenceCheck> {
     }
 }
 
-/// Reads the number that a message is.
+/// Parses a payload as a sequence number.
 pub(super) fn number_of(payload: &[u8]) -> Outcome<u64> {
     let number = String::from_utf8_lossy(payload).parse();
     number.map_err(|_| Failure::new("a message that is no number"))
 }
 
-/// What a process held.
+/// Resident memory of a process, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Memory {
     pub(super) before: u64,
@@ -212,7 +209,7 @@ pub(super) struct Memory {
     pub(super) after: u64,
 }
 
-/// Looks at the memory of a process until it is ended.
+/// Samples a process's resident memory in the background.
 #[derive(Debug)]
 pub(super) struct MemoryWatch {
     pid: u32,
@@ -221,7 +218,6 @@ pub(super) struct MemoryWatch {
     task: JoinHandle<u64>,
 }
 
-/// Begins to look at the memory of `pid`.
 pub(super) fn watch_memory(pid: u32) -> Outcome<MemoryWatch> {
     let before = resident(pid)?;
     let stop = Arc::new(AtomicBool::new(false));

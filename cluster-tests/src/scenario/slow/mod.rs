@@ -1,8 +1,8 @@
-//! What a subscriber that reads nothing does to the others, to memory, and what it is told.
+//! Measures how a subscriber that never reads affects throughput and memory, and checks its loss
+//! notices.
 //!
-//! Owns: the parts of a run, the phases that take turns, the verdict. Does not own: the load and those who read (`load`), the one
-//! that does not (`sleeper`), the node inside this program (`inside`). Invariant: a phase with it stands between two without it,
-//! under the same load and in the same cluster, and is compared with these two.
+//! Each phase with the slow subscriber is compared with the phases before and after it, under the
+//! same load in the same cluster.
 
 mod in_process;
 mod load;
@@ -21,17 +21,15 @@ use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
 use crate::harness::process::{Cluster, Node};
 
-/// The share of the delivery rate that the others must keep.
+/// Fraction of the delivery rate that the other subscribers must keep.
 const RATIO_MIN: f64 = 0.9;
-/// How much more a process may hold while a subscriber does not read than three times what may wait for a subscriber: buffers
-/// and what the allocator keeps. Three times, because a message weighs more in memory than its bytes.
+/// Memory growth allowed for buffers and allocator overhead.
 const MEMORY_SLACK: u64 = 48 << 20;
-/// The node at which the slow one is; it has readers, too.
+/// Index of the slow subscriber's node, which also serves normal readers.
 const SLOW_NODE: usize = 1;
-/// The channel.
 const CHANNEL: &[u8] = b"feed";
 
-/// The command line.
+/// Command-line arguments.
 #[derive(Debug, Clone, Args)]
 pub struct SlowArgs {
     /// How many phases with a subscriber that reads nothing
@@ -46,16 +44,16 @@ pub struct SlowArgs {
     /// How many nodes
     #[arg(long, default_value_t = 3)]
     nodes: usize,
-    /// Bytes of a message
+    /// Message size in bytes
     #[arg(long, default_value_t = 128)]
     size: usize,
-    /// How many messages the publisher has under way
+    /// How many messages the publisher keeps in flight
     #[arg(long, default_value_t = 512)]
     window: usize,
     /// How many MiB of messages may wait for a subscriber; Redis' default
     #[arg(long, default_value_t = 32)]
     hard: u64,
-    /// The least share of their rate that the others keep; lower it where phases are too short to be exact
+    /// Fraction of their rate that other subscribers must keep; lower it for short, noisy phases
     #[arg(long, default_value_t = RATIO_MIN)]
     ratio_min: f64,
 }
@@ -65,7 +63,8 @@ impl SlowArgs {
         Duration::from_secs_f64(self.time)
     }
 
-    /// How much more a process may hold while a subscriber does not read.
+    /// Returns the allowed memory growth. The queue limit counts three times because a queued
+    /// message takes more memory than its payload.
     const fn growth_max(&self) -> u64 {
         3 * (self.hard << 20) + MEMORY_SLACK
     }
@@ -77,10 +76,10 @@ impl SlowArgs {
     }
 }
 
-/// Runs all parts and prints what they have shown.
+/// Runs all parts and prints their results.
 ///
 /// # Errors
-/// When the harness itself fails.
+/// Fails if the harness itself fails.
 pub async fn run(args: &SlowArgs) -> Outcome<ExitCode> {
     let mut failures = 0;
     failures += figures::failed("slow, policy disconnect", test_disconnect(args).await);
@@ -89,7 +88,7 @@ pub async fn run(args: &SlowArgs) -> Outcome<ExitCode> {
     Ok(figures::exit_code(failures))
 }
 
-/// The rates of a phase with a slow one and of the two beside it.
+/// Delivery rates before, during and after a phase with a slow subscriber.
 #[derive(Debug, Clone, Copy)]
 struct Trial {
     before: f64,
@@ -111,7 +110,7 @@ impl fmt::Display for Trial {
     }
 }
 
-/// Prints the median and the spread of the ratios, and judges the median.
+/// Prints the median and range of the ratios, and fails if the median is too low.
 fn check_ratio(name: &str, trials: &[Trial], ratio_min: f64) -> Outcome {
     let mut ratios: Vec<f64> = trials.iter().map(|trial| trial.ratio()).collect();
     let mut rates: Vec<f64> = trials.iter().map(|trial| trial.before).collect();
@@ -135,7 +134,7 @@ fn check_ratio(name: &str, trials: &[Trial], ratio_min: f64) -> Outcome {
     Ok(())
 }
 
-/// Prints and judges what a process held.
+/// Prints a process's memory use, and fails if it grew by more than `growth_max`.
 fn check_memory(name: &str, memory: Memory, growth_max: u64) -> Outcome {
     let Memory { before, peak, after } = memory;
     figures::figure(format!(
@@ -156,7 +155,7 @@ fn slow_node(cluster: &Cluster) -> Outcome<&Node> {
     cluster.nodes.get(SLOW_NODE).ok_or_else(|| Failure::new("two nodes are needed"))
 }
 
-/// The default policy: a slow one is cut off, and another one comes.
+/// Tests the default policy, which disconnects a slow subscriber. Each is then replaced.
 async fn test_disconnect(args: &SlowArgs) -> Outcome {
     let name = "policy disconnect";
     let cluster = args.cluster().await?;
@@ -174,7 +173,7 @@ async fn test_disconnect(args: &SlowArgs) -> Outcome {
         let (during, new_cuts) = (rate?, cut?);
         let count = new_cuts.len();
         cuts.extend(new_cuts);
-        // What the last one has left behind goes first.
+        // Let the node discard the last slow subscriber's backlog first.
         sleep(Duration::from_millis(200)).await;
         let after = load.rate(args.time()).await?;
         let trial = Trial { before, during, after };
@@ -189,7 +188,7 @@ async fn test_disconnect(args: &SlowArgs) -> Outcome {
     check_ratio(name, &trials, args.ratio_min)
 }
 
-/// Tells how the slow ones were cut off, and whether the node says so in its log and its counters.
+/// Prints the disconnects, and checks that the node logged and counted each.
 async fn check_disconnects(name: &str, node: &Node, cuts: &[Eviction]) -> Outcome {
     figures::spread(
         &format!("slow, {name}: from SUBSCRIBE until it was cut off"),
@@ -224,7 +223,7 @@ async fn check_disconnects(name: &str, node: &Node, cuts: &[Eviction]) -> Outcom
     Ok(())
 }
 
-/// The policy that drops the oldest messages: the slow one stays, and is told how many.
+/// Tests the policy that drops the oldest messages and reports their number to the subscriber.
 async fn test_drop_oldest(args: &SlowArgs) -> Outcome {
     let name = "policy oldest";
     let cluster = args.cluster().await?;

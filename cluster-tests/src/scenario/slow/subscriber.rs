@@ -1,7 +1,6 @@
-//! The subscriber that reads nothing, as a client of the Redis port.
+//! A RESP subscriber that stops reading.
 //!
-//! Owns: its connection, how it is found out that it was cut off, what it reads in the end. Does not own: the load. Invariant: from its
-//! first message on, by which later gaps are known, not one byte is read until it is told to wake.
+//! After one message, the baseline for detecting gaps, it reads nothing until it is woken.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,25 +15,23 @@ use crate::harness::process::Node;
 use crate::harness::pushes::{PubSubEvent, next_event, subscribe};
 use crate::harness::sequence::SequenceCheck;
 
-/// Between two looks whether it is still connected.
+/// Interval for checking whether the subscriber is still connected.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long anything may take.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How much the system holds for one that does not read, so that the node notices soon.
+/// A small socket buffer, so that the node sees backpressure early.
 const RECEIVE_BUFFER: u32 = 64 * 1024;
 /// The counter of clients that were cut off, in INFO.
 const DISCONNECTS_FIELD: &str = "client_output_buffer_limit_disconnections:";
 
-/// A slow one that was cut off.
+/// A slow subscriber that the node disconnected.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Eviction {
-    /// How long after its subscription.
+    /// Time from subscribing until the disconnect.
     pub(super) after: Duration,
-    /// How many messages it read afterwards until the end of its connection.
+    /// Number of buffered messages read after the disconnect.
     pub(super) drained: u64,
 }
 
-/// A slow one.
 #[derive(Debug)]
 pub(super) struct SlowSubscriber {
     client: Client,
@@ -43,7 +40,7 @@ pub(super) struct SlowSubscriber {
     check: SequenceCheck,
 }
 
-/// What a slow one was told when it read again.
+/// The messages and loss notices that a slow subscriber received after waking.
 #[derive(Debug)]
 pub(super) struct WakeReport {
     pub(super) check: SequenceCheck,
@@ -63,7 +60,7 @@ impl fmt::Display for WakeReport {
 }
 
 impl SlowSubscriber {
-    /// Subscribes and falls asleep; `is_lossy` takes the policy that drops the oldest messages.
+    /// Subscribes and stops reading. `is_lossy` selects the policy that drops the oldest messages.
     pub(super) async fn start(node: &Node, is_lossy: bool) -> Outcome<Self> {
         let mut client = Client::connect_with_buffer(node.resp, RECEIVE_BUFFER).await?;
         let id = client.ask("CLIENT ID").await?.integer();
@@ -96,7 +93,7 @@ impl SlowSubscriber {
         Ok(Self { client, id, since: Instant::now(), check })
     }
 
-    /// Reads everything until the subscription has ended; `sent` is what was published up to now.
+    /// Reads up to message number `sent`, then unsubscribes.
     pub(super) async fn wake(mut self, sent: u64) -> Outcome<WakeReport> {
         let mut loss_notices = 0;
         let mut is_leaving = false;
@@ -118,7 +115,6 @@ impl SlowSubscriber {
                     record_event(&mut self.check, event)?;
                 }
             }
-            // It leaves when it has caught up with what was published while it slept.
             if !is_leaving && self.check.last() >= Some(sent) {
                 is_leaving = true;
                 self.client.send(&encode(&[b"UNSUBSCRIBE", CHANNEL])).await?;
@@ -126,7 +122,7 @@ impl SlowSubscriber {
         }
     }
 
-    /// Reads what is still on its way after it was cut off.
+    /// Counts the messages that are still buffered after a disconnect.
     async fn drain(mut self) -> Outcome<u64> {
         let mut count = 0;
         loop {
@@ -157,7 +153,8 @@ fn record_event(check: &mut SequenceCheck, event: PubSubEvent) -> Outcome {
     Ok(())
 }
 
-/// Keeps a slow one at `node` until `end`: each that is cut off is followed by another. Gives those that were cut off.
+/// Keeps a slow subscriber on `node` until `end`, replacing each evicted one. Returns the
+/// evictions.
 pub(super) async fn replace_until(node: &Node, end: Instant) -> Outcome<Vec<Eviction>> {
     let mut control = node.client().await?;
     let mut evictions = Vec::new();
@@ -176,12 +173,12 @@ pub(super) async fn replace_until(node: &Node, end: Instant) -> Outcome<Vec<Evic
     Ok(evictions)
 }
 
-/// Tells whether a line of a node's log says that a subscriber was cut off.
+/// Returns `true` if the log line reports that a subscriber was disconnected.
 pub(super) fn is_eviction_line(line: &str) -> bool {
     line.contains("subscriber is too slow")
 }
 
-/// Gives how many subscribers the node says it has cut off.
+/// Returns the node's own count of disconnected slow subscribers.
 pub(super) async fn eviction_count(node: &Node) -> Outcome<Option<u64>> {
     let mut client = node.client().await?;
     let reply = client.ask("INFO stats").await?;
@@ -189,7 +186,7 @@ pub(super) async fn eviction_count(node: &Node) -> Outcome<Option<u64>> {
     Ok(text.lines().find_map(|line| line.strip_prefix(DISCONNECTS_FIELD)?.trim().parse().ok()))
 }
 
-/// Tells whether policies can be chosen.
+/// Returns `true` if the node supports `QUORATE.SUBSCRIBER POLICY`.
 pub(super) async fn supports_policies(node: &Node) -> Outcome<bool> {
     let mut client = node.client().await?;
     Ok(client.ask("QUORATE.SUBSCRIBER POLICY oldest").await?.error_text().is_none())

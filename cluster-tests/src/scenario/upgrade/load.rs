@@ -1,7 +1,7 @@
-//! Clients that use shared registers and counters while nodes are replaced, and the history of what they saw.
+//! Clients that use shared registers and counters during an upgrade, and record a history.
 //!
-//! Owns the clients and the verdict. Does not own the nodes. Invariant: no reply is an error. A connection may end before a leaving
-//! node has read a command; the history then says that the command had no effect.
+//! No reply may be an error. If a leaving node closes the connection before reading a command, the
+//! command is recorded as having no effect.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,18 +21,16 @@ use crate::harness::reply::Reply;
 use crate::harness::rng::Rng;
 
 const CLIENTS: u32 = 6;
-/// How many registers there are, and how many counters.
+/// Number of registers, and also of counters.
 const KEYS: usize = 4;
-/// How long each client waits between two commands, which keeps the history small enough to check.
+/// Keeps the history small enough to check.
 const COMMAND_INTERVAL: Duration = Duration::from_millis(5);
-/// How many commands are answered between two steps of a run.
 const REPLIES_PER_STEP: u64 = 300;
 
 #[derive(Debug)]
 struct Shared {
     recorder: Recorder,
     start: Instant,
-    /// Gives each write its own value.
     next_value: AtomicU64,
     answered: AtomicU64,
     is_paused: AtomicBool,
@@ -60,7 +58,7 @@ impl Load {
         }
     }
 
-    /// Waits until some more commands are answered. Fails if a client has.
+    /// Waits for [`REPLIES_PER_STEP`] more replies. Fails if a client fails.
     pub(super) async fn await_progress(&mut self) -> Outcome {
         let answered = || self.shared.answered.load(Ordering::Relaxed);
         let goal = answered() + REPLIES_PER_STEP;
@@ -74,7 +72,7 @@ impl Load {
         }
     }
 
-    /// Ends the clients, each behind its last reply.
+    /// Stops the clients once their requests in flight have completed.
     pub(super) async fn pause(&mut self) -> Outcome {
         self.shared.is_paused.store(true, Ordering::Relaxed);
         while let Some(ended) = self.clients.join_next().await {
@@ -96,7 +94,7 @@ impl Load {
         Ok(())
     }
 
-    /// Judges the history; gives how many commands were answered.
+    /// Checks the history and returns the number of completed commands.
     pub(super) fn check_history(&self) -> Outcome<u64> {
         let verdict = check::check(&self.shared.recorder.lines(), &Rules::default());
         if !verdict.passed() {
@@ -122,7 +120,7 @@ async fn run_client(
         let node = pick_other(&nodes.borrow(), None, &mut rng);
         let Some(node) = node else { continue };
         let Ok(mut client) = node.open().await else { continue };
-        // Then another node, so that new ones get clients too.
+        // Switch nodes regularly so that new nodes get clients too.
         for _ in 0..50 {
             let call = match rng.below(4) {
                 0 => Call::Read,
@@ -145,7 +143,7 @@ impl Shared {
         u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Does one command and records it. Tells whether the connection is still open.
+    /// Sends and records one command. Returns `true` if the connection is still open.
     async fn perform(
         &self,
         client: &mut Client,

@@ -1,7 +1,6 @@
-//! An upgrade from the last release, its rollback, and changes of settings: node by node, under checked load.
+//! Rolling upgrade from the last release, rollback and settings changes, under checked load.
 //!
-//! Owns the order of the steps and what must hold after each. Does not build the last release; `.ci/released` does. Invariant: no
-//! command fails, and the history of each run is linearizable.
+//! No command may fail, and the history must be linearizable. `.ci/released` builds the release.
 
 mod load;
 
@@ -30,7 +29,7 @@ enum Kind {
     OneMachine,
 }
 
-/// The command line.
+/// Command-line arguments.
 #[derive(Debug, Clone, clap::Args)]
 pub struct UpgradeArgs {
     /// The program of the last release
@@ -46,10 +45,10 @@ pub struct UpgradeArgs {
     only: Vec<Kind>,
 }
 
-/// Runs it, and prints a line for each kind of fleet.
+/// Runs the scenario and prints a line for each kind of fleet.
 ///
 /// # Errors
-/// When a command fails, a write is lost, or a step does not end as it must.
+/// Fails if a command fails, a write is lost, or a step has the wrong result.
 pub async fn run(args: &UpgradeArgs) -> Outcome {
     for kind in args.only.iter().copied() {
         let group = Group::new(Plan { durable: kind == Kind::DataFolders, ..Plan::default() })?;
@@ -84,7 +83,7 @@ impl Fleet {
             self.group.use_rendezvous();
         }
         self.start_all(Program::Old).await?;
-        // A new cluster rises by itself, but not at once. Release 0.2.0 has no such command.
+        // A new cluster raises its feature level after a delay. Release 0.2.0 lacks this command.
         wait_for("the level of the release", STEP_TIMEOUT, || async {
             let reply = self.call(1, "QUORATE.UPGRADE").await?;
             ensure(reply.contains("unknown command") || self.level().await? > 2, || reply.clone())
@@ -94,7 +93,8 @@ impl Fleet {
         self.replace_each(Program::New).await.map_err(|it| it.during("the upgrade"))?;
         self.replace_each(Program::Old).await.map_err(|it| it.during("the rollback"))?;
         if self.kind != Kind::Memory {
-            // On one machine, a leave saves the state and a kill leaves journals. Each program reads both of the other.
+            // On one machine, a leave saves the state and a kill leaves journals. Each version must
+            // read both as written by the other.
             let (old, new) = (Program::Old, Program::New);
             for (program, is_kill) in [(new, true), (old, true), (new, false), (old, false)] {
                 self.stop_all(is_kill).await?;
@@ -152,7 +152,8 @@ impl Fleet {
         self.load.await_progress().await
     }
 
-    /// Replaces each node. Beside release 0.2.0, each new node must refuse a command of level 3 and name an old node.
+    /// Replaces each node. While release 0.2.0 is present, new nodes must reject a level 3 command
+    /// and name an old node.
     async fn replace_each(&mut self, program: Program) -> Outcome {
         for slot in SLOTS {
             self.replace(slot, program).await?;
@@ -163,7 +164,7 @@ impl Fleet {
             let Some(old) = SLOTS.into_iter().find(|other| !is_new(other)) else { continue };
             for new in SLOTS.into_iter().filter(is_new) {
                 let expected = format!("n{old} is too old (quorate 0.2.0)");
-                // A refusal is remembered for a second.
+                // Retry, because a node caches a refusal for a second.
                 wait_for(&expected, STEP_TIMEOUT, || async {
                     let reply = self.call(new, NEW_COMMAND).await?;
                     ensure(reply.contains(&expected), || format!("n{new} answered {reply}"))
@@ -180,7 +181,7 @@ impl Fleet {
         Ok(client.ask(line).await?.to_string())
     }
 
-    /// Returns the highest feature level that a node shows. Release 0.2.0 shows none, and has level 2.
+    /// Returns the highest feature level reported. Release 0.2.0 reports none and has level 2.
     async fn level(&self) -> Outcome<u64> {
         let mut level = 2;
         for node in self.group.open() {
@@ -234,7 +235,7 @@ impl Fleet {
         self.load.await_progress().await
     }
 
-    /// After the rise, the old program must say why it cannot serve, and must lose nothing.
+    /// Checks that once the level has risen, the old version refuses to serve and loses no data.
     async fn try_late_rollback(&mut self) -> Outcome {
         self.group.leave(&[4]).await?;
         self.set_program(4, Program::Old);

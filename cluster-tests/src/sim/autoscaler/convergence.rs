@@ -1,7 +1,7 @@
-//! The end of a fleet's run: within 30 s all living nodes are one cluster, with all bound state and all keys.
+//! Checks that all live nodes of a fleet converge to one cluster within 30 s, with all their data.
 //!
-//! Owns the cases in which the default must wait, and the operator who ends such a wait. Invariant: a wait is allowed only by the true
-//! fate of machines. `lost_majority = continue` allows none, and neither does a fleet that was only scaled.
+//! Waiting for an operator is allowed only if the machine failures justify it: never with
+//! `lost_majority = continue`, and never if the fleet was only scaled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -19,29 +19,29 @@ use crate::sim::invariants::NodeState;
 use crate::sim::settle::{describe_nodes, unsettled_reason};
 use crate::sim::world::World;
 
-/// How long a fleet may take to be one cluster, once the name is right.
+/// Timeout for forming one cluster, once DNS is up to date.
 const MERGE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long keys may take to be carried over after that.
+/// Timeout for keys to be carried over after the merge.
 const CARRY_TIMEOUT: Duration = Duration::from_secs(10);
-/// For how long a node may be the only one that has keys which it carries over.
+/// How long a node may hold the only copy of the keys that it carries over.
 const SOLE_COPY_WINDOW: Duration = Duration::from_secs(1);
-/// A link notices within this time that it is broken.
+/// Long enough for a broken link to be detected.
 const STABLE_PERIOD: Duration = Duration::from_millis(1_600);
 
-/// Why the default must wait.
+/// Why a cluster with default settings must wait for an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum WaitReason {
-    /// The majority is gone, and so is the machine of a voter. Nothing proves that voter dead.
+    /// The majority is lost, and a voter cannot be proven dead because its machine is gone.
     VoterUnproven,
     /// The majority is proven dead, but the machine of a node with a session is gone.
     SessionUnproven,
-    /// The majority has gone to another cluster, which waits itself.
+    /// The majority has moved to another cluster, which is also waiting.
     MajorityLeft,
 }
 
-/// Waits until the fleet is one cluster. Where it must wait, an operator recovers it.
+/// Waits until the fleet is one cluster, running `recover` if the fleet is right to wait.
 pub(in crate::sim) fn wait_for_one_cluster(world: &mut World) {
-    // The last machines start now, and the name shows them later.
+    // Let the last machines start, so that their DNS changes are scheduled.
     world.run_until(world.now + Duration::from_millis(300), |_| false);
     let start = world.now.max(world.fleet.dns.settled_at);
     if !await_converged(world, start) {
@@ -64,8 +64,8 @@ pub(in crate::sim) fn wait_for_one_cluster(world: &mut World) {
     await_stable(world);
 }
 
-/// Waits until the votes and the lead have stopped moving, and each link that a cut has broken is dialled again. A write may be slow
-/// during a hand-over, and a broken link loses messages and says so. The last checks allow neither.
+/// Waits until voters and leader are stable and broken links have reconnected. The final checks
+/// tolerate neither slow writes during a handover nor message loss.
 fn await_stable(world: &mut World) {
     let is_idle = |(_, status): &(usize, Status)| {
         status.manager.as_ref().is_none_or(|manager| manager.decision.starts_with("nothing"))
@@ -102,7 +102,7 @@ fn report_divergence(world: &mut World) {
     world.report(format!("not one cluster within {MERGE_TIMEOUT:?}: {reason}; {nodes}"));
 }
 
-/// Why the fleet is not one cluster with the rooms of its living processes; none if it is.
+/// Returns `None` if the fleet is one cluster that holds exactly its live processes' rooms.
 fn divergence(world: &World) -> Option<String> {
     unsettled_reason(world).or_else(|| {
         let nodes = world.hosts.iter().filter_map(|host| Some((host.number, host.node()?)));
@@ -122,7 +122,7 @@ fn was_only_scaled(world: &World) -> bool {
     world.installed.keys().all(|kind| scaling.contains(kind))
 }
 
-/// Tells why no cluster of the living nodes can go on, and which host an operator would recover.
+/// If every cluster must wait, returns why, and the host that an operator would recover.
 fn must_wait(world: &World) -> Option<(WaitReason, usize)> {
     if world.plan().continues || was_only_scaled(world) {
         return None;
@@ -143,9 +143,9 @@ fn must_wait(world: &World) -> Option<(WaitReason, usize)> {
     waits.into_iter().min().filter(|(wait, _)| *wait != WaitReason::MajorityLeft)
 }
 
-/// Why a cluster must wait, by its longest log. `here` are its living nodes.
+/// Returns why a cluster must wait, judging by `best`, its node with the longest log.
 fn wait_reason(world: &World, best: &NodeState<'_>, live: &BTreeSet<NodeId>) -> Option<WaitReason> {
-    // A machine that is on has a process at each port, which proves the end of those before it.
+    // A running machine has a process on each port, which proves its predecessors dead.
     let is_unproven = |node: &NodeId| {
         let Some(process) = world.fleet.monitor.processes.get(node) else { return false };
         let machine = &world.fleet.machines[process.machine];
@@ -167,7 +167,7 @@ fn wait_reason(world: &World, best: &NodeState<'_>, live: &BTreeSet<NodeId>) -> 
     }
 }
 
-/// Finds keys that are gone though their writer lives. No other process wrote them, so they cannot conflict.
+/// Reports missing keys whose writer is alive. Each has a single writer, so none can conflict.
 fn check_markers(world: &mut World) {
     let mut markers = world.fleet.markers.lock().clone();
     markers.retain(|marker| must_survive(world, marker));
@@ -192,8 +192,8 @@ fn check_markers(world: &mut World) {
     }
 }
 
-/// A key may be lost with its writer. It may also be lost when a process ends after its writer has gone to another history, because
-/// that process may have been the one that carried it.
+/// Returns `false` if the key may be lost: its writer died, or moved to another history and then
+/// some process, possibly the key's carrier, ended.
 fn must_survive(world: &World, marker: &Marker) -> bool {
     let monitor = &world.fleet.monitor;
     let is_alive = |node: &NodeId| world.states.iter().any(|state| state.id == Some(*node));

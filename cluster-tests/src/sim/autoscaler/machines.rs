@@ -1,7 +1,7 @@
-//! The machines of a fleet, their DNS name, and what an autoscaler and bad luck do to them.
+//! The machines of a fleet, their DNS name, and the scaling events and failures that hit them.
 //!
-//! Owns addresses, host names and boots. A machine has several of the world's hosts, one for each process. Invariant: one machine at
-//! least is always meant to run. No fault spares the majority.
+//! A machine consists of one simulated host per process. At least one machine always stays on, but
+//! faults may destroy the majority.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -25,36 +25,36 @@ use crate::sim::world::World;
 /// The port of a machine's first process.
 const PORT: u16 = 7370;
 
-/// A place for one machine after the other.
+/// A slot occupied by successive machines.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Machine {
-    /// How many machines have been here. It is part of the host name.
+    /// Number of machines that have occupied the slot; part of the host name.
     pub(super) generation: u8,
-    /// The generation that had its IP address first.
+    /// The generation that first used the current IP address.
     ip_generation: u8,
     boot: u64,
-    /// Whether its processes are meant to run.
+    /// Whether the machine's processes should run.
     pub(super) is_on: bool,
 }
 
-/// An address behind the name, and when it is there.
+/// A DNS record and the period during which lookups return it.
 #[derive(Debug)]
 struct Record {
     ip: IpAddr,
     visible: Range<Duration>,
 }
 
-/// The name of the fleet.
+/// The fleet's simulated DNS name.
 #[derive(Debug, Default)]
 pub(super) struct Dns {
     records: Vec<Record>,
     answer: Arc<Mutex<Vec<SocketAddr>>>,
-    /// When the name shows the last change.
+    /// When the latest change becomes visible.
     pub(super) settled_at: Duration,
 }
 
 impl Dns {
-    /// What the name gives now.
+    /// Returns the addresses that the name currently resolves to.
     pub(super) fn answer(&self) -> MutexGuard<'_, Vec<SocketAddr>> {
         self.answer.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -91,12 +91,12 @@ impl World {
         machine * self.plan().processes..(machine + 1) * self.plan().processes
     }
 
-    /// When the name shows what happens now.
+    /// Returns when a change made now becomes visible in DNS.
     fn after_lag(&self) -> Duration {
         self.now + Duration::from_millis(self.plan().lag_ms)
     }
 
-    /// Makes the first machines of a fleet.
+    /// Creates the fleet's initial machines.
     pub(in crate::sim) fn init_fleet(&mut self) {
         let plan = self.plan();
         self.fleet.machines = vec![Machine::default(); plan.machines + plan.more];
@@ -105,7 +105,7 @@ impl World {
         }
     }
 
-    /// Makes the configuration of a process that of every node of the fleet, and has the name show its machine.
+    /// Applies the fleet's shared settings to `config` and registers the machine in DNS.
     pub(in crate::sim) fn join_fleet(&mut self, number: usize, config: &mut Config) {
         let Some(plan) = self.setup.fleet else { return };
         let (machine, at) = (self.machine_of(number), self.after_lag());
@@ -122,7 +122,8 @@ impl World {
         }
     }
 
-    /// Brings the name up to date. On a real machine any living process answers at the first port. Here the name gives that process.
+    /// Refreshes the DNS answer. On a real machine any live process serves the first port; this is
+    /// modelled by resolving to that process's address.
     pub(in crate::sim) fn refresh_dns(&self) {
         let visible = self.fleet.dns.records.iter().filter(|it| it.visible.contains(&self.now));
         let address = |record: &Record| {
@@ -146,7 +147,8 @@ impl World {
         }
     }
 
-    /// The processes on one side of a cut: those on the machines of `targets`. Machines that come later are on either side.
+    /// Returns one side of a partition: the targets' machines, plus random slots for future
+    /// machines.
     pub(in crate::sim) fn split(&mut self, targets: &[usize]) -> Option<Vec<usize>> {
         let mut inside = self.machines_of(targets);
         if self.machines_on().iter().all(|machine| inside.contains(machine)) {
@@ -170,7 +172,7 @@ impl World {
         (0..self.fleet.machines.len()).filter(|it| self.fleet.machines[*it].is_on).collect()
     }
 
-    /// Has a fault of a fleet happen; gives the processes that it meets.
+    /// Applies a fleet fault and returns the affected processes.
     pub(in crate::sim) fn scale(
         &mut self,
         kind: Kind,
@@ -220,7 +222,7 @@ impl World {
         (0..self.fleet.machines.len()).filter(is_free).collect()
     }
 
-    /// The machines of `targets` that may be shut down: a node that is ready stays on another one.
+    /// Returns the targets' machines that can shut down while a ready node remains elsewhere.
     fn dispensable(&self, targets: &[usize]) -> BTreeSet<usize> {
         let is_ready = |number: usize| {
             self.hosts[number].status().is_some_and(|status| status.node.state == State::Ready)
@@ -233,7 +235,7 @@ impl World {
         machines
     }
 
-    /// Puts a new machine in a place. One of four gets the IP address of the one before.
+    /// Starts a new machine in a slot. One in four reuses its predecessor's IP address.
     fn provision(&mut self, machine: usize, at: Duration) {
         let is_reused = odds(&mut self.rng, 25);
         let slot = &mut self.fleet.machines[machine];
@@ -249,7 +251,7 @@ impl World {
         self.boot(machine, at);
     }
 
-    /// Starts a machine without any lock.
+    /// Boots a machine with no locks held.
     fn boot(&mut self, machine: usize, at: Duration) {
         self.fleet.machines[machine].boot += 1;
         let locks = MemoryHost::booted(self.fleet.machines[machine].boot << 8 | machine as u64);
@@ -260,7 +262,7 @@ impl World {
         }
     }
 
-    /// Starts no more processes on a machine, and takes it out of the name.
+    /// Stops restarting a machine's processes and removes it from DNS.
     fn retire(&mut self, machine: usize) {
         self.fleet.machines[machine].is_on = false;
         let at = self.after_lag();

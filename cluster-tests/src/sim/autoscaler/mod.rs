@@ -1,8 +1,6 @@
-//! A fleet under an autoscaler: machines with equal settings come and go behind a DNS name that lags.
+//! A fleet under an autoscaler: identical machines come and go behind a lagging DNS name.
 //!
-//! Owns what a seed decides about a fleet. The parts: `machines` starts and ends machines, `players` writes what must survive, `watch`
-//! judges each founding and notes when the fleet was one cluster, `rest` judges the end. Invariant: a seed without `--fleet` draws
-//! nothing from here.
+//! Seeds without `--fleet` use no randomness from this module.
 
 pub(super) mod convergence;
 mod machines;
@@ -21,24 +19,24 @@ use super::scenario::Step;
 use super::setup::{Setup, Times, Workload, odds, weighted};
 use crate::harness::rng::Rng;
 
-/// The most processes of a fleet.
+/// Maximum number of processes in a fleet.
 const NODES_MAX: usize = 30;
 
-/// What is decided about a fleet beforehand.
+/// The parameters of a fleet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Plan {
-    /// How many machines there are at first.
+    /// Initial number of machines.
     pub machines: usize,
-    /// How many more the autoscaler may start.
+    /// Number of additional machines that the autoscaler may start.
     pub more: usize,
     /// How many processes each machine has.
     pub processes: usize,
-    /// How long the name takes to show that a machine came or went, in milliseconds.
+    /// Delay before DNS reflects a change, in milliseconds.
     pub lag_ms: u64,
     /// Whether `lost_majority` is `continue`.
     pub continues: bool,
-    /// Over how many regions the machines are spread, in turn.
+    /// Number of regions, assigned to machines round-robin.
     pub regions: usize,
     /// The round trip between two regions, in milliseconds.
     pub round_trip_ms: u64,
@@ -46,7 +44,7 @@ pub struct Plan {
     pub first_cut_ms: u64,
 }
 
-/// What the world knows of its fleet. Empty in a run without one.
+/// The state of the fleet. Empty in runs without one.
 #[derive(Debug, Default)]
 pub(super) struct Fleet {
     machines: Vec<Machine>,
@@ -76,7 +74,7 @@ impl Plan {
         }
     }
 
-    /// The cut at the very start, if there is one.
+    /// Returns the partition at the start of the run, if any.
     pub(super) fn first_cut(&self) -> Option<Step> {
         let length = Duration::from_millis(self.first_cut_ms).as_secs_f64();
         let (fault, target) = (Kind::Split, Target::Machine(0));
@@ -85,7 +83,7 @@ impl Plan {
 }
 
 impl Setup {
-    /// Makes it a fleet with the default times, by `plan` or by a plan that the seed draws.
+    /// Converts the setup to a fleet with default timings. Without `plan`, the seed decides.
     #[must_use]
     pub fn into_fleet(mut self, plan: Option<Plan>) -> Self {
         let mut rng = Rng::new(Some(self.seed ^ 0x000f_1ee7));

@@ -1,7 +1,6 @@
-//! What the world notes about a fleet while it runs: who founds a cluster, and when all nodes have one history.
+//! Monitors a running fleet: checks each new formation and tracks when all nodes share a history.
 //!
-//! Owns the judgement of each founding, and which operations must be linearizable. Invariant: it judges by the true cuts and the
-//! witnesses, never by what a node believes.
+//! Checks rely on the actual network cuts and the witnesses, never on what a node believes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,49 +11,46 @@ use crate::check::history::{Line, Nanos, Outcome};
 use crate::sim::host::Host;
 use crate::sim::world::World;
 
-/// A node finds a seed that it could reach for so long: it resolves the name, dials and gossips.
+/// Time for a node to discover a reachable seed: resolve, dial and gossip.
 const DISCOVERY_TIME: Duration = Duration::from_secs(3);
-/// A node that has run for less has not waited out a silent seed.
+/// Minimum time that a new node must wait for a silent seed.
 const SILENT_SEED_WAIT: Duration = Duration::from_millis(4_900);
 
-/// One process.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ProcessInfo {
     pub(super) machine: usize,
     pub(super) generation: u8,
     started: Duration,
-    /// Since when the name gives its address.
+    /// Since when DNS has returned the process's address.
     in_dns_since: Option<Duration>,
-    /// When it was last seen to run.
     pub(super) last_seen: Duration,
-    /// The history that it had last.
+    /// The history that the process last belonged to.
     history: Option<FormationId>,
 }
 
-/// What was noted.
 #[derive(Debug, Default)]
 pub(super) struct Monitor {
     pub(super) processes: BTreeMap<NodeId, ProcessInfo>,
-    /// When datagrams between two hosts were last lost or left unread.
+    /// When the link between two hosts was last cut.
     last_cut: BTreeMap<(usize, usize), Duration>,
     formations: BTreeSet<FormationId>,
-    /// The times in which all nodes that had a state had one history.
+    /// The periods during which all nodes with state shared one history.
     periods: Vec<(Nanos, Nanos)>,
-    /// That history, while they have.
+    /// The currently shared history, if any.
     common: Option<FormationId>,
-    /// When a node went from one history to another.
+    /// When each node switched to another history.
     pub(super) moves: Vec<(NodeId, Duration)>,
 }
 
 impl Monitor {
-    /// Tells whether the fleet has only ever had one history.
+    /// Returns `true` if the fleet has only ever had one history.
     pub(super) fn never_split(&self) -> bool {
         self.periods.len() <= 1 && self.moves.is_empty()
     }
 }
 
 impl World {
-    /// Looks at a fleet, every few steps.
+    /// Samples the fleet. Called on every tick.
     pub(in crate::sim) fn monitor_fleet(&mut self) {
         if self.setup.fleet.is_none() {
             return;
@@ -75,7 +71,7 @@ impl World {
         }
         let now = self.ctx.stamp();
         if let Some((_, end)) = monitor.periods.last_mut().filter(|_| before.is_some()) {
-            // The change came since the last look.
+            // Backdate the end, because the change happened at some point since the last sample.
             *end = now.saturating_sub(20_000_000);
         }
         if common.is_some() {
@@ -84,7 +80,7 @@ impl World {
         }
     }
 
-    /// Gives the history of a process, if it has one.
+    /// Samples one process and returns its history, if any.
     fn monitor_process(&mut self, number: usize) -> Option<FormationId> {
         let (host, now, machine) = (&self.hosts[number], self.now, self.machine_of(number));
         let node = host.node()?.id();
@@ -127,7 +123,7 @@ impl World {
         Some(history)
     }
 
-    /// Finds a cluster that was founded beside a member of another one, at an address that the name gave.
+    /// Reports a cluster bootstrapped although DNS listed a reachable member of another one.
     fn check_bootstrap(&mut self, number: usize, founder: NodeId, formation: FormationId) {
         let (monitor, now) = (&self.fleet.monitor, self.now);
         let Some(started) = monitor.processes.get(&founder).map(|info| info.started) else {
@@ -150,7 +146,8 @@ impl World {
         }
     }
 
-    /// Finds survivors that went on by default while a majority of their voters lived. One of two processes of a machine may.
+    /// Reports an automatic recovery while a majority of voters was alive. A pair on one machine is
+    /// exempt.
     fn check_recovery(&mut self, number: usize, founder: NodeId, formation: FormationId) {
         let Some((before, voters)) = self.invariants.origin(formation) else { return };
         let voters = voters.to_vec();
@@ -175,7 +172,8 @@ impl World {
         }
     }
 
-    /// The operations that must be linearizable: those on keys that were first used while the fleet had one history, until it had not.
+    /// Returns the operations that must be linearizable: those on keys first used during a period
+    /// with a single history, up to the end of that period.
     pub(in crate::sim) fn guaranteed_ops(&self, lines: &[Line]) -> Vec<Line> {
         let operations = lines.iter().filter_map(|line| match line {
             Line::Operation(operation) => Some(operation),

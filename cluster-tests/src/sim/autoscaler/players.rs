@@ -1,7 +1,6 @@
-//! What each process of a fleet writes beside the workloads: a room that is bound to it, and keys
-//! that no other process writes.
+//! Extra writes of each fleet process: a bound room and a series of unique marker keys.
 //!
-//! Owns the list of those keys. Does not judge. Invariant: a key is listed once its write was acknowledged, and is never written again.
+//! A marker is recorded once its write is acknowledged, and is never written again.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,9 +15,8 @@ use crate::sim::world::World;
 
 /// The hash with one bound field for each process.
 pub(super) const ROOMS: &str = "rooms";
-/// The time between two keys of a process.
 const MARKER_INTERVAL: Duration = Duration::from_secs(1);
-/// A process waits for its room for ever.
+/// Effectively infinite.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// A key that one process has written once.
@@ -30,7 +28,7 @@ pub(super) struct Marker {
     pub(super) at: Duration,
 }
 
-/// All of them.
+/// The acknowledged markers of all processes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Markers(Arc<Mutex<Vec<Marker>>>);
 
@@ -41,7 +39,7 @@ impl Markers {
 }
 
 impl World {
-    /// Has a process of a fleet that has just started open its room and write its keys.
+    /// Spawns the task that binds a new fleet process's room and writes its markers.
     pub(in crate::sim) fn start_player(&self, number: usize) {
         if self.setup.fleet.is_none() {
             return;

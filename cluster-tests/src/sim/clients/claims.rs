@@ -1,7 +1,7 @@
-//! Processes that compete for names, save while they own one, and try to save when they no longer do.
+//! Clients that compete for claims, save while they own one, and try to save after losing it.
 //!
-//! Owns the promises of claims: epochs only grow, a former owner saves nothing, and a successor gets every acknowledged save.
-//! Invariant: a save holds its epoch and its number, so of two saves the later one compares as greater.
+//! Checks that epochs only grow, former owners cannot save, and a successor sees every acknowledged
+//! save. Each save holds its epoch and number, so later saves compare as greater.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,26 +21,25 @@ use crate::harness::rng::Rng;
 const NAMES: [&str; 2] = ["room-a", "room-b"];
 /// The longest time between two operations.
 const PAUSE_MAX: Duration = Duration::from_millis(300);
-/// Longer than any step of a wall clock.
+/// Retention of saved state; longer than any wall clock jump.
 const RETENTION: Duration = Duration::from_secs(1 << 30);
-/// A state may be given up by the claim with this number since it was saved.
+/// Saved state may be discarded once this many claims have followed the save.
 const DISCARD_AFTER_CLAIMS: usize = 6;
 
-/// The epoch of a save, and its number within that.
+/// A save's epoch and its sequence number within that epoch.
 type Save = (u64, u64);
 
-/// What became of all claims.
+/// The grants and saves of all claims, by name.
 #[derive(Debug, Default)]
 pub struct Claims(Mutex<BTreeMap<&'static str, ClaimLog>>);
 
-/// What became of one name.
 #[derive(Debug, Default)]
 struct ClaimLog {
-    /// What each epoch was given.
+    /// The saved state that each epoch started with.
     granted: BTreeMap<u64, Option<Save>>,
     /// The number of the last acknowledged save of each epoch.
     acknowledged: BTreeMap<u64, u64>,
-    /// How many calls may have taken the name without their client learning of it.
+    /// Number of claim requests that may have succeeded without a reply.
     unconfirmed: usize,
 }
 
@@ -55,7 +54,7 @@ impl ClaimLog {
         self.granted.keys().next_back().copied().unwrap_or(0)
     }
 
-    /// Notes a claim. `before` was the newest epoch when it was asked for.
+    /// Records and checks a grant. `before` was the newest epoch when the claim was requested.
     fn grant(&mut self, epoch: u64, saved: Option<Save>, before: u64) -> Result<(), String> {
         if self.granted.insert(epoch, saved).is_some() || epoch <= before {
             return Err(format!("epoch {epoch} was given twice, or after {before}"));
@@ -64,7 +63,7 @@ impl ClaimLog {
         last.map_or(Ok(()), |save| self.check(save, epoch, saved))
     }
 
-    /// Notes an acknowledged save. `before` was the newest epoch when it was sent.
+    /// Records and checks an acknowledged save. `before` was the newest epoch when it was sent.
     fn acknowledge(&mut self, save: Save, before: u64) -> Result<(), String> {
         if save.0 < before {
             return Err(format!("save {save:?} was acknowledged after epoch {before} began"));
@@ -93,7 +92,7 @@ fn decode(bytes: &Bytes) -> Option<Save> {
     epoch.parse().ok().zip(number.parse().ok())
 }
 
-/// One process at work on one name.
+/// A process competing for one name.
 struct Claimant<'a> {
     node: &'a Node,
     ctx: &'a ClientCtx,
@@ -146,7 +145,8 @@ impl Claimant<'_> {
         }
     }
 
-    /// Saves as an owner would that has not heard of its end. A `Claim` would not even ask.
+    /// Saves like a former owner that missed its expiry. Bypasses `Claim`, which would refuse
+    /// locally.
     async fn save_late(&self, epoch: u64) {
         let save = (epoch, self.ctx.next_value() + 100);
         let command = ClaimCommand::Save { name: self.name.into(), epoch, state: encode(save) };

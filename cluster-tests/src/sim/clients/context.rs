@@ -1,8 +1,7 @@
-//! What all clients of a run share: the clock, the history, and the numbers and keys that they give out.
+//! State shared by all clients of a run: the clock, the history, unique values and active keys.
 //!
-//! Owns the order of moments: within one step of the world each moment is later than the one before, so that what really
-//! happened first is first in the history. Does not act. Invariant: a value is given out once in a run, and so is a client's
-//! number.
+//! Timestamps increase strictly even within a step, so the history preserves the true order. Values
+//! and client numbers are never reused.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -18,21 +17,21 @@ use super::perform;
 use crate::check::history::{Line, Nanos, Recorder};
 use crate::harness::rng::Rng;
 
-/// After how many operations a key is not used any more.
+/// A key is retired after this many operations.
 const OPERATIONS_MAX: u32 = 300;
-/// After how many of unknown outcome.
+/// A key is retired after this many unknown outcomes.
 const UNKNOWN_MAX: u32 = 8;
-/// How many values of a key are remembered, to be asked for later.
+/// Number of recent values kept per key, for use in later calls.
 const RECENT_VALUES_MAX: usize = 12;
 
-/// What clients share. Cheap to clone.
+/// State shared by all clients. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ClientCtx(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     recorder: Recorder,
-    /// The world's time, and how many moments were told since.
+    /// Virtual time of the current step, in nanoseconds.
     now: AtomicU64,
     stamps_in_step: AtomicU64,
     next_client: AtomicU32,
@@ -40,7 +39,7 @@ struct Inner {
     is_stopping: AtomicBool,
     in_flight: AtomicU64,
     keys: Mutex<BTreeMap<Workload, Vec<Key>>>,
-    /// The machines of all nodes that ever were.
+    /// The machine of every node, past or present.
     nodes: Mutex<BTreeMap<NodeId, u8>>,
     findings: Mutex<Vec<String>>,
     jobs: Jobs,
@@ -56,7 +55,7 @@ struct Key {
     values: Vec<u64>,
 }
 
-/// An operation that is under way as long as this lives.
+/// Counts an operation as in flight until dropped.
 #[derive(Debug)]
 pub struct InFlightGuard(ClientCtx);
 
@@ -71,7 +70,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl ClientCtx {
-    /// Makes the ground of a run, with so many keys of each workload in use at once.
+    /// Creates the context of a run, with `keys` active keys per workload.
     #[must_use]
     pub fn new(recorder: Recorder, workloads: &[Workload], keys: usize) -> Self {
         let ctx = Self(Arc::new(Inner {
@@ -99,7 +98,7 @@ impl ClientCtx {
         let name = serde_json::to_value(workload).ok();
         let name = name.as_ref().and_then(|name| name.as_str()).unwrap_or("key");
         let number = self.next_value();
-        // What holds for sets holds for sorted ones too, what holds for lists for streams, and what holds for keys that expire for fields.
+        // Half the keys use an equivalent type: sorted sets, streams or expiring hash fields.
         let name = match workload {
             Workload::Set if number.is_multiple_of(2) => perform::SORTED_PREFIX,
             Workload::List if number.is_multiple_of(2) => perform::STREAM_PREFIX,
@@ -109,14 +108,14 @@ impl ClientCtx {
         Key { name: format!("{name}-{number}"), ..Key::default() }
     }
 
-    /// Puts fresh keys in the place of all that are in use.
+    /// Replaces all active keys with fresh ones.
     pub fn renew_keys(&self) {
         for (workload, keys) in &mut *locked(&self.0.keys) {
             keys.fill_with(|| self.fresh_key(*workload));
         }
     }
 
-    /// Tells whether clients still draw this key.
+    /// Returns `true` if clients still use this key.
     #[must_use]
     pub fn is_in_use(&self, name: &str) -> bool {
         locked(&self.0.keys).values().flatten().any(|key| key.name == name)
@@ -130,7 +129,7 @@ impl ClientCtx {
         self.0.recorder.advance(now);
     }
 
-    /// Tells the time: later than all that was told before.
+    /// Returns a timestamp later than all previous ones.
     #[must_use]
     pub fn stamp(&self) -> Nanos {
         let stamp = self.0.now.load(Relaxed) + self.0.stamps_in_step.fetch_add(1, Relaxed);
@@ -138,88 +137,88 @@ impl ClientCtx {
         stamp
     }
 
-    /// Gives out a client's number.
+    /// Returns a new client number.
     #[must_use]
     pub fn next_client(&self) -> u32 {
         self.0.next_client.fetch_add(1, Relaxed)
     }
 
-    /// Gives out a value.
+    /// Returns a new unique value.
     #[must_use]
     pub fn next_value(&self) -> u64 {
         self.0.last_value.fetch_add(1, Relaxed) + 1
     }
 
-    /// The history.
+    /// Returns the history recorder.
     #[must_use]
     pub fn recorder(&self) -> &Recorder {
         &self.0.recorder
     }
 
-    /// Takes down a line.
+    /// Appends a line to the history.
     pub fn record(&self, line: Line) {
         self.0.recorder.record(line);
     }
 
-    /// Has no client begin anything more.
+    /// Stops clients from starting new operations.
     pub fn stop(&self) {
         self.0.is_stopping.store(true, Relaxed);
     }
 
-    /// Tells whether clients are to end.
+    /// Returns `true` once [`Self::stop`] has been called.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.0.is_stopping.load(Relaxed)
     }
 
-    /// Counts an operation as under way.
+    /// Counts an operation as in flight until the guard is dropped.
     #[must_use]
     pub fn begin(&self) -> InFlightGuard {
         self.0.in_flight.fetch_add(1, Relaxed);
         InFlightGuard(self.clone())
     }
 
-    /// How many operations are under way.
+    /// Returns the number of operations in flight.
     #[must_use]
     pub fn in_flight(&self) -> u64 {
         self.0.in_flight.load(Relaxed)
     }
 
-    /// What became of all jobs.
+    /// Returns the record of pushed and delivered jobs.
     #[must_use]
     pub fn jobs(&self) -> &Jobs {
         &self.0.jobs
     }
 
-    /// What became of all claims.
+    /// Returns the record of all claims.
     #[must_use]
     pub fn claims(&self) -> &Claims {
         &self.0.claims
     }
 
-    /// Notes something that must not be.
+    /// Reports a violation.
     pub fn report(&self, finding: String) {
         locked(&self.0.findings).push(finding);
     }
 
-    /// Takes what was found.
+    /// Removes and returns the reported violations.
     #[must_use]
     pub fn take_findings(&self) -> Vec<String> {
         std::mem::take(&mut *locked(&self.0.findings))
     }
 
-    /// Notes on which machine a node runs.
+    /// Records which machine a node runs on.
     pub fn register_node(&self, node: NodeId, machine: u8) {
         locked(&self.0.nodes).insert(node, machine);
     }
 
-    /// Tells on which machine a node runs or ran.
+    /// Returns the machine on which a node runs or ran.
     #[must_use]
     pub fn machine(&self, node: NodeId) -> Option<u8> {
         locked(&self.0.nodes).get(&node).copied()
     }
 
-    /// Draws one of the keys in use, and counts an operation on it.
+    /// Picks a random active key and counts an operation on it.
     #[must_use]
     pub fn pick_key(&self, workload: Workload, rng: &mut Rng) -> String {
         let mut keys = locked(&self.0.keys);
@@ -227,7 +226,7 @@ impl ClientCtx {
         let index = rng.below(keys.len());
         let Some(key) = keys.get_mut(index) else { return String::new() };
         let is_spent = key.operations >= OPERATIONS_MAX || key.unknown >= UNKNOWN_MAX;
-        // A channel stays, so that those who listen to it hear what is published.
+        // Never retire a channel, or its subscribers would stop receiving messages.
         if is_spent && workload != Workload::PubSub {
             *key = self.fresh_key(workload);
         }
@@ -235,7 +234,7 @@ impl ClientCtx {
         key.name.clone()
     }
 
-    /// Takes note of an operation of unknown outcome.
+    /// Counts an unknown outcome for a key.
     pub fn count_unknown(&self, workload: Workload, name: &str) {
         self.with_key(workload, name, |key| key.unknown += 1);
     }
@@ -250,7 +249,7 @@ impl ClientCtx {
         });
     }
 
-    /// Draws a value that was remembered.
+    /// Returns a random remembered value of a key.
     #[must_use]
     pub fn recent_value(&self, workload: Workload, name: &str, rng: &mut Rng) -> Option<u64> {
         let mut value = None;

@@ -1,8 +1,7 @@
-//! Workers and their jobs: elements that are pushed to a list, or added to a sorted set, and taken off it by blocking pops; or entries
-//! of a stream, which are removed when a consumer has got them.
+//! Job queues on a list, a sorted set and a stream, consumed by blocking commands.
 //!
-//! Owns the promise that an element whose push was answered is delivered at least once or still where it was. Invariant: an
-//! element counts as delivered as soon as its worker's wait has returned, with nothing in between that could fail.
+//! Every acknowledged job must be delivered at least once or still be queued. A job counts as
+//! delivered as soon as the wait returns, with no fallible step in between.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,13 +17,13 @@ use super::super::setup::odds;
 use super::context::ClientCtx;
 use crate::harness::rng::Rng;
 
-/// How jobs are added, with the job at the end, and how all that are left are seen.
+/// For each queue, the prefix of its push command and the command that lists its jobs.
 const QUEUES: [(&str, &str); 3] = [
     ("LPUSH jobs", "LRANGE jobs 0 -1"),
     ("ZADD ranked 1", "ZRANGE ranked 0 -1"),
     ("XADD work * job", "XRANGE work - +"),
 ];
-/// How they are taken.
+/// The commands that consume jobs.
 const POPS: [&str; 6] = [
     BLOCKING_STREAM_READ,
     "XAUTOCLAIM work group worker 1000 0",
@@ -33,14 +32,12 @@ const POPS: [&str; 6] = [
     "BZPOPMIN ranked 0",
     "BZMPOP 0 1 ranked MAX COUNT 3",
 ];
-/// How a consumer takes entries. It waits for them.
 const BLOCKING_STREAM_READ: &str = "XREADGROUP GROUP group worker COUNT 3 BLOCK 0 STREAMS work >";
 /// The longest time between two operations of a worker.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
-/// How often is looked for what is missing at the end.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What became of all jobs.
+/// The record of pushed and delivered jobs.
 #[derive(Debug, Default)]
 pub struct Jobs(Mutex<JobLog>);
 
@@ -55,7 +52,7 @@ impl Jobs {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Those that are neither delivered nor among those that are left.
+    /// Returns the acknowledged jobs that are neither delivered nor still `queued`.
     fn missing(&self, queued: &BTreeSet<String>) -> Vec<String> {
         let log = self.lock();
         let undelivered = log.pushed.difference(&log.delivered);
@@ -63,7 +60,7 @@ impl Jobs {
     }
 }
 
-/// Pushes jobs and works on some until the process leaves or the load ends.
+/// Pushes and consumes jobs until the process leaves or the load ends.
 pub(super) async fn run(
     node: Node,
     ctx: ClientCtx,
@@ -79,7 +76,7 @@ pub(super) async fn run(
             push_job(&node, &ctx, push, max_wait).await;
         } else {
             let pop = rng.pick(&POPS).unwrap_or(POPS[0]);
-            // Some go away while they wait.
+            // Use a random timeout so that some workers give up while blocked.
             let max_wait = rng.between(Duration::from_millis(1), max_wait);
             pop_jobs(&node, &ctx, pop, max_wait).await;
         }
@@ -105,12 +102,12 @@ async fn pop_jobs(node: &Node, ctx: &ClientCtx, pop: &str, max_wait: Duration) {
     }
     let waiting = node.wait(Operation::new(0, command), std::future::pending());
     if let Ok(Ok(Reply::Array(items))) = timeout(max_wait, waiting).await {
-        // The first is the key.
+        // Skip the key.
         ctx.jobs().lock().delivered.extend(items.iter().skip(1).flat_map(texts));
     }
 }
 
-/// Takes entries of the stream, and then removes them. A client that goes away in between leaves them there.
+/// Reads stream entries and then deletes them. They remain if the client dies in between.
 async fn consume_stream(node: &Node, ctx: &ClientCtx, read: Command, max_wait: Duration) {
     let send = async |command: Command| {
         if command.is_blocking() {
@@ -118,7 +115,7 @@ async fn consume_stream(node: &Node, ctx: &ClientCtx, read: Command, max_wait: D
         }
         node.command(command).await
     };
-    // It is there already, except for the first worker.
+    // Ignore the result: the group already exists for all but the first worker.
     if let Some(create) = command("XGROUP CREATE work group 0 MKSTREAM") {
         drop(timeout(max_wait, send(create)).await);
     }
@@ -126,7 +123,7 @@ async fn consume_stream(node: &Node, ctx: &ClientCtx, read: Command, max_wait: D
     else {
         return;
     };
-    // The first is the key, or the ID with which XAUTOCLAIM goes on. Some of the other texts are IDs, which are no jobs.
+    // Skip the key or XAUTOCLAIM's cursor. The rest includes entry IDs, which match no job.
     let texts: Vec<_> = items.iter().skip(1).flat_map(texts).collect();
     ctx.jobs().lock().delivered.extend(texts.iter().cloned());
     let ids = texts.iter().filter(|text| text.contains('-'));
@@ -135,7 +132,7 @@ async fn consume_stream(node: &Node, ctx: &ClientCtx, read: Command, max_wait: D
     }
 }
 
-/// Looks at the end whether a job is missing.
+/// Reports the jobs that are still missing after `within`.
 pub async fn check(node: &Node, ctx: &ClientCtx, within: Duration) {
     let until = Instant::now() + within;
     loop {

@@ -1,7 +1,8 @@
-//! The commands of feature level 3: other forms of the checked calls, and a client for what those calls do not cover.
+//! Exercises feature level 3 commands, both as variants of checked calls and on their own.
 //!
-//! Owns the promises that an acknowledged element, place or user stays, and that a cache makes space for each write. The state hash
-//! judges the rest. Invariant: an error reply is a finding, unless the cluster waits for its first feature level.
+//! Acknowledged elements, locations and users must persist, and a cache must make room for each
+//! write; the state hash covers the rest. Any error reply is a finding, unless the cluster still
+//! awaits its first level upgrade.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,7 +31,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(1_200);
 /// The size of a value that only fills the cache.
 const FILLER_BYTES: usize = 24 * 1024;
 
-/// One client's way to its node.
 pub(super) struct Level3Client<'a> {
     pub(super) node: &'a Node,
     pub(super) ctx: &'a ClientCtx,
@@ -45,13 +45,14 @@ pub(in crate::sim) fn request<'a>(words: impl IntoIterator<Item = &'a str>) -> R
 }
 
 impl Level3Client<'_> {
-    /// Gives the reply, or else what is known about the effect.
+    /// Returns the reply, or the failed or unknown outcome.
     async fn send(&self, request: Request) -> Result<Reply, Outcome> {
         let replies = timeout(self.max_wait, self.node.execute(vec![request])).await;
         match replies.ok().and_then(|mut replies| replies.pop()) {
             Some(Ok(Reply::Error(error))) => {
                 let error = error.to_string();
-                // A new cluster waits for a founder that has died, until it is replaced. At rest, the level must have risen.
+                // A dead founder blocks the upgrade until it is replaced. The recovery phase checks
+                // that the level rose eventually.
                 if !(error.contains("is at level 2") && error.ends_with("does not answer")) {
                     self.ctx.report(format!("a command of level 3 was refused: {error}"));
                 }
@@ -66,12 +67,12 @@ impl Level3Client<'_> {
         self.send(request(line.split(' '))).await.ok()
     }
 
-    /// Loads the library, and tells whether that was acknowledged.
+    /// Loads the Lua library. Returns `true` if that was acknowledged.
     pub(super) async fn load(&self) -> bool {
         self.send(request(["FUNCTION", "LOAD", "REPLACE", LIBRARY])).await.is_ok()
     }
 
-    /// Performs a call by a command of level 3, if there is one for it. The library must be loaded.
+    /// Performs a call with its level 3 equivalent, if any. The library must be loaded.
     pub(super) async fn perform(&self, key: &str, call: &Call) -> Option<Outcome> {
         let line = match call {
             _ if key.starts_with(perform::FIELD_PREFIX) => return None,
@@ -91,14 +92,14 @@ impl Level3Client<'_> {
         })
     }
 
-    /// Asks for what an acknowledged command has stored.
+    /// Reads back an acknowledged write and reports a wrong reply.
     async fn expect(&self, line: &str, is_right: impl FnOnce(&Reply) -> bool) {
         if let Some(reply) = self.call(line).await.filter(|reply| !is_right(reply)) {
             self.ctx.report(format!("an acknowledged write is gone: {line} gave {reply:?}"));
         }
     }
 
-    /// Stores a value in one of four ways. Gives whether that was acknowledged.
+    /// Stores a value in one of four ways. Returns `None` unless that was acknowledged.
     async fn store(&self, value: u64) -> Option<Reply> {
         match value % 4 {
             0 => {
@@ -156,7 +157,7 @@ impl Level3Client<'_> {
     }
 }
 
-/// Stores values and asks for them a round later, until the process leaves or the load ends.
+/// Stores values and verifies each a round later, until the process leaves or the load ends.
 pub(super) async fn run(
     node: Node,
     ctx: ClientCtx,

@@ -1,7 +1,6 @@
-//! The subscriber of a simulated process, and what its node tells of itself.
+//! Records the messages and session events that a simulated process receives.
 //!
-//! Owns one subscriber that comes and goes. Does not judge what it hears. Invariant: what it heard is in the history before it
-//! listens again.
+//! Each delivery is in the history before the next one is received.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,7 +39,7 @@ pub(super) async fn run(
                 return;
             }
         }
-        // Most stay for good.
+        // Half of the subscriptions last for the rest of the run.
         let lifetime_ms =
             if odds(&mut rng, 50) { 3_600_000 } else { 500 + rng.below(6_000) as u64 };
         let until = Instant::now() + Duration::from_millis(lifetime_ms);
@@ -75,7 +74,7 @@ impl Listener {
         Some(())
     }
 
-    /// Takes down what comes; none when nothing will come any more.
+    /// Records deliveries until `until`. Returns `None` if the subscriber is closed.
     async fn listen(&mut self, until: Instant) -> Option<()> {
         loop {
             match timeout_at(until, self.subscriber.receive()).await {
@@ -139,7 +138,7 @@ impl Listener {
     }
 }
 
-/// Takes down when the process is told that its session has ended, or is back.
+/// Records when the node's session is lost or renewed.
 pub(super) async fn record_events(node: Node, ctx: ClientCtx, machine: u8) {
     let mut events = node.events();
     while let Some(event) = events.next().await {

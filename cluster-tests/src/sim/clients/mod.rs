@@ -1,7 +1,6 @@
-//! The clients of a simulated game process: tasks in its runtime that use its node as the program around it would.
+//! Client tasks that use a simulated process's node as a game server would.
 //!
-//! Owns what each of them does next. Does not own what all share (`ground`), nor how one operation goes (`perform`). Invariant:
-//! a client does one thing after the other, and one whose operation has no known outcome goes on under another number.
+//! A client has one operation in flight, and takes a new number after an unknown outcome.
 
 pub mod claims;
 pub mod context;
@@ -25,9 +24,9 @@ use super::setup::{Setup, Workload, odds};
 use crate::check::history::{Answer, Call, Outcome};
 use crate::harness::rng::Rng;
 
-/// The fields of a hash.
+/// Number of fields per hash.
 const FIELDS: usize = 5;
-/// How often a rush begins, and how long it is, in milliseconds.
+/// Period and length of the bursts of register operations.
 const BURST_PERIOD_MS: u64 = 2_000;
 const BURST_MS: u64 = 100;
 
@@ -41,7 +40,7 @@ pub fn start(host: &Host, setup: &Setup, ctx: &ClientCtx, rng: &mut Rng) {
         machine,
         number: ctx.next_client(),
         published: 0,
-        // A field of its own for each client of each process.
+        // Each client binds a unique field.
         field: u32::try_from(ctx.next_value()).unwrap_or(u32::MAX),
         last_read: BTreeMap::new(),
         last_counts: BTreeMap::new(),
@@ -80,7 +79,6 @@ pub fn start(host: &Host, setup: &Setup, ctx: &ClientCtx, rng: &mut Rng) {
     host.spawn(move |node| listen::record_events(node, ctx, machine));
 }
 
-/// One client.
 struct Client {
     ctx: ClientCtx,
     setup: Setup,
@@ -89,13 +87,13 @@ struct Client {
     number: u32,
     published: u64,
     field: u32,
-    /// What it read last, to compare and set.
+    /// The last value read from each key, for compare-and-set.
     last_read: BTreeMap<String, Option<u64>>,
-    /// What local reads of counters gave last.
+    /// The last locally read value of each counter.
     last_counts: BTreeMap<String, i64>,
-    /// Whether the node is on its way out.
+    /// Set when the node starts to leave.
     leaving: Arc<AtomicBool>,
-    /// Whether it has loaded the library of [`newer`].
+    /// Whether this client has loaded the Lua function library.
     has_library: bool,
 }
 
@@ -105,7 +103,7 @@ impl Client {
         let client_count = self.setup.nodes * self.setup.clients;
         let pause = u64::try_from(client_count).unwrap_or(1) * 2_000 / self.setup.rate.max(1);
         loop {
-            // Several at once now and then, so that operations overlap.
+            // Sometimes skip the pause so that operations overlap.
             if !odds(&mut self.rng, 25) {
                 let pause = Duration::from_millis(pause * 4 / 3);
                 tokio::time::sleep(self.rng.between(Duration::ZERO, pause)).await;
@@ -118,15 +116,14 @@ impl Client {
         }
     }
 
-    /// Uses the registers without a pause now and then, at the same time in all processes. That makes a leader send entries
-    /// in groups.
+    /// Sends bursts of register operations, in step across processes, so that the leader batches.
     async fn run_bursts(mut self, node: Node) {
         node.ready().await;
         while !self.is_over() {
             let now = self.ctx.stamp() / 1_000_000;
             let (round, since) = (now / BURST_PERIOD_MS, now % BURST_PERIOD_MS);
             if since >= BURST_MS {
-                // This process' clock may be slow.
+                // Sleep only half the remaining time, since this process's clock may be slow.
                 tokio::time::sleep(Duration::from_millis((BURST_PERIOD_MS - since).div_ceil(2)))
                     .await;
                 continue;
@@ -143,7 +140,6 @@ impl Client {
         self.ctx.is_stopping() || self.leaving.load(Ordering::Relaxed)
     }
 
-    /// Does one operation.
     async fn random_operation(&mut self, node: &Node, workload: Workload) {
         let key = self.ctx.pick_key(workload, &mut self.rng);
         if workload == Workload::Counter && odds(&mut self.rng, 15) {
@@ -153,7 +149,7 @@ impl Client {
         self.execute(node, workload, key, call).await;
     }
 
-    /// Makes a call, and records what came of it.
+    /// Performs a call and records its outcome.
     async fn execute(&mut self, node: &Node, workload: Workload, key: String, call: Call) {
         let (ctx, max_wait) = (self.ctx.clone(), Duration::from_millis(self.setup.patience));
         let _in_flight = ctx.begin();
@@ -185,7 +181,7 @@ impl Client {
         pending.complete(outcome, None, ctx.stamp());
     }
 
-    /// Reads a counter as this node has it: behind perhaps, never going back.
+    /// Checks that local reads of a counter, although possibly stale, never go backwards.
     async fn read_local(&mut self, node: &Node, key: String) {
         let Some(command) = perform::command(&key, &Call::Count) else { return };
         let request = Request::One(Operation::new(0, command));

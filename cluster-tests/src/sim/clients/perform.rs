@@ -1,7 +1,6 @@
-//! One operation against a node by the embedded API, from its words to what is known of it.
+//! Performs a call through the embedded API and converts the reply to an outcome.
 //!
-//! Owns how calls become commands and replies become answers. Does not choose them. Invariant: an operation whose end was not
-//! seen is unknown, never failed.
+//! An operation that times out has an unknown outcome, never a failed one.
 
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use tokio::time::timeout;
 use crate::check::history::{Answer, Call, Outcome};
 use crate::harness::errors::{Effect, effect};
 
-/// Performs `call` on `key`, and waits for at most `patience`.
+/// Performs `call` on `key`, waiting at most `max_wait`.
 pub async fn perform(
     node: &Node,
     client: u32,
@@ -57,7 +56,7 @@ fn publish(node: &Node, client: u32, channel: &str, number: u64) -> Outcome {
     }
 }
 
-/// Sets a value if it is what is expected, as WATCH, GET, MULTI, SET and EXEC do.
+/// Sets `key` to `to` if it holds `from`, like WATCH, GET, MULTI, SET and EXEC.
 async fn compare_and_set(node: &Node, key: &str, from: Option<u64>, to: u64) -> Outcome {
     let revision = match node.revision().await {
         Ok(revision) => revision,
@@ -70,7 +69,7 @@ async fn compare_and_set(node: &Node, key: &str, from: Option<u64>, to: u64) -> 
     match current {
         Outcome::Ok(Answer::Value(value)) if value == from => {}
         Outcome::Ok(_) => return Outcome::Ok(Answer::Yes(false)),
-        // A read changes nothing.
+        // Only a read was sent, so the call definitely had no effect.
         Outcome::Failed(why) | Outcome::Unknown(why) => return Outcome::Failed(why),
     }
     let Some(write) = command(key, &Call::Write(to)) else {
@@ -90,7 +89,7 @@ async fn compare_and_set(node: &Node, key: &str, from: Option<u64>, to: u64) -> 
     }
 }
 
-/// A Lua script that does what a call asks: it reads, and writes what follows from that, in one step.
+/// Returns a Lua script for a read-modify-write call, or `None` for other calls.
 fn script(key: &str, call: &Call) -> Option<Command> {
     const COMPARE_AND_SET: &str = "
         if (redis.call('get', KEYS[1]) or '') ~= ARGV[1] then return 0 end
@@ -112,16 +111,16 @@ fn script(key: &str, call: &Call) -> Option<Command> {
     Command::parse(&words.map(Bytes::from).collect::<Vec<_>>()).ok()
 }
 
-/// How keys begin that hold a sorted set in place of a set. Each member is its own score.
+/// Prefix of keys that hold a sorted set instead of a set. Each member is its own score.
 pub(super) const SORTED_PREFIX: &str = "sorted";
 
-/// How keys begin that hold a stream in place of a list. Each value is an entry with one field.
+/// Prefix of keys that hold a stream instead of a list. Each value is an entry with one field.
 pub(super) const STREAM_PREFIX: &str = "stream";
 
-/// How keys begin that hold a value in a field of a hash, which expires as a key would.
+/// Prefix of keys that keep their value in an expiring hash field.
 pub(super) const FIELD_PREFIX: &str = "field";
 
-/// The words for a call on the value in the field `f`.
+/// Returns the command that applies `call` to the hash field `f`.
 fn field_words(key: &str, call: &Call) -> Option<Vec<String>> {
     let line = match call {
         Call::Read => format!("HGET {key} f"),
@@ -134,7 +133,7 @@ fn field_words(key: &str, call: &Call) -> Option<Vec<String>> {
     Some(line.split(' ').map(str::to_owned).collect())
 }
 
-/// The command for a call, if it is a single one.
+/// Returns the command for `call`, or `None` if no single command performs it.
 #[must_use]
 pub fn command(key: &str, call: &Call) -> Option<Command> {
     let number = |number: &u64| number.to_string();
@@ -180,7 +179,7 @@ pub fn command(key: &str, call: &Call) -> Option<Command> {
     Command::parse(&words).ok()
 }
 
-/// What is known of a call after this reply.
+/// Converts a reply to the outcome of `call`.
 pub(super) fn outcome(call: &Call, reply: Result<Reply, Error>) -> Outcome {
     match reply {
         Ok(reply) => answer(call, &reply)
@@ -197,7 +196,7 @@ pub(super) fn error_outcome(error: &Error) -> Outcome {
     }
 }
 
-/// What a reply says; none if it is not one that the call can have.
+/// Parses a reply. Returns `None` if it is not valid for `call`.
 #[must_use]
 pub fn answer(call: &Call, reply: &Reply) -> Option<Answer> {
     Some(match (call, reply) {
@@ -206,7 +205,7 @@ pub fn answer(call: &Call, reply: &Reply) -> Option<Answer> {
         (Call::Write(_) | Call::WriteFor { .. }, Reply::Ok | Reply::Integer(1)) => Answer::None,
         (Call::Persist, Reply::Array(items)) => Answer::Yes(items[..] == [Reply::Integer(1)]),
         (Call::Increment(_) | Call::Append(_), Reply::Integer(number)) => Answer::Number(*number),
-        // The ID of an entry says nothing about how many there are.
+        // XADD returns an entry ID, not the new length.
         (Call::Append(_), Reply::Bulk(_)) => Answer::None,
         (Call::Range, Reply::Array(items))
         | (Call::Members, Reply::Array(items) | Reply::Set(items)) => {
@@ -241,7 +240,7 @@ pub fn answer(call: &Call, reply: &Reply) -> Option<Answer> {
     })
 }
 
-/// The number in a reply; the outer none if there is something else.
+/// Parses a number. Returns `Some(None)` for nil and `None` for any other non-number.
 fn value(reply: &Reply) -> Option<Option<u64>> {
     match reply {
         Reply::Nil => Some(None),

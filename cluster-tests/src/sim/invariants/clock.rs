@@ -1,7 +1,7 @@
-//! Expiry: the replicated clock is the latest stamp in the log so far, so that it never goes back and only the log expires keys.
+//! The replicated clock equals the highest timestamp in the log, so it never goes backwards.
 //!
-//! Source: ours, checklist C3 and C4. Whether a key is seen behind its deadline is judged from the clients' histories. Does not judge the
-//! stamps. Invariant: the clock behind an entry follows from the clock before it and the entry alone.
+//! Source: our checklist, C3 and C4. The timestamps themselves are not checked. Reads of expired
+//! keys are detected from the client histories.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! What is committed is durable on a quorum of those who vote.
+//! A committed entry is durable on a quorum of voters.
 //!
-//! Source: Raft paper, sections 5.3 and 5.4.2; openraft 1802, where acknowledgements out of order committed without a quorum. Judges
-//! the node that first says that an entry is committed. Invariant: what a node acknowledged counts though it is gone since; a
-//! change of voters that comes between the count and the word is allowed for.
+//! Source: Raft paper, sections 5.3 and 5.4.2; openraft 1802, where out-of-order acknowledgements
+//! committed without a quorum. Only the first report of a commit is checked. Acknowledgements of
+//! dead nodes count, and the voters may change between the commit and its report.
 
 use quorate::consensus::witness::Seen;
 use quorate::ids::{FormationId, NodeId};
@@ -11,7 +11,6 @@ use super::Violations;
 use super::facts::{Facts, is_quorum};
 use super::witnesses::Observation;
 
-/// Remembers nothing.
 #[derive(Debug, Default)]
 pub(super) struct Rule;
 
@@ -30,7 +29,7 @@ impl super::Rule for Rule {
         if ledger.and_then(|l| l.committed).is_some_and(|committed| committed.index >= upto.index) {
             return;
         }
-        // A node that went on in another incarnation took along all that it had.
+        // A node that moved on to a later formation still has its entries.
         let descends = |of: FormationId| of == state.formation || of.follows(state.formation);
         let has = |voter: NodeId| {
             let former = facts.former.get(&(state.formation, voter)).filter(|_| facts.may_split);

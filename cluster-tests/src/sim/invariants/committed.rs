@@ -1,7 +1,6 @@
-//! What is committed stays: no two nodes hold different entries for committed, and no node truncates one.
+//! Committed entries are final: all nodes agree on them, and no node truncates one.
 //!
-//! Source: Raft paper, section 5.4.3; openraft ac3e5a89 (a snapshot in conflict with what was committed). Does not judge who may commit.
-//! Invariant: an entry that any node called committed is the one of its index for ever.
+//! Source: Raft paper, section 5.4.3; openraft ac3e5a89 (a snapshot conflicted with a commit).
 
 use quorate::consensus::witness::{Mark, Seen};
 use quorate::ids::NodeId;
@@ -10,7 +9,6 @@ use super::Violations;
 use super::facts::{Facts, Ledger};
 use super::witnesses::Observation;
 
-/// Remembers nothing.
 #[derive(Debug, Default)]
 pub(super) struct Rule;
 

@@ -1,8 +1,8 @@
-//! A node that comes back with its disk has what it had said to be durable: its vote, its log, its snapshot.
+//! A restarted node still has the vote, log and snapshot that it reported as durable.
 //!
-//! Source: Raft paper, figure 2 ("updated on stable storage before responding"); etcd 14685 and NATS 7564, which acknowledged before the
-//! sync. Does not judge nodes that keep nothing: they come back under other ids. Invariant: what was truncated or purged by the
-//! node itself is not asked for.
+//! Source: Raft paper, figure 2 ("updated on stable storage before responding"); etcd 14685 and
+//! NATS 7564, which acknowledged before the sync. In-memory nodes restart with a new ID and are
+//! exempt, as are entries that the node truncated or purged.
 
 use quorate::consensus::witness::{Opened, Seen};
 use quorate::ids::NodeId;
@@ -11,7 +11,6 @@ use super::Violations;
 use super::facts::{Facts, NodeFacts};
 use super::witnesses::Observation;
 
-/// Remembers nothing.
 #[derive(Debug, Default)]
 pub(super) struct Rule;
 

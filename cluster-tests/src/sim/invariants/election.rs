@@ -1,7 +1,7 @@
 //! Election safety: a quorum of the voters voted for each leader, so that no two lead in one term.
 //!
-//! Source: Raft paper, figure 3 and section 5.2; openraft's own list, with the term and the leader's id as one. Does not judge what a
-//! leader has in its log. Invariant: a vote that was durable once counts, even if its node is gone since.
+//! Source: Raft paper, figure 3 and section 5.2. As in openraft, a term includes the leader's ID. A
+//! durable vote counts even if its node has since died.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +12,12 @@ use super::Violations;
 use super::facts::{Facts, is_quorum};
 use super::witnesses::Observation;
 
-/// Votes for elections longer ago are forgotten.
+/// Number of elections whose votes are kept.
 const ELECTIONS_MAX: usize = 1_000;
 
 type Election = (FormationId, u64, NodeId);
 
-/// Who voted for whom.
+/// The nodes that voted for each candidate, by formation and term.
 #[derive(Debug, Default)]
 pub(super) struct Rule(BTreeMap<Election, BTreeSet<NodeId>>);
 

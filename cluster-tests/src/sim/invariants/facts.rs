@@ -1,8 +1,6 @@
-//! What is known of each node and each incarnation from all that was seen.
+//! A model of each node and formation, built from the witnessed events and shared by all rules.
 //!
-//! Owns the bookkeeping that the invariants share: the log of each node as it is now, how far it has come, and of each
-//! incarnation what was applied and committed first. Judges nothing. Invariant: a node that is gone keeps its last facts,
-//! since what it had acknowledged counts.
+//! A dead node keeps its last facts, because its acknowledgements still count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,44 +12,42 @@ use quorate::keyspace::Event;
 use super::super::view::{HostView, View};
 use super::witnesses::Observation;
 
-/// Of the oldest entries of an incarnation, more than so many are forgotten.
+/// Number of recent entries kept per formation.
 const ENTRIES_MAX: usize = 400_000;
 
-/// For so long after a process has ended something may be done for its sake.
+/// How long after a process ends the cluster may still react to its end.
 const DEATH_GRACE: Duration = Duration::from_secs(5);
 
-/// Sets of voters of which each must have a majority.
+/// Sets of voters, each of which must provide a majority.
 pub(super) type Quorums = Vec<BTreeSet<NodeId>>;
 
-/// Tells whether a majority of each set is meant by `has`.
+/// Returns `true` if `has` selects a majority of each set.
 pub(super) fn is_quorum(quorums: &Quorums, has: impl Fn(NodeId) -> bool) -> bool {
     let majority =
         |set: &BTreeSet<NodeId>| set.iter().filter(|id| has(**id)).count() * 2 > set.len();
     !quorums.is_empty() && quorums.iter().all(majority)
 }
 
-/// One node, as far as it was seen.
+/// The observed state of one node.
 #[derive(Clone, Debug)]
 pub(super) struct NodeFacts {
-    /// Where it runs or ran.
     pub(super) host: usize,
-    /// Whether a process of it runs whose witness has spoken.
     pub(super) formation: FormationId,
-    /// Its engine is being replaced: what it applies is the beginning of another incarnation.
+    /// Set while the node replaces its engine; entries applied then belong to the next formation.
     pub(super) is_switching: bool,
     pub(super) vote: Option<Ballot>,
     pub(super) log: BTreeMap<u64, Logged>,
-    /// The last entry that is gone from the beginning.
+    /// The last purged entry.
     pub(super) base: Option<Mark>,
     pub(super) snapshot: Option<Mark>,
     /// The log is durable up to this index.
     pub(super) durable: u64,
     pub(super) committed: Option<Mark>,
-    /// What this process has applied last.
+    /// The last entry applied by the current process.
     pub(super) applied: Option<Mark>,
-    /// Who votes from which index on.
+    /// Voter configurations, by the log index at which they take effect.
     pub(super) voters: BTreeMap<u64, Quorums>,
-    /// The nodes that have a session in its state.
+    /// The nodes that have a session in this node's state.
     pub(super) sessions: BTreeSet<NodeId>,
 }
 
@@ -73,7 +69,7 @@ impl NodeFacts {
         }
     }
 
-    /// The last entry that it has, in its log or forgotten.
+    /// Returns the node's last entry, even if it has been compacted.
     pub(super) fn last(&self) -> Option<Mark> {
         let last = self.log.last_key_value().map(|(_, logged)| logged.mark);
         last.max_by_index(self.base).max_by_index(self.snapshot)
@@ -87,7 +83,7 @@ impl NodeFacts {
         logged.or_else(|| known.into_iter().flatten().find(at))
     }
 
-    /// Tells whether it has this very entry for good, as far as it has said.
+    /// Returns `true` if the node reported this entry as durable, or has compacted its index.
     pub(super) fn holds(&self, mark: Mark) -> bool {
         let covers = |upto: Option<Mark>| upto.is_some_and(|upto| upto.index >= mark.index);
         let is_logged = self.log.get(&mark.index).is_some_and(|logged| logged.mark == mark);
@@ -95,7 +91,7 @@ impl NodeFacts {
             || (!self.log.contains_key(&mark.index) && (covers(self.base) || covers(self.snapshot)))
     }
 
-    /// Who decides now, and who did before that.
+    /// Returns the current and the previous voter configuration.
     pub(super) fn quorums(&self) -> impl Iterator<Item = &Quorums> {
         self.voters.values().rev().take(2)
     }
@@ -189,12 +185,12 @@ impl NodeFacts {
     }
 }
 
-/// What one entry did on the node that applied it first.
+/// The effect of an entry on the first node that applied it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) mark: Mark,
     pub(super) digest: u64,
-    /// Replies, clock and revision afterwards.
+    /// Reply digest, clock and revision after the entry.
     pub(super) outcome: Option<(u64, u64, u64)>,
 }
 
@@ -208,22 +204,22 @@ impl Record {
     }
 }
 
-/// One incarnation: what its nodes agree on.
+/// The facts that all nodes of one formation must agree on.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    /// By index.
+    /// Applied entries, by index.
     pub(super) entries: BTreeMap<u64, Record>,
     /// The last entry that any node knew to be committed.
     pub(super) committed: Option<Mark>,
-    /// The last one that was committed under each leader: term and node.
+    /// The last entry committed under each leader, by term and node.
     pub(super) by_leader: BTreeMap<(u64, NodeId), Mark>,
-    /// The earliest incarnation from which it descends without a branch or the loss of a write.
+    /// The earliest formation from which this one descends without a branch or a lost write.
     pub(super) history: FormationId,
-    /// The incarnation in which the node was that began it.
+    /// The founding node's previous formation.
     pub(super) parent: FormationId,
-    /// Who voted there, as far as that node knew.
+    /// The parent's voters, as known to the founding node.
     pub(super) parent_voters: Option<Quorums>,
-    /// The next epoch of its branch, and the index behind which that began.
+    /// The next formation on this branch, and the index after which it started.
     pub(super) successor: Option<(FormationId, u64)>,
 }
 
@@ -239,25 +235,25 @@ impl Ledger {
     }
 }
 
-/// Everything that is known.
+/// The observed state of all nodes and formations.
 #[derive(Debug, Default)]
 pub(super) struct Facts {
     pub(super) nodes: BTreeMap<NodeId, NodeFacts>,
     pub(super) formations: BTreeMap<FormationId, Ledger>,
-    /// What nodes had when they left an incarnation.
+    /// Each node's facts at the time it left a formation.
     pub(super) former: BTreeMap<(FormationId, NodeId), NodeFacts>,
     /// Whether there may be several lineages and branches.
     pub(super) may_split: bool,
-    /// Which node a process is, by host and number of starts.
+    /// The node ID of each process, by host and start count.
     processes: BTreeMap<(usize, u64), NodeId>,
-    /// From when until when each node had no process that was to stay.
+    /// The periods during which each node was down or shutting down.
     absences: BTreeMap<NodeId, Vec<(Duration, Duration)>>,
-    /// The time of what is being judged.
+    /// Virtual time of the events being checked.
     pub(super) now: Duration,
 }
 
 impl Facts {
-    /// The node that a sighting is of.
+    /// Returns the node on which an event happened.
     pub(super) fn node(&self, obs: &Observation) -> Option<NodeId> {
         if let Seen::Opened(opened) = &obs.event {
             return Some(opened.node);
@@ -265,7 +261,7 @@ impl Facts {
         self.processes.get(&(obs.host, obs.starts)).copied()
     }
 
-    /// Notes the time, and whose process has ended or leaves.
+    /// Advances the time and records which nodes are down or shutting down.
     pub(super) fn track_absences(&mut self, view: &View<'_>) {
         let before = std::mem::replace(&mut self.now, view.now);
         let stays = |host: &&HostView<'_>| !host.is_ending;
@@ -280,13 +276,12 @@ impl Facts {
         }
     }
 
-    /// Notes that a node's process has ended.
     #[cfg(test)]
     pub(super) fn record_exit(&mut self, node: NodeId) {
         self.absences.entry(node).or_default().push((self.now, self.now));
     }
 
-    /// Tells whether what was done to a node then may have been for a process of it that was gone.
+    /// Returns `true` if the node was down at `then` or within [`DEATH_GRACE`] before it.
     pub(super) fn may_be_gone(&self, node: NodeId, then: Duration) -> bool {
         let is_near = |(from, until): &(Duration, Duration)| {
             *from <= then && then.saturating_sub(*until) < DEATH_GRACE
@@ -294,14 +289,13 @@ impl Facts {
         self.absences.get(&node).is_some_and(|absences| absences.iter().any(is_near))
     }
 
-    /// Of a node that takes part in an incarnation, its facts and those of the incarnation.
+    /// Returns the facts of a node and of its formation, if it is active in one.
     pub(super) fn member(&self, node: NodeId) -> Option<(&NodeFacts, &Ledger)> {
         let facts = self.nodes.get(&node)?;
         let is_in = facts.formation.is_some() && !facts.is_switching;
         Some((facts, is_in.then(|| self.formations.get(&facts.formation)).flatten()?))
     }
 
-    /// Takes a sighting in.
     pub(super) fn update(&mut self, node: NodeId, obs: &Observation) {
         let Observation { host, starts, event } = obs;
         if let Seen::Opened(_) = event {
@@ -326,7 +320,8 @@ impl Facts {
                     history = parent.history;
                 }
             }
-            // A node tells of its new incarnation before it drops its log.
+            // A node reports its new formation before it drops its log, so these are the old
+            // voters.
             let parent_voters = facts.quorums().next().cloned();
             let ledger = Ledger { history, parent: before, parent_voters, ..Ledger::default() };
             self.formations.insert(id, ledger);
@@ -348,7 +343,7 @@ impl Facts {
     }
 }
 
-/// The later of two places, by index.
+/// Selects the log position with the higher index.
 pub(super) trait MaxByIndex {
     fn max_by_index(self, other: Self) -> Self;
 }

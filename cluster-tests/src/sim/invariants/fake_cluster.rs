@@ -1,7 +1,6 @@
-//! Made-up sightings, for the tests of the invariants.
+//! A fake three-node cluster that feeds handcrafted events to the invariants, for their tests.
 //!
-//! Owns a small language: three machines in one incarnation, and what they say. Invariant: each call gives the names of the
-//! invariants that it has hurt, all of them being asked.
+//! Each event is checked by all rules, and the call returns the names of the violated ones.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +14,6 @@ use quorate::time::Timestamp;
 
 use super::Invariants;
 
-/// The timeout of the sessions.
 pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) fn node(host: u64) -> NodeId {
@@ -41,13 +39,13 @@ fn applied_action(index: u64, action: Action, event: Event, revision: (u64, u64)
     Applied { logged: entry(index, 1, 1), deed: Some(deed) }
 }
 
-/// An application without effect.
+/// Returns an applied entry without effect.
 pub(super) fn applied(index: u64, term: u64, leader: u64) -> Applied {
     let tick = applied_action(index, Action::Tick, Event::Nothing, (0, 0));
     Applied { logged: entry(index, term, leader), ..tick }
 }
 
-/// The opening of the session of node 1.
+/// Returns an applied entry that opens node 1's session.
 pub(super) fn open_session(index: u64) -> Applied {
     let placement = Placement::new("a", "10.0.0.1:1".parse().expect("an address"));
     let (node, session) = (node(1), SessionId(index));
@@ -65,7 +63,7 @@ pub(super) fn batch(index: u64, session: u64, serial: u64, revision: (u64, u64))
     applied_action(index, action, event, revision)
 }
 
-/// The end of the session of node 1, so long after the batch before it.
+/// Returns an applied entry that expires node 1's session, about `after` since the last batch.
 pub(super) fn expires(index: u64, session: u64, after: Duration) -> Applied {
     let (session, node) = (SessionId(session), node(1));
     let event = Event::Expired { session, node };
@@ -78,7 +76,7 @@ pub(super) fn expires(index: u64, session: u64, after: Duration) -> Applied {
     applied
 }
 
-/// Three machines, 1 to 3, of which each votes and has one entry, which no node has committed.
+/// Three voters, numbered 1 to 3, each with one uncommitted entry.
 #[derive(Debug)]
 pub(super) struct FakeCluster {
     invariants: Invariants,
@@ -102,7 +100,7 @@ impl FakeCluster {
             sim.emit(host, Seen::Formation(FormationId::first(1)));
             let voters =
                 Some(vec![(1..=3).map(super::fake_cluster::node).collect::<BTreeSet<_>>()]);
-            // The configuration comes from elsewhere, so that the log is empty.
+            // Install the voters through a snapshot so that the log stays empty.
             let installed = quorate::consensus::witness::Installed {
                 last: None,
                 voters,
@@ -117,7 +115,7 @@ impl FakeCluster {
         sim
     }
 
-    /// Node 1 has applied the opening of its session 0 and that one's serial 1.
+    /// Creates a cluster in which node 1 has opened session 0 and applied its serial 1.
     pub(super) fn with_a_session() -> Self {
         let mut sim = Self::new();
         for host in 1..=3 {
@@ -130,19 +128,18 @@ impl FakeCluster {
         sim
     }
 
-    /// A machine says something; gives which invariants that hurts.
+    /// Emits an event on `host` and returns the violated invariants.
     pub(super) fn emit(&mut self, host: usize, event: Seen) -> Vec<&'static str> {
         self.witnesses[host].see(event);
         let violations = self.invariants.check_pending(Duration::ZERO);
         violations.into_iter().map(|finding| finding.invariant).collect()
     }
 
-    /// The process of a node has just ended.
     pub(super) fn kill(&mut self, node: NodeId) {
         self.invariants.facts.record_exit(node);
     }
 
-    /// A machine starts again.
+    /// Restarts a host with the given recovered state.
     pub(super) fn restart(&mut self, host: usize, opened: Opened) -> Vec<&'static str> {
         self.starts += 1;
         self.witnesses[host] = self.invariants.witnesses().open(host, self.starts);

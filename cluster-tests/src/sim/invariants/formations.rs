@@ -1,8 +1,7 @@
-//! A cluster is one: all nodes are of one lineage, and no two incarnations begin in one epoch.
+//! There is only one cluster: no two formations share an epoch.
 //!
-//! Source: ours, checklist F5 and the rule in `ids/formation.rs`. Holds where all machines are told of each other and no operator forms the
-//! cluster anew on two sides. In a fleet it holds for each branch.
-//! Invariant: an incarnation counts from the first entry that is committed in it.
+//! Source: our checklist, F5, and `ids/formation.rs`. Assumes that all machines know each other and
+//! that no operator recovers two sides. In a fleet, it holds per branch.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +12,7 @@ use super::Violations;
 use super::facts::Facts;
 use super::witnesses::Observation;
 
-/// The incarnations that count.
+/// The formations that have committed an entry.
 #[derive(Debug, Default)]
 pub(super) struct Rule(BTreeSet<FormationId>);
 

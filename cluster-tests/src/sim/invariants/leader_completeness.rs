@@ -1,7 +1,7 @@
-//! Leader completeness: what was committed under a leader is in the log of every later one.
+//! Leader completeness: a committed entry is in the log of every later leader.
 //!
-//! Source: Raft paper, figure 3 and section 5.4. Judges a leader when it is elected. Invariant: together with log matching it is
-//! enough to look at the last entry that was committed under any leader before it.
+//! Source: Raft paper, figure 3 and section 5.4. Checked at each election. Given log matching, it
+//! suffices to check the last entry committed under any earlier leader.
 
 use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;
@@ -10,7 +10,6 @@ use super::Violations;
 use super::facts::{Facts, MaxByIndex as _};
 use super::witnesses::Observation;
 
-/// Remembers nothing.
 #[derive(Debug, Default)]
 pub(super) struct Rule;
 

@@ -1,7 +1,7 @@
-//! Log matching: two logs that have an entry of one index and one leader are the same up to there.
+//! Log matching: two logs that share an entry's index, term and leader are equal up to that entry.
 //!
-//! Source: Raft paper, figure 3 and section 5.3. Does not judge what is committed. Invariant: an entry is compared with the first
-//! one of its index and leader, and so is the entry before it; by induction that is all of the log.
+//! Source: Raft paper, figure 3 and section 5.3. Each entry and its predecessor are compared with
+//! the first copy seen; by induction, that covers the whole log.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +12,17 @@ use super::Violations;
 use super::facts::{Facts, NodeFacts};
 use super::witnesses::Observation;
 
-/// Of the oldest entries, more than so many are forgotten.
+/// Number of recent entries kept.
 const ENTRIES_MAX: usize = 400_000;
 
 #[derive(Debug)]
 struct FirstCopy {
     digest: u64,
-    /// The entry before it, where that was known.
+    /// The preceding entry, if known.
     prev: Option<Mark>,
 }
 
-/// Each entry as it was first seen, by incarnation, index, term and leader.
+/// The first copy of each entry, by formation, index, term and leader.
 #[derive(Debug, Default)]
 pub(super) struct Rule(BTreeMap<(FormationId, u64, u64, NodeId), FirstCopy>);
 

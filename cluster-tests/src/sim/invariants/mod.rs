@@ -1,8 +1,7 @@
-//! What must hold of a cluster at every moment, whatever fails: one file for each invariant, with its source.
+//! Safety invariants that must hold at every step, under any fault. Each has its own file.
 //!
-//! Owns the list of invariants and how each is asked about everything that the witnesses saw, in its order. Does not know
-//! faults or clients. Invariant: whatever is true of Raft and of our additions to it is held per incarnation, since a
-//! cluster that is formed anew begins a log of its own.
+//! Every witnessed event is passed to every rule, in order. Invariants apply per formation, since
+//! each formation has its own log.
 #![expect(clippy::wildcard_enum_match_arm, reason = "an invariant is about some of what is seen")]
 
 mod clock;
@@ -38,19 +37,19 @@ use self::witnesses::Observation;
 pub use self::witnesses::Witnesses;
 use super::view::View;
 
-/// More findings than this say nothing new.
+/// Further findings are dropped as redundant.
 const FINDINGS_MAX: usize = 50;
 
-/// Something that must not be.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// The invariant that does not hold.
     pub invariant: &'static str,
-    /// When it was noticed, since the run began.
+    /// Virtual time of the detection.
     pub at: Duration,
-    /// The machine on which it was noticed.
+    /// The host on which the violation was detected.
     pub host: usize,
-    /// What was seen.
+    /// A description of the violation.
     pub text: String,
 }
 
@@ -61,31 +60,28 @@ impl std::fmt::Display for Finding {
     }
 }
 
-/// Where a node stands that has a state.
+/// The consensus state of a node that has applied entries.
 #[derive(Debug)]
 pub struct NodeState<'a> {
-    /// Its incarnation.
+    /// The node's formation.
     pub formation: FormationId,
-    /// The earliest incarnation from which its own descends without a branch or the loss of a
-    /// write.
+    /// The earliest formation from which `formation` descends without a branch or a lost write.
     pub history: FormationId,
-    /// The end of its log.
+    /// The last entry in the node's log.
     pub last: Option<Mark>,
-    /// The newest voters in its log; two sets while they change.
+    /// The latest voters in the node's log; two sets during a membership change.
     pub voters: &'a [BTreeSet<NodeId>],
-    /// The nodes that have a session in its state.
+    /// The nodes that have a session in this node's state.
     pub sessions: &'a BTreeSet<NodeId>,
 }
 
-/// What one invariant finds wrong.
 type Violations = Vec<String>;
 
 /// One invariant.
 trait Rule: std::fmt::Debug {
-    /// Its name.
     fn name(&self) -> &'static str;
 
-    /// Judges what a node did, by what was known before.
+    /// Checks an event against the facts from before the event.
     fn before(
         &mut self,
         _facts: &Facts,
@@ -95,7 +91,7 @@ trait Rule: std::fmt::Debug {
     ) {
     }
 
-    /// Judges what is known of a node after it did something.
+    /// Checks the facts after they were updated with an event.
     fn after(
         &mut self,
         _facts: &Facts,
@@ -106,7 +102,7 @@ trait Rule: std::fmt::Debug {
     }
 }
 
-/// All invariants, and what they have found.
+/// Checks all invariants.
 #[derive(Debug)]
 pub struct Invariants {
     witnesses: Witnesses,
@@ -117,7 +113,7 @@ pub struct Invariants {
 }
 
 impl Invariants {
-    /// Gives the invariants of a cluster whose sessions end after so long a silence.
+    /// Creates the checker for a cluster with the given session timeout.
     #[must_use]
     pub fn new(session_timeout: Duration) -> Self {
         Self {
@@ -152,7 +148,7 @@ impl Invariants {
         self.facts.may_split = true;
     }
 
-    /// Tells where a node stands, if it has the state of an incarnation.
+    /// Returns a node's state, or `None` if it has applied nothing in any formation.
     #[must_use]
     pub fn node_state(&self, node: NodeId) -> Option<NodeState<'_>> {
         let state = self.facts.nodes.get(&node).filter(|state| state.applied.is_some())?;
@@ -165,35 +161,35 @@ impl Invariants {
         })
     }
 
-    /// Tells from which incarnation a node has begun another, and who voted there as far as it
-    /// knew.
+    /// Returns the parent of `formation`, and the parent's voters as known to the founding node.
     #[must_use]
     pub fn origin(&self, formation: FormationId) -> Option<(FormationId, &[BTreeSet<NodeId>])> {
         let ledger = self.facts.formations.get(&formation)?;
         Some((ledger.parent, ledger.parent_voters.as_ref()?))
     }
 
-    /// Where processes get their witnesses.
+    /// Returns the handle that creates a witness for each process.
     #[must_use]
     pub fn witnesses(&self) -> Witnesses {
         self.witnesses.clone()
     }
 
-    /// How much was judged.
+    /// Returns the number of events checked.
     #[must_use]
     pub const fn checked(&self) -> u64 {
         self.checked
     }
 
-    /// Tells whether those who are meant by `has` are a majority of the voters as a node knows them in its log: while a change
-    /// is half done of both sets, and of those before the change, which count again if its entry is lost.
+    /// Returns `true` if the nodes selected by `has` form a quorum according to `node`'s log. This
+    /// covers both sets of a joint configuration, and the previous configuration, which applies
+    /// again if the latest is truncated.
     pub fn has_quorum(&self, node: NodeId, has: impl Fn(NodeId) -> bool) -> bool {
         let state = self.facts.nodes.get(&node);
         state.is_none_or(|state| state.quorums().all(|quorums| is_quorum(quorums, &has)))
     }
 
-    /// Judges all that happened since it was last called; gives what must not be. Cost: about a microsecond for each thing
-    /// that happened.
+    /// Checks all events since the last call and returns the violations. Costs about 1 µs per
+    /// event.
     pub fn observe(&mut self, view: &View<'_>) -> Vec<Finding> {
         self.facts.track_absences(view);
         self.check_pending(view.now)

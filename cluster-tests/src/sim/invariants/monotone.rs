@@ -1,7 +1,6 @@
-//! What a node knows to be committed, and what it has applied, only grows while its process lives in one incarnation.
+//! The committed and applied indexes only grow within one process and formation.
 //!
-//! Source: Raft paper, figure 2 ("increases monotonically"). After a restart a node applies again what it has; see `durability` for
-//! what must be there. Invariant: compared with the facts before.
+//! Source: Raft paper, figure 2 ("increases monotonically"). `durability` covers restarts.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +11,7 @@ use super::Violations;
 use super::facts::Facts;
 use super::witnesses::Observation;
 
-/// The nodes whose new engine has committed nothing yet. It knows only that the applied entries are committed.
+/// Nodes whose new engine has not committed yet. Its commit index restarts at the applied index.
 #[derive(Debug, Default)]
 pub(super) struct Rule(BTreeSet<NodeId>);
 

@@ -1,7 +1,7 @@
-//! How far a node is in each respect: purged ≤ snapshot ≤ applied ≤ committed ≤ the last entry of its log.
+//! On each node, purged ≤ snapshot ≤ applied ≤ committed ≤ last log entry.
 //!
-//! Source: openraft's own list (`RaftState`), Raft paper, section 7. Does not compare nodes. Invariant: held after everything that a node
-//! does, from the first thing that its process has applied on.
+//! Source: openraft's `RaftState`; Raft paper, section 7. Checked once a process has applied an
+//! entry.
 
 use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;
@@ -10,7 +10,6 @@ use super::Violations;
 use super::facts::Facts;
 use super::witnesses::Observation;
 
-/// Remembers nothing.
 #[derive(Debug, Default)]
 pub(super) struct Rule;
 

@@ -1,8 +1,8 @@
-//! Sessions: a serial is applied once, a repeated one gets its first replies, and who has no session has no effect.
+//! Sessions: a serial is applied once, a retry gets the same replies, and a closed session has no
+//! effect.
 //!
-//! Source: Raft dissertation, section 6.3; ours, checklist A4 and D3. Compares each application with a small model of its own: who has a
-//! session, and the last serial of each. Invariant: the model follows from the entries alone, or from the snapshot that took
-//! their place.
+//! Source: Raft dissertation, section 6.3; our checklist, A4 and D3. Each applied entry is compared
+//! with a small model, built only from entries and snapshots.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -16,19 +16,19 @@ use super::Violations;
 use super::facts::Facts;
 use super::witnesses::Observation;
 
-/// So many serials of a session are remembered with their replies.
+/// Number of serials per session whose replies are kept.
 const REPLIES_MAX: usize = 64;
 
 #[derive(Debug)]
 struct Session {
     node: NodeId,
-    /// Unknown where it came with a snapshot.
+    /// `None` if the session was restored from a snapshot.
     nonce: Option<u64>,
     last: u64,
     replies: VecDeque<(u64, Arc<[Reply]>)>,
 }
 
-/// The sessions as one process must have them.
+/// The sessions that one process is expected to have.
 #[derive(Debug, Default)]
 struct Model(BTreeMap<SessionId, Session>);
 
@@ -45,7 +45,7 @@ impl Model {
         Self(installed.sessions.iter().map(session).collect())
     }
 
-    /// Applies an entry; tells what is wrong with what the node made of it.
+    /// Applies an entry to the model. Returns an error message if the node's result differs.
     fn apply(&mut self, mark: Mark, deed: &Deed) -> Option<String> {
         match &deed.entry.action {
             Action::Open { nonce, node, .. } => self.open(mark, *node, *nonce, &deed.event),
@@ -132,7 +132,7 @@ impl Model {
     }
 }
 
-/// Tells whether a script was refused because of the state that it met.
+/// Returns `true` if a script was rejected because it had run against a different state.
 fn is_state_mismatch(reply: &Reply) -> bool {
     match reply {
         Reply::Error(error) => error.to_string().contains("the script ran on another state"),

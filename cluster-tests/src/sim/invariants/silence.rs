@@ -1,8 +1,8 @@
-//! Silence: a leader ends a session only when it has heard nothing of it for the timeout, whatever gossip believes.
+//! A leader expires a session only after a full timeout of silence, regardless of gossip.
 //!
-//! Source: ours, checklist D2 and D6. A leader hears of a session at least where it takes a batch of it; both entries bear its time. Does not
-//! judge the sessions of nodes whose process has just ended or leaves, which are ended at once. Invariant: what one leader stamps in one
-//! term goes with its own clock, so that the timeout lies between the two stamps.
+//! Source: our checklist, D2 and D6. If one leader stamps both a session's last batch and its
+//! expiry in one term, the stamps must be a timeout apart. Sessions of nodes that just died or are
+//! leaving end at once and are exempt.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use super::Violations;
 use super::facts::Facts;
 use super::witnesses::Observation;
 
-/// Of the entries of the oldest terms, more than so many are forgotten, and are not judged.
+/// Number of recent proposal times kept. Older entries are not checked.
 const ENTRIES_MAX: usize = 100_000;
 
-/// When a leader has last taken a batch of a session, by its own time.
+/// When a leader last accepted a batch from a session, by that leader's clock.
 #[derive(Clone, Copy, Debug)]
 struct LastBatch {
     term: u64,
@@ -28,13 +28,13 @@ struct LastBatch {
     at: Timestamp,
 }
 
-/// What the leaders had heard, as each process has applied it.
+/// Tracks each session's last batch, as applied by each node.
 #[derive(Debug)]
 pub(super) struct Rule {
-    /// How long a session is silent at least when it is ended: the timeout, less what clocks may be adjusted by.
+    /// The session timeout, minus an allowance for clock adjustments.
     min_silence: Duration,
     last_batches: BTreeMap<NodeId, BTreeMap<SessionId, LastBatch>>,
-    /// When an entry was first in any log: at its leader, when it was proposed.
+    /// When each entry first appeared in any log, which is when it was proposed.
     proposed: BTreeMap<Mark, Duration>,
 }
 

@@ -1,8 +1,8 @@
-//! The state is sound: a snapshot of it gives the same state, and what is bound or waits belongs to a live session.
+//! The state survives a snapshot round trip, and all bound data and waiters have a live session.
 //!
-//! Source: ours, checklist A7 and D3. What is asked stands in the product, where the state is known: it refuses a snapshot that binds
-//! something to a session that is not open, to what is not there, or holds two sessions of a node. Invariant: the witness looks
-//! every few hundred entries.
+//! Source: our checklist, A7 and D3. The checks live in the library, which rejects a snapshot with
+//! bindings to closed sessions or missing data, or with two sessions for one node. The witness
+//! triggers them every few hundred entries.
 
 use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;
@@ -11,7 +11,6 @@ use super::Violations;
 use super::facts::Facts;
 use super::witnesses::Observation;
 
-/// Remembers nothing.
 #[derive(Debug, Default)]
 pub(super) struct Rule;
 

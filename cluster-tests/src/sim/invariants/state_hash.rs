@@ -1,7 +1,8 @@
-//! State hash equality: at one applied index all nodes have the same state, byte for byte, sessions and clock included.
+//! State hash equality: at one applied index all nodes have the same state, byte for byte, sessions
+//! and clock included.
 //!
-//! Source: ours, checklist A6; the hash is that of the snapshot's bytes, which are canonical. Does not look inside. Invariant: also
-//! a state that came as a snapshot is compared with that of a node that reached that index by applying.
+//! Source: our checklist, A6. The hash covers the canonical snapshot bytes. Installed snapshots are
+//! also compared with states reached by applying entries.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use super::Violations;
 use super::facts::Facts;
 use super::witnesses::Observation;
 
-/// The most indexes whose hashes are remembered.
+/// Number of indexes whose hashes are kept.
 const HASHES_MAX: usize = 100_000;
 
 /// The first hash at each index.

@@ -1,7 +1,8 @@
-//! State-machine safety: all nodes apply the same entries in the same order without a gap, with the same outcome.
+//! State-machine safety: all nodes apply the same entries in the same order without a gap, with the
+//! same outcome.
 //!
-//! Source: Raft paper, figure 3 and section 5.4.3. The outcome of an entry is its replies, the clock and the revision. Does not look at
-//! the state itself; see `state_hash`. Invariant: each application is compared with the first one of its index.
+//! Source: Raft paper, figure 3 and section 5.4.3. An entry's replies, clock and revision are
+//! compared with those on the first node that applied it. `state_hash` checks the state itself.
 
 use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;
@@ -10,7 +11,6 @@ use super::Violations;
 use super::facts::{Facts, Record};
 use super::witnesses::Observation;
 
-/// Remembers nothing.
 #[derive(Debug, Default)]
 pub(super) struct Rule;
 

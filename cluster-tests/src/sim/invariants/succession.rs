@@ -1,8 +1,7 @@
-//! Succession: a later epoch of the same branch begins only when the incarnation before it has
-//! ended.
+//! Succession: a formation commits nothing beyond the entry at which its successor started.
 //!
-//! Source: ours, the proofs in `docs/design/fleets.md`. Does not judge branches, beside which the old incarnation may go on.
-//! Invariant: an incarnation ends at the entry behind which its successor began.
+//! Source: the proofs in `docs/design/fleets.md`. Does not apply to branches, which may coexist
+//! with their parent.
 
 use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;
@@ -11,7 +10,6 @@ use super::Violations;
 use super::facts::Facts;
 use super::witnesses::Observation;
 
-/// Remembers nothing.
 #[derive(Debug, Default)]
 pub(super) struct Rule;
 

@@ -1,9 +1,7 @@
-//! A node's vote only grows: a node that has voted in a term votes for no other candidate in it, nor in an older one,
-//! also after a restart with its disk.
+//! A node's vote never decreases within a formation, even across restarts.
 //!
-//! Source: Raft paper, sections 5.1 and 5.2 (`currentTerm`, `votedFor`); a term of ours is a term and a candidate, since
-//! openraft orders candidates of one term by their ids. Does not judge who is elected. Invariant: a vote is compared with the last
-//! one that was durable in the same incarnation.
+//! Source: Raft paper, sections 5.1 and 5.2 (`currentTerm`, `votedFor`). As in openraft, votes are
+//! ordered by term and then by candidate ID.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +12,7 @@ use super::Violations;
 use super::facts::Facts;
 use super::witnesses::Observation;
 
-/// The greatest vote of each node in each incarnation.
+/// The latest vote of each node in each formation.
 #[derive(Debug, Default)]
 pub(super) struct Rule(BTreeMap<(FormationId, NodeId), Ballot>);
 
@@ -25,7 +23,7 @@ impl super::Rule for Rule {
 
     fn after(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
         if matches!(obs.event, Seen::Cleared) && facts.may_split {
-            // It has yielded, and comes back only as one that is no member.
+            // The node yielded to another cluster and can only return as a non-member.
             self.0.retain(|(_, voter), _| *voter != node);
         }
         let (Seen::Voted(_) | Seen::Formation(_)) = &obs.event else { return };

@@ -1,27 +1,26 @@
-//! The witnesses of a simulated cluster: one for each process, all writing into one list in the order of what happened.
+//! One witness per simulated process, all appending to a shared queue.
 //!
-//! Owns the list. Judges nothing. Invariant: since all machines run in one thread, the order of the list is the order in
-//! which things happened; what does not fit is counted, not forgotten.
+//! All machines run in one thread, so the queue has the true order of events. Overflow is counted.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate::consensus::witness::{Look, Seen, Witness};
 
-/// The most that waits to be judged; far more than a step can make.
+/// Far more events than one step can produce.
 const PENDING_MAX: usize = 1 << 20;
-/// The hash of the state is taken behind each entry whose index this divides.
+/// The state is hashed after each entry whose index is a multiple of this.
 const HASH_INTERVAL: u64 = 64;
-/// And the state is compared with what its snapshot gives behind each of these.
+/// The state is round-tripped through a snapshot at multiples of this index.
 const RESTORE_INTERVAL: u64 = 512;
 
-/// What one process was seen to do.
+/// An event, and the process in which it happened.
 #[derive(Clone, Debug)]
 pub(super) struct Observation {
-    /// The machine.
+    /// The number of the host.
     pub host: usize,
-    /// Which process of the machine, from 1.
+    /// Which of the host's processes, counting from 1.
     pub starts: u64,
-    /// What it did.
+    /// The event that the witness reported.
     pub event: Seen,
 }
 
@@ -31,7 +30,7 @@ struct EventQueue {
     lost: u64,
 }
 
-/// What all witnesses write into. Cheap to clone.
+/// Creates witnesses and collects their events. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Witnesses(Arc<Mutex<EventQueue>>);
 
@@ -43,13 +42,13 @@ struct ProcessWitness {
 }
 
 impl Witnesses {
-    /// Gives the witness for a process that is about to start.
+    /// Creates the witness for a process that is about to start.
     #[must_use]
     pub fn open(&self, host: usize, starts: u64) -> Arc<dyn Witness> {
         Arc::new(ProcessWitness { host, starts, shared: self.clone() })
     }
 
-    /// Takes what was seen since the last time, and how much of it was lost.
+    /// Drains the pending events, and returns them with the number dropped on overflow.
     pub(super) fn take(&self) -> (Vec<Observation>, u64) {
         let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         (std::mem::take(&mut queue.pending), std::mem::take(&mut queue.lost))

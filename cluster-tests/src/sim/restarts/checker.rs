@@ -11,7 +11,7 @@ use super::excuses::{self, Excuse};
 /// A part of the state. The number is that of the round that wrote it, except for the counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Item {
-    /// A key that stays.
+    /// A key that is never deleted.
     Key(u64),
     /// A key that a later round deletes.
     Token(u64),
@@ -35,7 +35,7 @@ pub(super) enum Holder {
 /// One read at one node, and the writes that follow it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Round {
-    /// When it began, on the checker's clock. No two rounds have the same number.
+    /// Start time on the checker's logical clock; unique per round.
     pub(super) number: u64,
     pub(super) machine: usize,
     pub(super) holder: Holder,
@@ -49,31 +49,30 @@ pub(super) struct Write {
     pub(super) item: Item,
     pub(super) round: Round,
     pub(super) copies: BTreeSet<Holder>,
-    /// Whether a machine has lost its folders since.
+    /// Whether any machine has lost its folders since the write.
     pub(super) any_folder_lost: bool,
     is_delete: bool,
     acknowledged: u64,
 }
 
-/// What clients saw, and what happened to the copies.
+/// Tracks acknowledged writes and their copies, and checks reads against them.
 #[derive(Debug, Default)]
 pub(super) struct Checker {
     pub(super) uses_dns: bool,
     /// The machines that have served the fleet's state since their folders were empty.
     pub(super) established: BTreeSet<usize>,
-    /// The other machines that have run without reaching one of those.
+    /// Empty machines that have run without reaching an established one.
     pub(super) alone: BTreeSet<usize>,
     /// The items for which a delete was sent.
     pub(super) delete_sent: BTreeSet<Item>,
     pub(super) writes: Vec<Write>,
-    /// The keys that the last read showed not to be carried over yet.
+    /// Keys that had not been carried over yet at the last read.
     pub(super) uncarried: Vec<Item>,
     pub(super) excused: BTreeSet<Excuse>,
     pub(super) finding: Option<String>,
     clock: u64,
 }
 
-/// The checker, as the clients and the machines share it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SharedChecker(Arc<Mutex<Checker>>);
 

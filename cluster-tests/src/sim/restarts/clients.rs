@@ -1,6 +1,6 @@
-//! Clients that read and write through a node for as long as it says that it is ready.
+//! Clients that read and write through a node while it reports being ready.
 //!
-//! They report each answer to the checker. Invariant: no write is sent twice.
+//! Every reply goes to the checker. No write is sent twice.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long [`Work::Load`] lasts.
 pub(super) const LOAD_TIME: Duration = Duration::from_millis(200);
 
-/// What a client does.
+/// The task of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Work {
     /// Reads the keys.
@@ -148,7 +148,8 @@ impl Client {
         self.write(round, writes).await
     }
 
-    /// Writes the other kinds of state. A cluster may refuse them until its feature level has risen.
+    /// Writes the other kinds of state. A cluster may refuse them until its feature level has
+    /// risen.
     async fn write_others(&self, round: Round) -> Option<()> {
         let n = round.number;
         let library =
@@ -179,7 +180,7 @@ impl Client {
         users.nth(1)
     }
 
-    /// Sends requests in one batch. Each comes with its item, and with whether it deletes that.
+    /// Sends `(item, is_delete, request)` writes in one batch and records the acknowledged ones.
     async fn write(&self, round: Round, writes: Vec<(Item, bool, Request)>) -> Option<()> {
         let (items, requests): (Vec<_>, Vec<_>) = writes
             .into_iter()

@@ -1,22 +1,21 @@
-//! Every exception to the promise that the checker accepts, with its reason and its condition.
+//! The exceptions to the durability guarantee that the checker accepts, and their conditions.
 //!
-//! Invariant: a condition uses only what clients saw and what happened to the machines.
+//! Conditions depend only on client observations and machine faults.
 
 use super::checker::{Checker, Item, Write};
 
 /// A reason why something is not a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Excuse {
-    /// A write is lost because nothing is left to read it from. A folder was destroyed after the
-    /// write, every voter that had shown it has lost its folder, and every other process that had
-    /// shown it has ended.
+    /// No copy of the write remains. A folder was destroyed after the write, every voter that
+    /// served it has lost its folder, and every other process that served it has ended.
     EveryCopyDestroyed,
-    /// A machine serves without the fleet's state because it cannot tell its start from the first
-    /// one. It has never had that state in its folder, its URL lists addresses, and it reached none
-    /// that has. The fleet's state must still win, whole.
+    /// A machine serves an empty state because it cannot distinguish its start from the fleet's
+    /// first. It never stored the fleet's state, its URL lists addresses, and it reached no machine
+    /// that has the state. The fleet's state must still win in full.
     EmptyMachineAlone,
-    /// A write to such a machine is set aside because the fleet's state wins. This does not cover
-    /// new keys, which conflict with nothing and must be carried over.
+    /// A write to an isolated empty machine is discarded because the fleet's state wins. New keys
+    /// cannot conflict, so they must still be carried over.
     SetAsideAfterYielding,
     /// The fleet waits for `recover` because a machine that may have a newer state never returns.
     /// This does not cover a machine that left a healthy fleet cleanly, and it excuses no loss.

@@ -231,7 +231,7 @@ impl Fleet {
         self.start(process)
     }
 
-    /// Tells the checker which empty machines reach no running seed of the established fleet.
+    /// Records the empty machines that reach no running seed of the established fleet.
     fn record_isolated(&self) {
         let mut checker = self.checker.lock();
         let machines = || self.running().map(|process| process / SLOTS);

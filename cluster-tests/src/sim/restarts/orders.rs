@@ -7,10 +7,10 @@ use super::plan::{Plan, Step};
 use super::random::shuffle;
 use crate::harness::rng::Rng;
 
-/// One order.
+/// One interleaving of stops, kills and starts.
 #[derive(Clone, Debug)]
 pub(super) struct Order {
-    /// Each machine twice: first it ends, then it starts.
+    /// Lists each machine twice: first when it ends, then when it restarts.
     turns: Vec<usize>,
     /// One bit for each machine that is killed instead of stopped.
     kills: usize,

@@ -1,10 +1,10 @@
-//! A fleet, and the steps that happen to it.
+//! A restart plan: the layout of a fleet and the steps applied to it.
 //!
 //! `steps.rs` performs them. Machines are numbered from 0.
 
 use std::fmt;
 
-/// One thing that happens. Lists hold machines, which take the step at the same moment.
+/// One step of a plan. The listed machines take the step simultaneously.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Starts the processes that do not run.
@@ -13,15 +13,15 @@ pub(super) enum Step {
     Stop(Vec<usize>),
     /// Kills all processes.
     Kill(Vec<usize>),
-    /// Stops one process, given by its machine and its number there.
+    /// Stops one process, given by its machine and its index on that machine.
     StopProcess(usize, usize),
     /// Kills one process.
     KillProcess(usize, usize),
-    /// Kills all processes, and begins another boot with the same folders.
+    /// Kills all processes and reboots, keeping the folders.
     Reboot(Vec<usize>),
     /// Reboots a machine without its folders.
     RebootEmpty(usize),
-    /// Takes a machine away for good.
+    /// Removes a machine permanently.
     Remove(usize),
     /// Cuts the machines off from all others.
     Cut(Vec<usize>),
@@ -29,13 +29,13 @@ pub(super) enum Step {
     Heal,
     /// Reads and writes at every ready node.
     Write,
-    /// Starts clients that write without a pause, into the next step.
+    /// Starts a write load that is still running when the next step begins.
     Load,
     /// Waits for this many milliseconds.
     Wait(u64),
     /// Waits until the machines are ready, or for a little longer than a lone start takes.
     Await(Vec<usize>),
-    /// Waits a bounded time until three nodes vote, or all that may.
+    /// Waits, with a timeout, until three nodes vote, or all eligible nodes if there are fewer.
     AwaitVotes,
     /// Requires that all running nodes become one ready cluster.
     Settle,
@@ -44,7 +44,7 @@ pub(super) enum Step {
 /// A fleet and its steps.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Plan {
-    /// The number of machines, with those that come later.
+    /// The number of machines, including those added later.
     pub(super) machines: usize,
     /// The machines that run two processes.
     pub(super) two_process: Vec<usize>,

@@ -1,6 +1,6 @@
-//! Draws a fleet of one to five machines and what happens to it.
+//! Generates random restart plans for fleets of one to five machines.
 //!
-//! Invariant: at the end of a plan the network is whole, and every machine runs or was removed.
+//! Every plan ends with the network healed and each machine either running or removed.
 
 use super::plan::{Plan, Step};
 use crate::harness::rng::Rng;
@@ -114,7 +114,7 @@ fn restart(mut plan: Plan, rng: &mut Rng, present: &[usize], lost: Option<usize>
     if is_cut { plan.then([Step::Heal]) } else { plan }
 }
 
-/// Takes one or more of `machines`, which must not be empty.
+/// Removes and returns a random non-empty subset of `machines`, which must not be empty.
 fn take_group(rng: &mut Rng, machines: &mut Vec<usize>) -> Vec<usize> {
     shuffle(rng, machines);
     let keep = if odds(rng, 50) { machines.len() - 1 } else { rng.below(machines.len() - 1) };

@@ -20,7 +20,6 @@ use crate::harness::figures::note;
 use crate::sim::run::Report;
 use crate::sim::setup::odds;
 
-/// How often a wait asks the nodes for their status.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a write waits for an election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -123,7 +122,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Returns `true` as soon as `is_done` does, or `false` after `most`.
+    /// Returns `true` as soon as `is_done` does, or `false` after `timeout`.
     fn wait_until(
         &mut self,
         timeout: Duration,
@@ -209,7 +208,7 @@ impl Fleet {
         results
     }
 
-    /// Runs clients to their end, and returns how many have succeeded.
+    /// Runs clients to completion and returns how many succeeded.
     fn run_clients(&mut self, one: Work, others: Work) -> Outcome<usize> {
         let results = self.spawn_clients(one, others);
         self.wait_until(CHANGE_TIMEOUT, TICK, |_| results.is_closed())?;
@@ -228,11 +227,11 @@ impl Fleet {
         {
             self.run_clients(work, Work::Write)?;
         }
-        // This read shows the checker who has a copy.
+        // This read shows the checker which nodes hold a copy.
         self.run_clients(Work::Read, Work::Read).map(drop)
     }
 
-    /// Returns `true` if the fleet is one cluster that answers at every node within `most`.
+    /// Returns `true` if, within `timeout`, the fleet is one cluster and every node serves reads.
     fn await_converged(&mut self, timeout: Duration) -> Outcome<bool> {
         let end = self.now + timeout;
         while self.now < end {
@@ -259,8 +258,8 @@ impl Fleet {
         })
     }
 
-    /// Runs `recover` at a node that advises it, and prefers the one that has shown the latest
-    /// write. Returns `true` if a node has accepted.
+    /// Runs `recover` on a node that suggests it, preferring the one with the latest write. Returns
+    /// `true` if a node accepted.
     fn recover(&mut self) -> Outcome<bool> {
         let advises = |process: &usize| {
             let reason = self.hosts[process].status().and_then(|status| status.node.reason);

@@ -1,4 +1,4 @@
-//! Who may see the page.
+//! Access control for the page.
 //!
 //! Requests from this machine need no password; all others do. Invariants: without a password, only
 //! this machine sees the page; a site in a local browser cannot read it, even if the site's name
@@ -18,22 +18,17 @@ use base64::prelude::BASE64_STANDARD;
 use crate::adapters::http::caller::{Caller, has_trusted_host, header_str, is_cross_origin};
 use crate::node::config::Password;
 
-/// How long a wrong password is thought about.
+/// Slows down password guessing.
 const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(500);
 
-/// The rule with its password.
 #[derive(Clone, Debug)]
 pub(super) struct Admission(Option<Arc<Password>>);
 
-/// What becomes of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Admitted,
-    /// For this reason.
     Refused(&'static str),
-    /// The password is missing.
     MissingPassword,
-    /// The password is wrong.
     WrongPassword,
 }
 
@@ -66,7 +61,7 @@ impl Admission {
     }
 }
 
-/// The password of `Basic` credentials; the name before it may be any.
+/// Extracts the password from `Basic` credentials. The user name is ignored.
 fn basic_password(credentials: &str) -> Option<Vec<u8>> {
     let (scheme, encoded) = credentials.split_once(' ')?;
     let decoded = BASE64_STANDARD.decode(encoded.trim()).ok()?;
@@ -76,7 +71,7 @@ fn basic_password(credentials: &str) -> Option<Vec<u8>> {
         .then(|| decoded.get(colon + 1..).unwrap_or_default().to_vec())
 }
 
-/// Lets a request through, or answers it.
+/// Middleware that rejects unauthorized requests.
 pub(super) async fn admit(
     State(admission): State<Admission>,
     ConnectInfo(caller): ConnectInfo<Caller>,
@@ -125,7 +120,7 @@ mod tests {
         }
         assert_eq!(check(None, REMOTE_IP, &[host]), Verdict::Refused(LOCAL_ONLY));
         assert_eq!(check(Some("a:b"), REMOTE_IP, &[host]), Verdict::MissingPassword);
-        // "x:a:b" and "a:b"
+        // Base64 of "x:a:b" and "a:b".
         for (given, verdict) in [
             ("eDphOmI=", Verdict::Admitted),
             ("YTpi", Verdict::WrongPassword),

@@ -1,6 +1,6 @@
 //! The page's data on one key: its type, its deadline and its owners.
 //!
-//! Shows no value. Invariant: it reads only this node's state, so it answers without a leader.
+//! Never shows the value. Reads only local state, so it works without a leader.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::command::entry::DATABASES;
 use crate::command::{Command, Operation, Reply, Request};
 use crate::node::{Consistency, Node};
 
-/// Which command counts the elements of a type.
+/// The command that returns the length of each type.
 const LENGTH_COMMANDS: [(&str, &str); 6] = [
     ("string", "STRLEN"),
     ("list", "LLEN"),
@@ -29,22 +29,22 @@ const LENGTH_COMMANDS: [(&str, &str); 6] = [
 struct Key {
     database: u8,
     kind: String,
-    /// Milliseconds until it expires; none if it does not.
+    /// Time to live in milliseconds, if the key expires.
     expires_ms: Option<i64>,
-    /// How many elements it has, or bytes if it is a string.
+    /// Number of elements, or of bytes for a string.
     length: Option<i64>,
-    /// About how many bytes it has in memory.
+    /// Approximate memory usage.
     bytes: Option<i64>,
-    /// How many parts of it go with which node.
+    /// Number of session-bound parts of the key, by owning node.
     owners: BTreeMap<String, usize>,
 }
 
-/// All that is known under one name.
+/// The keys and the room that match a name.
 #[derive(Debug, Serialize)]
 pub(super) struct KeyLookup {
     name: String,
     keys: Vec<Key>,
-    /// The process of the room of Colyseus with this id, if one is listed.
+    /// The process that hosts the Colyseus room with this id, if listed.
     room: Option<String>,
 }
 
@@ -81,7 +81,7 @@ pub(super) async fn handle(State(node): State<Node>, Path(name): Path<String>) -
     Json(KeyLookup { name, keys, room })
 }
 
-/// Reads this node's state. What cannot be asked is left out.
+/// Runs `commands` on `key` against local state, skipping any that fail to parse.
 async fn read_local(
     node: &Node,
     database: u8,

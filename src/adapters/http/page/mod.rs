@@ -8,8 +8,8 @@
 //! GET /page/key/NAME            one key: type, expiry, owners
 //! ```
 //!
-//! Owns these paths. Who may ask is decided in `admission.rs`. Changes nothing in the node. Invariants: the page loads nothing from
-//! elsewhere and no other site can read or frame it; nothing is gathered unless a client asks.
+//! All routes are read-only; `admission.rs` controls access. Invariants: the page loads no external
+//! resource; other sites cannot read or frame it; data is gathered only on request.
 
 mod admission;
 mod key;
@@ -39,7 +39,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 
-/// The files of the page: name, type, text.
+/// Static assets: name, content type and content.
 const FILES: &[(&str, &str, &str)] = &[
     ("page.css", STYLE, include_str!("page.css")),
     ("page.js", SCRIPT, include_str!("page.js")),
@@ -51,7 +51,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("icon.svg", "image/svg+xml", include_str!("icon.svg")),
 ];
 
-/// What a browser is told with each answer.
+/// Added to every response.
 const SECURITY_HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",
@@ -65,10 +65,10 @@ const SECURITY_HEADERS: [(&str, &str); 6] = [
     ("cache-control", "no-store"),
 ];
 
-/// Makes the paths of the page.
+/// Returns the page's routes, with access control.
 ///
 /// # Errors
-/// When the file of the password cannot be read, or holds none.
+/// Fails if the password file is unreadable or empty.
 pub(super) fn router(node: Node, config: &Config) -> io::Result<Router> {
     let admission = Admission::new(password(config)?);
     Ok(routes(node)
@@ -76,7 +76,7 @@ pub(super) fn router(node: Node, config: &Config) -> io::Result<Router> {
         .layer(map_response(add_security_headers)))
 }
 
-/// The same for a server that has a login of its own.
+/// Returns the page's routes for a server that does its own authentication.
 pub(super) fn without_password(node: Node) -> Router {
     routes(node).layer(map_response(add_security_headers))
 }
@@ -121,16 +121,16 @@ async fn asset(Path(name): Path<String>) -> Response {
     }
 }
 
-/// The cluster at one glance.
+/// The response of `/page/cluster`.
 #[derive(Serialize)]
 struct Cluster {
-    /// What the node that was asked knows of the cluster, without its links.
+    /// This node's view of the cluster, without peer streams.
     status: Status,
     voters_target: u16,
-    /// The bounds of the classes of time in the reports, in microseconds.
+    /// Upper bounds of the latency buckets in the reports, in microseconds.
     classes: &'static [u64],
     nodes: Vec<NodeAnswer>,
-    /// The processes of the members, by the ids of their nodes.
+    /// Member processes by node id.
     processes: BTreeMap<String, Process>,
 }
 

@@ -1,8 +1,8 @@
-//! The rooms of a Colyseus fleet, as their processes list them.
+//! Lists Colyseus rooms for the status page.
 //!
-//! Owns what the page shows of a row. Does not know the driver that writes the rows. Invariants: an answer is bounded, however
-//! many rooms there are; it has no room of a process that is gone; a row that cannot be read is counted.
-//! Source: `@colyseus/redis-driver` 0.14 to 0.18: a hash `roomcaches` from room to JSON text.
+//! Invariants: the response size is bounded; rooms of dead processes are omitted; unparsable rows
+//! are counted. Source: `@colyseus/redis-driver` 0.14 to 0.18, whose hash `roomcaches` maps room
+//! ids to JSON.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -18,20 +18,19 @@ use crate::ids::NodeId;
 use crate::node::overview::{ElementOwner, Process, ProcessState};
 use crate::node::{Consistency, Node};
 
-/// The hash that has the rows.
 const ROOMS_KEY: &[u8] = b"roomcaches";
-/// The hash in which each Colyseus process has a field from its start on, also without rooms.
+/// The hash with one field per Colyseus process, even if the process has no rooms.
 const PROCESSES_KEY: &[u8] = b"roomcount";
 /// The hash in which `quorate/colyseus` says why a room cannot move.
 const OBSTACLES_KEY: &[u8] = b"colyseus:unmovable";
 
-/// How many rooms go out at once, and how many processes and kinds of rooms.
+/// Maximum number of rooms, and of groups, per response.
 const ROOMS_MAX: usize = 25;
 const GROUPS_MAX: usize = 500;
-/// How many characters of a reason go out.
+/// Reasons are truncated to this many characters.
 const REASON_MAX: usize = 400;
 
-/// What is read of a row.
+/// The fields of a `roomcaches` row that the page uses.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Row<'a> {
@@ -52,7 +51,6 @@ struct Row<'a> {
     private: bool,
 }
 
-/// A room as the page shows it.
 #[derive(Debug, PartialEq, Serialize)]
 struct Room {
     id: String,
@@ -61,11 +59,11 @@ struct Room {
     max: Option<f64>,
     locked: bool,
     private: bool,
-    /// The name of its process; Colyseus' id of that if it does not embed a node.
+    /// The process name, or the Colyseus process id if the process embeds no node.
     process: String,
 }
 
-/// Rooms that have something in common.
+/// Totals for the rooms of one process or one room type.
 #[derive(Debug, PartialEq, Serialize)]
 struct Group {
     name: String,
@@ -80,11 +78,11 @@ struct Group {
 struct Obstacle {
     reason: String,
     rooms: u64,
-    /// The id of one of them.
+    /// The id of one affected room.
     example: String,
 }
 
-/// All rooms at one glance, and some of them.
+/// Totals over all rooms, and one page of matching rooms.
 #[derive(Debug, PartialEq, Serialize)]
 pub(super) struct Rooms {
     /// Whether Colyseus uses this cluster.
@@ -94,14 +92,13 @@ pub(super) struct Rooms {
     unreadable: usize,
     processes: Vec<Group>,
     kinds: Vec<Group>,
-    /// How many have the text that was looked for.
+    /// Number of rooms that match the search.
     found: usize,
     from: usize,
     rooms: Vec<Room>,
     obstacles: Vec<Obstacle>,
 }
 
-/// Who holds the rows, and what is known of those processes.
 #[derive(Default)]
 struct Owners {
     holders: BTreeMap<Bytes, ElementOwner>,
@@ -113,7 +110,7 @@ impl Owners {
         Self { holders: node.element_owners(0, ROOMS_KEY), processes: node.processes() }
     }
 
-    /// A row outlives its process until the session ends, which takes a leader.
+    /// A row outlives its process until the session ends, which requires a leader.
     fn is_gone(&self, room: &[u8]) -> bool {
         let process = self.holders.get(room).and_then(|it| self.processes.get(&it.node));
         process.is_some_and(|it| {
@@ -121,7 +118,7 @@ impl Owners {
         })
     }
 
-    /// The node that runs in the process of a room, and its name.
+    /// Returns the id and name of the node embedded in the room's process.
     fn node_of(&self, room: &[u8]) -> Option<(NodeId, Cow<'_, str>)> {
         let node = self.holders.get(room).filter(|it| !it.is_client)?.node;
         let name = self.processes.get(&node).map(|it| Cow::from(&it.name));
@@ -159,7 +156,7 @@ pub(super) async fn search(
     Json(rooms)
 }
 
-/// Returns the most frequent reasons. `texts` has rooms and reasons in turn.
+/// Returns the most frequent reasons. `texts` alternates room ids and reasons.
 fn obstacles(texts: &[Bytes]) -> Vec<Obstacle> {
     let short = |text: &[u8]| -> String {
         String::from_utf8_lossy(text).chars().take(REASON_MAX).collect()
@@ -179,14 +176,14 @@ fn obstacles(texts: &[Bytes]) -> Vec<Obstacle> {
         .collect()
 }
 
-/// The fields and values of a hash, in turn.
+/// Flattens a hash reply into alternating fields and values.
 fn hash_entries(reply: Reply) -> Vec<Bytes> {
     let Reply::Map(words) = reply else { return Vec::new() };
     let text = |word| if let Reply::Bulk(text) = word { Some(text) } else { None };
     words.into_iter().filter_map(text).collect()
 }
 
-/// Lays the rows out, those with most players first. `texts` has rooms and rows in turn.
+/// Lists rooms by descending player count. `texts` alternates room ids and rows.
 fn list_rooms(texts: &[Bytes], owners: &Owners, from: usize, query: &str) -> Rooms {
     let query = query.to_lowercase();
     let (mut processes, mut kinds) = (Groups::new(), Groups::new());

@@ -90,7 +90,7 @@ fn status(state: State, reason: Option<&str>) -> Status {
     }
 }
 
-/// Seven requests in the first class of time, and three that took longer than all.
+/// Seven requests in the first latency bucket and three in the overflow bucket.
 fn latency_buckets() -> Vec<u64> {
     let mut classes = vec![0; 15];
     (classes[0], classes[14]) = (7, 3);
@@ -133,7 +133,7 @@ async fn open(config: &Config, state: State, reason: Option<&'static str>) -> Se
     .unwrap()
 }
 
-/// A node that has lost its majority once, and then has it again.
+/// A mock recovery that succeeds once, then refuses because there is a leader.
 fn recover() -> RecoverFn {
     let has_leader = AtomicBool::new(false);
     Arc::new(move || {
@@ -148,7 +148,7 @@ fn recover() -> RecoverFn {
     })
 }
 
-/// Gives the status line and the body of one answer.
+/// Returns the response's status line and body.
 async fn get(server: &Server, path: &str) -> (String, String) {
     send(server, &format!("GET {path} HTTP/1.1\r\nHost: a\r\n")).await
 }
@@ -287,7 +287,7 @@ async fn recover_requires_an_operator_and_reports_the_outcome() {
     let confirmed = format!("{post}quorate-recover: yes\r\n");
     let (status, text) = send(&server, &format!("{confirmed}X-Forwarded-For: 10.0.0.9\r\n")).await;
     assert!(status.contains("403") && text.contains("from the machine of this node"), "{text}");
-    // A site whose name leads here.
+    // DNS rebinding.
     let (status, _) = send(&server, &confirmed.replace("localhost", "evil.example")).await;
     assert!(status.contains("403"), "{status}");
     let (status, text) = send(&server, &confirmed).await;

@@ -1,7 +1,7 @@
 //! ACL: shows and changes the users of the cluster.
 //!
-//! `command/users` parses the rules. Invariant: a change is answered when every node that can be
-//! reached has applied it. Source: <https://redis.io/commands/acl>, Redis 7.2.
+//! `command/users` parses the rules. Invariant: a change is acknowledged once every reachable node
+//! has applied it. Source: <https://redis.io/commands/acl>, Redis 7.2.
 
 use bytes::Bytes;
 
@@ -18,7 +18,7 @@ pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::later("acl|setuser", 0, |connection, words| Box::pin(set(connection, words))),
     PortCommand::later("acl|deluser", 0, |connection, words| Box::pin(delete(connection, words))),
     PortCommand::later("acl|load", 0, |connection, words| Box::pin(load(connection, words))),
-    // Each change is in the replicated state already.
+    // A no-op, because users are part of the replicated state.
     PortCommand::now("acl|save", 0, |connection, _| connection.ok()),
     PortCommand::now("acl|getuser", 0, get),
     PortCommand::later("acl|list", 0, |connection, _| Box::pin(list(connection))),
@@ -34,7 +34,6 @@ pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::now("acl|help", 0, acl_help),
 ];
 
-/// The most bits that GENPASS gives.
 const GENPASS_BITS_MAX: usize = 4096;
 
 fn arity_error(connection: &mut Connection, words: &[Bytes]) {

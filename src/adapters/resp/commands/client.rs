@@ -1,6 +1,6 @@
 //! The CLIENT subcommands about the connection itself: names and replies.
 //!
-//! The others are in `client_admin.rs` and `tracking.rs`. Invariant: unsupported features
+//! See `client_admin.rs` and `tracking.rs` for the rest. Invariant: unsupported features
 //! (maintenance notifications) are refused, never confirmed.
 
 use bytes::Bytes;
@@ -61,7 +61,6 @@ fn set_library(connection: &mut Connection, words: &[Bytes]) {
     connection.ok();
 }
 
-/// Reads ON or OFF.
 fn parse_on_off(text: &[u8]) -> Option<bool> {
     if is(text, "on") { Some(true) } else { is(text, "off").then_some(false) }
 }
@@ -76,7 +75,7 @@ fn exempt_from_eviction(connection: &mut Connection, words: &[Bytes]) {
     }
 }
 
-/// Accepted so that tools can connect. Their reads still count for eviction.
+/// Accepted for compatibility but ignored: the client's reads still count for eviction.
 fn no_touch(connection: &mut Connection, words: &[Bytes]) {
     match parse_on_off(word(words, 2)) {
         Some(_) => connection.ok(),

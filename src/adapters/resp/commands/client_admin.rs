@@ -1,8 +1,8 @@
 //! The CLIENT subcommands about other connections: LIST, INFO, KILL, UNBLOCK, PAUSE.
 //!
-//! LIST, KILL and UNBLOCK cover the cluster: each other port gets the same words, and answers with a
-//! line for each of its clients that they concern. KILL asks the connection's task to end.
-//! Invariant: a client that kills itself still gets the reply.
+//! LIST, KILL and UNBLOCK are cluster-wide: the command is forwarded to every other port, which
+//! replies with one line per affected client. Invariant: a client that kills itself still gets the
+//! reply.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +54,7 @@ impl ClientQueryHandler for Shared {
     }
 }
 
-/// Gives the lines with which the other ports of the cluster answer the command.
+/// Forwards the command to the cluster's other ports and returns their lines.
 async fn query_other_ports(shared: &Shared, words: &[Bytes]) -> Vec<u8> {
     let bytes_max = usize::try_from(shared.config.output_max.as_u64()).unwrap_or(usize::MAX);
     shared.backend.query_other_ports(shared, words, bytes_max).await
@@ -86,7 +86,7 @@ async fn lines(clients: &[Arc<ClientHandle>], budget: &mut TimeSlice) -> String 
     lines
 }
 
-/// The clients of one port that CLIENT LIST asks for.
+/// Returns the local clients that match the arguments of CLIENT LIST.
 fn matching_clients(
     registry: &Registry,
     words: &[Bytes],
@@ -114,7 +114,7 @@ fn parse_id(text: &[u8]) -> Option<u64> {
     parse_integer(text).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0)
 }
 
-/// Gives the test for a type of clients. There are no replicas and no masters here.
+/// Returns a predicate for a client type. `master` and `replica` match nothing.
 fn type_filter(name: &[u8]) -> Result<fn(&ClientHandle) -> bool, String> {
     if is(name, "normal") {
         Ok(|client| !client.info().is_subscribed())
@@ -130,7 +130,7 @@ fn type_filter(name: &[u8]) -> Result<fn(&ClientHandle) -> bool, String> {
 /// ```text
 /// CLIENT PAUSE milliseconds [ALL | WRITE]
 /// ```
-/// Lets the clients of this node wait; those of other nodes go on. Source: <https://redis.io/commands/client-pause>, Redis 7.2.
+/// Pauses this node's clients only. Source: <https://redis.io/commands/client-pause>, Redis 7.2.
 fn pause(connection: &mut Connection, words: &[Bytes]) {
     let blocks_reads = match words.get(3..).unwrap_or_default() {
         [] => true,
@@ -149,7 +149,7 @@ fn pause(connection: &mut Connection, words: &[Bytes]) {
     }
 }
 
-/// What CLIENT KILL asks of a connection; all that is set must hold.
+/// The filters of CLIENT KILL. A client must match all that are set.
 struct Filter {
     id: Option<u64>,
     address: Option<String>,
@@ -160,7 +160,7 @@ struct Filter {
 }
 
 impl Filter {
-    /// Reads both forms of CLIENT KILL. The old one has only an address.
+    /// Parses either form of CLIENT KILL. The legacy form is just an address.
     fn from_words(words: &[Bytes]) -> Result<Self, String> {
         match words.get(2..).unwrap_or_default() {
             [address] => {
@@ -231,7 +231,7 @@ async fn kill(connection: &mut Connection, words: &[Bytes]) {
         return connection.error(&format!("ERR No such user '{}'", users::printable(name)));
     }
     let mut clients = filter.select(&connection.shared.registry);
-    // A client of another machine may have the same loopback address.
+    // Stop at a local match: a client on another machine may have the same loopback address.
     let is_found = !clients.is_empty() && (filter.id.is_some() || filter.address.is_some());
     clients.retain(|client| !(filter.skips_me && client.id == connection.handle.id));
     clients.iter().for_each(|client| kill_client(connection, client));
@@ -260,7 +260,7 @@ async fn unblock(connection: &mut Connection, words: &[Bytes]) {
     connection.reply().integer(i64::from(was_blocked));
 }
 
-/// Tells whether the client was blocked, if it is one of this port.
+/// Returns whether the client was blocked, or `None` if it is not connected to this port.
 fn unblock_local(registry: &Registry, words: &[Bytes]) -> Result<Option<bool>, String> {
     let mode = word(words, 3);
     let mode = if words.len() > 4 {

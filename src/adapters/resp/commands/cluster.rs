@@ -50,12 +50,12 @@ pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::now("cluster|help", 0, cluster_help),
 ];
 
-/// The mode that the server says it is in.
+/// Returns the mode that HELLO and INFO report.
 pub(super) const fn mode(config: &Config) -> &'static str {
     if config.cluster { "cluster" } else { "standalone" }
 }
 
-/// Answers, unless the port is that of a single server.
+/// Runs the handler in cluster mode, and replies with an error otherwise.
 fn answer(connection: &mut Connection, answer: fn(&mut Connection)) {
     if connection.shared.config.cluster {
         answer(connection);
@@ -64,7 +64,7 @@ fn answer(connection: &mut Connection, answer: fn(&mut Connection)) {
     }
 }
 
-/// Answers with what `write` makes of the ports that serve.
+/// Calls `write` with the live endpoints, if in cluster mode.
 fn with_endpoints(
     connection: &mut Connection,
     write: fn(&mut Connection, &[RedisEndpoint]),
@@ -82,7 +82,7 @@ fn reply_ok(connection: &mut Connection, _: &[Bytes]) {
     answer(connection, Connection::ok);
 }
 
-/// The ports with the first and the last slot of each.
+/// Yields the first and last slot of each endpoint.
 fn slot_ranges(
     endpoints: &[RedisEndpoint],
 ) -> impl Iterator<Item = (usize, usize, &RedisEndpoint)> {
@@ -186,7 +186,7 @@ fn id(connection: &mut Connection) {
     connection.reply().bulk(id.as_bytes());
 }
 
-/// No node is the replica of another: each has slots of its own.
+/// Replies with an empty list, because every node is a master with its own slots.
 fn replicas<'a>(connection: &'a mut Connection, words: &'a [Bytes]) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         if !connection.shared.config.cluster {
@@ -213,7 +213,7 @@ fn key_slot(connection: &mut Connection, words: &[Bytes]) {
 /// CLUSTER COUNTKEYSINSLOT slot
 /// CLUSTER GETKEYSINSLOT slot count
 /// ```
-/// Cost: a SCAN of database 0, since keys are not kept by slots.
+/// Scans database 0, because keys are not indexed by slot.
 fn keys_in_slot<'a>(connection: &'a mut Connection, words: &'a [Bytes]) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         if !connection.shared.config.cluster {

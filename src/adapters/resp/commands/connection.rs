@@ -129,7 +129,7 @@ async fn auth(connection: &mut Connection, words: &[Bytes]) {
     }
 }
 
-/// Names the connection; an empty name takes its name away.
+/// Sets the connection's name. An empty name clears it.
 pub(super) fn set_name(connection: &Connection, name: &[u8]) -> Result<(), String> {
     let name = printable(name).ok_or_else(|| {
         "ERR Client names cannot contain spaces, newlines or special characters.".to_owned()
@@ -138,7 +138,7 @@ pub(super) fn set_name(connection: &Connection, name: &[u8]) -> Result<(), Strin
     Ok(())
 }
 
-/// The text, if it is of visible ASCII characters only and of a length to show.
+/// Returns `text` if it is short enough and contains only visible ASCII.
 pub(super) fn printable(text: &[u8]) -> Option<String> {
     const LEN_MAX: usize = 1024;
     let is_valid = text.len() <= LEN_MAX && text.iter().all(u8::is_ascii_graphic);
@@ -161,8 +161,8 @@ fn select(connection: &mut Connection, words: &[Bytes]) {
 /// ```text
 /// QUORATE.BIND <ON | OFF> [CONNECTION | NODE]
 /// ```
-/// What the connection writes from now on goes when it ends, or with NODE when the node ends; OFF leaves it to the
-/// configuration. What is written already stays as it is.
+/// Binds later writes to the lifetime of the connection or, with NODE, of the node. OFF reverts to
+/// the configured patterns. Earlier writes are unaffected.
 fn bind(connection: &mut Connection, words: &[Bytes]) {
     match parse_bind(words) {
         Ok(bind_to) => {

@@ -1,7 +1,7 @@
 //! INFO: the sections and fields that clients and tools read.
 //!
-//! Invariants: it answers at once, even without a leader, because clients ask it first; a zero
-//! counts something that never happens here, and unmeasured fields are left out. Source:
+//! Invariants: INFO replies at once even without a leader, because clients send it on connect; a
+//! constant zero means the event never happens here; unmeasured fields are omitted. Source:
 //! <https://redis.io/commands/info>, Redis 7.2.
 
 use std::fmt::Display;
@@ -20,7 +20,7 @@ use crate::pubsub::QueueReport;
 
 pub(super) const ROWS: &[PortCommand] = &[PortCommand::now("info", 0, info)];
 
-/// A section: its name, and what writes its fields.
+/// A section's name and writer.
 type Section = (&'static str, fn(&Connection, &mut Fields));
 
 const SECTIONS: &[Section] = &[
@@ -39,7 +39,7 @@ const SECTIONS: &[Section] = &[
     ("Quorate", quorate),
 ];
 
-/// The text of a section as it grows.
+/// A builder for the INFO text.
 struct Fields(String);
 
 impl Fields {
@@ -47,7 +47,6 @@ impl Fields {
         self.0.push_str(&format!("{name}:{value}\r\n"));
     }
 
-    /// Adds a number of bytes, and the same for people; nothing if it is not known.
     fn add_size(&mut self, name: &str, size: Option<u64>) {
         if let Some(size) = size {
             self.add(name, size);
@@ -102,7 +101,7 @@ fn server(connection: &Connection, fields: &mut Fields) {
     fields.add("os", std::env::consts::OS);
     fields.add("arch_bits", usize::BITS);
     fields.add("process_id", std::process::id());
-    // 40 hexadecimal digits, as Redis has it: the node's id is new with every start.
+    // Padded to 40 hex digits. Like Redis' run id, the node id changes on every start.
     fields.add("run_id", format_args!("{:0>40}", shared.backend.node_info().node_id));
     fields.add("tcp_port", shared.address.port());
     fields.add("server_time_usec", millis.saturating_mul(1_000));
@@ -126,8 +125,8 @@ fn clients(connection: &Connection, fields: &mut Fields) {
     fields.add("tracking_clients", shared.backend.trackers().counts()[0]);
 }
 
-/// `used_memory` is the size of the state, which `maxmemory` limits. The resident size and its peak are those of the whole process,
-/// the program around the node included.
+/// `used_memory` is the size of the state, which `maxmemory` limits. RSS and its peak cover the
+/// whole process, including the embedding program.
 fn memory(connection: &Connection, fields: &mut Fields) {
     let usage = connection.shared.backend.usage();
     let Memory { resident, resident_peak, machine } = Memory::read();
@@ -186,7 +185,7 @@ fn stats(connection: &Connection, fields: &mut Fields) {
     fields.add("tracking_total_prefixes", prefixes);
 }
 
-/// A quotient with two decimals.
+/// Formats a quotient with two decimals.
 fn format_ratio(dividend: u64, divisor: u64) -> String {
     let hundredths = u128::from(dividend) * 100 / u128::from(divisor.max(1));
     format!("{}.{:02}", hundredths / 100, hundredths % 100)
@@ -210,7 +209,7 @@ fn errors(connection: &Connection, fields: &mut Fields) {
     }
 }
 
-/// What Redis does not have: what waits for this node's subscribers, of ports and of programs, and what they lost.
+/// A quorate extension: queue sizes and losses of all subscribers on this node.
 fn pubsub(connection: &Connection, fields: &mut Fields) {
     let report = connection.shared.backend.subscribers();
     let QueueReport { queued, queued_bytes, counters } = report.queues;
@@ -244,8 +243,8 @@ fn cpu(_: &Connection, fields: &mut Fields) {
     }
 }
 
-/// The databases that have keys, as this node knows them. With `resp.cluster`, each node tells an equal part: to count by slots would
-/// take too long here.
+/// Lists non-empty databases. With `resp.cluster`, each node reports an equal share, because
+/// counting by slot would be too slow.
 fn keyspace(connection: &Connection, fields: &mut Fields) {
     let (sizes, share) = (connection.shared.backend.sizes(), SlotShare::last(&connection.shared));
     let part = |Size { keys, expiring }| (share.part(keys as u64), share.part(expiring as u64));
@@ -259,7 +258,7 @@ fn cluster(connection: &Connection, fields: &mut Fields) {
     fields.add("cluster_enabled", u8::from(connection.shared.config.cluster));
 }
 
-/// What Redis does not have: the cluster behind the port.
+/// A quorate extension: the state of the cluster.
 fn quorate(connection: &Connection, fields: &mut Fields) {
     let node = connection.shared.backend.node_info();
     fields.add("quorate_node_id", node.node_id);

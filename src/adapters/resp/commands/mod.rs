@@ -37,10 +37,10 @@ pub(super) const SUBSCRIBER: u8 = 2;
 /// Runs at once inside MULTI.
 pub(super) const UNQUEUED: u8 = 4;
 
-/// May have any number of words: it lets others run while it goes through them.
+/// Accepts any number of words, because the handler yields while processing them.
 pub(super) const MANY_ARGS: u8 = 8;
 
-/// One command or subcommand.
+/// A command or subcommand that the port executes.
 pub(super) struct PortCommand {
     /// The name in lower case; `client|id` for a subcommand.
     pub(super) name: &'static str,
@@ -48,14 +48,13 @@ pub(super) struct PortCommand {
     pub(super) run: Handler,
 }
 
-/// What a command does when it runs.
 #[derive(Clone, Copy)]
 pub(super) enum Handler {
-    /// Answers at once.
+    /// Replies without waiting.
     Immediate(fn(&mut Connection, &[Bytes])),
-    /// Has to ask the node.
+    /// May wait, typically for the node.
     Async(for<'a> fn(&'a mut Connection, &'a [Bytes]) -> BoxFuture<'a, ()>),
-    /// Publishes by that kind.
+    /// Publishes a message of this kind.
     Publish(Kind),
     /// Sends a request to a responder, and blocks until its reply.
     Request,
@@ -74,12 +73,11 @@ impl PortCommand {
         Self { name, flags, run: Handler::Async(run) }
     }
 
-    /// Tells whether it has one of those rights.
     pub(super) const fn has(&self, flag: u8) -> bool {
         self.flags & flag != 0
     }
 
-    /// Runs it and writes its reply. What is published is awaited here: only EXEC gets here with it.
+    /// Runs the command and writes its reply. `Publish` and `Request` get here only inside EXEC.
     pub(super) async fn run(&self, connection: &mut Connection, words: &[Bytes]) {
         match self.run {
             Handler::Immediate(run) => run(connection, words),
@@ -118,17 +116,17 @@ pub(super) fn find(name: &str) -> Option<&'static PortCommand> {
     rows().get(name).copied()
 }
 
-/// The word at `at`; empty when there is none.
+/// Returns the word at `at`, or an empty slice.
 fn word(words: &[Bytes], at: usize) -> &[u8] {
     words.get(at).map_or(&[], |word| word)
 }
 
-/// Tells whether `word` is `keyword`, whatever its case.
+/// Compares `word` to `keyword`, ignoring ASCII case.
 const fn is(word: &[u8], keyword: &str) -> bool {
     word.eq_ignore_ascii_case(keyword.as_bytes())
 }
 
-/// Answers HELP: one line each.
+/// Writes a HELP reply.
 fn help(connection: &mut Connection, lines: &[&str]) {
     let mut reply = connection.reply();
     reply.array(lines.len());

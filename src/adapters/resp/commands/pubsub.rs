@@ -1,7 +1,7 @@
 //! SUBSCRIBE, PUBLISH, PUBSUB, QUORATE.REQUEST and related commands.
 //!
-//! Their counts cover the whole cluster. `drive.rs` writes the messages between replies. Invariant:
-//! a message that arrived before an unsubscribe is written before its confirmation.
+//! Counts are cluster-wide. `driver.rs` writes messages between replies. Invariant: a message that
+//! arrived before an unsubscribe is written before the confirmation.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -49,10 +49,10 @@ pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::now("pubsub|help", 0, pubsub_help),
 ];
 
-/// For how many channels the other nodes are asked at once.
+/// Channels per NUMSUB query to the other nodes.
 const NUMSUB_BATCH_LEN: usize = 4_096;
 
-/// The words of the confirmations.
+/// Returns the subscribe and unsubscribe command names for `kind`.
 const fn command_names(kind: Kind) -> (&'static str, &'static str) {
     match kind {
         Kind::Channel => ("subscribe", "unsubscribe"),
@@ -61,7 +61,6 @@ const fn command_names(kind: Kind) -> (&'static str, &'static str) {
     }
 }
 
-/// Writes one confirmation.
 fn confirm(connection: &mut Connection, command: &str, kind: Kind, name: Option<&[u8]>) {
     let count = connection.pubsub.reported_count(kind);
     let mut reply = connection.reply();
@@ -79,7 +78,7 @@ async fn subscribe(connection: &mut Connection, kind: Kind, words: &[Bytes]) {
     let shared = &connection.shared;
     let policy = connection.pubsub.options.policy;
     let subscriber = connection.pubsub.open(&*shared.backend, shared.config.queue_limits());
-    // All of them first, so that what has to be told to other nodes takes one round trip.
+    // Start all subscriptions before awaiting any, so that they share one round trip.
     let mut pending = Vec::with_capacity(args.len());
     for name in args {
         pending.push(subscriber.subscribe_with(kind, name, policy));
@@ -98,7 +97,7 @@ async fn subscribe(connection: &mut Connection, kind: Kind, words: &[Bytes]) {
     }
 }
 
-/// Redis refuses it inside a transaction, and not the others.
+/// Unlike the other subscribe commands, Redis rejects SSUBSCRIBE inside a transaction.
 async fn ssubscribe(connection: &mut Connection, words: &[Bytes]) {
     if connection.is_in_exec {
         return connection.error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client");
@@ -130,7 +129,7 @@ async fn unsubscribe(connection: &mut Connection, kind: Kind, words: &[Bytes]) {
     }
 }
 
-/// Writes what came before an unsubscription. An overflow is noticed when the next message is asked for.
+/// Writes messages that arrived before the unsubscribe. An overflow resurfaces on the next receive.
 async fn push_before_confirmation(connection: &mut Connection) {
     let result = connection.push_all().await;
     if let Err(error) = result {
@@ -138,7 +137,7 @@ async fn push_before_confirmation(connection: &mut Connection) {
     }
 }
 
-/// Publishes and waits for the count: inside EXEC, where the next reply must follow.
+/// Publishes and awaits the receiver count. Used inside EXEC, where publishes are not batched.
 pub(super) async fn publish(connection: &mut Connection, kind: Kind, words: &[Bytes]) {
     let [_, channel, payload, ..] = words else { return };
     match connection.shared.backend.publish(kind, channel, payload.clone()) {
@@ -192,7 +191,7 @@ fn counts<'a>(connection: &'a mut Connection, kind: Kind, words: &'a [Bytes]) ->
             let backend = &connection.shared.backend;
             counts.extend(backend.subscriber_counts(kind, chunk.to_vec()).await);
         }
-        // Clients of a Redis Cluster add up what all nodes reply.
+        // Redis Cluster clients sum the replies of all nodes.
         let share = SlotShare::current(&connection.shared).await;
         connection.reply().array(args.len().saturating_mul(2));
         for (at, name) in args.iter().enumerate() {

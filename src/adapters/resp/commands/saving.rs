@@ -1,7 +1,7 @@
 //! SAVE, BGSAVE and LASTSAVE, and REPLCONF and SYNC as `redis-cli --rdb` sends them.
 //!
-//! `node/dumps.rs` writes the file. Invariants: a file has every write that was acknowledged before
-//! its command; only a few pieces of it are in memory; no other client waits for it.
+//! `node/dumps.rs` writes the file. Invariants: the file includes every write acknowledged before
+//! the command; only a few chunks are in memory at once; other clients never wait for it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -31,20 +31,20 @@ pub(super) const ROWS: &[PortCommand] = &[
         connection.reply().integer(i64::try_from(seconds).unwrap_or(i64::MAX));
     }),
     PortCommand::now("replconf", 0, configure),
-    // The driver sends the file to a client that has asked for it in the right way.
+    // The driver intercepts SYNC if REPLCONF asked for just an RDB file.
     PortCommand::now("sync", UNQUEUED, refuse_replica),
     PortCommand::now("psync", UNQUEUED, refuse_replica),
 ];
 
-/// How many bytes a second a reader of a file must take on average, once `resp.timeout_write` has passed.
+/// Minimum average download rate in bytes per second, after a grace period of `resp.timeout_write`.
 const RATE_MIN: u64 = 256 * 1024;
 
-/// What a client has asked for by REPLCONF.
+/// The options set by REPLCONF.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::adapters::resp) struct SyncOptions {
-    /// Whether it takes a file whose length is not known before.
+    /// `capa eof`: the client accepts a delimited file of unknown length.
     supports_eof: bool,
-    /// Whether it wants no stream of commands behind the file.
+    /// `rdb-only`: the client wants no replication stream after the file.
     is_file_only: bool,
     is_filtered: bool,
     /// Whether the filter lets functions pass.
@@ -52,7 +52,7 @@ pub(in crate::adapters::resp) struct SyncOptions {
 }
 
 impl SyncOptions {
-    /// Takes the options of one REPLCONF.
+    /// Applies the options of one REPLCONF.
     fn with(mut self, words: &[Bytes]) -> Result<Self, Error> {
         let (pairs, []) = words.as_chunks::<2>() else { return Err(Error::Syntax) };
         for [option, value] in pairs {
@@ -78,7 +78,7 @@ impl SyncOptions {
     }
 }
 
-/// What replicas say about themselves before they are refused, and a wish that always holds.
+/// REPLCONF options with no effect: replicas are refused, and files are never compressed.
 const IGNORED: [&str; 4] = ["listening-port", "ip-address", "version", "rdb-no-compress"];
 
 fn configure(connection: &mut Connection, words: &[Bytes]) {
@@ -91,7 +91,7 @@ fn configure(connection: &mut Connection, words: &[Bytes]) {
     }
 }
 
-/// Refuses a command inside MULTI; tells whether it did.
+/// Replies with an error and returns `true` if a transaction is open.
 fn reject_in_multi(connection: &mut Connection) -> bool {
     let Some(transaction) = &mut connection.transaction else { return false };
     transaction.refuse();
@@ -107,7 +107,7 @@ fn refuse_replica(connection: &mut Connection, _: &[Bytes]) {
     }
 }
 
-/// Begins a file, or replies with the reason against it.
+/// Starts generating an RDB file, or replies with an error.
 async fn begin_dump(
     connection: &mut Connection,
     has_keys: bool,
@@ -142,7 +142,7 @@ async fn save_in_background(connection: &mut Connection, words: &[Bytes]) {
     if words.len() > 2 || words.get(1).is_some_and(|option| !is(option, "schedule")) {
         return connection.error(&Error::Syntax.to_string());
     }
-    // INFO and the log tell how it ends.
+    // The outcome is reported by INFO and the log.
     if begin_saving(connection).await.is_some() {
         let status = if connection.is_in_exec { "scheduled" } else { "started" };
         connection.reply().status(&format!("Background saving {status}"));
@@ -176,7 +176,7 @@ pub(super) fn fields(shared: &Shared) -> [(&'static str, String); 8] {
 }
 
 impl Connection {
-    /// Tells whether this command gets an RDB file as its reply.
+    /// Returns `true` if the command must be answered with an RDB file.
     pub(in crate::adapters::resp) fn expects_rdb(&self, row: &PortCommand) -> bool {
         let SyncOptions { supports_eof, is_file_only, is_filtered, has_functions } =
             self.sync_options;
@@ -202,7 +202,7 @@ impl Driver {
         let Some((permit, mut chunks)) = begin_dump(&mut self.connection, has_keys).await else {
             return Ok(());
         };
-        // Forty digits that no value can have been chosen to match.
+        // A random 40-digit delimiter, so that no stored value can be crafted to match it.
         let random = node::random()
             .map_err(|error| CloseReason::Io(std::io::Error::other(error.to_string())))?;
         let delimiter = ScriptName::of(&random).to_string();
@@ -213,7 +213,7 @@ impl Driver {
             (sent, is_complete) =
                 (sent.saturating_add(chunk.len() as u64), FileWriter::is_end(&chunk));
             self.connection.out.add_bytes(BytesMut::from(chunk));
-            // The file holds the old values of all keys that change meanwhile, and keeps others from saving.
+            // Bound the transfer time: the snapshot pins old values and blocks other saves.
             let allowed = timeout.saturating_add(Duration::from_secs(sent / RATE_MIN));
             match started.checked_add(allowed) {
                 Some(end) => timeout_at(end, self.drain())
@@ -222,7 +222,7 @@ impl Driver {
                 None => self.drain().await?,
             }
         }
-        // Before the client can know that the file is whole: it may ask for the next one at once.
+        // Release before the closing delimiter, after which the client may request another file.
         drop(permit);
         if is_complete {
             self.connection.out.add_bytes(delimiter.as_str().into());

@@ -43,7 +43,7 @@ pub(super) const ROWS: &[PortCommand] = &[
 /// Names and values of one node, in Redis' order.
 type Fields = Vec<(&'static str, String)>;
 
-/// A node's id with as many digits as Redis has.
+/// Pads a node id to Redis' 40 digits.
 pub(super) fn long_id(node: impl std::fmt::Display) -> String {
     format!("{:0>40}", node.to_string())
 }
@@ -56,7 +56,7 @@ fn write(reply: &mut Encoder<'_>, fields: &Fields) {
     }
 }
 
-/// Refuses a name that the configuration does not have.
+/// Replies with an error and returns `false` if the master name is unknown.
 fn check_master_name(connection: &mut Connection, words: &[Bytes]) -> bool {
     let name = words.get(2).cloned().unwrap_or_default();
     let is_known = connection.shared.masters.is_known(&connection.shared.config, &name);
@@ -82,10 +82,11 @@ async fn address(connection: &mut Connection, words: &[Bytes]) {
     }
 }
 
-/// Lists the master under each name by which it was asked for.
+/// Lists the master under every name that clients have queried.
 ///
-/// `StackExchange.Redis` sends this to every server, behind CONFIG GET, and takes one that answers for a Sentinel without data.
-/// Redis Sentinel has no CONFIG GET, so a client that has used it looks for data, and gets the answer of a data server.
+/// `StackExchange.Redis` sends this to every server after CONFIG GET, and treats any that answers
+/// as a Sentinel without data. Real Sentinels lack CONFIG GET, so a client that has used it gets a
+/// data server's error.
 async fn masters(connection: &mut Connection, words: &[Bytes]) {
     if connection.has_read_config {
         return connection.error(&unknown_command(words));
@@ -155,7 +156,7 @@ fn node_fields(shared: &Shared, endpoint: &RedisEndpoint, name: String, flags: &
     ]
 }
 
-/// Gives the other nodes: those beside the master as its replicas, those beside this one as Sentinels.
+/// Lists all nodes but the master as replicas, or all nodes but this one as Sentinels.
 fn list_peers<'a>(
     connection: &'a mut Connection,
     words: &'a [Bytes],

@@ -1,7 +1,7 @@
 //! TIME, ROLE, WAIT, SCRIPT KILL, FUNCTION KILL, MONITOR, SLOWLOG, MODULE and LATENCY.
 //!
-//! The replies are those of a standalone server without modules or replicas; `copies.rs` has WAIT. Invariant: none
-//! of them needs a majority.
+//! Replies match a standalone server without modules or replicas; see `wait.rs` for WAIT.
+//! Invariant: none of these commands needs a majority.
 
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ async fn time(connection: &mut Connection) {
     reply.bulk((millis % 1_000 * 1_000).to_string().as_bytes());
 }
 
-/// Every node takes any command, so every node is a master; its offset is what it has applied.
+/// Every node accepts all commands, so each is a master. The offset is the applied log index.
 fn role(connection: &mut Connection, _: &[Bytes]) {
     let applied = connection.shared.backend.node_info().applied;
     let mut reply = connection.reply();
@@ -124,8 +124,8 @@ fn monitor(connection: &mut Connection, _: &[Bytes]) {
 /// ```text
 /// SLOWLOG GET [count]
 /// ```
-/// Reply: for each command its number, when it was done, how many microseconds the node took, its words, and who sent it. -1 asks
-/// for all. Source: <https://redis.io/commands/slowlog-get>, Redis 7.2.
+/// Replies with each entry's id, timestamp, duration in microseconds, arguments and client. A count
+/// of -1 returns all. Source: <https://redis.io/commands/slowlog-get>, Redis 7.2.
 fn get(connection: &mut Connection, words: &[Bytes]) {
     let count = match words.get(2).map(|count| parse_integer(count)) {
         None => 10,

@@ -1,8 +1,8 @@
 //! CONFIG: the Redis parameters that clients commonly read or set.
 //!
-//! A change holds on this node until it stops; `maxmemory`, its policy and `notify-keyspace-events` hold for the cluster. Invariant:
-//! SET confirms only a value that takes effect or makes no difference here, so a client is never
-//! misled.
+//! Changes apply to this node until it stops, except that `maxmemory`, its policy and
+//! `notify-keyspace-events` are cluster-wide. Invariant: SET accepts only values that take effect
+//! or make no difference here.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -32,24 +32,24 @@ pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::now("config|help", 0, config_help),
 ];
 
-/// A parameter: its name, what it is, and what may be set.
+/// A parameter's name, getter and setter.
 struct Parameter(&'static str, fn(&Shared) -> String, Setter);
 
-/// What a client may set a parameter to.
+/// How CONFIG SET treats a parameter.
 enum Setter {
-    /// What this reads, for as long as the node runs.
+    /// Accepts any value that this function parses.
     Parse(fn(&str) -> Result<Change, String>),
-    /// What it is already; the text tells why, or where it is set.
+    /// Accepts only the current value. The text is the error for any other.
     Fixed(&'static str),
 }
 
-/// Something that SET changes.
+/// A validated CONFIG SET change.
 enum Change {
     Notify(Flags),
     SlowerThan(i64),
     SlowEntries(usize),
     Inert(&'static str, String),
-    /// For the whole cluster.
+    /// A cluster-wide setting.
     Shared(Setting, u64),
 }
 
@@ -157,8 +157,8 @@ const PARAMETERS: &[Parameter] = &[
     ),
 ];
 
-/// Parameters of Redis that make no difference here, with its defaults: how it stores, frees and encodes what clients see
-/// alike. They may be set to anything that Redis takes, and read so then.
+/// Redis tuning parameters that have no effect here, with their defaults. Clients may set them and
+/// read the values back.
 const INERT_PARAMETERS: &[(&str, &str)] = &[
     ("activedefrag", "no"),
     ("activerehashing", "yes"),
@@ -191,7 +191,7 @@ const INERT_PARAMETERS: &[(&str, &str)] = &[
     ("zset-max-ziplist-value", "64"),
 ];
 
-/// What clients have set of [`MOOT`].
+/// The values that clients have set for [`INERT_PARAMETERS`].
 pub(in crate::adapters::resp) type InertSettings = Mutex<BTreeMap<&'static str, String>>;
 
 fn number(value: &str) -> Result<i64, String> {
@@ -199,7 +199,8 @@ fn number(value: &str) -> Result<i64, String> {
     number.ok_or_else(|| "argument couldn't be parsed into an integer".to_owned())
 }
 
-/// Limits by class of clients: hard bytes, soft bytes, seconds above soft; 0 is none. There are no replicas.
+/// Limits by class of clients: hard bytes, soft bytes, seconds above soft; 0 is none. There are no
+/// replicas.
 fn output_limits(shared: &Shared) -> String {
     let QueueLimits { hard, soft, soft_time } = shared.config.queue_limits();
     format!(
@@ -234,7 +235,7 @@ fn get(connection: &mut Connection, words: &[Bytes]) {
     }
 }
 
-/// What it means to set a parameter, if anything changes.
+/// Validates an assignment. Returns `None` for an unknown parameter, `Some(Ok(None))` for a no-op.
 fn parse_change(
     shared: &Shared,
     name: &str,
@@ -261,7 +262,7 @@ fn parse_change(
     })
 }
 
-/// Tells whether some classes of clients have the limits that a text names, as `pubsub 32mb 8mb 60`.
+/// Returns `true` if `text`, such as `pubsub 32mb 8mb 60`, matches the current output limits.
 fn has_limits(shared: &Shared, text: &str) -> bool {
     let current = output_limits(shared);
     let current: Vec<_> = current.split(' ').collect();
@@ -281,7 +282,7 @@ fn has_limits(shared: &Shared, text: &str) -> bool {
         })
 }
 
-/// Reads a size as Redis' configuration has it: `32mb` is 32 MiB, `32m` 32 million bytes.
+/// Parses a size in Redis' syntax: `32mb` is 32 MiB, `32m` is 32 million bytes.
 fn parse_size(text: &str) -> Option<u64> {
     let text = text.to_ascii_lowercase();
     let units = [("gb", 1 << 30), ("mb", 1 << 20), ("kb", 1 << 10)];
@@ -292,7 +293,7 @@ fn parse_size(text: &str) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(factor)
 }
 
-/// Changes settings for the whole cluster. Writes the error, and gives false, if that fails.
+/// Changes cluster-wide settings. On failure, writes the error and returns `false`.
 async fn set_shared(connection: &mut Connection, changes: Vec<(Setting, u64)>) -> bool {
     let backend = &connection.shared.backend;
     // A cluster without a limit may have no shared settings yet.
@@ -306,10 +307,10 @@ async fn set_shared(connection: &mut Connection, changes: Vec<(Setting, u64)>) -
     replicate(connection, ClusterCommand::Set(changes)).await
 }
 
-/// Sets the flags of keyspace notifications in the same way; below feature level 3, on this node only.
+/// Like [`set_shared`], for notification flags. Below feature level 3, affects only this node.
 async fn set_notify_flags(connection: &mut Connection, flags: Flags) -> bool {
     let backend = &connection.shared.backend;
-    // A node that joins does not know the level yet.
+    // A joining node does not know the feature level yet.
     backend.ready().await;
     if !backend.shares_notify_flags() {
         backend.set_notify_flags(flags);

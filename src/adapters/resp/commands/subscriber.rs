@@ -22,8 +22,8 @@ const POLICIES: [(&str, Policy); 3] = [
 /// ```text
 /// QUORATE.SUBSCRIBER [POLICY disconnect | oldest | latest] [LOSSES on | off] [CAUSAL on | off]
 /// ```
-/// POLICY is for what the connection subscribes to from now on, the others for all that it gets from now on. Without
-/// arguments it tells what is chosen, what waits and what was lost.
+/// POLICY applies to later subscriptions; the other options apply to all later deliveries. Without
+/// arguments, reports the options, queue size and losses.
 fn subscriber(connection: &mut Connection, words: &[Bytes]) {
     let args = words.get(1..).unwrap_or_default();
     if args.is_empty() {

@@ -20,14 +20,14 @@ pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::now("client|getredir", 0, redirection),
 ];
 
-/// How many prefixes a connection may have, and how long each may be. Each write is compared with all of them.
+/// Limits on the number and length of a client's prefixes. Each write is compared with all of them.
 const PREFIXES_MAX: usize = 256;
 const PREFIX_MAX: usize = 1024;
 
 const MODE_SWITCH_HINT: &str =
     "before disabling tracking for this client, and then re-enabling it with a different mode.";
 
-/// Reads the words behind `CLIENT TRACKING`. Gives nothing for `OFF`.
+/// Parses the arguments of `CLIENT TRACKING`. Returns `None` for `OFF`.
 ///
 /// ```text
 /// CLIENT TRACKING <ON | OFF> [REDIRECT id] [PREFIX prefix ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]
@@ -77,7 +77,7 @@ fn parse(
     Ok(Some((options, prefixes)))
 }
 
-/// Refuses prefixes that are too many, too long, or of which one begins another.
+/// Rejects too many, too long or overlapping prefixes.
 fn check_prefixes(old: &[Bytes], new: &[Bytes]) -> Result<(), String> {
     if old.len() + new.len() > PREFIXES_MAX || new.iter().any(|it| it.len() > PREFIX_MAX) {
         return Err(format!(
@@ -121,7 +121,7 @@ fn turn_on(connection: &mut Connection, options: Options, new: &[Bytes]) -> Resu
         tracking.tracker.add_prefix(b"");
     }
     if connection.is_in_exec {
-        // The reads of the same transaction have run before this.
+        // The transaction's reads have already run, untracked.
         tracking.invalidate_all();
     }
     Ok(())

@@ -67,7 +67,7 @@ async fn watch(connection: &mut Connection, words: &[Bytes]) {
         proxy.begin_watch(permit);
     }
     let revision = if let Some(redis) = connection.redis(permit.as_ref()) {
-        // Redis has not heard of an UNWATCH or a DISCARD.
+        // UNWATCH and DISCARD are not forwarded, so clear Redis' old watches first.
         let all = is_first.then(|| vec!["UNWATCH".into()]).into_iter().chain([words.to_vec()]);
         let all: Vec<_> = all.map(|words| RawCommand { database, words }).collect();
         match redis.execute(&all).await.pop() {
@@ -104,7 +104,7 @@ async fn execute(
     // Counted first, because a subscriber may leave as soon as it has the message.
     let (mut counts, answer) = futures_util::future::join(backend.receivers(drafts), answer).await;
     if matches!(answer, Ok(Reply::Array(_))) && counts.iter().any(|count| *count > 0) {
-        // These answers come when each node has delivered the messages.
+        // Each node answers this query only after it has delivered the messages.
         let after = backend.receivers(drafts).await;
         counts.iter_mut().zip(after).for_each(|(count, after)| *count = after.max(*count));
     }
@@ -118,7 +118,7 @@ async fn exec(connection: &mut Connection) {
     }
 }
 
-/// Opens the transaction again, without a reply, if its user has changed on the way.
+/// Runs EXEC once. If the user changed meanwhile, reopens the transaction without replying.
 async fn try_exec(connection: &mut Connection) {
     let Some(transaction) = connection.transaction.take() else {
         return connection.error("ERR EXEC without MULTI");
@@ -178,7 +178,7 @@ async fn write_replies(
     mut redis_replies: IntoIter<BytesMut>,
     mut counts: IntoIter<u64>,
 ) {
-    // Pushes wait until the port has written the array or left it out.
+    // Pushes are deferred until the driver has kept or suppressed the array.
     connection.reply().array(slots.len());
     connection.is_in_exec = true;
     let mut size = 0;

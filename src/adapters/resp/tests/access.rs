@@ -19,7 +19,7 @@ async fn open_tls(tls: &Tls, clients_max: usize) -> Server {
     open(Access { tls: Some(tls.clone()), ..Access::default() }, clients_max).await.unwrap()
 }
 
-/// Trusts the authority that `folder` has now.
+/// Returns a client that trusts the CA currently in `folder`.
 fn client(folder: &Path, identity: Option<&Tls>) -> TlsClient {
     let identity =
         identity.map(|identity| (identity.certificate_file.as_path(), identity.key_file.as_path()));

@@ -30,7 +30,7 @@ async fn monitor_shows_what_others_send_and_no_secrets() {
 }
 
 impl Client {
-    /// Reads whatever has come, up to the answer to a last question.
+    /// Discards all pending replies, using a PING as the end marker.
     async fn drain_replies(&mut self) {
         self.request("PING answered").await;
         while self.next_text().await != "'answered'" {}

@@ -9,7 +9,7 @@ const NONE: Binding = Binding::None;
 const NODE: Binding = Binding::Node;
 
 impl Fixture {
-    /// With what the operations since the last question were bound.
+    /// Takes the bindings recorded since the last call.
     fn bindings(&self) -> Vec<Binding> {
         std::mem::take(&mut *self.node.bindings.lock())
     }

@@ -58,7 +58,7 @@ async fn disconnect_cancels_the_wait() {
     b.check("RPUSH l x\nLLEN l", &[":1", ":1"]).await;
 }
 
-/// Waits until so many waits were confirmed, and so many abandoned.
+/// Waits until the counts of confirmed and abandoned pops equal `expected`.
 async fn until_settled(fixture: &Fixture, expected: (usize, usize)) {
     wait_until("a receipt's end", || fixture.node.receipts.queued() == expected).await;
 }
@@ -143,7 +143,7 @@ async fn request_returns_reply_or_error_code() {
     drop(responder.next().await);
     assert_eq!(a.next_text().await, "-DECLINED the responder declined to reply");
     a.check("QUORATE.REQUEST jobs hi 20", &["-TIMEOUT no reply within 20 ms"]).await;
-    // It is handed out all the same.
+    // The timed-out request still reaches the responder.
     drop(responder.next().await);
     a.check("QUORATE.REQUEST jobs hi x", &["-ERR timeout is not an integer or out of range"]).await;
     a.check("QUORATE.REQUEST jobs hi -1", &["-ERR timeout is not an integer or out of range"])

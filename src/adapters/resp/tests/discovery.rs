@@ -12,12 +12,12 @@ use super::*;
 use crate::ids::NodeId;
 use crate::node::RedisEndpoint as Serving;
 
-/// The ports that the node believes to serve, and what was told of its own.
+/// The mock node's view of the cluster's endpoints, and its own advertised address.
 #[derive(Default)]
 pub(super) struct FakeFleet {
     endpoints: watch::Sender<Vec<Serving>>,
     advertised: watch::Sender<Option<SocketAddr>>,
-    /// The ports that the port's task has heard of.
+    /// The endpoints that the discovery task has observed.
     observed: Mutex<Vec<Serving>>,
 }
 
@@ -57,7 +57,7 @@ fn endpoint(number: u64, address: SocketAddr) -> Serving {
     Serving { node: NodeId::from_random(number), is_own: number == 0xa1, address, cluster }
 }
 
-/// The n-th node's address, at which nothing answers: no server uses port 1.
+/// Returns a loopback address on port 1, where nothing listens.
 fn dead_address(number: u8) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, number], 1))
 }
@@ -182,7 +182,7 @@ async fn a_node_that_does_not_answer_is_not_named() {
         fixture.own_endpoint(),
     ]);
     client.check(query, &[&address(&fixture)]).await;
-    // Without a majority, and while it leaves with no other node left.
+    // No majority, or this node is leaving and no other is reachable.
     for endpoints in [&[][..], &[endpoint(1, dead_address(1))]] {
         fixture.set_fleet(endpoints);
         client.check(query, &["nil"]).await;
@@ -220,7 +220,7 @@ async fn master_change_is_published_to_local_subscribers() {
     client.check("SENTINEL MASTER game", &[]).await;
     client.next_text().await;
     client.check("SUBSCRIBE +switch-master", &["['subscribe' '+switch-master' :1]"]).await;
-    // That another one is gone is no news.
+    // Losing a node other than the master publishes nothing.
     fixture.set_fleet(&[endpoint(1, dead_address(1)), fixture.own_endpoint()]);
     fixture.set_fleet(&[fixture.own_endpoint()]);
     for name in ["game", "mymaster"] {
@@ -237,8 +237,8 @@ async fn master_change_is_published_to_local_subscribers() {
 async fn cluster_replies_have_the_shape_of_redis() {
     let fixture = Fixture::open_with(|config| config.cluster = true).await;
     let port = fixture.server.address().port();
-    // Ports of other nodes, of which no more is asked than that they take a connection.
-    // macOS has only one loopback address.
+    // Stand-ins for other nodes, which only need to accept connections. macOS has only one loopback
+    // address.
     let ips = if cfg!(target_os = "macos") { ["127.0.0.1"; 2] } else { ["127.0.0.2", "127.0.0.3"] };
     let listeners = ips.map(|ip| std::net::TcpListener::bind((ip, 0)).unwrap());
     let [ip2, ip3] = ips;

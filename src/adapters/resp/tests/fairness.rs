@@ -5,7 +5,7 @@
 
 use super::*;
 
-/// Sends `request` and takes replies until `is_last`; gives how often another task ran meanwhile.
+/// Sends `request` and reads replies until `is_last`. Returns how often another task ran meanwhile.
 async fn count_yields(
     client: &mut Client,
     request: &[u8],
@@ -25,7 +25,7 @@ async fn count_yields(
     turns.load(Ordering::Relaxed)
 }
 
-/// Ends when `count` replies have come.
+/// Returns a predicate that is true for the `count`th reply.
 fn after(count: usize) -> impl FnMut(&Value) -> bool {
     let mut left = count;
     move |_| {

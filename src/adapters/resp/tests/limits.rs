@@ -51,7 +51,7 @@ async fn a_client_that_reads_late_gets_everything() {
     let mut client = fixture.connect().await;
     let value = "v".repeat(100_000);
     client.check(&format!("SET k {value}"), &["+OK"]).await;
-    // 200 MB of replies do not fit any socket; the port reads no further until they are taken.
+    // 200 MB of replies exceed any socket buffer, so the port must apply back pressure.
     let (mut reader, mut writer) = client.stream.into_split();
     let request = b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n".repeat(2_000);
     let writing = tokio::spawn(async move { writer.write_all(&request).await.map(|()| writer) });
@@ -80,7 +80,7 @@ async fn a_reply_above_the_limit_is_an_error_in_its_place() {
     client.check("GET s\nGET k\nGET s", &[&short, &whole, &short]).await;
     client.check("MGET s s s", &[&refused(3 * 524 + 24)]).await;
     client.check(&format!("ECHO {long}\nPING"), &[&refused(2_009), "+PONG"]).await;
-    // What fits stays, so that the client does not mistake an applied write for a failed one.
+    // Replies that fit are kept, so that an applied write is not mistaken for a failed one.
     let request = format!("MULTI\nINCR n\nGET k\nGET s\nECHO {long}\nGET s\nINCR n\nEXEC\nPING");
     client.request(&request).await;
     for expected in ["+OK"].into_iter().chain(["+QUEUED"; 6]) {
@@ -120,7 +120,7 @@ async fn subscriber_that_never_reads_is_disconnected() {
             break;
         }
     }
-    // What the system had taken already is still to be read; then comes the end, without a word.
+    // Messages already in the socket buffer still arrive, then the connection closes silently.
     let mut last = a.next_text().await;
     while last.starts_with("['message'") {
         last = a.next_text().await;
@@ -156,7 +156,7 @@ async fn a_client_that_disconnects_leaves_nothing_behind() {
     assert!(info.contains("connected_clients:1\r\n"), "{info}");
 }
 
-/// The kernel shows of each socket which timer runs: 02 is that of keep-alive, with its time in ticks of 10 ms.
+/// `/proc/net/tcp` shows each socket's active timer: 02 is keep-alive, in ticks of 10 ms.
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn keepalive_covers_every_client() {

@@ -1,7 +1,7 @@
 //! Tests of the Redis port over real sockets. The mock node is one keyspace and one pub/sub in
 //! memory.
 //!
-//! No test sleeps, and every wait has a deadline.
+//! Every wait has a deadline.
 
 mod access;
 mod admin;
@@ -51,10 +51,10 @@ use crate::pubsub::{
 use crate::resp::{Value, decode_value};
 use crate::time::{Clock, Timestamp};
 
-/// How long anything may take on a loaded machine.
+/// Generous, to allow for a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A node that is alone.
+/// An in-memory node without peers.
 struct FakeNode {
     keyspace: Mutex<Keyspace>,
     changed: Notify,
@@ -68,7 +68,7 @@ struct FakeNode {
     trackers: Arc<Trackers>,
     patterns: Patterns,
     flags: Mutex<Flags>,
-    /// With what the operations were bound, in their order.
+    /// The binding of each executed operation, in order.
     bindings: Mutex<Vec<Binding>>,
     discovery: discovery::FakeFleet,
     dumps: Mutex<Arc<node::dumps::Dumps>>,
@@ -236,7 +236,7 @@ impl Backend for FakeNode {
     }
 }
 
-/// It has no users but `default`; `users.rs` tests with real nodes.
+/// Has only the `default` user; `users.rs` tests ACLs with real nodes.
 #[async_trait]
 impl Accounts for FakeNode {
     fn users(&self) -> watch::Receiver<KnownUsers> {
@@ -335,7 +335,7 @@ impl Fixture {
     }
 }
 
-/// A client that speaks in text.
+/// A test client that renders replies as text.
 struct Client {
     stream: TcpStream,
     input: BytesMut,
@@ -359,7 +359,7 @@ impl Client {
         self.send(bytes).await;
     }
 
-    /// The next reply or push; nothing at the end of the connection.
+    /// Returns the next reply or push, or `None` once the connection is closed.
     async fn next(&mut self) -> Option<Value> {
         loop {
             if let Some(value) = decode_value(&mut self.input).unwrap() {
@@ -394,7 +394,7 @@ impl Client {
         }
     }
 
-    /// Tells that nothing arrives that was not asked for: the next thing to come is the answer to this question.
+    /// Asserts that no reply or push is pending, by checking that a PING is answered next.
     #[track_caller]
     fn check_quiet(&mut self) -> impl Future<Output = ()> + '_ {
         let location = std::panic::Location::caller();
@@ -406,7 +406,8 @@ impl Client {
     }
 }
 
-/// A value as text: `'bulk'`, `+status`, `-error`, `:1`, `nil`, `[array]`, `{map}`, `~[set]`, `>[push]`.
+/// A value as text: `'bulk'`, `+status`, `-error`, `:1`, `nil`, `[array]`, `{map}`, `~[set]`,
+/// `>[push]`.
 fn text(value: &Value) -> String {
     let shown = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let all = |items: &[Value]| items.iter().map(text).collect::<Vec<_>>().join(" ");
@@ -430,12 +431,11 @@ fn text(value: &Value) -> String {
     }
 }
 
-/// Waits until `holds`.
 async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let waiting = async {
         while !condition() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(TIMEOUT, waiting).await.unwrap_or_else(|_| panic!("{what} does not come about"));
+    timeout(TIMEOUT, waiting).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"));
 }

@@ -1,4 +1,4 @@
-//! Slow subscribers: what is queued for them, what they lose, and how they are told.
+//! Slow subscribers: queueing, message loss and loss notices.
 //!
 //! The tests publish more than a socket can buffer.
 
@@ -10,13 +10,13 @@ use crate::pubsub::SubscribersReport;
 const SIZE: usize = 50_000;
 const COUNT: u64 = 600;
 
-/// A server at which at most a megabyte of messages waits for a client.
+/// Opens a server with a subscriber queue limit of 1 MiB.
 async fn small_queue_fixture() -> Fixture {
     Fixture::open_with(|config| config.output_pubsub_hard_max = ByteSize::mib(1)).await
 }
 
 impl Fixture {
-    /// Publishes large messages that begin with their number, while the port's tasks run now and then.
+    /// Publishes large numbered messages, yielding to the port after each.
     async fn flood(&self, channel: &str, numbers: std::ops::Range<u64>) {
         for number in numbers {
             let payload = format!("{number:05}{}", "x".repeat(SIZE));
@@ -31,7 +31,7 @@ impl Fixture {
     }
 }
 
-/// What a push says: the number of a message, or how many are lost.
+/// A received push: a message's number, or a count of lost messages.
 enum PushEvent {
     Number(u64),
     Lost(u64),

@@ -1,4 +1,4 @@
-//! Users at the port of a real node: no command gets around a missing right.
+//! ACL tests against a real node.
 
 use super::*;
 use crate::adapters::resp::Password;
@@ -18,7 +18,8 @@ async fn connect(address: SocketAddr) -> Client {
     Client { stream: TcpStream::connect(address).await.unwrap(), input: BytesMut::new() }
 }
 
-/// A request for a command. Each of its keys and channels is named `1`, which also serves as their number.
+/// A request for a command. Each of its keys and channels is named `1`, which also serves as their
+/// number.
 fn request_of(spec: &Spec) -> String {
     let name = spec.name.replace('|', " ");
     if spec.group == "stream" && spec.has("movablekeys") {

@@ -1,4 +1,4 @@
-//! Glob tests: examples answered by redis-server, and a comparison with two other matchers.
+//! Glob tests: expected results from redis-server, and a comparison with a reference matcher.
 //!
 //! The reference matcher follows Redis' algorithm step by step, without optimizations.
 
@@ -120,7 +120,7 @@ fn literal_bytes_are_found() {
     }
 }
 
-/// Longer than a block of the search, with pieces of several blocks.
+/// The text and some pieces span several search blocks.
 #[test]
 fn long_pieces_are_found_at_any_offset() {
     let mut text: Vec<u8> = (0..90_000_u32).map(|n| if n % 7 == 0 { b'b' } else { b'a' }).collect();
@@ -136,7 +136,7 @@ fn long_pieces_are_found_at_any_offset() {
     }
 }
 
-/// Hundreds of millions of steps each where every byte of the pattern is held against every one of the text.
+/// A naive matcher needs about pattern length × text length steps for these patterns.
 #[test]
 fn pathological_patterns_are_fast() {
     let a = |count| b"a".repeat(count);
@@ -155,7 +155,7 @@ fn pathological_patterns_are_fast() {
     }
 }
 
-/// What Redis does, step by step.
+/// Redis' matching algorithm, without optimizations.
 fn reference_match(mut pattern: &[u8], mut text: &[u8]) -> bool {
     while let (Some((first, rest)), Some((byte, others))) =
         (pattern.split_first(), text.split_first())

@@ -1,4 +1,4 @@
-//! Tests of the rules: Redis' texts, what they allow, and any input.
+//! Tests of ACL rules: formatting, authorization and arbitrary input.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -127,7 +127,7 @@ fn users_file_errors_name_the_line() {
     }
 }
 
-/// Words that are rules, nearly rules, or anything.
+/// Generates valid rules, near misses and random bytes.
 fn any_word() -> impl Strategy<Value = Bytes> {
     let pattern = "\\(?(on|off|nopass|reset|resetpass|allkeys|resetkeys|allchannels|clearselectors|[><#!][ab]|\
         (~|&|%[RWx]{0,2}~?)[ab*?]{0,2}|[+-](@all|@read|@x|get|config|select)(\\|(get|0|))?)\\)?";

@@ -23,10 +23,10 @@ use crate::time::Timestamp;
 
 /// How long a node may take to describe itself, dialling included.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many nodes an error names.
+/// Maximum number of nodes listed in an error.
 const LISTED_NODES_MAX: usize = 8;
 
-/// What a node says about itself. It travels as JSON, so that later releases can add to it.
+/// A node's capabilities and configuration. Sent as JSON, so later releases can add fields.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Description {
     release: String,
@@ -56,7 +56,7 @@ impl Requests {
         }
     }
 
-    /// Takes the leader's word on the next level, and describes this node.
+    /// Stores the leader's `support`, and returns this node's description.
     pub(crate) fn describe(&self, support: Option<Support>) -> Answer {
         match support {
             Some(Support::Since(since)) => *self.features.since.lock() = Some(since),
@@ -69,7 +69,7 @@ impl Requests {
         }
     }
 
-    /// Asks one node; none if it does not answer.
+    /// Requests a node's description. Returns `None` without a valid reply.
     async fn ask_node(
         &self,
         node: NodeId,
@@ -80,7 +80,7 @@ impl Requests {
             return Some(self.description());
         }
         let peer = self.replica.links.peer(node, placement);
-        // A node of release 0.2.0 declines the call, which shows that it lives.
+        // Release 0.2.0 declines this call, which still shows that the node is alive.
         let answer = self
             .replica
             .links
@@ -95,7 +95,7 @@ impl Requests {
         let is_old = matches!(answer, Err(crate::transport::Error::NoAnswer))
             && !self.replica.links.supports_levels(&peer);
         is_old.then(|| {
-            // It takes links only from nodes with its own settings.
+            // That release only accepts peers with equal settings, so it must have ours.
             let (level, local) = (Level::V0_2, self.description());
             Description {
                 release: level.release().unwrap_or_default().to_owned(),
@@ -134,7 +134,7 @@ impl Requests {
     }
 }
 
-/// One node that was asked.
+/// A queried node and its reply.
 struct Member {
     name: String,
     host: String,
@@ -161,7 +161,7 @@ impl Members {
             }
         };
         let answers = join_all(all.iter().map(ask)).await.into_iter();
-        // Gossip names the dead for a while.
+        // Gossip lists dead nodes for a while, so ignore non-members that did not reply.
         Self(
             answers.filter(|(node, it)| it.reply.is_some() || members.contains_key(node)).collect(),
         )
@@ -179,17 +179,17 @@ impl Members {
         self.0.values().all(|member| member.reply.is_some())
     }
 
-    /// The highest level that all who answered support.
+    /// Returns the highest level that all responding nodes support.
     pub(super) fn supported(&self) -> Level {
         self.answers().map(|reply| reply.supported).fold(Level::NEWEST, Level::min)
     }
 
-    /// The highest level that all who answered support and allow.
+    /// Returns the highest level that all responding nodes support and allow.
     pub(super) fn allowed(&self) -> Level {
         self.answers().map(|reply| reply.allowed).fold(self.supported(), Level::min)
     }
 
-    /// The earliest time since which a member knows that all support a higher level.
+    /// Returns the earliest reported time since which all members support a higher level.
     pub(super) fn since(&self) -> Option<Timestamp> {
         self.answers().filter_map(|reply| reply.since).min()
     }
@@ -199,7 +199,7 @@ impl Members {
         self.answers().map(|reply| reply.wait).max().unwrap_or_default()
     }
 
-    /// The configuration that all have, if they have one. A voter without a session is dead, and does not count.
+    /// Returns the configuration if it is unanimous. Ignores silent members without a session.
     pub(super) fn configured(&self) -> Option<Settings> {
         let living = self.0.values().filter(|member| member.has_session || member.reply.is_some());
         let mut all = living.map(|member| member.reply.as_ref().map(|reply| reply.configured));
@@ -207,7 +207,7 @@ impl Members {
         all.all(|other| other == Some(first)).then_some(first)
     }
 
-    /// What the smallest of them can take.
+    /// Returns the minimum capacity of the responding nodes.
     pub(super) fn capacity(&self) -> Option<Capacity> {
         let each = self.0.values().filter_map(|Member { host, reply, .. }| {
             let nodes = self.0.values().filter(|other| other.host == *host).count();
@@ -217,7 +217,7 @@ impl Members {
         each.reduce(Capacity::intersect)
     }
 
-    /// Names the members that keep the cluster from `level`, if there are any.
+    /// Fails with a list of the members that block `level`, if any.
     pub(super) fn check_level(&self, level: Level) -> Result<(), String> {
         let obstacle = |Member { name, reply, .. }: &Member| match reply {
             None => Some(format!("node {name} does not answer")),

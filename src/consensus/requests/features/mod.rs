@@ -24,31 +24,30 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::{NodeId, Placement};
 use crate::time::Timestamp;
 
-/// For how long the reason against a level is given again without asking the members.
+/// How long a refusal to raise the level is cached.
 const REFUSAL_TTL: Duration = Duration::from_secs(1);
 /// How long the leader may take to raise the level.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait before a leader is asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// What this node knows about the next feature level.
+/// Progress towards the next feature level.
 #[derive(Debug, Default)]
 pub(crate) struct Features {
-    /// Since when all members support a higher level, by the cluster's clock. It passes from leader to leader through the members,
-    /// because the log cannot hold it yet.
+    /// Cluster time since which all members support a higher level. The log cannot hold this yet,
+    /// so the members pass it from leader to leader.
     since: Mutex<Option<Timestamp>>,
-    /// Nodes that are about to join, as gossip has it.
+    /// Nodes that are about to join, according to gossip.
     arriving: Mutex<Vec<(NodeId, Placement)>>,
-    /// The last reason against a level, and when it was found. Held while the members are asked.
+    /// The last refused level, with time and reason. Locked while the members are queried.
     refusal: tokio::sync::Mutex<Option<(Level, Instant, String)>>,
-    /// Held during a review. Tells whether this node has finished one.
+    /// Whether this node has completed a review. Locked during a review.
     reviewed: tokio::sync::Mutex<bool>,
-    /// Why the level does not rise, as this node found when it led.
+    /// The reason why the level is not being raised, as of this leader's last review.
     outlook: Mutex<Option<String>>,
 }
 
 impl Features {
-    /// Notes that this node founds an empty cluster, which need not wait for the highest level.
+    /// Skips the waiting period, because this node is bootstrapping a new cluster.
     pub(crate) fn skip_wait(&self) {
         *self.since.lock() = Some(Timestamp::ZERO);
     }
@@ -63,7 +62,8 @@ impl Features {
 }
 
 impl Requests {
-    /// Has the cluster rise to `level`, and waits until this node has. Gives the error for a client if it cannot.
+    /// Raises the cluster to `level` and waits until that is applied here. The inner error is the
+    /// client's reply if the level is refused.
     pub(super) async fn require_level(
         &self,
         level: Level,
@@ -98,11 +98,12 @@ impl Requests {
         }))
     }
 
-    /// Asks the leader to raise the level, until a reason against it is found. The caller sees it rise.
+    /// Keeps asking the leader to raise the level. Returns only on refusal; on success, the caller
+    /// sees the new level and cancels this.
     async fn request_level(&self, level: Level) -> Result<(), String> {
         loop {
             if let Some((leader, placement)) = self.observers.leader() {
-                // Here first: a leader of release 0.2.0 cannot be asked.
+                // Check here first: a leader of release 0.2.0 does not understand the request.
                 Members::ask(self, None).await.check_level(level)?;
                 let answer = if leader == self.replica.node {
                     Ok(review::raise(self, level).await)

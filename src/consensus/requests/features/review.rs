@@ -16,18 +16,18 @@ use crate::consensus::replica::wire::{Answer, Support};
 use crate::consensus::requests::shared::Requests;
 use crate::time::{Timestamp, beat};
 
-/// How often the leader looks whether a review is due.
+/// Interval for checking whether a review is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How often it reviews while the level could still rise, or a member has not answered.
+/// Interval between reviews while the level could still rise or a member has not replied.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
 /// How long an agreement may take to be committed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a review came to.
+/// The result of a review.
 enum Outcome {
     /// Nothing is to be done until the members change.
     Settled,
-    /// Time or a later answer may change something.
+    /// The review must be repeated later.
     Retry,
     /// The level that was asked for is refused.
     Refused(String),
@@ -56,8 +56,8 @@ pub(crate) async fn run(shared: Arc<Requests>) {
     }
 }
 
-/// Reviews once before the first session of a cluster, or of a process that votes alone. Its first client then finds the level and
-/// the settings in place.
+/// Reviews once before the first session of a cluster, or of a process that votes alone. Its first
+/// client then finds the level and the settings in place.
 pub(crate) async fn before_session(shared: &Requests) {
     let is_first =
         || shared.replica.state.open_sessions().is_empty() || shared.replica.voters().len() == 1;
@@ -91,7 +91,7 @@ async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
         known.map_or(shared.replica.state.settings.borrow().first, |known| known.configured);
     let configured = members.configured().unwrap_or(before);
     let mut level = current.max(automatic_level(shared, &members).await);
-    // A new configuration is something new, as a command is.
+    // Changing the settings requires level 3, just as a new command does.
     if configured != before && members.check_level(Level::V0_3).is_ok() {
         level = level.max(Level::V0_3);
     }
@@ -117,7 +117,7 @@ async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
     Outcome::Settled
 }
 
-/// The level to which the cluster may rise by itself now. Keeps the time since which all support a higher one.
+/// Returns the level that the cluster may adopt automatically, and tracks the waiting period.
 async fn automatic_level(shared: &Requests, members: &Members) -> Level {
     let (level, clock) = (shared.replica.state.level(), shared.replica.state.stamp());
     let next = Level::new(level.number().saturating_add(1));
@@ -143,7 +143,7 @@ async fn automatic_level(shared: &Requests, members: &Members) -> Level {
 /// Logs an agreement, and waits until it is applied here.
 async fn agree(shared: &Requests, members: &Members, agreement: Agreement) -> Option<()> {
     let guard = shared.order.state.lock().await;
-    // With the turn, no session opens between this look at the members and the entry.
+    // The lock keeps sessions from opening between the check of the members and the entry.
     let leader = shared.apply_proposed().await.ok()?;
     if !shared.members().keys().all(|node| members.contains(*node)) {
         return None;

@@ -1,7 +1,7 @@
 //! Decides what survivors do when this machine's locks show that the majority is gone. Pure.
 //!
-//! This is the quick path for voters of one machine, and the one that release 0.2.0 shares. Where it
-//! halts, `decision` takes over. Invariant: survivors continue only if all living nodes have
+//! This is the quick path for voters of one machine, and the one that release 0.2.0 shares. Where
+//! it halts, `decision` takes over. Invariant: survivors continue only if all living nodes have
 //! promised, and the dead cannot have moved the votes elsewhere while this node was cut off.
 
 use std::cmp::Reverse;
@@ -12,43 +12,42 @@ use crate::consensus::replica::raft::LogId;
 use crate::host::{Claim, Evidence};
 use crate::ids::NodeId;
 
-/// For so long at most a survivor may have been apart from its leader when the others died. The votes cannot have moved to
-/// others, and those died too, in less.
+/// Maximum time that a survivor may have been cut off before the others died. Within this time, the
+/// votes cannot have moved to nodes that it does not know.
 pub(crate) const ISOLATION_MAX: Duration = Duration::from_secs(5);
 
-/// The same in a fleet, where nodes come and go.
+/// A stricter limit for fleets, where nodes join and leave.
 const FLEET_ISOLATION_MAX: Duration = Duration::from_secs(2);
 /// How long the survivor waits for entries that another node has.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What one of the others has answered.
+/// A node's reply to a survey.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SurveyAnswer {
-    /// It was not asked yet.
+    /// The node has not been asked recently.
     Unasked,
-    /// It was asked and did not answer in time, or refused.
+    /// The node timed out or refused.
     Silent,
-    /// It has a leader with a quorum.
+    /// The node has a leader with a quorum.
     HasLeader,
-    /// It has none, and its log ends here.
+    /// The node has no leader and has not promised. Its log ends at `last`.
     Free { last: Option<LogId> },
-    /// It has none, its log ends here, and it will not go on in this incarnation but follow the one
-    /// that was named.
+    /// The node has no leader, and has promised to follow the proposed formation.
     Promised { last: Option<LogId> },
 }
 
-/// What is known of another node.
+/// The known status of another node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerStatus {
     pub(crate) evidence: Evidence,
     pub(crate) answer: SurveyAnswer,
-    /// Whether it lives on this host and keeps its data in memory alone. Looked at only where no leader is heard.
+    /// Whether the node runs on this host without a disk. Only set while there is no leader.
     pub(crate) is_in_memory: bool,
-    /// Whether it could be the one that forms the cluster anew.
+    /// Whether the node could start the next formation.
     pub(crate) may_continue: bool,
 }
 
-/// What is known of all.
+/// The input of [`decide`].
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct View {
@@ -57,55 +56,54 @@ pub(crate) struct View {
     pub(crate) configurations: Vec<BTreeSet<NodeId>>,
     /// Every other voter, and every other node with an open session.
     pub(crate) others: BTreeMap<NodeId, PeerStatus>,
-    /// Whether there is a leader that a quorum answers.
+    /// Whether there is a leader with a quorum.
     pub(crate) is_led: bool,
-    /// Whether this node has applied the opening of its own session. Before that it replays the past: its voters may be long
-    /// replaced, and their deaths prove nothing.
+    /// Whether this node has applied the opening of its session. Until then its voters may be
+    /// outdated, and their deaths prove nothing.
     pub(crate) is_current: bool,
-    /// How long this node had been without such a leader when the others were found dead. None: it never had one.
+    /// Time without a leader before the majority was found dead. `None` if there never was one.
     pub(crate) isolated_for: Option<Duration>,
-    /// Where the log of this node ends.
+    /// This node's last log id.
     pub(crate) last: Option<LogId>,
     /// Whether this node keeps its data on disk.
     pub(crate) is_durable: bool,
-    /// For how long this node has heard no leader with a quorum, and when that is too long to wait for one other process.
+    /// Time without a leader. At `silence_max`, one of two voters may take over.
     pub(crate) silence: Duration,
     pub(crate) silence_max: Duration,
-    /// The claim of a process that went on alone from this incarnation. Looked at only where no
-    /// leader is heard.
+    /// A process's takeover claim on this formation. Only read without a leader or a quorum.
     pub(crate) claim: Option<Claim>,
     pub(crate) may_vote: bool,
-    /// Whether nodes of other machines come and go.
+    /// Whether nodes on other machines may join and leave.
     pub(crate) is_fleet: bool,
-    /// For how long a quorum has been known to be gone.
+    /// Time since the majority was found dead.
     pub(crate) lost_for: Duration,
-    /// Whether this node has promised another one to follow it, since it last had a leader.
+    /// Whether this node has promised to follow another node since it last had a leader.
     pub(crate) has_promised: bool,
 }
 
-/// What to do now.
+/// The arbiter's decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Nothing: all is well.
+    /// No recovery is needed.
     Idle,
-    /// Nothing can be done, for this reason.
+    /// Recovery is not possible, for this reason.
     Halt(String),
-    /// Ask the living what they have.
+    /// Survey these live nodes.
     Ask(Vec<NodeId>),
-    /// Another has more, and will re-form.
+    /// Wait for this node, which has the best log, to start the next formation.
     Await(NodeId),
-    /// Ask the living to promise.
+    /// Request promises from these nodes.
     Collect(Vec<NodeId>),
-    /// Go on from what this node has.
+    /// Start the next formation on this node.
     Reform,
-    /// Go on without the only other voter, which lives and does not answer.
+    /// Continue without the only other voter, which is alive but silent.
     TakeOver(NodeId),
-    /// Follow the one that did.
+    /// Follow the node that has taken over.
     Follow(Claim),
 }
 
 impl View {
-    /// Tells whether a quorum may be alive.
+    /// Returns `true` if a quorum may be alive.
     pub(crate) fn has_quorum(&self) -> bool {
         let alive = |id: &&NodeId| !is_dead(self, **id);
         let has_majority =
@@ -113,12 +111,12 @@ impl View {
         self.configurations.iter().all(has_majority)
     }
 
-    /// Tells whether the dead may have acknowledged writes that no living voter has.
+    /// Returns `true` if dead nodes may have acknowledged writes that no live voter has.
     pub(crate) fn may_miss_writes(&self) -> bool {
         self.claim.is_some() || self.configurations.iter().any(|set| are_dead_a_quorum(self, set))
     }
 
-    /// All who vote, before or after a change that is under way.
+    /// Returns the union of all voter sets.
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
         self.configurations.iter().flatten().copied().collect()
     }
@@ -129,7 +127,6 @@ impl View {
     }
 }
 
-/// Decides.
 pub(crate) fn decide(view: &View) -> Action {
     let is_member = view.configurations.iter().flatten().next().is_some();
     let is_alone = view.configurations.iter().flatten().all(|id| *id == view.node);
@@ -163,13 +160,13 @@ fn are_dead_a_quorum(view: &View, voters: &BTreeSet<NodeId>) -> bool {
     voters.iter().filter(|id| is_dead(view, **id)).count() > voters.len() / 2
 }
 
-/// Tells whether no living node has what the claimant did alone.
+/// Returns `true` if the claimant died before it shared its state with another node.
 fn is_void(view: &View, claim: &Claim) -> bool {
     !claim.is_shared && is_dead(view, claim.by)
 }
 
-/// The other one of two voters, if this node may go on without it and has waited long enough. Of more than two, a stopped one needs
-/// not be missed. One with its data on disk could not follow.
+/// Returns the other of two voters, if a takeover is safe and due. A larger group tolerates a
+/// stalled voter anyway, and a durable node could not follow afterwards.
 fn takeover_target(view: &View) -> Option<NodeId> {
     let other = *view.voters().iter().find(|id| **id != view.node)?;
     let is_here = view.others.get(&other).is_some_and(|other| other.is_in_memory);
@@ -178,10 +175,10 @@ fn takeover_target(view: &View) -> Option<NodeId> {
     (is_safe && is_here && is_due && !view.is_durable).then_some(other)
 }
 
-/// Tells whether `node` and `other` are all who vote, and nothing can be decided without `node`. `configurations` are the newest in
-/// its log: while the voters change, those before and those after the change.
+/// Returns `true` if `node` and `other` are the only voters, and every commit needs `node`.
 ///
-/// The change itself is decided by both sets. What comes after it needs those after it, and so `node`, if it is among them.
+/// `configurations` is the newest membership in the log. A joint change needs both sets, and later
+/// entries need only the new set, so `node` must be in that one.
 pub(crate) fn can_take_over(
     configurations: &[BTreeSet<NodeId>],
     node: NodeId,
@@ -197,7 +194,7 @@ fn no_leader_reason(view: &View) -> String {
     format!("no leader with a quorum of the {voters} voters is heard; {dead} are known to be dead")
 }
 
-/// Returns why the old incarnation may go on elsewhere.
+/// Returns a reason why the old formation may still be running elsewhere.
 fn reason_to_halt(view: &View) -> Option<String> {
     if view.has_quorum() {
         return Some(no_leader_reason(view));
@@ -217,8 +214,7 @@ fn reason_to_halt(view: &View) -> Option<String> {
             Evidence::Dead { is_durable: false } | Evidence::Alive => {}
         }
     }
-    // If the dead voters were a quorum without any living voter, they may have handed their votes
-    // on before they died.
+    // If the dead voters alone were a quorum, they may have moved the votes before they died.
     let could_move = view.configurations.iter().all(|set| are_dead_a_quorum(view, set));
     let limit = if view.is_fleet { FLEET_ISOLATION_MAX } else { ISOLATION_MAX };
     let reason = match view.isolated_for {
@@ -237,7 +233,7 @@ fn reason_to_halt(view: &View) -> Option<String> {
     Some(reason)
 }
 
-/// What is left to settle among those who live.
+/// Chooses the survivor that continues, once the old formation is known to have ended.
 fn choose_survivor(view: &View) -> Action {
     let living: Vec<_> = view.others.iter().filter(|(id, _)| !is_dead(view, **id)).collect();
     if living.iter().any(|(_, other)| other.answer == SurveyAnswer::HasLeader) {
@@ -253,6 +249,7 @@ fn choose_survivor(view: &View) -> Action {
         ));
     }
     let eligible = living.iter().filter(|(_, other)| other.may_continue);
+    // The newest log wins, then the lowest id, so all survivors choose the same node.
     let best = eligible
         .filter_map(|(id, other)| match other.answer {
             SurveyAnswer::Free { last } | SurveyAnswer::Promised { last } => {
@@ -271,7 +268,7 @@ fn choose_survivor(view: &View) -> Action {
         Some((.., Reverse(id))) if id != view.node => return Action::Await(id),
         Some(_) => {}
     }
-    // One that cannot continue itself may have answered writes. This node gets them as its follower.
+    // An ineligible node may have acknowledged later writes. Wait to fetch them from it.
     let index = |last: Option<LogId>| last.map(|id| id.index());
     let has_more = |it: &PeerStatus| matches!(it.answer, SurveyAnswer::Free { last } if last > view.last && index(last) > index(view.last));
     if view.lost_for < CATCH_UP_TIMEOUT

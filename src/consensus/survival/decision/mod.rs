@@ -18,7 +18,7 @@ use crate::consensus::replica::history::{History, Origin};
 use crate::consensus::replica::record::{Kind, Record, newest};
 use crate::ids::{NodeId, Placement};
 
-/// A node that has answered.
+/// A node and its reply to a probe.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) node: NodeId,
@@ -37,16 +37,16 @@ pub(crate) struct View {
     pub(crate) dead: BTreeSet<NodeId>,
     /// The nodes with a session, if this node is a member.
     pub(crate) sessions: Vec<(NodeId, Placement)>,
-    /// The living nodes that remember a cluster, and have not answered in time.
+    /// Live nodes that have records of a cluster but did not reply in time.
     pub(crate) late: Vec<Placement>,
     pub(crate) silent_seeds: Vec<SocketAddr>,
     /// Whether this node has waited for `keep_state`.
     pub(crate) is_expired: bool,
-    /// Whether the operator has allowed it to continue without proof.
+    /// Whether the operator allows continuing without proof.
     pub(crate) is_forced: bool,
 }
 
-/// What a node does next.
+/// A node's next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// Stay with the current leader.
@@ -54,19 +54,19 @@ pub(crate) enum Verdict {
     Wait(Wait),
     /// Join this cluster, which has a leader.
     Join(History),
-    /// Begin the next incarnation on this node.
+    /// Start the next formation on this node.
     Resume(Box<Plan>),
     /// No copy exists. An empty cluster may begin.
     Bootstrap,
 }
 
-/// How a history continues.
+/// The copy and epoch from which a history continues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) copy: Record,
     /// The highest epoch that may have begun.
     pub(crate) epoch: u64,
-    /// Whether the history may have gone on elsewhere.
+    /// Whether to start a branch, because the history may have continued elsewhere.
     pub(crate) is_branch: bool,
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn decide(view: &View) -> Verdict {
         return Verdict::Wait(Wait::Machines { missing: view.late.clone(), is_running: false });
     }
     let mut records: Vec<_> = view.records().filter(|it| view.may_enter(&it.history)).collect();
-    // A lineage of which no state is left gives way to the next one.
+    // Try the lineages from best to worst, skipping those without a surviving copy.
     while let Some(top) = newest(records.iter().copied().filter(|it| it.has_position())) {
         let lineage = top.formation().lineage;
         let related: Vec<_> =
@@ -138,6 +138,7 @@ fn decide_for_lineage(
     if view.can_elect(base) {
         return Some(Verdict::Wait(Wait::Election));
     }
+    // If the history continued past `base`, a holder of one of these records took part.
     let frontier: Vec<_> =
         records.iter().copied().filter(|it| view.may_be_ahead(it, base)).collect();
     let mut missing = BTreeMap::new();
@@ -163,6 +164,7 @@ fn decide_for_lineage(
     if is_branch && view.local.report.is_pinned {
         return Some(Verdict::Wait(wait.unwrap_or(Wait::Operator)));
     }
+    // `keep_state` ends the wait only after a full stop. A running member may just be cut off.
     if let Some(wait) = wait.filter(|_| !view.is_forced && (is_running || !view.is_expired)) {
         return Some(Verdict::Wait(wait));
     }
@@ -180,8 +182,8 @@ fn decide_for_lineage(
     })
 }
 
-/// Returns whether half of the voters of some lead have left no record. Nothing then says where the
-/// votes went.
+/// Returns `true` if at least half the voters of a `frontier` record have left no record. The votes
+/// may then have moved without a trace.
 fn has_lost_records(frontier: &[&Record], records: &[&Record]) -> bool {
     let is_lost = |record: &Record, voters: &BTreeSet<NodeId>| {
         let counts = |it: &Record| {
@@ -191,7 +193,7 @@ fn has_lost_records(frontier: &[&Record], records: &[&Record]) -> bool {
         let is_known = |node: &&NodeId| records.iter().any(|it| it.node == **node && counts(it));
         voters.iter().filter(is_known).count() <= voters.len() / 2
     };
-    // In the files of release 0.3.0, a journal names no voters, nor does the state of the last node.
+    // Release 0.3.0 lists no voters in journals or in the last node's saved state.
     frontier.iter().all(|it| it.position.voters.is_empty() && it.formation().is_some())
         || frontier.iter().any(|record| record.position.voters.iter().any(|it| is_lost(record, it)))
 }
@@ -247,7 +249,7 @@ impl View {
             || may_yield && !is_related && copy.history.outranks(&history)
     }
 
-    /// Returns whether enough members of the incarnation of `copy` run to elect a leader.
+    /// Returns `true` if enough voters of the formation of `copy` are running to elect a leader.
     fn can_elect(&self, copy: &Record) -> bool {
         let is_log = |it: &&Record| {
             let (ours, other) = (it.formation(), copy.formation());
@@ -265,24 +267,25 @@ impl View {
         last.position.voters.iter().all(|set| set.iter().filter(runs).count() > set.len() / 2)
     }
 
-    /// Returns whether the holders of `record` may have more than `base`.
+    /// Returns `true` if the holders of `record` may have newer state than `base`.
     fn may_be_ahead(&self, record: &Record, base: &Record) -> bool {
         let is_later = record.formation().epoch > base.formation().epoch;
         if record.kind == Kind::Promise {
-            // A holder that answers says itself what came of the promise.
+            // A founder that replies reports the outcome of the promise in its own records.
             return is_later
                 && !record.position.holders.iter().all(|(it, _)| self.has_replied(*it));
         }
-        // A copy of an earlier release names no holders, so older records stand in.
+        // A copy of an earlier release lists no holders, so use those of older records.
         is_later || record.compare(base).is_ge() || base.position.voters.is_empty()
     }
 
-    /// Returns whether a holder answers, or has ended on a machine that answers for it. `kind` is
-    /// that of the record which names it.
+    /// Returns `true` if a holder has replied, or has died on a machine that reports for it. `kind`
+    /// is the kind of the record that lists the holder.
     fn accounts_for(&self, (node, placement): &(NodeId, Placement), kind: Kind) -> bool {
         if self.has_replied(*node) {
             return true;
         }
+        // A data folder can only be reported by its own node.
         if self.records().any(|it| it.node == *node && it.kind == Kind::Durable) {
             return false;
         }
@@ -293,16 +296,17 @@ impl View {
         }
         let is_back = self.peers().any(|it| is_same_machine(&it.placement, placement));
         if self.dead.contains(node) {
+            // The holder may have left a journal, which only its machine can report.
             return is_back || !self.local.report.keeps_journals;
         }
-        // After a full stop, nobody knows the boot that the holder ran in. Neither does a member that
-        // has joined a halted fleet.
+        // The holder's boot id is unknown after a full stop, and to a node that joined a halted
+        // fleet.
         let are_all_new =
             self.local.report.keeps_journals && self.peers().all(|it| !it.report.is_current);
         is_back && (kind != Kind::Log || are_all_new) && !self.living.contains(node)
     }
 
-    /// Chooses among the nodes that have `copy`, or an equal one.
+    /// Chooses the node that continues, among those with `copy` or an equal one.
     fn owner_of(&self, copy: &Record) -> Option<(&Peer, &Record)> {
         let peers = self.peers().filter(|it| it.report.leader.is_none());
         let copies = peers.flat_map(|peer| peer.copies().map(move |it| (peer, it)));

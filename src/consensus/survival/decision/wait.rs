@@ -1,6 +1,6 @@
 //! The reasons for which a node waits, and their texts for the operator.
 //!
-//! Invariant: a text advises `quorate recover` only if no node in reach can get a majority.
+//! A message suggests `quorate recover` only if no reachable node can get a majority.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use crate::ids::{NodeId, Placement};
 
-/// Maximum number of machines that a text names.
+/// Maximum number of machines listed in a message.
 const LISTED_MAX: usize = 5;
 const RECOVER_HINT: &str = "If they are gone for good, run `quorate recover`";
 
@@ -17,13 +17,13 @@ const RECOVER_HINT: &str = "If they are gone for good, run `quorate recover`";
 pub(crate) enum Wait {
     /// Enough voters run to elect a leader.
     Election,
-    /// These nodes may have a newer copy. `is_running` if members of the cluster are left.
+    /// These nodes may have a newer copy. `is_running` is set if some members are still alive.
     Machines { missing: Vec<Placement>, is_running: bool },
-    /// Nothing says who has the newest copy, and these seeds are silent.
+    /// The location of the newest copy is unknown, and these seeds are silent.
     Seeds(Vec<SocketAddr>),
     /// Another node has the newest copy.
     Owner { node: NodeId, placement: Placement, is_stored: bool },
-    /// No node in reach may lead.
+    /// No reachable node may lead.
     Voter,
     /// A pinned cluster would have to branch.
     Operator,

@@ -1,34 +1,33 @@
-//! Which nodes should vote: how many, in which region, and on which zones and hosts.
+//! Chooses the size of the voter set and its spread over regions, zones and hosts.
 //!
-//! Defines the size of the group and a measure of its spread. Invariants: a goal keeps as many
-//! current voters as its size allows; a swap for better spread makes the measure strictly smaller,
-//! so swapping ends.
+//! Invariants: a goal keeps as many current voters as its size allows, and each swap strictly
+//! lowers the placement cost, so swapping terminates.
 
 use std::cmp::Reverse;
 
 use super::view::{Liveness, Nodes, View};
 use crate::ids::NodeId;
 
-/// How many voters there should be when `live` nodes can vote: the target, or the largest odd number below; two while
-/// there are just two, so that neither's death loses what was acknowledged.
+/// Returns the largest odd number up to both `live` and `target`. Two nodes both vote, so that
+/// acknowledged writes survive the death of either.
 pub(super) const fn voter_count(live: usize, target: usize) -> usize {
     let limit = if live < target { live } else { target };
     if limit <= 2 { limit } else { limit - (limit + 1) % 2 }
 }
 
-/// Who should vote, when votes can move to `candidates`; the present voters when no other set is better.
+/// Returns the best voter set drawn from `current` and `candidates`; `current` if none is better.
 pub(super) fn goal(view: &View, current: &Nodes, candidates: &Nodes) -> Nodes {
     let is_leaving = current.iter().any(|id| view.is_leaving(*id));
     let goal = goal_keeping(view, current, candidates, Liveness::Silent);
     if view.has_quorum(&goal) || !is_leaving {
         return goal;
     }
-    // One that is silent cannot vote for a leaver to go.
+    // Removing a leaver needs a responsive quorum in the new set, so drop silent voters too.
     let goal = goal_keeping(view, current, candidates, Liveness::Responsive);
     if view.has_quorum(&goal) { goal } else { current.clone() }
 }
 
-/// As [`goal`], with no voter that is deader than `at_most`.
+/// Like [`goal`], but keeps only voters whose liveness is no worse than `at_most`.
 fn goal_keeping(view: &View, current: &Nodes, candidates: &Nodes, at_most: Liveness) -> Nodes {
     let is_staying = |id: &NodeId| view.liveness(*id) <= at_most && !view.is_leaving(*id);
     let staying: Nodes = current.iter().copied().filter(is_staying).collect();
@@ -36,8 +35,7 @@ fn goal_keeping(view: &View, current: &Nodes, candidates: &Nodes, at_most: Liven
     let goal = choose(view, &staying, candidates, size);
     let has_dead = current.iter().any(|id| view.liveness(*id) == Liveness::Dead);
     let is_leaving = current.iter().any(|id| view.is_leaving(*id));
-    // A dead voter that no node replaces still makes the others a majority of more: dropping it
-    // must gain something.
+    // Drop a dead voter only if it is replaced or the smaller set tolerates more failures.
     let is_improvement = size == view.target
         || view.fault_tolerance(&goal) > view.fault_tolerance(current)
         || is_takeover_pair(view, &goal);
@@ -48,12 +46,12 @@ fn goal_keeping(view: &View, current: &Nodes, candidates: &Nodes, at_most: Liven
     }
 }
 
-/// Tells whether these are two voters of which either can go on without the other; see `survival::takeover`.
+/// Returns `true` for two voters that can take over from each other; see `survival::takeover`.
 fn is_takeover_pair(view: &View, voters: &Nodes) -> bool {
     voters.len() == 2 && *voters == view.neighbours
 }
 
-/// Makes a set of `size` from those that vote and those that could.
+/// Shrinks `staying`, or extends it from `candidates`, to `size` nodes.
 fn choose(view: &View, staying: &Nodes, candidates: &Nodes, size: usize) -> Nodes {
     let mut chosen = staying.clone();
     while chosen.len() > size {
@@ -81,7 +79,8 @@ fn choose(view: &View, staying: &Nodes, candidates: &Nodes, size: usize) -> Node
     chosen
 }
 
-/// The candidate that adds most to `chosen`: near the fleet, on a zone and host of its own, up to date, longest there.
+/// Ranks candidates by distance, shared zones and hosts, log progress and age, and returns the
+/// best.
 pub(super) fn best_candidate(view: &View, chosen: &Nodes, candidates: &Nodes) -> Option<NodeId> {
     let free = candidates.difference(chosen).copied();
     free.min_by_key(|id| {
@@ -97,8 +96,8 @@ pub(super) fn best_candidate(view: &View, chosen: &Nodes, candidates: &Nodes) ->
     })
 }
 
-/// The present voters with one of them swapped for a candidate, if their votes then stand nearer to the fleet, or on more zones or
-/// hosts. Only while all is calm.
+/// Returns `current` with the one swap that lowers the placement cost most. Returns `None` if no
+/// swap helps, or if a voter is unresponsive or leaving.
 pub(super) fn best_swap(view: &View, current: &Nodes, candidates: &Nodes) -> Option<Nodes> {
     let is_healthy =
         |id: &NodeId| view.liveness(*id) == Liveness::Responsive && !view.is_leaving(*id);
@@ -121,7 +120,7 @@ pub(super) fn best_swap(view: &View, current: &Nodes, candidates: &Nodes) -> Opt
     (key.0 < current_cost).then_some(voters)
 }
 
-/// How many voters are far away, and how crowded they stand. Smaller is better.
+/// Returns the voters' summed distances and their crowding. Lower is better.
 fn placement_cost(view: &View, voters: &Nodes) -> ((usize, usize), (usize, usize)) {
     let distances = voters.iter().map(|id| view.distance(*id));
     (distances.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1)), crowding(view, voters))
@@ -131,7 +130,7 @@ fn excluding(nodes: &Nodes, id: NodeId) -> Nodes {
     nodes.iter().copied().filter(|other| *other != id).collect()
 }
 
-/// With how many of `others` a node shares its zone, and its host.
+/// Counts the nodes in `others` that share the zone of `id`, and those that share its host.
 fn colocation(view: &View, id: NodeId, others: &Nodes) -> (usize, usize) {
     let Some(node) = view.nodes.get(&id) else {
         return (0, 0);
@@ -146,7 +145,7 @@ fn colocation(view: &View, id: NodeId, others: &Nodes) -> (usize, usize) {
     })
 }
 
-/// How many pairs of voters share a zone, and a host. Smaller is better, zones first.
+/// Counts the ordered pairs of voters that share a zone, and a host. Lower is better.
 pub(super) fn crowding(view: &View, voters: &Nodes) -> (usize, usize) {
     voters
         .iter()

@@ -1,8 +1,7 @@
-//! The plan: from the leader's current view, the next change of voters and its reason.
+//! The planner: a pure function from the leader's view to the next voter change and its reason.
 //!
-//! The manager gathers the view and carries out the step. Pure: no clock, engine or randomness.
-//! Invariants: as far as the view shows, no step passes through a set of voters whose quorum does
-//! not answer; planning again on the result changes nothing.
+//! Invariants: no step passes through a voter set that lacks a responsive quorum in the view, and
+//! repeated planning reaches a fixed point.
 
 mod choice;
 #[cfg(test)]
@@ -15,31 +14,27 @@ use self::view::{Liveness, Nodes};
 pub(super) use self::view::{NodeView, View};
 use crate::ids::NodeId;
 
-/// How long a leaver waits for one that takes its vote, if there is one.
+/// How long a leaving voter waits for an available replacement to become ready.
 const REPLACEMENT_WAIT: Duration = Duration::from_secs(1);
 
-/// What is to be done next.
+/// The voter manager's next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Nothing.
+    /// No change is needed or possible.
     Idle,
-    /// Nothing yet; something is expected soon.
+    /// A change should become possible soon.
     Wait,
-    /// Bring the change that is half done to its end.
+    /// Complete an interrupted change by leaving the joint configuration.
     Finish,
-    /// Note where a node is reached now.
     UpdateAddress(NodeId),
-    /// Take nodes into the group without a vote, so that they catch up.
+    /// Add non-voting members, so that they can catch up.
     AddLearners(Nodes),
-    /// Let exactly these vote.
     SetVoters(Nodes),
-    /// Drop nodes without a vote from the group.
     RemoveLearners(Nodes),
-    /// Let another lead, because the leader leaves or is far from the fleet.
+    /// Transfer leadership, because the leader is leaving, has no vote or is far from the fleet.
     HandOver(NodeId),
 }
 
-/// A step and why it is taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Decision {
     pub(super) step: Step,
@@ -50,7 +45,7 @@ fn decide(step: Step, reason: impl Into<String>) -> Decision {
     Decision { step, reason: reason.into() }
 }
 
-/// Decides what is to be done next.
+/// Returns the next step for `view`.
 pub(super) fn plan(view: &View) -> Decision {
     let (Some(current), Some(last)) = (view.configs.first(), view.configs.last()) else {
         return decide(Step::Idle, "there is no group yet");
@@ -77,7 +72,7 @@ pub(super) fn plan(view: &View) -> Decision {
     if view.is_leaving(view.leader) { hand_over(view, current) } else { rebalance(view, current) }
 }
 
-/// What a leader does whose vote has gone to others while it led: the engine lets one go on that is a learner now.
+/// Plans for a leader that has lost its vote. openraft would let it keep leading as a learner.
 fn step_down(view: &View, current: &Nodes) -> Decision {
     match pick_successor(view, current.iter().copied()) {
         Some(successor) => {
@@ -87,7 +82,7 @@ fn step_down(view: &View, current: &Nodes) -> Decision {
     }
 }
 
-/// Who of some voters is to lead: one that answers, and is up to date.
+/// Picks the next leader among the responsive `voters`, preferring one that is caught up.
 fn pick_successor(view: &View, voters: impl Iterator<Item = NodeId>) -> Option<NodeId> {
     let eligible =
         voters.filter(|id| *id != view.leader && view.liveness(*id) == Liveness::Responsive);
@@ -102,7 +97,7 @@ fn pick_successor(view: &View, voters: impl Iterator<Item = NodeId>) -> Option<N
     })
 }
 
-/// What a leader does that leaves: it lets another voter lead, and makes one if it votes alone.
+/// Plans for a leaving leader: hands over to a voter, promoting a candidate first if necessary.
 fn hand_over(view: &View, current: &Nodes) -> Decision {
     let staying = current.iter().copied().filter(|id| !view.is_leaving(*id));
     if let Some(successor) = pick_successor(view, staying) {
@@ -119,7 +114,7 @@ fn hand_over(view: &View, current: &Nodes) -> Decision {
     step_towards(view, current, goal, &format!("the leader leaves, {successor} is to take over"))
 }
 
-/// What a leader does that stays.
+/// Plans for a leader that is staying.
 fn rebalance(view: &View, current: &Nodes) -> Decision {
     let candidates = view.candidates();
     let goal = choice::goal(view, current, &candidates);
@@ -130,7 +125,7 @@ fn rebalance(view: &View, current: &Nodes) -> Decision {
         let is_silent =
             |id: &NodeId| view.liveness(*id) == Liveness::Silent && !view.is_leaving(*id);
         if can_wait && current.difference(&goal).any(is_silent) {
-            // A leader that is new has yet to hear from the others.
+            // A new leader may not have received that voter's first reply yet.
             return decide(Step::Wait, format!("{reason}, unless that one answers soon"));
         }
         let is_ready = added.iter().all(|id| view.is_caught_up(*id));
@@ -138,7 +133,7 @@ fn rebalance(view: &View, current: &Nodes) -> Decision {
         if is_ready || !are_learners {
             return step_towards(view, current, goal, &reason);
         }
-        // Those that are ready need not wait for those that are not, unless a leaver can still be replaced.
+        // Proceed with the caught-up candidates, but wait a while rather than shrink the voter set.
         let caught_up = candidates.iter().copied().filter(|id| view.is_caught_up(*id)).collect();
         let ready_goal = choice::goal(view, current, &caught_up);
         if ready_goal == *current || can_wait && ready_goal.len() < current.len() {
@@ -176,7 +171,7 @@ fn rebalance(view: &View, current: &Nodes) -> Decision {
     decide(Step::Idle, format!("{responsive} of {total} voters answer"))
 }
 
-/// The next step towards `goal`: learners first, then, when all of them are near, the vote.
+/// Returns the next step towards `goal`: add learners, wait for them to catch up, then promote.
 fn step_towards(view: &View, current: &Nodes, goal: Nodes, reason: &str) -> Decision {
     let added: Nodes = goal.difference(current).copied().collect();
     let missing: Nodes = added.difference(&view.learners).copied().collect();
@@ -202,7 +197,7 @@ fn join_ids(nodes: &Nodes) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// Says for people why the voters `now` are to become `goal`.
+/// Returns a human-readable reason for changing the voters from `current` to `goal`.
 fn reason(view: &View, current: &Nodes, goal: &Nodes) -> String {
     let mut parts = Vec::new();
     for removed in current.difference(goal) {

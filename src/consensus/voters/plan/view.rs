@@ -1,74 +1,72 @@
 //! The leader's view of the nodes, including which of them count as alive.
 //!
-//! Invariant: the leader itself always counts as answering.
+//! Invariant: the leader itself always counts as responsive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::ids::{NodeId, SessionId};
 
-/// A node that was silent for longer does not count when a quorum is needed.
+/// A node that is silent for longer does not count towards a quorum.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a drain is known before it moves a vote. Processes that are stopped together hear of
-/// each other within this time, and do not pass the lead around.
+/// Delay before a drain moves a vote. Processes that are stopped together learn of each other's
+/// drains within it, so leadership does not bounce between them.
 const DRAIN_DELAY: Duration = Duration::from_millis(250);
 pub(crate) type Nodes = BTreeSet<NodeId>;
 
 /// A node as the leader sees it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeView {
-    /// The host it runs on; empty if unknown.
+    /// The node's host, or empty if unknown.
     pub(crate) host: String,
     /// The zone of the host; empty if unknown.
     pub(crate) zone: String,
-    /// How long it has given this leader no sign of life.
+    /// Time since the leader last heard from the node.
     pub(crate) silence: Duration,
-    /// Whether its process is known to have ended.
     pub(crate) is_proven_dead: bool,
-    /// How long ago it said that it leaves, if it did.
+    /// Time since the node announced its leave.
     pub(crate) leaving: Option<Duration>,
-    /// How long it has been draining, if it is.
+    /// Time since the node started draining.
     pub(crate) draining: Option<Duration>,
-    /// Whether it is new in a fleet, and no lock file would prove its crash.
+    /// Whether the node is new to a single-voter fleet and no lock file would prove its crash.
     pub(crate) is_unproven: bool,
-    /// Its open session.
     pub(crate) session: Option<SessionId>,
-    /// Whether it has been there for so long that moving a vote to it is worth while.
+    /// Whether the node has been up long enough to justify moving a vote to it.
     pub(crate) is_settled: bool,
-    /// Whether its log is close to the end of the leader's.
+    /// Whether the node's log is close enough to the leader's for a promotion.
     pub(crate) is_caught_up: bool,
-    /// Whether it had its chance to catch up and did not.
+    /// Whether the node failed to catch up in time, or is not allowed to vote.
     pub(crate) is_slow: bool,
-    /// Whether it has been without a session for so long that none will come.
+    /// Whether the node is a learner that has had no session for too long.
     pub(crate) is_abandoned: bool,
-    /// Whether it is reached elsewhere than the group knows.
+    /// Whether the node's address differs from the one in the Raft membership.
     pub(crate) is_moved: bool,
-    /// Whether it is in another region than most of the fleet.
+    /// Whether the node is in a different region from most of the fleet.
     pub(crate) is_outlying: bool,
-    /// Whether it is in another region than the leader.
+    /// Whether the node is in a different region from the leader.
     pub(crate) is_far: bool,
 }
 
-/// What the leader sees.
+/// The planner's input.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct View {
     /// The leader, which is this node.
     pub(crate) leader: NodeId,
-    /// Who votes; more than one set while a change is half done, the last one being where it leads.
+    /// The voter sets: one normally, or the old and the new one in a joint configuration.
     pub(crate) configs: Vec<Nodes>,
-    /// Who takes part in the group without a vote.
+    /// Non-voting Raft members.
     pub(crate) learners: Nodes,
     /// Every known node, voters and learners included.
     pub(crate) nodes: BTreeMap<NodeId, NodeView>,
-    /// The voters that live on this host and keep their data in memory. Empty until a voter has been silent for `replace_after`.
+    /// Live in-memory voters on this host. Empty until a voter has been silent for `replace_after`.
     pub(crate) neighbours: Nodes,
-    /// How many voters there shall be.
+    /// The desired number of voters.
     pub(crate) target: usize,
-    /// How long a voter may be silent until another takes its place.
+    /// How long a voter may be silent before it is replaced.
     pub(crate) replace_after: Duration,
 }
 
-/// What is known of the life of a node.
+/// A node's liveness, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Liveness {
     Responsive,
@@ -77,9 +75,9 @@ pub(crate) enum Liveness {
 }
 
 impl View {
-    /// Marks the nodes that drain as leaving, if another node stays and can take their votes.
+    /// Marks draining nodes as leaving, if another node stays and can take their votes.
     pub(crate) fn count_drains_as_leaves(&mut self) {
-        // A voter that really leaves cannot wait for a node to catch up.
+        // A voter that is already leaving cannot wait for a replacement to catch up.
         let is_urgent = self.configs.iter().flatten().any(|id| self.is_leaving(*id));
         let has_successor = self.nodes.iter().any(|(id, node)| {
             let stays = node.session.is_some() && node.leaving.or(node.draining).is_none();
@@ -116,7 +114,7 @@ impl View {
         id == self.leader || self.nodes.get(&id).is_some_and(|node| node.is_caught_up)
     }
 
-    /// Whether a node is away from most of the fleet, and from the leader. Lower is better.
+    /// Returns `(is_outlying, is_far)` as a sort key. Lower is better.
     pub(crate) fn distance(&self, id: NodeId) -> (usize, usize) {
         let node = self.nodes.get(&id);
         node.map_or((0, 0), |node| (node.is_outlying.into(), node.is_far.into()))
@@ -134,12 +132,12 @@ impl View {
         self.count(voters, Liveness::Responsive) > voters.len() / 2
     }
 
-    /// How many of these voters may die from now on, one after the other, with a quorum left.
+    /// Returns how many more of `voters` can fail without losing the quorum.
     pub(crate) fn fault_tolerance(&self, voters: &Nodes) -> usize {
         self.count(voters, Liveness::Silent).saturating_sub(voters.len() / 2 + 1)
     }
 
-    /// Who could be given a vote.
+    /// Returns the non-voters that are eligible for promotion.
     pub(crate) fn candidates(&self) -> Nodes {
         let voters = self.configs.last();
         let is_eligible = |(id, node): &(&NodeId, &NodeView)| {
@@ -159,7 +157,7 @@ impl View {
         voters.iter().chain(&self.learners).find(is_moved).copied()
     }
 
-    /// Whether a learner is there for nothing.
+    /// Returns `true` if the learner `id` can be removed.
     pub(crate) fn is_unneeded(&self, id: NodeId, wanted: &Nodes) -> bool {
         let Some(node) = self.nodes.get(&id).filter(|_| !wanted.contains(&id)) else {
             return false;
@@ -167,7 +165,7 @@ impl View {
         let is_gone =
             node.is_abandoned || node.leaving.is_some() || self.liveness(id) == Liveness::Dead;
         match node.session {
-            // One that is silent for a moment may be wanted the moment after.
+            // Keep a briefly silent learner: it may be chosen once it replies.
             Some(_) => self.liveness(id) == Liveness::Responsive && node.leaving.is_none(),
             None => is_gone,
         }

@@ -1,4 +1,4 @@
-//! Blocked clients: which one is served, with what, in which order, and when a wait ends unserved.
+//! Tests of blocking commands: serving order, replies, and waits that end unserved.
 
 use super::{operation, run, show};
 use crate::command::{Action, Command, Entry, ListCommand, Operation, Reply, Request};
@@ -6,7 +6,7 @@ use crate::ids::{NodeId, Placement, SessionId, WaitId};
 use crate::keyspace::{Event, Keyspace, Limits};
 use crate::time::Timestamp;
 
-/// A keyspace with two sessions, which are applied to through the log.
+/// A keyspace with two open sessions, driven by log entries.
 pub(crate) struct Log {
     pub(crate) keyspace: Keyspace,
     pub(crate) index: u64,
@@ -38,7 +38,7 @@ impl Log {
         (outcome.event, outcome.served)
     }
 
-    /// Applies one request of a session; gives its reply, and `number: reply` of each wait that was served.
+    /// Applies a request. Returns its reply, and `number: reply` for each wait that it served.
     pub(crate) fn request(
         &mut self,
         session: SessionId,
@@ -60,7 +60,7 @@ impl Log {
         (replies[0].clone(), served.collect())
     }
 
-    /// The same for a request in words; several between `;` are a transaction.
+    /// Like `request`, but parses `line`. Commands separated by `;` form a transaction.
     pub(crate) fn run(&mut self, session: SessionId, line: &str) -> (String, Vec<String>) {
         let mut operations: Vec<_> =
             line.split(';').map(|line| operation(line.trim()).unwrap()).collect();
@@ -71,7 +71,7 @@ impl Log {
         self.request(session, request)
     }
 
-    /// Runs lines `request => reply | wait: served | …`, all of them of the first session.
+    /// Checks lines of the form `request => reply | wait: served | …` in the first session.
     fn check(&mut self, script: &str) {
         for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
             let (request, expected) = line.split_once(" => ").unwrap();
@@ -158,7 +158,7 @@ fn a_served_move_makes_another_list_ready() {
     );
 }
 
-/// The orders are those of Redis 7.0.15.
+/// The expected order is that of Redis 7.0.15.
 #[test]
 fn lists_are_served_in_creation_order() {
     Log::new().check(

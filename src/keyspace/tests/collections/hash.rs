@@ -1,4 +1,4 @@
-//! Hash commands: replies, texts, and a plain model that they are compared with.
+//! Tests of hash commands: replies, error texts, and comparison with a model.
 
 use std::collections::BTreeMap;
 

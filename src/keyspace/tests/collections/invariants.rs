@@ -163,7 +163,7 @@ fn no_op_writes_do_not_copy_shared_collections() {
     assert_eq!((set.len(), Arc::strong_count(set)), (2, 1), "the other holder sees no change");
 }
 
-/// What is asked of the waiting clients and of a naive model of them.
+/// An operation applied to both the keyspace and the model of blocked clients.
 #[derive(Clone, Debug)]
 enum Step {
     Push(usize, usize),
@@ -190,7 +190,7 @@ fn step() -> impl Strategy<Value = Step> {
 #[derive(Debug, Default)]
 struct Model {
     lists: [VecDeque<usize>; 3],
-    /// Number, keys, and where a move goes.
+    /// The wait number, source keys and `BLMOVE` destination of each wait.
     waits: Vec<(usize, Vec<usize>, Option<usize>)>,
     last_wait: usize,
     last_value: usize,
@@ -203,7 +203,7 @@ impl Model {
         format!("RPUSH {} {}", KEYS[key], self.last_value)
     }
 
-    /// Takes from the first of the keys that has an element; gives the reply.
+    /// Pops from the first non-empty list in `keys` and returns the reply.
     fn take(
         &mut self,
         keys: &[usize],
@@ -234,7 +234,7 @@ impl Model {
         served
     }
 
-    /// The request of a step, its reply if it is not a push, and who is served.
+    /// Applies `step`. Returns its request, its reply (except for a push) and the served waits.
     fn step(&mut self, step: &Step) -> (String, Option<String>, Vec<String>) {
         let mut ready = VecDeque::new();
         let (request, keys, to) = match step {

@@ -1,4 +1,4 @@
-//! List commands: replies, texts, and a plain model that they are compared with.
+//! Tests of list commands: replies, error texts, and comparison with a model.
 
 use proptest::prelude::*;
 
@@ -216,7 +216,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The request of a step, after the same was done to a plain vector, the slow way.
+/// Applies `step` to the model and returns the equivalent request.
 fn apply_step(model: &mut Vec<u8>, step: &Step) -> String {
     let len = i64::try_from(model.len()).unwrap();
     let side = |left: &bool| if *left { "LEFT" } else { "RIGHT" };

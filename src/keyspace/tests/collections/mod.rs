@@ -19,7 +19,8 @@ use crate::command::{Command, Error, Operation, Reply, Request};
 use crate::keyspace::{Keyspace, Limits};
 use crate::time::Timestamp;
 
-/// A reply in one line: `1`, `"text"`, `nil`, `nil[]`, `[array]`, `{set}`, `%[map]`, `&[pairs]`, `OK`, `-ERR …`.
+/// A reply in one line: `1`, `"text"`, `nil`, `nil[]`, `[array]`, `{set}`, `%[map]`, `&[pairs]`,
+/// `OK`, `-ERR …`.
 pub(crate) fn show(reply: &Reply) -> String {
     let join = |items: &[Reply]| items.iter().map(show).collect::<Vec<_>>().join(" ");
     match reply {
@@ -43,7 +44,7 @@ pub(crate) fn show(reply: &Reply) -> String {
     }
 }
 
-/// The words of a request; a word between `'` may be empty or hold spaces.
+/// Splits a request into arguments. Single quotes allow empty arguments and spaces.
 pub(crate) fn words(line: &str) -> Vec<Bytes> {
     let quoted = line.split('\'').enumerate();
     quoted
@@ -60,7 +61,7 @@ pub(crate) fn operation(line: &str) -> Result<Operation, Error> {
     Ok(Operation::new(0, Command::parse(&words(line))?))
 }
 
-/// Asks one request, outside any session.
+/// Runs one request outside any session.
 pub(crate) fn run(keyspace: &mut Keyspace, line: &str) -> Reply {
     match operation(line) {
         Ok(operation) => keyspace.apply_request(Timestamp::ZERO, &Request::One(operation)),
@@ -68,7 +69,8 @@ pub(crate) fn run(keyspace: &mut Keyspace, line: &str) -> Reply {
     }
 }
 
-/// Runs requests against a new keyspace and compares each reply. Reads are asked both ways, through `apply` and `read`.
+/// Runs `script` on a new keyspace and checks each reply. Reads run through both `apply` and
+/// `read`.
 pub(crate) fn check(script: &str) {
     let mut keyspace = Keyspace::new(Limits::default());
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {

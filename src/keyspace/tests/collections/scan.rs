@@ -1,4 +1,4 @@
-//! SSCAN and HSCAN: pages, options, and that an element which stays is never missed.
+//! Tests of `SSCAN` and `HSCAN`: paging, options, and that no stable element is missed.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Set commands: replies, texts, and a plain model that they are compared with.
+//! Tests of set commands: replies, error texts, and comparison with a model.
 
 use std::collections::BTreeSet;
 
@@ -184,7 +184,7 @@ fn each_key_must_hold_a_set() {
     assert_eq!(run(&mut keyspace, "SMOVE nokey h x"), Reply::Integer(0), "as in Redis");
 }
 
-/// What a model of plain sets is asked.
+/// An operation applied to both the keyspace and the model.
 #[derive(Clone, Debug)]
 enum Step {
     Add(usize, Vec<Bytes>),
@@ -221,7 +221,7 @@ fn request(name: &str, keys: &[usize], rest: &[Bytes]) -> String {
     format!("{name}{keys}{rest}")
 }
 
-/// Applies a step to the keyspace and to the model; gives both replies.
+/// Applies `step` to the keyspace and to the model, and returns both replies.
 fn apply_step(
     keyspace: &mut Keyspace,
     model: &mut [BTreeSet<Bytes>; 3],

@@ -1,4 +1,4 @@
-//! Popped elements that are not confirmed yet: where they go when the client or its session ends.
+//! Tests that unconfirmed popped elements are requeued when their client or session ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::keyspace::{Flags, Limits, Restore, What};
 use crate::time::Timestamp;
 
 impl Log {
-    /// Applies a blocking command whose client confirms what it gets; gives its wait and all that was served.
+    /// Applies a blocking command that needs confirmation. Returns its ID and the served waits.
     fn claim(&mut self, session: SessionId, line: &str) -> (WaitId, Vec<String>) {
         let command = operation(line).unwrap().command;
         let Command::List(ListCommand::Blocking(command)) = command else { panic!("{line}") };
@@ -172,7 +172,7 @@ fn requeue_emits_an_event_and_aborts_watchers() {
     assert_eq!(log.request(TWO, request).0, "nil[]");
 }
 
-/// One step of a history with deaths.
+/// One step of a random history that includes process crashes.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Push {
@@ -210,13 +210,13 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The numbers in a reply.
+/// Extracts the numbers from a formatted reply.
 fn numbers(text: &str) -> Vec<u64> {
     text.split(|ch: char| !ch.is_ascii_digit()).filter_map(|word| word.parse().ok()).collect()
 }
 
 proptest! {
-    /// Whichever session dies: each element stands in the list, is held for one client, or was confirmed by one.
+    /// Each element is always in the list, held for one client, or confirmed by one client.
     #[test]
     fn no_element_is_lost_or_doubled(steps in prop::collection::vec(step(), 1..80)) {
         let mut log = Log::new();

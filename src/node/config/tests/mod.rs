@@ -1,4 +1,4 @@
-//! Refusals of the configuration: each names what is wrong.
+//! Tests of configuration parsing and its error messages.
 
 use super::Config;
 use crate::node::bind::{Bind, BindTo};

@@ -1,4 +1,4 @@
-//! What a merge carries over, what it saves, and what it must leave alone.
+//! Tests of which changes a merge applies, saves as conflicts, or ignores.
 
 use bytes::Bytes;
 use futures_util::FutureExt;

@@ -1,7 +1,5 @@
 //! Fleets on an in-memory network under a paused clock: bootstrap, splits, proofs, distance,
 //! problems.
-//!
-//! The simulated machines crash and are cut off.
 
 mod merges;
 mod votes;
@@ -23,7 +21,7 @@ use crate::storage::SimDisk;
 use crate::time::{Clock, Timestamp};
 use crate::transport::{Link, MemoryNetwork, Socket};
 
-/// A machine and a port on it.
+/// A machine number and a port offset.
 type MachinePort = (u8, u16);
 
 fn address((machine, port): MachinePort) -> SocketAddr {
@@ -64,7 +62,7 @@ impl World {
         Node::assemble(config, parts).await.unwrap()
     }
 
-    /// Starts one node after the other, each on a machine of its own.
+    /// Starts one node on each of `machines`, in order.
     async fn fleet(&mut self, machines: &[u8]) -> Vec<Node> {
         let mut nodes = Vec::new();
         for machine in machines {
@@ -107,7 +105,7 @@ async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Sees that something holds for a while of the paused clock.
+/// Asserts that `condition` holds for `seconds` of simulated time.
 async fn assert_holds(what: &str, seconds: u64, mut condition: impl FnMut() -> bool) {
     for _ in 0..seconds * 10 {
         assert!(condition(), "not for {seconds} s: {what}");
@@ -136,7 +134,7 @@ async fn concurrent_starts_bootstrap_one_cluster_with_or_without_bootstrap_expec
     for expect in [0, 3] {
         let mut world = World::new(&[1, 2, 3, 4, 5, 6]);
         world.config.cluster.bootstrap_expect = expect;
-        // Each half knows itself first.
+        // The nodes of each half discover each other first.
         world.set_round_trip(&[1, 2, 3], &[4, 5, 6], 200);
         let (mut nodes, mut seen) = (Vec::new(), BTreeSet::new());
         for machine in 1..=6 {
@@ -217,7 +215,7 @@ async fn a_cluster_that_yields_keeps_its_saves_and_epochs_still_grow() {
     let mut world = World::new(&[1, 3]);
     world.cut(&[1, 2], &[3, 4, 5]);
     let (old, young) = (world.fleet(&[1, 2]).await, world.fleet(&[3, 4, 5]).await);
-    // As a clock that is a century ahead would.
+    // Simulate a clock that is a century ahead.
     let above = 1 << 52;
     young[0].command(Command::Claim(ClaimCommand::RaiseEpochs { above })).await.unwrap();
     let lost = young[0].claim(b"n").await.unwrap().unwrap();
@@ -281,7 +279,7 @@ async fn survivors_wait_until_returning_machines_prove_the_deaths() {
     let suggests_recover =
         || nodes[2].status().node.reason.is_some_and(|it| it.contains("quorate recover"));
     wait_until("the remedy is named", suggests_recover).await;
-    // One has the lock of the dead process. The other has been started again, and has nothing.
+    // Machine 1 still has the dead process's lock file. Machine 2 reboots and has none.
     let restarted = world.start((1, 1)).await;
     assert_holds("one proof is not enough", 15, suggests_recover).await;
     world.machines[2] = MemoryHost::booted(99);
@@ -359,7 +357,7 @@ async fn a_leader_and_one_voter_of_five_continue_if_configured() {
     world.config.cluster.lost_majority = LostMajority::Continue;
     let mut nodes = world.fleet(&[1, 2, 3, 4, 5]).await;
     wait_until("five vote", || nodes.iter().all(|node| node.status().voters.len() == 5)).await;
-    // The follower that is left has the lowest id, so it is the one to go on.
+    // The surviving follower has the lowest id, so it runs the recovery.
     nodes.sort_by_key(|node| (node.status().raft.role != Role::Leader, node.id()));
     let before = formations(&nodes);
     for node in nodes.split_off(2) {

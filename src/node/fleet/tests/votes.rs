@@ -1,4 +1,4 @@
-//! Who votes while processes drain, and while a single voter gets company.
+//! Tests of the voter set while nodes drain, and when a node joins a single voter.
 
 use super::*;
 

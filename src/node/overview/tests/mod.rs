@@ -1,4 +1,4 @@
-//! What three nodes on an in-memory network report about each other.
+//! Tests of the reports and history of a cluster on an in-memory network.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ async fn reports(node: &Node) -> Vec<(String, Option<Value>)> {
     answers.map(|answer| (answer.id, answer.report.map(parse))).collect()
 }
 
-/// Waits until a node tells of something like this.
+/// Waits until the history has a matching event, and returns the history.
 async fn until(node: &Node, predicate: impl Fn(&Happening) -> bool) -> Vec<Happening> {
     let deadline = Instant::now() + TEST_TIMEOUT;
     loop {

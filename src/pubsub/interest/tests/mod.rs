@@ -1,6 +1,4 @@
-//! Each rule of the interest table in its simplest case.
-//!
-//! Every action that a rule can give appears here once.
+//! Unit tests for each rule and action of the interest table.
 
 mod property;
 
@@ -21,7 +19,7 @@ fn subscriber() -> SubscriberId {
     Table::<()>::new(TableLimits { name: 1, per_subscriber: 1, total: 1 }).add(())
 }
 
-/// A listener that hears these publishers.
+/// Creates a table with an open stream from each of `publishers`.
 fn listener(limits: Limits, publishers: &[u64]) -> Interest {
     let mut interest = Interest::new(limits);
     for publisher in publishers {
@@ -35,7 +33,7 @@ fn unwanted(interest: &mut Interest, publisher: u64, channel: &str) -> Vec<Actio
     interest.handle(Event::Unwanted { publisher, kind, channel: channel.as_bytes() })
 }
 
-/// Has the listener prune a channel.
+/// Feeds in enough unwanted messages to prune `channel`.
 fn prune(interest: &mut Interest, publisher: u64, channel: &'static str) {
     assert_eq!(unwanted(interest, publisher, channel), []);
     assert_eq!(unwanted(interest, publisher, channel), []);
@@ -106,7 +104,7 @@ fn subscription_waits_for_every_publisher_that_was_told_not_to_send() {
     let first = Ticket(3);
     let wait = [graft(1, 1), graft(2, 2), Action::Wait(first)];
     assert_eq!(subscribe(&mut interest, Kind::Channel, "c"), wait);
-    // Another one waits for the same grafts, and what comes meanwhile is not pruned again.
+    // A second subscription shares the pending grafts, and the channel is not pruned again.
     let second = Ticket(4);
     assert_eq!(subscribe(&mut interest, Kind::Pattern, "?"), [Action::Wait(second)]);
     (0..1_000).for_each(|_| assert_eq!(unwanted(&mut interest, 1, "c"), []));
@@ -139,7 +137,7 @@ fn broken_stream_reports_loss_immediately_and_on_reconnect() {
     let report = Action::ReportLoss { subscriber, publisher };
     let closed = interest.handle(Event::Closed { publisher, is_clean: false });
     assert_eq!(closed, [Action::Resolved(Ticket(2)), report.clone()]);
-    // A subscriber that comes meanwhile is not held up.
+    // Subscribing while the stream is broken does not block.
     let actions = subscribe(&mut interest, Kind::Channel, "c");
     assert_eq!(actions, std::slice::from_ref(&report));
     assert_eq!(unwanted(&mut interest, 1, "e"), []);

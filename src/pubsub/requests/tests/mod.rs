@@ -26,7 +26,7 @@ fn index(peer: NodeId) -> usize {
     (0..NODES).find(|node| id(*node) == peer).expect("a node of this test")
 }
 
-/// What goes over a peer stream from the publisher, and on its way back.
+/// A model frame, in either direction of a peer stream.
 #[derive(Clone, Debug)]
 enum Frame {
     Seek { id: u64, channel: Bytes },
@@ -40,9 +40,9 @@ enum Frame {
 #[derive(Debug, Default)]
 struct Link {
     is_linked: bool,
-    /// The open stream.
+    /// The id of the open stream, if any.
     attempt: Option<u64>,
-    /// What waits; it outlives streams.
+    /// Queued frames, which survive a reconnect.
     outbox: VecDeque<Frame>,
     return_path: VecDeque<Frame>,
 }
@@ -60,7 +60,7 @@ struct OpenRequest {
 struct Node {
     pending: PendingRequests,
     responders: Responders,
-    /// What each responder has, in order.
+    /// The requests of each responder, in order.
     queues: BTreeMap<ResponderId, VecDeque<OpenRequest>>,
     names: BTreeMap<ResponderId, Bytes>,
 }
@@ -70,7 +70,7 @@ struct World {
     nodes: Vec<Node>,
     links: BTreeMap<(usize, usize), Link>,
     last_id: u64,
-    /// Who asked, what, and which nodes have had a responder since without a break.
+    /// Requester, channel, and the nodes that have had a responder ever since the request.
     open: BTreeMap<u64, (usize, Bytes, BTreeSet<usize>)>,
     ended: BTreeMap<u64, Result<Bytes, RequestError>>,
     given_up: BTreeSet<u64>,
@@ -137,7 +137,7 @@ impl World {
         self.links.entry((from, to)).or_default()
     }
 
-    /// Lets a node's requests take in what happened, and does what follows.
+    /// Feeds an event to a node and executes all resulting actions.
     fn handle(&mut self, node: usize, event: Event) -> TestCaseResult {
         let mut actions = VecDeque::from(self.nodes[node].pending.handle(event));
         while let Some(action) = actions.pop_front() {
@@ -209,7 +209,7 @@ impl World {
         }
     }
 
-    /// Tells who asked what has become of its request, if the stream is still there.
+    /// Sends the result to the requester if the request's stream is still open.
     fn answer(
         &mut self,
         node: usize,
@@ -235,7 +235,7 @@ impl World {
         Ok(())
     }
 
-    /// Forgets what is not so any more of those who had a responder all the time.
+    /// Removes from each open request the nodes that no longer have a reachable responder.
     fn update_available(&mut self) {
         for (requester, channel, available) in self.open.values_mut() {
             available.retain(|node| {
@@ -292,7 +292,7 @@ impl World {
                 let link = self.link(from, to);
                 if link.attempt.take().is_some() {
                     link.return_path.clear();
-                    // What was written already is lost.
+                    // Frames already written to the stream are lost.
                     let lost = link.outbox.len() / 2;
                     link.outbox.drain(..lost);
                     self.handle(from, Event::Down(id(to)))?;
@@ -386,7 +386,7 @@ impl World {
         }
     }
 
-    /// Lets everything come to rest with all links up, and checks what must hold then.
+    /// Runs to quiescence with all links up, then checks the invariants.
     fn settle(mut self) -> TestCaseResult {
         for _ in 0..200 {
             for (from, to) in pairs() {
@@ -453,7 +453,7 @@ fn unexpected_answers_are_ignored() {
         pending.handle(Event::Refused { site: ResponderSite::Local, id: 1, refusal }),
         [seek]
     );
-    // Not before it was sent there, and not from elsewhere.
+    // Ignore a refusal before the request is sent, and a reply from a peer that was not asked.
     assert_eq!(pending.handle(Event::Refused { site, id: 1, refusal }), []);
     let from_stranger = Event::SeekReply { peer: id(0), id: 1, has_responder: true };
     assert_eq!(pending.handle(from_stranger), []);

@@ -1,18 +1,15 @@
-//! Where numbers lie: the share below each, and how many lie in each span.
-//!
-//! Owns: the two plots of a distribution. Does not own: quantiles in text. Invariant: every number that is handed in
-//! counts, also the largest.
+//! Distribution plots: empirical CDF and histogram.
 
 use super::line::{LEFT, RIGHT, WIDTH, grid, legend};
 use super::scale::{Scale, Unit};
 use super::svg::Svg;
 
-/// Numbers of one kind.
+/// A named set of measurements.
 #[derive(Debug, Clone, Default)]
 pub struct Sample {
-    /// What they are.
+    /// The name in the legend.
     pub name: String,
-    /// The numbers.
+    /// The measured values.
     pub values: Vec<f64>,
 }
 
@@ -34,7 +31,7 @@ fn draw_x_axis(svg: &mut Svg, x_axis: &Scale, unit: Unit) {
     svg.line([LEFT, bottom], [WIDTH - RIGHT, bottom], "axis");
 }
 
-/// Draws for each number the share of the sample that is not above it (the empirical distribution function).
+/// Draws the empirical cumulative distribution function of each sample.
 #[must_use]
 pub fn ecdf(title: &str, unit: Unit, samples: &[Sample]) -> String {
     let mut svg = Svg::new(WIDTH, HEIGHT);
@@ -64,7 +61,7 @@ pub fn ecdf(title: &str, unit: Unit, samples: &[Sample]) -> String {
     svg.finish(title)
 }
 
-/// Draws how many numbers lie in each of some equal spans, the samples side by side.
+/// Draws a histogram with equal-width bins, with the samples side by side.
 #[must_use]
 pub fn histogram(title: &str, unit: Unit, samples: &[Sample]) -> String {
     const BINS: usize = 40;
@@ -77,7 +74,7 @@ pub fn histogram(title: &str, unit: Unit, samples: &[Sample]) -> String {
         .map(|sample| {
             let mut counts = [0; BINS];
             for value in &sample.values {
-                // The first span that the number is not above.
+                // Find the first bin whose upper edge is at least the value.
                 let mut edge = width;
                 let bin = counts.iter_mut().find(|_| {
                     let is_in = *value <= edge;

@@ -1,51 +1,48 @@
-//! Lines over time, with bands behind them.
-//!
-//! Owns: frame, axes, legend and lines of one plot. Does not own: the numbers. Invariant: every band and every series that is
-//! handed in is in the picture, and in the legend where there are several.
+//! Time-series plots with shaded bands.
 
 use super::scale::{Scale, Unit};
 use super::svg::Svg;
 
-/// One line.
+/// One line of a plot.
 #[derive(Debug, Clone, Default)]
 pub struct Series {
-    /// Its name in the legend.
+    /// The name in the legend.
     pub name: String,
-    /// Its points; a number that is none breaks the line.
+    /// Time and value of each point. A non-finite value leaves a gap.
     pub points: Vec<(f64, f64)>,
 }
 
-/// A span of time that is marked.
+/// A shaded time interval.
 #[derive(Debug, Clone, Default)]
 pub struct Band {
-    /// Where it begins.
+    /// The start, in seconds.
     pub from: f64,
-    /// Where it ends.
+    /// The end, in seconds.
     pub to: f64,
-    /// Which colour it has, from 0.
+    /// Index into the colour palette.
     pub colour: usize,
-    /// What is told about it.
+    /// The text shown on hover.
     pub tooltip: String,
 }
 
-/// What is plotted.
+/// A time-series plot.
 #[derive(Debug, Clone)]
 pub struct LinePlot {
-    /// The words above it.
+    /// The heading above the plot.
     pub title: String,
-    /// What the points count.
+    /// The unit of the values.
     pub unit: Unit,
     /// The end of the time axis, in seconds from 0.
     pub end: f64,
-    /// Whether numbers lie by their logarithms.
+    /// Whether the value axis is logarithmic.
     pub is_log: bool,
-    /// The lines.
+    /// The lines to draw.
     pub series: Vec<Series>,
-    /// The bands.
+    /// The intervals to shade.
     pub bands: Vec<Band>,
 }
 
-/// The size of all plots of a page, in pixels.
+/// The width of all plots, in pixels.
 pub(crate) const WIDTH: f64 = 1100.0;
 const HEIGHT: f64 = 230.0;
 pub(crate) const LEFT: f64 = 150.0;
@@ -54,7 +51,7 @@ const TOP: f64 = 40.0;
 const BOTTOM: f64 = 34.0;
 
 impl LinePlot {
-    /// Draws it.
+    /// Renders the plot as SVG.
     #[must_use]
     pub fn draw(&self) -> String {
         let mut svg = Svg::new(WIDTH, HEIGHT);
@@ -105,7 +102,7 @@ impl LinePlot {
     }
 }
 
-/// Draws horizontal lines with their numbers.
+/// Draws labelled horizontal grid lines.
 pub(super) fn grid(svg: &mut Svg, y_axis: &Scale, unit: Unit, [left, right]: [f64; 2], count: f64) {
     for tick in y_axis.ticks(count, unit) {
         let y = y_axis.at(tick);
@@ -114,7 +111,7 @@ pub(super) fn grid(svg: &mut Svg, y_axis: &Scale, unit: Unit, [left, right]: [f6
     }
 }
 
-/// Draws the line at the bottom with times, and faint lines up from it.
+/// Draws the time axis and vertical grid lines.
 pub(super) fn time_axis(svg: &mut Svg, x_axis: &Scale, [top, bottom]: [f64; 2]) {
     for tick in x_axis.ticks(10.0, Unit::Seconds) {
         let x = x_axis.at(tick);
@@ -124,7 +121,7 @@ pub(super) fn time_axis(svg: &mut Svg, x_axis: &Scale, [top, bottom]: [f64; 2]) 
     svg.line([LEFT, bottom], [WIDTH - RIGHT, bottom], "axis");
 }
 
-/// Draws names with their colours at the right, with the bottom of the words at `y`.
+/// Draws a right-aligned legend with its baseline at `y`.
 pub(crate) fn legend<'a>(svg: &mut Svg, y: f64, names: impl Iterator<Item = (String, &'a str)>) {
     let names: Vec<_> = names.collect();
     let mut x = WIDTH - RIGHT;
@@ -139,7 +136,7 @@ pub(crate) fn legend<'a>(svg: &mut Svg, y: f64, names: impl Iterator<Item = (Str
     }
 }
 
-/// Draws the grid of one row of several, with its title.
+/// Draws the title, grid and time axis of one panel.
 pub(crate) fn frame(
     svg: &mut Svg,
     x_axis: &Scale,
@@ -152,7 +149,7 @@ pub(crate) fn frame(
     time_axis(svg, x_axis, [top, bottom]);
 }
 
-/// Writes a line through points; one that is no number breaks it.
+/// Returns SVG path data through `points`. A non-finite value leaves a gap.
 pub(crate) fn path(points: &[(f64, f64)], x_axis: &Scale, y_axis: &Scale) -> String {
     let mut path = String::new();
     let mut after_gap = true;

@@ -1,7 +1,6 @@
 //! Small plots as SVG text.
 //!
-//! Owns: the kinds of plots and their shared look. Does not own: where the numbers come from. Invariant: each plot is one
-//! well-formed SVG element that needs nothing else: no font, no script, no address; and it is readable on light and dark.
+//! Each plot is a self-contained SVG element, readable in light and dark themes.
 
 mod distribution;
 mod line;

@@ -1,23 +1,20 @@
-//! From numbers to pixels.
-//!
-//! Owns: linear and logarithmic axes, round ticks, how a number with a unit is written. Does not own: drawing. Invariant: a
-//! position lies within the axis, also for numbers outside of it.
+//! Linear and logarithmic axes, their ticks, and unit formatting.
 
-/// What a number counts.
+/// The unit of a plotted value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
-    /// Things.
+    /// A plain count.
     Count,
     /// Seconds.
     Seconds,
     /// Bytes.
     Bytes,
-    /// Parts of a hundred.
+    /// A percentage.
     Percent,
 }
 
 impl Unit {
-    /// Writes a number as people do.
+    /// Formats `value` with a readable prefix and unit.
     #[must_use]
     pub fn text(self, value: f64) -> String {
         let (factor, name) = match self {
@@ -48,7 +45,7 @@ impl Unit {
     }
 }
 
-/// One axis.
+/// Maps the values of one axis to pixels.
 #[derive(Debug, Clone, Copy)]
 pub struct Scale {
     low: f64,
@@ -59,14 +56,14 @@ pub struct Scale {
 }
 
 impl Scale {
-    /// Lays the numbers from `low` to `high` evenly between the pixels `from` and `to`.
+    /// Maps `low..=high` linearly to the pixels `from..=to`.
     #[must_use]
     pub fn linear(low: f64, high: f64, [from, to]: [f64; 2]) -> Self {
         let high = if high > low { high } else { low + 1.0 };
         Self { low, high, from, to, is_log: false }
     }
 
-    /// The same by their logarithms; both must be above 0.
+    /// Maps `low..=high`, which must be positive, logarithmically to the pixels `from..=to`.
     #[must_use]
     pub fn log(low: f64, high: f64, [from, to]: [f64; 2]) -> Self {
         let low = low.max(1e-9);
@@ -74,7 +71,7 @@ impl Scale {
         Self { low, high, from, to, is_log: true }
     }
 
-    /// Returns where a number lies.
+    /// Returns the pixel position of `value`, clamped to the axis.
     #[must_use]
     pub fn at(&self, value: f64) -> f64 {
         let value = value.clamp(self.low, self.high);
@@ -108,7 +105,6 @@ impl Scale {
         let steps: &[f64] = if unit == Unit::Bytes { &[1.0, 2.0] } else { &[1.0, 2.0, 5.0, 10.0] };
         let step = steps.iter().map(|step| step * power).find(|step| *step >= rough * 0.999_999);
         let step = step.unwrap_or(rough * base);
-        // A day in minutes reads better than in thousands of seconds, but runs are told in seconds everywhere.
         let step = if unit == Unit::Count { step.max(1.0) } else { step };
         let mut ticks = Vec::new();
         let mut tick = (self.low / step).ceil() * step;

@@ -1,9 +1,8 @@
 //! SVG elements as text.
 //!
-//! Owns: escaping, the elements that plots are made of, colours. Does not own: where things are drawn. Invariant: text from
-//! outside reaches the output only through [`escape`].
+//! Outside text reaches the output only through [`escape`].
 
-/// The colours and fonts of all plots. Series, faults and outcomes are told apart by colours that differ in lightness, too.
+/// The style sheet of all plots. Colours differ in lightness as well as hue.
 pub const STYLE: &str = "
 svg.plot{--ink:#1f2430;--soft:#5d6472;--grid:#e3e6ec;--page:#ffffff;
 --c0:#1f6fb5;--c1:#c8590b;--c2:#178a63;--c3:#a8397e;--c4:#8a6d00;--c5:#5b4bb8;--c6:#4d7d8f;--c7:#8c4a3a;
@@ -23,7 +22,7 @@ font:12px system-ui,sans-serif;background:var(--page);max-width:100%;height:auto
 .plot .dashed{stroke-dasharray:4 3}.plot .hollow{fill:var(--page)}
 ";
 
-/// An SVG element under way.
+/// A builder for an SVG image.
 #[derive(Debug)]
 pub struct Svg {
     width: f64,
@@ -32,7 +31,7 @@ pub struct Svg {
 }
 
 impl Svg {
-    /// Begins with an empty picture of this size in pixels.
+    /// Creates an empty image of this size in pixels.
     #[must_use]
     pub const fn new(width: f64, height: f64) -> Self {
         Self { width, height, body: String::new() }
@@ -57,7 +56,7 @@ impl Svg {
         ));
     }
 
-    /// Draws a rectangle, with words that are shown when the pointer rests on it.
+    /// Draws a rectangle with a tooltip.
     pub fn rect(
         &mut self,
         [x, y]: [f64; 2],
@@ -72,7 +71,7 @@ impl Svg {
         self.close("rect", tooltip);
     }
 
-    /// Draws a circle, with words that are shown when the pointer rests on it.
+    /// Draws a circle with a tooltip.
     pub fn dot(&mut self, [x, y]: [f64; 2], radius: f64, class: &str, tooltip: &str) {
         self.push(format_args!(
             "<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"{radius:.1}\" class=\"{class}\""
@@ -86,7 +85,7 @@ impl Svg {
         self.close("path", tooltip);
     }
 
-    /// Draws many small boxes of one look as one path: much shorter than so many rectangles.
+    /// Draws many boxes of one style as a single path, which is much shorter than rectangles.
     pub fn boxes(&mut self, boxes: &[[f64; 4]], class: &str, opacity: f64) {
         if boxes.is_empty() {
             return;
@@ -107,7 +106,7 @@ impl Svg {
         }
     }
 
-    /// Ends the picture; `label` says to those who cannot see it what it shows.
+    /// Returns the SVG text, with `label` as its description for screen readers.
     #[must_use]
     pub fn finish(self, label: &str) -> String {
         let Self { width, height, body } = self;
@@ -121,7 +120,7 @@ impl Svg {
     }
 }
 
-/// Writes text so that it is nothing but text in XML and HTML, also within quotes.
+/// Escapes text for XML and HTML, including attribute values.
 #[must_use]
 pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
@@ -133,7 +132,7 @@ pub fn escape(text: &str) -> String {
             '"' => escaped.push_str("&quot;"),
             '\'' => escaped.push_str("&#39;"),
             '\n' | '\t' => escaped.push(' '),
-            // XML has no way to write the others.
+            // XML cannot represent the remaining control characters.
             other if other.is_control() || matches!(other, '\u{fffe}' | '\u{ffff}') => {
                 escaped.push('\u{fffd}');
             }

@@ -1,9 +1,8 @@
-//! What must hold for every picture, whatever is drawn: it is well-formed, everything handed in is there, and hostile text is
-//! only text.
+//! Tests that plots are well-formed and complete, and escape hostile text.
 
 use super::*;
 
-/// Fails unless `text` is a well-formed piece of XML: tags nest, attributes are quoted, `&` and `<` stand only where they may.
+/// Asserts that `text` is well-formed XML: tags nest, attributes are quoted, and `&` is escaped.
 pub(crate) fn assert_well_formed(text: &str) {
     let mut open: Vec<&str> = Vec::new();
     let mut rest = text;

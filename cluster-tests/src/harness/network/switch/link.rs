@@ -1,7 +1,6 @@
-//! What becomes of a packet on a bad link.
+//! Applies link faults to packets, deterministically for a given seed.
 //!
-//! Owns: the decision for each packet, from one seed, and the count of what was done. Does not own: packets on their way, time.
-//! Invariant: a link without faults passes each packet once, at once and unchanged.
+//! A link without faults delivers each packet once, immediately and unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,35 +10,35 @@ use tokio::time::Instant;
 use super::super::Cut;
 use crate::harness::rng::Rng;
 
-/// How long a packet that is to be overtaken is held back.
+/// Range of the extra delay for a reordered packet.
 const REORDER_DELAY: (Duration, Duration) = (Duration::from_millis(4), Duration::from_millis(30));
-/// How much of a slow link's time may stand in its queue; what comes then is dropped.
+/// Maximum queueing delay of a rate-limited link. Further packets are dropped.
 const QUEUE_MAX: Duration = Duration::from_millis(400);
-/// An IPv4 header without options, and with UDP's.
+/// Length of an IPv4 header without options, and that length plus the UDP header.
 const HEADERS: (usize, usize) = (20, 28);
 
-/// The faults of one direction between two nodes. Shares are in thousandths.
+/// The faults of one direction between two nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Link {
-    /// Of packets that vanish.
+    /// Packets dropped, per mille.
     pub loss: u32,
-    /// Of packets that come twice.
+    /// Packets duplicated, per mille.
     pub duplicate: u32,
-    /// Of packets with flipped bits that no checksum below QUIC finds.
+    /// Packets with bit flips that only QUIC can detect, per mille.
     pub corrupt: u32,
-    /// Of packets that later ones overtake.
+    /// Packets reordered, per mille.
     pub reorder: u32,
-    /// How long each packet takes more.
+    /// Added latency.
     pub delay: Duration,
-    /// By how much at most that differs to either side.
+    /// Maximum deviation from `delay` in either direction.
     pub jitter: Duration,
-    /// The longest IP packet that passes; longer ones vanish, and the sender is not told.
+    /// The longest IP packet that passes. Longer packets are dropped silently.
     pub mtu: Option<usize>,
-    /// Bytes a second.
+    /// Bandwidth limit in bytes per second.
     pub rate: Option<u32>,
 }
 
-/// How many packets met with what.
+/// Packet counts by fault.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each name says it")]
 pub struct Tally {
@@ -55,13 +54,12 @@ pub struct Tally {
     pub overflowed: u64,
 }
 
-/// All links.
 #[derive(Debug)]
 pub(super) struct Links {
     pub(super) links: BTreeMap<Cut, Link>,
     pub(super) cuts: BTreeSet<Cut>,
     pub(super) tally: Tally,
-    /// When a slow link has sent what it has.
+    /// The time at which each rate-limited link has drained its queue.
     idle_at: BTreeMap<Cut, Instant>,
     rng: Rng,
 }
@@ -76,7 +74,7 @@ impl Links {
         per_mille > 0 && self.rng.below(1000) < per_mille as usize
     }
 
-    /// Decides on one packet: when which copies of it arrive.
+    /// Applies the link's faults, and returns each delivered copy with its arrival time.
     pub(super) fn transmit(
         &mut self,
         now: Instant,
@@ -110,7 +108,7 @@ impl Links {
         }
         let mut arrivals = Vec::new();
         if self.roll(link.duplicate) {
-            // The copy comes on its own, and may be the later one.
+            // The duplicate gets its own delay.
             let later = self.rng.between(Duration::ZERO, Duration::from_millis(20));
             arrivals.push((due + later, packet.clone()));
             self.tally.duplicated += 1;
@@ -124,7 +122,7 @@ impl Links {
         arrivals
     }
 
-    /// Tells when a slow link has sent the packet, unless its queue is full.
+    /// Returns when the rate limit lets the packet out, or `None` if the queue is full.
     fn send_time(
         &mut self,
         now: Instant,
@@ -146,10 +144,10 @@ impl Links {
         Some(idle_at)
     }
 
-    /// Flips up to three bits behind the headers, and takes UDP's checksum away so that they arrive.
+    /// Flips up to three payload bits, and clears the UDP checksum so that the packet is accepted.
     fn corrupt(&mut self, packet: &mut [u8]) -> bool {
         let is_plain_ipv4 = packet.first() == Some(&0x45);
-        // A fragment but the first has no UDP header.
+        // Only the first fragment has a UDP header.
         let is_first = packet.get(6..8).is_some_and(|field| field[0] & 0x1f == 0 && field[1] == 0);
         let is_udp = packet.get(9) == Some(&17);
         if !(is_plain_ipv4 && is_first && is_udp) || packet.len() <= HEADERS.1 {
@@ -187,7 +185,7 @@ mod tests {
         links
     }
 
-    /// Passes a thousand packets and gives all arrivals.
+    /// Transmits 1,000 packets and returns all arrivals.
     fn send_many(links: &mut Links, now: Instant) -> Vec<(Instant, Vec<u8>)> {
         (0..1000).flat_map(|_| links.transmit(now, (1, 2), udp(100))).collect()
     }

@@ -1,8 +1,7 @@
-//! A switch in this program, for links that the kernel cannot make bad.
+//! A user-space switch that injects link faults, because many kernels lack `netem`.
 //!
-//! Owns: a TUN device in the namespace of each node, and a thread that carries packets from one to the other. Does not own:
-//! what becomes of a packet (`link`), which packets come this way (routes, in `network`). The kernels of many machines have
-//! no `netem`; this takes its place. Invariant: packets that wait are bounded; what is above that is lost and counted as such.
+//! One thread forwards packets between TUN devices in the nodes' namespaces. Its queue is bounded,
+//! and excess packets are dropped and counted.
 
 mod link;
 
@@ -24,12 +23,12 @@ use crate::harness::rng::Rng;
 
 /// The name of the device in each namespace.
 pub(super) const DEVICE: &str = "sw0";
-/// How many packets may be on their way.
+/// Maximum number of queued packets.
 const WAITING_MAX: usize = 20_000;
 /// The longest packet that the devices take.
 const PACKET_MAX: usize = 2048;
 
-/// The switch. It ends with its value.
+/// Handle to the switch thread, which stops on drop.
 #[derive(Debug)]
 pub struct Switch {
     state: Arc<Mutex<State>>,
@@ -47,10 +46,10 @@ struct State {
 }
 
 impl Switch {
-    /// Starts one without ports.
+    /// Starts a switch without ports.
     ///
     /// # Errors
-    /// When there is no thread for it.
+    /// When the thread cannot be spawned.
     pub(super) fn new(rng: Rng) -> Outcome<Self> {
         let (ports, waiting) = Default::default();
         let state = State { links: Links::new(rng), ports, waiting, sequence: 0 };
@@ -65,7 +64,7 @@ impl Switch {
         Ok(Self { state, devices_tx, stop, thread: Some(thread) })
     }
 
-    /// Makes the device of `slot` in `namespace`.
+    /// Creates the device of `slot` in `namespace`.
     pub(super) fn plug(&self, slot: usize, namespace: &Path) -> Outcome {
         let device = tap::tun(namespace, DEVICE)
             .map_err(|error| Failure::new(format!("a TUN device in n{slot}: {error}")))?;
@@ -81,12 +80,12 @@ impl Switch {
         self.state().links.cuts.clone_from(cuts);
     }
 
-    /// Gives exactly these links their faults; all others are good.
+    /// Replaces all link faults. Unlisted links are healthy.
     pub fn set(&self, links: BTreeMap<Cut, Link>) {
         self.state().links.links = links;
     }
 
-    /// Returns how many packets met with what so far.
+    /// Returns the packet counters.
     #[must_use]
     pub fn tally(&self) -> Tally {
         self.state().links.tally
@@ -97,7 +96,7 @@ impl Drop for Switch {
     fn drop(&mut self) {
         self.stop.send_replace(true);
         if let Some(thread) = self.thread.take() {
-            // A panic in there was printed when it happened.
+            // A panic in the thread has already been printed.
             drop(thread.join());
         }
     }
@@ -107,7 +106,7 @@ fn locked(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs the switch until it is told to stop.
+/// Runs the switch until `stopped` changes.
 async fn serve(
     state: Arc<Mutex<State>>,
     mut devices_rx: mpsc::Receiver<(usize, File)>,
@@ -125,7 +124,7 @@ async fn serve(
         tokio::select! {
             _ = stopped.changed() => return,
             Some((slot, device)) = devices_rx.recv() => {
-                // Refused only if the device is broken; then nothing comes through it, and the probes tell.
+                // A broken device carries no packets, which the probes detect.
                 if let Ok(port) = Device::new(device) {
                     let port = Arc::new(port);
                     locked(&state).ports.insert(slot, Arc::clone(&port));
@@ -139,7 +138,7 @@ async fn serve(
     }
 }
 
-/// Takes the packets that leave by one port, until its namespace is gone.
+/// Queues the packets sent by one node, until its namespace is gone.
 async fn read_port(state: Arc<Mutex<State>>, wakeup: Arc<Notify>, slot: usize, port: Arc<Device>) {
     let mut buffer = [0; PACKET_MAX];
     while let Ok(length) = port.take(&mut buffer).await {
@@ -151,6 +150,7 @@ async fn read_port(state: Arc<Mutex<State>>, wakeup: Arc<Notify>, slot: usize, p
 
 impl State {
     fn enqueue(&mut self, now: Instant, from: usize, packet: &[u8]) {
+        // Bytes 16..20 of an IPv4 header are the destination address.
         let target = packet.get(16..20).and_then(|bytes| <[u8; 4]>::try_from(bytes).ok());
         let Some(to) = target.and_then(|bytes| slot_of(bytes.into())) else { return };
         for (due, packet) in self.links.transmit(now, (from, to), packet.to_vec()) {

@@ -1,7 +1,7 @@
-//! Cuts that are seen to be there, and seen to be gone.
+//! Installs and heals network cuts, and verifies both with probe packets.
 //!
-//! Owns: installing and healing a set of cuts with the proof of each. Does not own: the sets. Invariant: it is said to be
-//! installed only if the bridge lists exactly these cuts, and packets arrive on all other pairs and on none of these.
+//! Cuts count as installed only if the bridge lists exactly them, and probes pass on all other
+//! links and on none of these.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::super::{FaultEnv, FaultStatus};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::network::Cut;
 
-/// Makes these cuts and looks; `what` they are in words.
+/// Installs and verifies `cuts`. `detail` describes them for the report.
 pub(in super::super) async fn install(
     env: &FaultEnv,
     cuts: &BTreeSet<Cut>,
@@ -43,7 +43,7 @@ pub(in super::super) async fn install(
     ))
 }
 
-/// Takes all cuts away and sees that every node hears every other one.
+/// Removes all cuts and verifies that all nodes reach each other.
 pub(in super::super) async fn heal(env: &FaultEnv) -> Outcome {
     let Some(network) = env.group.network() else { return Ok(()) };
     network.cut(&BTreeSet::new())?;

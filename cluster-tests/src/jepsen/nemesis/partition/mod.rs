@@ -1,7 +1,7 @@
-//! Partitions: who is on which side, and what the leader's part in it is.
+//! Network partitions that stay in place until healed.
 //!
-//! Owns: the modes of the families that cut the network and leave it so. Does not own: the shapes (`shapes`), the proof that cuts are
-//! there (`cuts`). Invariant: a mode that says where the leader is counts only if the same node led before and after the cut.
+//! A mode that specifies the leader's side counts only if the same node leads before and after the
+//! cut.
 
 pub(super) mod cuts;
 pub(super) mod shapes;
@@ -59,7 +59,7 @@ impl Partition {
     }
 }
 
-/// Draws the cuts of `mode`, and says in words what they are.
+/// Returns random cuts for `mode`, with a description.
 fn cuts_of(mode: Mode, leader: usize, env: &mut FaultEnv) -> (BTreeSet<Cut>, String) {
     let slots = env.slots.clone();
     let others = env.pick_slots(slots.len(), &[leader]);
@@ -99,7 +99,7 @@ fn cuts_of(mode: Mode, leader: usize, env: &mut FaultEnv) -> (BTreeSet<Cut>, Str
     }
 }
 
-/// Writes places as the nodes' names.
+/// Formats `slots` as `n1 n2`.
 pub(super) fn names(slots: &[usize]) -> String {
     let names: Vec<String> = slots.iter().map(|slot| format!("n{slot}")).collect();
     names.join(" ")
@@ -122,7 +122,7 @@ impl Injector for Partition {
         let status = cuts::install(env, &cuts, &text).await;
         let depends_on_leader = ![RING, ONE_WAY].contains(&mode);
         if depends_on_leader && matches!(status, FaultStatus::Installed(_)) {
-            // Its word counts until another one leads in a later term, which takes longer than looking.
+            // The node keeps its role until a new election, which takes longer than this check.
             let view = env.group.view().await;
             let is_same =
                 view.statuses.iter().any(|node| node.slot == leader && node.role == "leader");

@@ -1,7 +1,6 @@
-//! Who cannot hear whom.
+//! Computes the links to cut for each shape of partition.
 //!
-//! Owns: the cuts of each shape of partition. Does not own: making them. Invariant: a shape depends on its arguments only; where
-//! chance matters, it has ordered the places before.
+//! Shapes depend only on their arguments; callers shuffle `order` for randomness.
 
 use std::collections::BTreeSet;
 
@@ -14,14 +13,14 @@ pub(in super::super) fn split(order: &[usize], count: usize) -> BTreeSet<Cut> {
     halves(left, right)
 }
 
-/// Lets each hear itself and its nearest neighbours in a circle, as many as make a majority. With five each side has three,
-/// and no two have the same; with three, no node could be left out in a circle, so one link is cut, as in a bridge.
+/// Arranges the nodes in a ring where each reaches just enough neighbours for a majority. A ring of
+/// three is fully connected, so that case falls back to a bridge.
 pub(in super::super) fn ring(order: &[usize]) -> BTreeSet<Cut> {
     let count = order.len();
     if count <= 3 {
         return bridge(order);
     }
-    // So many on either side make a majority together with the node itself.
+    // Neighbours needed on each side for a majority, counting the node itself.
     let reach = (count / 2).div_ceil(2);
     let mut cuts = BTreeSet::new();
     for (i, from) in order.iter().enumerate() {
@@ -35,13 +34,13 @@ pub(in super::super) fn ring(order: &[usize]) -> BTreeSet<Cut> {
     cuts
 }
 
-/// Cuts between two sides; the first of `order` hears both.
+/// Splits the nodes into two sides; the first node in `order` reaches both.
 pub(in super::super) fn bridge(order: &[usize]) -> BTreeSet<Cut> {
     let others = order.get(1..).unwrap_or_default();
     split(others, others.len() / 2)
 }
 
-/// Cuts some links, each in one direction, at least one of them.
+/// Cuts at least one random link, each in one direction only.
 pub(in super::super) fn one_way(slots: &[usize], rng: &mut Rng) -> BTreeSet<Cut> {
     let mut cuts = BTreeSet::new();
     while cuts.is_empty() && slots.len() > 1 {
@@ -64,7 +63,7 @@ mod tests {
 
     use super::*;
 
-    /// Whom each hears, itself too.
+    /// Returns, for each node, the nodes that it receives from, including itself.
     fn reachability(order: &[usize], cuts: &BTreeSet<Cut>) -> BTreeMap<usize, BTreeSet<usize>> {
         let senders = |node: usize| {
             let passes = |other: &usize| *other == node || !cuts.contains(&(*other, node));

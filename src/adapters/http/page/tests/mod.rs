@@ -1,6 +1,4 @@
-//! The page over real TCP, with a node of its own behind it.
-//!
-//! Owns what goes over the wire: paths, headers, shapes. Invariant: the node and its listener end with the test.
+//! Tests of the page's paths, headers and JSON, over TCP against a real node.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -25,7 +23,7 @@ async fn open(folder: &tempfile::TempDir) -> (Node, Server) {
     (node, server)
 }
 
-/// Gives the head and the body of an answer.
+/// Returns the response head and body.
 async fn get(server: &Server, path: &str, header: &str) -> (String, String) {
     let mut stream = TcpStream::connect(server.address()).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\n{header}\r\nConnection: close\r\n\r\n");

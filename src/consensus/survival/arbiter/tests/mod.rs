@@ -1,6 +1,6 @@
 //! Tests of the survivors' decision, one view at a time.
 //!
-//! Each view is that of node 1.
+//! All views are from node 1.
 
 use super::*;
 use crate::consensus::replica::raft::Types;
@@ -19,7 +19,7 @@ fn at(index: u64) -> Option<LogId> {
     Some(LogId::new(leader, index))
 }
 
-/// Node 1 looks at others; all of `1..=voters` vote.
+/// Returns node 1's view, with nodes `1..=voters` as voters.
 fn view(voters: u64, others: &[(u64, Evidence, SurveyAnswer)]) -> View {
     let other = |(id, evidence, answer): &(u64, Evidence, SurveyAnswer)| {
         let is_in_memory = *evidence == Evidence::Alive;
@@ -81,7 +81,7 @@ fn a_sole_voter_or_a_node_with_a_leader_does_nothing() {
 #[test]
 fn the_survivor_of_two_local_voters_continues() {
     assert_eq!(decide(&view(2, &[(2, DEAD, SurveyAnswer::Unasked)])), Action::Reform);
-    // Without this one the other could not go on, however long it was apart.
+    // The other voter could not commit alone, however long this node was cut off.
     let mut long = view(2, &[(2, DEAD, SurveyAnswer::Unasked)]);
     long.isolated_for = Some(Duration::from_secs(3600));
     assert_eq!(decide(&long), Action::Reform);
@@ -132,7 +132,7 @@ fn the_survivor_with_the_longer_log_continues() {
     assert_eq!(action(SurveyAnswer::Promised { last: at(9) }), Action::Reform);
     assert_eq!(action(SurveyAnswer::HasLeader), Action::Idle);
     assert_halts(&view(5, &others(SurveyAnswer::Silent)), "does not answer");
-    // Both see the same: exactly one of two with equal logs goes on.
+    // With equal logs, both survivors choose the same node.
     let mut theirs = view(5, &[(1, Evidence::Alive, SurveyAnswer::Free { last: at(10) })]);
     theirs.node = node(5);
     theirs.others.extend(view(5, &others(SurveyAnswer::Unasked)).others);
@@ -156,7 +156,7 @@ fn observers_are_surveyed_and_a_joint_quorum_needs_both_sets() {
     };
     assert_eq!(observer(SurveyAnswer::Unasked), Action::Ask(vec![node(7)]));
     assert!(matches!(observer(SurveyAnswer::Silent), Action::Halt(_)));
-    // It has more, but runs elsewhere, where it could prove nothing.
+    // The observer has more entries, but cannot prove the deaths from its host.
     assert_eq!(observer(SurveyAnswer::Free { last: at(99) }), Action::Collect(vec![node(7)]));
     assert_eq!(observer(SurveyAnswer::Promised { last: at(99) }), Action::Reform);
     let others = [(2, DEAD, SurveyAnswer::Unasked), (3, Evidence::Alive, SurveyAnswer::Unasked)];
@@ -181,17 +181,17 @@ fn one_of_two_local_voters_takes_over_after_the_timeout() {
     };
     refuse(&|view| view.is_durable = true);
     refuse(&|view| view.is_current = false);
-    // It runs elsewhere, or has its data on disk.
+    // The other voter is remote or durable.
     refuse(&|view| view.others.get_mut(&node(2)).unwrap().is_in_memory = false);
-    // A third may vote before long, or may have voted until now.
+    // A third node is, was or is becoming a voter.
     refuse(&|view| view.configurations.push([1, 2, 3].map(node).into()));
     refuse(&|view| view.configurations.insert(0, [1, 2, 3].map(node).into()));
     refuse(&|view| view.configurations = vec![[1, 2, 3].map(node).into()]);
-    // This one follows two that vote.
+    // This node is only an observer.
     refuse(&|view| view.configurations = vec![[2, 3].map(node).into()]);
-    // It may have lost its vote by now, and the other decides alone.
+    // This node may have lost its vote already, leaving the other to commit alone.
     refuse(&|view| view.configurations.push([node(2)].into()));
-    // The second one has just got its vote, or the other one is about to lose it.
+    // A second voter is being added, or the other voter is being removed.
     for sets in [vec![vec![1], vec![1, 2]], vec![vec![2], vec![1, 2]], vec![vec![1, 2], vec![1]]] {
         let mut changing = silent.clone();
         let set = |set: &Vec<u64>| set.iter().copied().map(node).collect();
@@ -213,7 +213,7 @@ fn a_node_respects_a_claim_unless_it_is_void() {
     assert_eq!(decide(&left), Action::Reform);
     left.claim = Some(Claim { is_shared: true, ..claim });
     assert_halts(&left, "has died since");
-    // One that has left its incarnation in order, or cannot be judged, may go on through others.
+    // The cluster of a claimant that left cleanly, or whose fate is unknown, may still run.
     left.others.get_mut(&node(2)).unwrap().evidence = Evidence::Unknown;
     assert_eq!(decide(&left), Action::Follow(Claim { is_shared: true, ..claim }));
 }

@@ -1,6 +1,4 @@
-//! The plan in a fleet of several regions.
-//!
-//! Each view is healthy except for what its test names.
+//! Planner tests for a fleet that spans several regions.
 
 use super::{healthy, id, ids, leave, set_locations};
 use crate::consensus::voters::plan::*;

@@ -1,7 +1,6 @@
-//! Checks the plan against every history of a small model.
+//! Example and property tests of the planner.
 //!
-//! In the model, nodes join, leave, die and stall, and votes move. Its assertions use its own state
-//! or the view, never the planner's helpers.
+//! In the model, nodes join, leave, die and stall while the planner moves votes.
 
 mod distance;
 mod rollout;
@@ -23,7 +22,7 @@ pub(super) fn ids(numbers: &[u64]) -> Nodes {
     numbers.iter().map(|number| id(*number)).collect()
 }
 
-/// A view in which all of `all` live, `voters` vote and the others are learners that have caught up.
+/// Returns a view in which every node is responsive and the non-voters are caught-up learners.
 pub(super) fn healthy(voters: &[u64], all: &[u64]) -> View {
     let node_view = |number: &u64| NodeView {
         session: Some(SessionId(*number)),
@@ -217,7 +216,7 @@ fn unneeded_learners_are_removed() {
     assert_eq!(plan(&view).step, Step::RemoveLearners(ids(&[4])));
 }
 
-/// What may happen between two plans.
+/// An event in the model.
 #[derive(Clone, Debug)]
 enum Event {
     Join {
@@ -228,10 +227,9 @@ enum Event {
     Recover(usize),
     Leave(usize),
     ChangeLeader(usize),
-    /// Seconds pass.
+    /// Advances time by this many seconds.
     Advance(u8),
-    /// A plan is made on what the leader sees; these nodes it does not hear although they live, for so many seconds. The
-    /// change is carried out, lost, or left half done.
+    /// Runs the planner once. `muted` lists nodes that appear silent, and for how many seconds.
     Plan {
         muted: Vec<(usize, u8)>,
         outcome: Outcome,
@@ -249,7 +247,7 @@ enum Outcome {
 struct Process {
     zone: u8,
     host: u8,
-    /// For how many seconds it has been dead or stalled.
+    /// Seconds since the process died or stalled.
     dead_for: Option<u64>,
     leaving_for: Option<u64>,
     has_session: bool,
@@ -304,7 +302,7 @@ impl World {
         voters.iter().filter(|id| self.is_alive(id)).count() > voters.len() / 2
     }
 
-    /// Whether there is a leader; makes one if the last one is gone. One that has lost its vote leads on.
+    /// Replaces a dead leader; a demoted one keeps leading. Returns `false` without a quorum.
     fn elect(&mut self, preferred: usize) -> bool {
         if !self.configs.iter().all(|voters| self.is_quorate(voters)) {
             return false;
@@ -350,7 +348,7 @@ impl World {
         }
     }
 
-    /// Asserts that the step is safe as far as the view knows.
+    /// Asserts that the step is safe according to `view`.
     fn assert_safe(&self, view: &View, decision: &Decision) {
         let is_responsive =
             |id: &NodeId| *id == view.leader || view.nodes[id].silence <= Duration::from_secs(1);
@@ -451,7 +449,7 @@ impl World {
                 self.pick(index).leaving_for.get_or_insert(0);
             }
             Event::ChangeLeader(index) => {
-                // While a change is half done, one that is to lose its vote by it may win.
+                // In a joint configuration, an outgoing voter can win the election.
                 let all: Nodes = self.configs.iter().flatten().copied().collect();
                 let alive: Vec<_> = all.into_iter().filter(|id| self.is_alive(id)).collect();
                 if !alive.is_empty() {
@@ -479,7 +477,7 @@ impl World {
         }
     }
 
-    /// Lets the world stand still, and plans until there is nothing to do.
+    /// Runs the planner without further events until it is idle.
     fn settle(&mut self) {
         self.advance(20);
         let mut seen = BTreeSet::new();
@@ -500,7 +498,7 @@ impl World {
             }
             self.apply(&decision.step, Outcome::Done);
             self.advance(2);
-            // A leaver that has no vote any more goes.
+            // A leaving node exits once it is demoted.
             let voters = self.configs.last().unwrap().clone();
             for (id, process) in &mut self.processes {
                 if process.leaving_for.is_some() && !voters.contains(id) {
@@ -531,7 +529,7 @@ impl World {
         if staying == voters.len() {
             assert_eq!(staying, expected);
         } else {
-            // A dead one is kept only where no set of the living would bear more.
+            // A dead voter is kept only if no set of live nodes would tolerate more failures.
             assert!(
                 live < self.target && view.fault_tolerance(voters) >= (expected - 1) / 2,
                 "{voters:?}"
@@ -586,7 +584,7 @@ proptest! {
     }
 }
 
-/// In the middle of a change, the one wins that the change takes the vote from.
+/// An outgoing voter wins the election during a joint configuration.
 #[test]
 fn no_leader_is_left_without_a_vote() {
     let plan = |outcome| Event::Plan { muted: Vec::new(), outcome };

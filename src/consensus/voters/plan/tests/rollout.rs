@@ -1,4 +1,4 @@
-//! The plan while nodes drain and newcomers are unproven.
+//! Planner tests for rolling updates, with draining nodes and unproven new ones.
 
 use super::{healthy, id, ids, leave};
 use crate::consensus::voters::plan::*;

@@ -15,14 +15,14 @@ use crate::pubsub::interest::*;
 
 const NODES: usize = 3;
 const SUBSCRIBERS: usize = 2;
-/// What is published to.
+/// The channels that the model publishes to.
 const NAMES: [(Kind, &[u8]); 4] = [
     (Kind::Channel, b"a0"),
     (Kind::Channel, b"a1"),
     (Kind::Channel, b"b0"),
     (Kind::Sharded, b"a0"),
 ];
-/// What is subscribed to.
+/// The channels and patterns that the model subscribes to.
 const SUBSCRIPTIONS: [(Kind, &[u8]); 6] = [
     (Kind::Channel, b"a0"),
     (Kind::Channel, b"a1"),
@@ -32,7 +32,7 @@ const SUBSCRIPTIONS: [(Kind, &[u8]); 6] = [
     (Kind::Pattern, b"*0"),
 ];
 
-/// What the test does next; pairs are publisher and listener, by their places.
+/// One step of the model. A pair of node indices means publisher, then listener.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Subscribe(usize, usize, usize),
@@ -45,9 +45,9 @@ enum Step {
     Flush(usize, usize),
     Deliver(usize, usize, usize),
     Answer(usize, usize, usize),
-    /// All of the three before.
+    /// `Flush`, `Deliver` and `Answer` in sequence.
     Exchange(usize, usize),
-    /// The stream loses its end, both ways; neither node has noticed.
+    /// The stream loses its tail in both directions, unnoticed by either node.
     Cut(usize, usize, usize),
     PublisherNotices(usize, usize),
     ListenerNotices(usize, usize),
@@ -61,7 +61,7 @@ enum Step {
     Restart(usize),
 }
 
-/// One of so many, but half of the time a certain one: what is rare needs many steps around the same few things.
+/// Picks from `0..count`, but `usual` half of the time: rare states need many related steps.
 fn biased(usual: usize, count: usize) -> impl Strategy<Value = usize> + Clone {
     prop_oneof![Just(usual), 0..count]
 }
@@ -102,8 +102,7 @@ fn step(with_faults: bool) -> BoxedStrategy<Step> {
 
 fn run_cases(limits: Limits, with_faults: bool, cases: u32) -> Coverage {
     let coverage = Coverage::default();
-    // In long runs most debts are forgiven by some later break; short ones show the losses that no
-    // node reports.
+    // Prefer short runs: in long ones, a later loss report usually masks an unreported loss.
     let any = |count| prop::collection::vec(step(with_faults), 1..count);
     let steps = prop_oneof![2 => any(25), 1 => any(160)];
     let config = Cases { cases, failure_persistence: None, ..Cases::default() };
@@ -164,7 +163,7 @@ fn no_loss_is_reported_without_faults() {
     assert!(coverage.acknowledged.get() > 100, "{coverage:?}");
 }
 
-/// What random steps seldom line up: two subscribers around one cut, of whom the second comes when nothing waits any more.
+/// Random steps rarely hit this: a second subscriber arrives after a cut has aborted the graft.
 #[test]
 fn subscriber_after_aborted_graft_gets_loss_report() {
     let coverage = Coverage::default();

@@ -40,19 +40,19 @@ pub(crate) struct ModelPeerStream {
     pub(crate) next: u64,
     pub(crate) announced: u64,
     pub(crate) queue: VecDeque<Frame>,
-    /// The stream that the publisher takes for open.
+    /// The stream that the publisher believes to be open.
     pub(crate) stream: Option<usize>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Stream {
     pub(crate) pair: (usize, usize),
-    /// Taken when it is heard.
+    /// `None` once the listener has received the hello.
     pub(crate) hello: Option<Hello>,
     pub(crate) forward: VecDeque<Frame>,
     pub(crate) back: VecDeque<Answer>,
     pub(crate) is_cut: bool,
-    /// What the listener calls it, while it hears it.
+    /// The listener's id for the stream while it is reading it.
     pub(crate) stream_id: Option<StreamId>,
 }
 
@@ -65,13 +65,13 @@ pub(crate) struct Node {
     pub(crate) arrivals: InboundStreams,
     pub(crate) table: Table<()>,
     pub(crate) subscribers: Vec<SubscriberId>,
-    /// The streams heard, by publisher.
+    /// Index of the current incoming stream of each publisher.
     pub(crate) return_paths: BTreeMap<usize, usize>,
-    /// The starts of the publishers that a stream was heard from.
+    /// The latest generation seen of each publisher.
     pub(crate) generations: BTreeMap<usize, u64>,
 }
 
-/// A subscription and whether it has resolved.
+/// Whether a subscribe call has resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Status {
     Pending(Ticket),
@@ -79,7 +79,7 @@ pub(crate) enum Status {
     Cancelled,
 }
 
-/// That a subscriber must get a message, or be told.
+/// A message that must be delivered to a subscriber or reported as lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Obligation {
     pub(crate) listener: usize,
@@ -88,7 +88,7 @@ pub(crate) struct Obligation {
     pub(crate) serial: u64,
 }
 
-/// What has happened, so that the test knows that it tests something.
+/// Counters that prove that the runs exercised the interesting cases.
 #[derive(Debug, Default)]
 pub(crate) struct Coverage {
     pub(crate) prunes: Cell<u64>,

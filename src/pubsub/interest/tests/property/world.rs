@@ -1,8 +1,7 @@
 //! A model of the peer streams around the real tables of three nodes.
 //!
-//! A stream keeps its order, may lose its tail, and either side may notice a break first.
-//! Invariant: a message that must be delivered is a debt until it is delivered or its loss is
-//! reported.
+//! A stream keeps its order, may lose its tail, and either side may notice a break first. Each
+//! expected delivery is an obligation until the message arrives or its loss is reported.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -22,7 +21,7 @@ pub(crate) struct World<'a> {
     nodes: Vec<Node>,
     peer_streams: BTreeMap<(usize, usize), ModelPeerStream>,
     streams: Vec<Stream>,
-    /// By node, subscriber and place in the subscriptions.
+    /// Keyed by node, subscriber and index into `SUBSCRIPTIONS`.
     pub(crate) statuses: BTreeMap<(usize, SubscriberId, usize), Status>,
     pub(crate) obligations: BTreeSet<Obligation>,
     serial: u64,
@@ -87,7 +86,7 @@ impl<'a> World<'a> {
         }
     }
 
-    // --- What programs do.
+    // --- Application calls.
 
     fn subscribe(&mut self, node: usize, slot: usize, name: usize) {
         if self.nodes[node].is_stopped {
@@ -155,10 +154,11 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Notes who must get the message that is published now.
+    /// Adds an obligation for each subscriber that must receive the current message.
     fn expect_delivery(&mut self, publisher: usize, kind: Kind, channel: &[u8]) {
         for ((listener, subscriber, name), status) in &self.statuses {
-            // A node is ready when all others' peer streams have reached it, and counts for others when its own has reached them.
+            // Delivery is promised only once the nodes are linked and the publisher's hello has
+            // arrived.
             let is_linked = self.peer_streams.contains_key(&(publisher, *listener))
                 && self.peer_streams.contains_key(&(*listener, publisher))
                 && self.nodes[*listener].arrivals.get(id(publisher)).is_some()
@@ -177,7 +177,7 @@ impl<'a> World<'a> {
         }
     }
 
-    // --- What the tables decide.
+    // --- Actions of the interest tables.
 
     fn handle(&mut self, node: usize, event: Event<'_>) -> Option<Ticket> {
         let mut wait_ticket = None;
@@ -240,7 +240,7 @@ impl<'a> World<'a> {
         }
     }
 
-    // --- What peer streams and their QUIC streams do.
+    // --- Peer streams and their QUIC streams.
 
     fn link(&mut self, from: usize, to: usize) {
         if self.nodes[from].is_stopped || self.peer_streams.contains_key(&(from, to)) {
@@ -319,7 +319,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// The oldest stream first on which something can come.
+    /// Delivers up to `count` frames, oldest stream first.
     fn deliver(&mut self, from: usize, to: usize, count: usize) {
         for _ in 0..count {
             let is_due = |stream: &Stream| {
@@ -474,7 +474,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Its peer streams send what waits and end; nothing is published any more.
+    /// Stops a node cleanly, flushing and finishing its peer streams.
     fn stop(&mut self, node: usize) {
         self.nodes[node].is_stopped = true;
         for to in (0..NODES).filter(|to| *to != node) {
@@ -499,23 +499,23 @@ impl<'a> World<'a> {
         self.nodes[node].return_paths.clear();
     }
 
-    /// Keeps its id, and nothing else.
+    /// Restarts a node with the same id and empty state.
     fn restart(&mut self, restarted: usize) {
         self.end_listening(restarted);
         let generation = self.nodes[restarted].generation + 1;
         self.nodes[restarted] = node(self.limits, generation);
         self.peer_streams.retain(|(from, _), _| *from != restarted);
         let outgoing = self.streams.iter_mut().filter(|stream| stream.pair.0 == restarted);
-        // What was ended cleanly still arrives.
+        // Cleanly finished streams are still delivered.
         outgoing
             .filter(|stream| !matches!(stream.forward.back(), Some(Frame::End)))
             .for_each(|stream| stream.is_cut = true);
         (0..NODES).filter(|to| *to != restarted).for_each(|to| self.link(restarted, to));
     }
 
-    // --- The end.
+    // --- Final checks.
 
-    /// Everything that broke is noticed and mended, and everything that waits arrives.
+    /// Repairs all faults and delivers all pending frames.
     pub(crate) fn settle(&mut self) {
         for node in 0..NODES {
             if self.nodes[node].is_stopped {
@@ -541,12 +541,12 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Tells whether no subscriber waits, and nothing is owed.
+    /// Returns `true` if no node has a pending graft or loss report.
     pub(crate) fn is_idle(&self) -> bool {
         self.nodes.iter().all(|node| node.interest.local.is_idle())
     }
 
-    /// Nothing is withheld from a node that does not know it, nor from one that wants it.
+    /// Asserts that each withheld channel is recorded by the listener and has no subscriber there.
     pub(crate) fn check_prunes(&self) {
         for (from, to) in Self::pairs() {
             for (kind, channel) in NAMES {
