@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use super::invariants::Witnesses;
 use super::local_rendezvous::{self, JoinResult};
+use super::processor::Processor;
 use super::view::HostView;
 use crate::harness::failure::Failure;
 
@@ -62,6 +63,7 @@ pub struct Host {
     pub rate: u32,
     /// Fraction of a step carried over to the next one, in thousandths.
     step_remainder: u32,
+    pub(super) processor: Processor,
     disk: Option<SimDisk>,
     /// The rendezvous folder, if any.
     pub(super) folder: Option<Arc<TempDir>>,
@@ -83,6 +85,7 @@ impl Host {
             starts: 0,
             rate: 1000,
             step_remainder: 0,
+            processor: Processor::default(),
             disk,
             folder: None,
             skew: Arc::default(),
@@ -127,7 +130,7 @@ impl Host {
             .on_thread_start(move || has_threads.store(true, Ordering::Relaxed))
             .build()?;
         let skew = Arc::clone(&self.skew);
-        let socket = Socket::Simulated(network.socket(self.address));
+        let socket = Socket::Simulated(self.processor.meter(network.socket(self.address)));
         let disk = self.disk.clone().map(|disk| -> Arc<dyn Disk> { Arc::new(disk) });
         let locks = Place::Memory(locks.clone());
         let (node, join_result) = runtime.block_on(async move {
@@ -169,7 +172,7 @@ impl Host {
     /// Runs the process for one step of the given length.
     pub(super) fn step_by(&mut self, step: Duration) {
         let Some(process) = &mut self.process else { return };
-        if process.is_paused {
+        if process.is_paused || !self.processor.grant(step) {
             if !process.is_frozen {
                 process.missed += step;
             }

@@ -20,6 +20,7 @@ mod local_rendezvous;
 pub mod mutants;
 pub mod nemesis;
 mod node_log;
+mod processor;
 mod restarts;
 pub mod run;
 pub mod scenario;
@@ -58,7 +59,7 @@ pub struct SeedArgs {
     /// Run this scenario file instead of a seed
     #[arg(long, value_name = "FILE", conflicts_with = "seed")]
     scenario: Option<PathBuf>,
-    /// A plan of `sim --restarts` instead: `seed-N`, `order-N` or a name
+    /// A plan of `sim --restarts` instead: `seed-N`, `order-N`, `overload-N` or a name
     #[arg(long, conflicts_with_all = ["seed", "scenario", "fleet"])]
     plan: Option<String>,
 }

@@ -53,6 +53,9 @@ pub struct SimArgs {
     /// With --restarts: every order of stops and starts, or the sample that --seeds selects
     #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "from", "count"])]
     orders: bool,
+    /// With --restarts: fleets that lack processor time, and are cut, stalled or starved
+    #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "orders"])]
+    overloads: bool,
     /// Virtual seconds per seed
     #[arg(long, default_value_t = 60)]
     seconds: u64,
@@ -144,6 +147,8 @@ pub async fn run(args: &SimArgs) -> Outcome<ExitCode> {
     if args.restarts {
         let names = if args.scenarios {
             restarts::named_plans()
+        } else if args.overloads {
+            restarts::overload_plans(seeds)
         } else if args.orders {
             restarts::order_plans(args.seeds.clone().unwrap_or(0..u64::MAX))
         } else {

@@ -10,6 +10,7 @@ mod excuses;
 mod machines;
 mod named;
 mod orders;
+mod overload;
 mod plan;
 mod random;
 mod steps;
@@ -37,11 +38,19 @@ pub(super) fn random_plans(range: Range<u64>) -> Vec<String> {
     range.map(|number| format!("seed-{number}")).collect()
 }
 
+/// Returns the names of the random overloads in `range`.
+pub(super) fn overload_plans(range: Range<u64>) -> Vec<String> {
+    range.map(|number| format!("overload-{number}")).collect()
+}
+
 /// Returns the plan called `name`, and its number if it has one.
 fn find(name: &str) -> Option<(Plan, Option<u64>)> {
     let number = |prefix| name.strip_prefix(prefix)?.parse::<u64>().ok();
     if let Some(number) = number("seed-") {
         return Some((random::generate(number), Some(number)));
+    }
+    if let Some(number) = number("overload-") {
+        return Some((overload::generate(number), Some(number)));
     }
     if let Some(number) = number("order-") {
         return Some((orders::all().get(usize::try_from(number).ok()?)?.plan(), Some(number)));

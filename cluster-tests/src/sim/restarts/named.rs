@@ -1,9 +1,10 @@
 //! Plans that once lost writes or halted a fleet, and controls that never did.
 
-use super::plan::Plan;
+use super::overload;
 use super::plan::Step::{
     AwaitVotes, Cut, Heal, Kill, Load, RebootEmpty, Remove, Settle, Start, Stop, Wait, Write,
 };
+use super::plan::{Overload, Plan};
 
 /// Returns the plans with their names.
 pub(super) fn all() -> Vec<(&'static str, Plan)> {
@@ -42,6 +43,8 @@ pub(super) fn all() -> Vec<(&'static str, Plan)> {
                 .then([Heal, Write])
                 .start(&[0]),
         ),
+        ("throttled-blackout", overload::plan(16, Overload::Blackout(3_000))),
+        ("throttled-stall", overload::plan(8, Overload::Stall(10_000))),
         ("control-reverse-order", stop(three(), 3).start(&[2]).start(&[1]).start(&[0])),
         ("control-rolling-restart", (0..3).fold(three(), roll)),
         ("control-deploy", deploy(pods(6).form(3))),

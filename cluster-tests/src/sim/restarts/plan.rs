@@ -39,6 +39,19 @@ pub(super) enum Step {
     AwaitVotes,
     /// Requires that all running nodes become one ready cluster.
     Settle,
+    /// Overloads all machines, and requires that the fleet recovers.
+    Overload(Overload),
+}
+
+/// Trouble for a whole fleet, with its length in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Overload {
+    /// All packets are lost.
+    Blackout(u64),
+    /// All processes are paused.
+    Stall(u64),
+    /// All processes get less processor time than they need when idle.
+    Starvation(u64),
 }
 
 /// A fleet and its steps.

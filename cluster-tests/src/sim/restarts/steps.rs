@@ -110,11 +110,12 @@ impl Fleet {
                 })?;
             }
             Step::Settle => self.settle()?,
+            Step::Overload(overload) => self.overload(*overload)?,
         }
         Ok(())
     }
 
-    fn wait(&mut self, time: Duration) -> Outcome {
+    pub(super) fn wait(&mut self, time: Duration) -> Outcome {
         let end = self.now + time;
         while self.now < end {
             self.tick()?;
@@ -170,7 +171,7 @@ impl Fleet {
             && self.is_converged()
     }
 
-    fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let nodes = self.hosts.values().filter_map(|host| {
             let Status { node, cluster, voters, .. } = host.status()?;
             let detail = node.reason.or(cluster.formation).unwrap_or_default();
@@ -232,7 +233,7 @@ impl Fleet {
     }
 
     /// Returns `true` if, within `timeout`, the fleet is one cluster and every node serves reads.
-    fn await_converged(&mut self, timeout: Duration) -> Outcome<bool> {
+    pub(super) fn await_converged(&mut self, timeout: Duration) -> Outcome<bool> {
         let end = self.now + timeout;
         while self.now < end {
             let converged =
