@@ -11,7 +11,7 @@ const { Leaderboard } = require("./leaderboard.cjs");
 const { Ports } = require("./ports.cjs");
 const { ClusterPresence } = require("./presence.cjs");
 const { openAlone } = require("./shared.cjs");
-const { ByteStream } = require("./stream.cjs");
+const { connect, listen } = require("./stream.cjs");
 
 /** How long a request waits for its reply unless it is told otherwise. */
 const REQUEST_MS = 2_000;
@@ -345,15 +345,13 @@ class Node extends Commands {
   /** Calls `listener(stream)` for each byte stream that a node opens to a service; gives a function that ends it. */
   async listen(service, listener) {
     checkFunction("a listener", listener);
-    const { shared } = this.handle;
-    return follow(shared, "listen", data("a service", service), (...opened) => listener(new ByteStream(shared, ...opened)));
+    return listen(this.handle.shared, service, listener);
   }
 
   /** Opens a byte stream to a service of a node. */
   async connect(node, service) {
     checkName("the id of a node", node);
-    const { shared } = this.handle;
-    return new ByteStream(shared, ...(await ask(shared, "connect", String(node), data("a service", service))));
+    return connect(this.handle.shared, String(node), service);
   }
 }
 

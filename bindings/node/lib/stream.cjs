@@ -4,7 +4,7 @@
 "use strict";
 
 const { Duplex } = require("node:stream");
-const { ask } = require("./claim.cjs");
+const { ask, data, follow } = require("./claim.cjs");
 
 /** @typedef {(error?: Error | null) => void} Done */
 
@@ -65,4 +65,15 @@ class ByteStream extends Duplex {
   }
 }
 
-module.exports = { ByteStream };
+/** Opens a stream to a service of a node. @param {any} shared @param {string} node @param {unknown} service */
+async function connect(shared, node, service) {
+  const [number, peer] = await ask(shared, "connect", node, data("a service", service));
+  return new ByteStream(shared, number, peer);
+}
+
+/** Returns the function that ends the listening. @param {any} shared @param {unknown} service @param {(stream: ByteStream) => unknown} listener */
+function listen(shared, service, listener) {
+  return follow(shared, "listen", data("a service", service), (number, peer) => listener(new ByteStream(shared, number, peer)));
+}
+
+module.exports = { connect, listen };

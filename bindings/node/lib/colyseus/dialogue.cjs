@@ -5,7 +5,7 @@
 
 const { deserialize, serialize } = require("node:v8");
 const { Arrival, BUSY } = require("./arrival.cjs");
-const { frame, readFrame } = require("./frames.cjs");
+const { frame, readFrame } = require("../frames.cjs");
 const { within } = require("./wait.cjs");
 const { messageOf } = require("./warn.cjs");
 

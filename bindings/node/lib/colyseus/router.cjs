@@ -1,14 +1,10 @@
 // Brings each player's connection to its room, in whichever process that is.
-// Owns: the HTTP server's `upgrade` event, and the bytes of forwarded connections. Does not own: the WebSocket, which the room's
+// Owns: the HTTP server's `upgrade` event, and which connections are forwarded. Does not own: the WebSocket, which the room's
 // process speaks. Invariant: a request for a room that is between owners waits, because Colyseus' refusal would be final.
-//
-//   forwarder to owner   length of the head (4 bytes), the head as JSON, then the player's bytes
-//   owner to forwarder   the bytes for the player; an end before the first one means "not here"
 "use strict";
 
+const { forwardUpgrade, receiveUpgrade } = require("../forwarded.cjs");
 const { Detours } = require("./detours.cjs");
-const { describeRequest, rebuildRequest } = require("./forwarded.cjs");
-const { frame, read, readFrame } = require("./frames.cjs");
 const { PREFIX } = require("./saves.cjs");
 const { YOUNG_MS } = require("./seats.cjs");
 const { sleep, until } = require("./wait.cjs");
@@ -18,8 +14,6 @@ const SERVICE = "colyseus";
 const HOLD_MAX_MS = 15_000;
 const LOOK_MS = 20;
 const LOOK_MAX_MS = 250;
-/** Node.js takes 16 KiB of headers by default. */
-const HEAD_MAX = 1024 * 1024;
 /** How long the last bytes of closed connections may take before the process ends. */
 const FLUSH_MS = 100;
 /** How long the owners may take to reroute the players that this process forwards. */
@@ -211,29 +205,12 @@ class Router {
    */
   async #forward(node, request, socket, head) {
     const stream = await this.fleet.node.connect(node, SERVICE).catch(() => undefined);
-    if (!stream) return false;
-    stream.on("error", () => {}).write(Buffer.concat([frame(describeRequest(request)), head]));
-    const close = () => stream.destroy();
-    socket.once("close", close);
-    const first = await read(stream);
-    if (!first || socket.destroyed || stream.destroyed) {
-      socket.off("close", close);
-      stream.destroy();
-      return false;
-    }
-    /** @type {import("node:net").Socket} */ (socket).setNoDelay?.(true);
-    socket.write(first);
-    stream.on("close", () => (stream.readableEnded ? /** @type {import("node:net").Socket} */ (socket).destroySoon() : socket.destroy()));
-    // The owner closes its end for good, so a player that keeps its own open must not hold the stream.
-    stream.on("end", close);
-    socket.pipe(stream).pipe(socket);
-    return true;
+    return stream !== undefined && forwardUpgrade(stream, request, socket, head);
   }
 
   /** Takes a connection that another process forwards. @param {Duplex} stream */
   async #receive(stream) {
-    const description = await readFrame(stream, HEAD_MAX);
-    const request = description && rebuildRequest(description, stream);
+    const request = await receiveUpgrade(stream);
     const wish = wishOf(request?.url ?? "");
     if (!request || !wish || !(await this.#admit(wish, request, stream, Buffer.alloc(0)))) return false;
     this.detours.add(stream, { ...wish, from: matureAt(wish) });
