@@ -8,6 +8,7 @@ const { QuorateAdapter } = require("./lib/socket.io/adapter.cjs");
 const { QuorateError } = require("./lib/error.cjs");
 const { Fleet } = require("./lib/socket.io/fleet.cjs");
 const { Handle } = require("./lib/handle.cjs");
+const { Router } = require("./lib/socket.io/router.cjs");
 const { open } = require("./lib/shared.cjs");
 
 /** @typedef {import("./lib/socket.io/fleet.cjs").Settings} Settings */
@@ -71,4 +72,13 @@ const roomMembers = async (target, room) => adapterOf(target).members(room);
 /** @param {unknown} target @param {string} [room] */
 const roomSize = async (target, room) => adapterOf(target).size(room);
 
-module.exports = { createAdapter, roomMembers, roomSize };
+/** @param {unknown} target */
+const allRooms = async (target) => adapterOf(target).allRooms();
+
+/** @param {unknown} server */
+function attach(server) {
+  const { fleet, nsp } = adapterOf(server);
+  if (fleet.hasCluster) fleet.router ??= new Router(fleet, nsp.server);
+}
+
+module.exports = { allRooms, attach, createAdapter, roomMembers, roomSize };

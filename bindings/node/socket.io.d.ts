@@ -25,6 +25,12 @@ export declare function createAdapter(
   settings?: AdapterSettings,
 ): (nsp: Namespace<any, any, any, any>) => Adapter;
 
+/**
+ * Forwards each request and upgrade to the process that has its session, so that the balancer need not be sticky.
+ * Call it in every process, after `io.adapter`. Throws a `TypeError` if the server has another adapter or uses uWebSockets.js.
+ */
+export declare function attach(server: Server<any, any, any, any>): void;
+
 /** A server stands for its main namespace. */
 type Target = Server<any, any, any, any> | Namespace<any, any, any, any>;
 
@@ -33,5 +39,8 @@ export declare function roomMembers(target: Target, room?: string): Promise<stri
 
 /** Gives how many they are. */
 export declare function roomSize(target: Target, room?: string): Promise<number>;
+
+/** Returns the rooms on all processes, including the room of each socket. The adapter has the same as a method. */
+export declare function allRooms(target: Target): Promise<Set<string>>;
 
 export {};

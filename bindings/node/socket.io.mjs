@@ -2,4 +2,4 @@
 // Owns: the list of names. Does not own: anything behind them.
 import adapter from "./socket.io.cjs";
 
-export const { createAdapter, roomMembers, roomSize } = adapter;
+export const { allRooms, attach, createAdapter, roomMembers, roomSize } = adapter;

@@ -92,13 +92,13 @@ async function join([first], secret) {
   return member;
 }
 
-/** Waits until `holds` gives something true, for at most ten seconds. */
-export async function until(what, holds) {
-  const deadline = Date.now() + 10_000;
+/** Waits until `holds` gives something true. */
+export async function until(what, holds, timeoutMs = 10_000) {
+  const deadline = Date.now() + timeoutMs;
   for (;;) {
     const value = await holds();
     if (value) return value;
-    if (Date.now() > deadline) throw new Error(`not within 10 s: ${what}`);
+    if (Date.now() > deadline) throw new Error(`not within ${timeoutMs / 1_000} s: ${what}`);
     await new Promise((resolve) => setTimeout(resolve, 20));
   }
 }

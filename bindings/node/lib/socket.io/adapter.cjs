@@ -98,10 +98,28 @@ class QuorateAdapter extends ClusterAdapter {
       this.connected.add(id);
       // The client hears of its connection when the listeners of `connection` have run, and their joins are in effect.
       holdBack(socket.conn, Promise.resolve().then(() => this.inEffect(socket.rooms)));
-      for (const room of this.online ? [undefined, ...[...socket.rooms].map(String)] : []) this.online?.set(id, room, true);
+      this.list(id, true);
       this.recovery?.connected(socket);
     }
     return this.settled(id, rooms, inEffect);
+  }
+
+  /** Writes a socket into the sets of who is online. @param {string} id @param {boolean} isNew */
+  list(id, isNew) {
+    if (this.online) for (const room of [undefined, ...[...(this.sids.get(id) ?? [])].map(String)]) this.online.set(id, room, true, isNew);
+  }
+
+  /** Calls `visit` for each local socket that a broadcast reaches. @param {{ rooms: Iterable<string>, except?: Iterable<string> }} opts @param {(socket: any) => void} visit */
+  each({ rooms, except }, visit) {
+    /** @type {any} */ (this).apply({ rooms: new Set(rooms), except: new Set(except) }, visit);
+  }
+
+  /** Tells clients that they have missed packets: they reconnect, and are not recovered. @param {{ rooms: string[], except: string[] }} opts */
+  drop(opts) {
+    this.each(opts, (socket) => {
+      this.recovery?.sent(socket.id, undefined);
+      socket.conn.close();
+    });
   }
 
   /** @param {string} id @param {string} room */
@@ -128,7 +146,7 @@ class QuorateAdapter extends ClusterAdapter {
     if (!data.opts?.flags?.local) this.fleet.send(this.channelsOf(data.opts?.rooms), { type, nsp: this.nsp.name, data });
   }
 
-  /** The same, and waits for their responses. @param {number} type @param {any} data @param {import("./requests.cjs").Request["take"]} take @param {number} [timeoutMs] */
+  /** The same, and waits for their responses. @param {Message["type"]} type @param {any} data @param {import("./requests.cjs").Request["take"]} take @param {number} [timeoutMs] */
   ask(type, data, take, timeoutMs = data.opts?.flags?.timeout || this.fleet.settings.requestTimeoutMs) {
     if (data.opts?.flags?.local) return Promise.resolve();
     if (this.fleet.isOver) return Promise.reject(new QuorateError("STOPPED", "the adapter has stopped"));
@@ -155,11 +173,15 @@ class QuorateAdapter extends ClusterAdapter {
     const { type, data } = message;
     const { log } = this.fleet;
     if (type === "takeover") return this.recovery?.takenOver(data.sid, data.generation);
+    if (type === "lost") return data.opts && this.drop(data.opts);
+    if (type === "rooms") return this.fleet.requests.respond(uid, "answer", { requestId: seq, rooms: [...this.rooms.keys()] });
+    const offset = log && offsetOf(log.position);
     if (this.recovery && type === MessageType.BROADCAST && !message.isRequest && !data.opts.flags?.volatile) {
       data.opts.except = data.opts.except.concat(this.recovery.haveSeen(uid, seq));
+      if (isRecoverable(data.packet, data.opts.flags)) this.each(data.opts, ({ id }) => this.recovery?.sent(id, offset));
     }
-    this.onMessage(/** @type {any} */ (Object.assign(message, { uid })), log && offsetOf(log.position));
-    if (type === MessageType.SOCKETS_JOIN) {
+    this.onMessage(/** @type {any} */ (Object.assign(message, { uid })), offset);
+    if (type === MessageType.SOCKETS_JOIN && message.isRequest) {
       this.inEffect(data.rooms).then(() => this.fleet.requests.respond(uid, type, { requestId: seq }));
     } else if (type === MessageType.BROADCAST && message.isRequest) {
       this.expireAcks(data.packet.id, data.opts);
@@ -170,7 +192,7 @@ class QuorateAdapter extends ClusterAdapter {
   expireAcks(id, { rooms, flags }) {
     /** @type {Array<Map<number, unknown>>} */
     const waiting = [];
-    /** @type {any} */ (this).apply({ rooms: new Set(rooms) }, (/** @type {any} */ socket) => waiting.push(socket.acks));
+    this.each({ rooms }, (socket) => waiting.push(socket.acks));
     if (waiting.length > 0) setTimeout(() => waiting.forEach((acks) => acks.delete(id)), flags?.timeout).unref();
   }
 
@@ -179,9 +201,10 @@ class QuorateAdapter extends ClusterAdapter {
     const { log } = this.fleet;
     // With recovery, `socket.emit` comes here. Only that socket can acknowledge its packet.
     if (packet.id === undefined) this.tell(MessageType.BROADCAST, { packet, opts: plain(opts) });
-    const hasOffset = log && isRecoverable(packet, opts.flags);
+    const offset = log && isRecoverable(packet, opts.flags) && offsetOf(log.position);
+    if (offset) this.each(opts, ({ id }) => this.recovery?.sent(id, offset));
     // A parent namespace gives one packet to all its children.
-    local.broadcast.call(this, { ...packet, data: hasOffset ? [...packet.data, offsetOf(log.position)] : packet.data }, opts);
+    local.broadcast.call(this, { ...packet, data: offset ? [...packet.data, offset] : packet.data }, opts);
   }
 
   /** @param {any} packet @param {Options} opts @param {(count: number) => void} countClients @param {(response: unknown) => void} ack */
@@ -264,12 +287,26 @@ class QuorateAdapter extends ClusterAdapter {
     return new Set((await this.fetchSockets({ rooms, flags: {} })).map(({ id }) => id));
   }
 
+  /** Returns the rooms of this namespace on all servers, including the room of each socket. @returns {Promise<Set<string>>} */
+  async allRooms() {
+    const { fleet } = this;
+    if (!(await fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the adapter has not joined its cluster");
+    /** @type {Array<{ rooms: Iterable<string> }>} */
+    let answers = [{ rooms: [...this.rooms.keys()] }];
+    if (fleet.hasOlder(true) || fleet.hasOlder(false)) answers = await this.fetchSockets({ rooms: new Set(), flags: {} });
+    else await this.ask("rooms", {}, ({ data }) => answers.push(data) > 0);
+    return new Set(answers.flatMap(({ rooms }) => [...rooms]));
+  }
+
   /** Gives the sets with all changes of this server so far, if every server keeps them. */
   async completeSets() {
     if (!(await this.fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the adapter has not joined its cluster");
     if (!this.online || [...this.fleet.peers.values()].some((peer) => !peer.online)) return undefined;
-    await this.fleet.writes.flush();
-    return this.online;
+    const { writes, reader, table, uid } = this.fleet;
+    await writes.flush();
+    // A flush takes the table together with the sets.
+    if (!(await reader.command(["HEXISTS", table, uid], 0))) await this.fleet.readTable();
+    return this.fleet.refilling ? undefined : this.online;
   }
 
   /** @param {string} [room] */
@@ -297,7 +334,6 @@ class QuorateAdapter extends ClusterAdapter {
     const { fleet } = this;
     if (!this.isClosed) {
       this.isClosed = true;
-      this.recovery?.close();
       for (const room of [undefined, ...this.rooms.keys()]) fleet.channels.release(this.channelOf(room));
       if (this.nsp.name !== "/" && fleet.adapters.get(this.nsp.name) === this) fleet.adapters.delete(this.nsp.name);
     }

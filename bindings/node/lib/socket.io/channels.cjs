@@ -5,7 +5,8 @@
 // A payload is the sender's id, a letter for the kind, and one line for each message: its number, a space, its text.
 "use strict";
 
-const { setTimeout: sleep } = require("node:timers/promises");
+const { randomBytes } = require("node:crypto");
+const { backOff } = require("./backoff.cjs");
 
 /** The length of a server's id. */
 const UID_LENGTH = 12;
@@ -15,7 +16,8 @@ const Kind = { PLAIN: "m", REQUEST: "q", RESPONSE: "r", MIRROR: "l" };
 const [BATCH_MAX, WAITING_MAX] = [64 * 1024, 256];
 /** For how many senders the last number is kept. */
 const SENDERS_MAX = 4096;
-const RETRY_MS = 100;
+
+const newUid = () => randomBytes(UID_LENGTH).toString("base64url").slice(0, UID_LENGTH);
 
 /** @typedef {import("./fleet.cjs").Fleet} Fleet */
 /** @typedef {{ channel: string, kind: string, text: string, counted?: (count: Promise<number>) => void }} Payload */
@@ -82,12 +84,13 @@ class Channels {
    * @param {() => Promise<unknown>} call @param {() => boolean} isWanted @returns {Promise<void>}
    */
   async insist(call, isWanted) {
+    let failures = 0;
     do {
       try {
         return void (await call());
       } catch (/** @type {any} */ error) {
         if (error.code !== "TRYAGAIN" || this.fleet.isOver) return this.fleet.report("a subscription was not changed", error);
-        await sleep(RETRY_MS);
+        await backOff(failures++);
       }
     } while (isWanted());
   }
@@ -137,7 +140,7 @@ class Channels {
       if (this.last.size >= SENDERS_MAX) this.last.clear();
       this.last.set(uid, seq);
       if (kind === Kind.RESPONSE) fleet.requests.answered(uid, message);
-      else fleet.deliver(uid, seq, message);
+      else fleet.deliverDirect(uid, seq, message);
     }
   }
 
@@ -151,4 +154,4 @@ class Channels {
   }
 }
 
-module.exports = { Channels, Kind, UID_LENGTH };
+module.exports = { Channels, Kind, UID_LENGTH, newUid };

@@ -3,17 +3,22 @@
 // Invariant: the table is bound state, so a server is in it for as long as its process lives.
 "use strict";
 
-const { randomBytes } = require("node:crypto");
 const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
 const { QuorateError } = require("../error.cjs");
 const { BOUND, Handle } = require("../handle.cjs");
-const { Channels, Kind, UID_LENGTH } = require("./channels.cjs");
-const { Log } = require("./log.cjs");
+const { PASSING, backOff } = require("./backoff.cjs");
+const { Channels, Kind, newUid } = require("./channels.cjs");
+const { Emitters } = require("./emitters.cjs");
+const { Log, audienceOf } = require("./log.cjs");
+const { Outbox } = require("./outbox.cjs");
+const { Repair } = require("./repair.cjs");
 const { Requests } = require("./requests.cjs");
+const { Shares } = require("./shares.cjs");
 const { decode, encode } = require("./wire.cjs");
-const { PASSING, Writes } = require("./writes.cjs");
+const { Writes } = require("./writes.cjs");
 
-const RETRY_MS = 250;
+/** How long the other servers have to write themselves into a table that was deleted. */
+const REFILL_MS = 5_000;
 /** How long a client waits for the start. */
 const START_MAX_MS = 10_000;
 /** How long a close waits for requests and writes. */
@@ -22,11 +27,15 @@ const CLOSE_MAX_MS = 3_000;
 const WARNING_MS = 10_000;
 
 /** @typedef {{ key: string, online: boolean, requestTimeoutMs: number, recoveryBytesMax: number }} Settings */
-/** @typedef {{ hasLog: boolean, online: boolean }} Peer */
+/**
+ * A server of release 0.3 has no `revision`. `since` is the index at which it began to read the log.
+ *
+ * @typedef {{ hasLog: boolean, online: boolean, revision?: number, since?: number }} Peer
+ */
 /**
  * A number as `type` is one of Socket.IO's `MessageType`.
  *
- * @typedef {{ type: number | string, nsp?: string, isRequest?: boolean, data?: any }} Message
+ * @typedef {{ type: number | string, nsp?: string, isRequest?: boolean, relayed?: [term: number, holder: string, hash: string], data?: any }} Message
  */
 
 class Fleet {
@@ -34,7 +43,7 @@ class Fleet {
   constructor(handle, server, settings) {
     this.settings = settings;
     this.key = settings.key;
-    this.uid = randomBytes(UID_LENGTH).toString("base64url").slice(0, UID_LENGTH);
+    this.uid = newUid();
     /** The number of this server's last message. */
     this.seq = 0;
     this.handle = handle;
@@ -45,6 +54,14 @@ class Fleet {
     this.table = `${this.key}:servers`;
     /** The other servers. @type {Map<string, Peer>} */
     this.peers = new Map();
+    /** How many of them read the log. */
+    this.readers = 0;
+    /** Whether the log has been told, since its last reader left, that this server's packets pass it by. */
+    this.hasNotedUnlogged = false;
+    /** Set while the table may lack servers that live. @type {NodeJS.Timeout | undefined} */
+    this.refilling = undefined;
+    /** @type {import("./router.cjs").Router | undefined} */
+    this.router = undefined;
     /** @type {Map<string, import("./adapter.cjs").QuorateAdapter>} */
     this.adapters = new Map();
     /** @type {Map<string, number>} */
@@ -53,6 +70,7 @@ class Fleet {
     /** Whether the node has stopped, or this server uses it no more. */
     this.isOver = false;
     this.isTableStale = false;
+    this.isEntering = false;
     /** @type {Promise<void> | undefined} */
     this.reading = undefined;
     /** @type {Promise<void> | undefined} */
@@ -65,14 +83,23 @@ class Fleet {
     this.writes = new Writes(this);
     /** @type {Log | undefined} */
     this.log = server._opts.connectionStateRecovery ? new Log(this, server._opts) : undefined;
+    /** @type {Outbox} */
+    this.outbox = new Outbox(this);
+    /** @type {Repair} */
+    this.repair = new Repair(this);
+    /** @type {Shares} */
+    this.shares = new Shares(this);
+    /** @type {Emitters} */
+    this.emitters = new Emitters(this);
     /** @type {Peer} */
-    this.own = { hasLog: this.log !== undefined, online: settings.online };
+    this.own = { hasLog: this.log !== undefined, online: settings.online, revision: 1 };
     this.onEvent = this.onEvent.bind(this);
     handle.shared.events.on("event", this.onEvent);
     handle.onLost = /** @type {any} */ (this.onLost.bind(this));
     /** @type {Set<() => void>} */
     this.waiters = new Set();
-    this.start()
+    /** @type {Promise<void>} */
+    this.started = this.start()
       .catch((error) => this.fail(error))
       .then(() => this.waiters.forEach((wake) => wake()));
   }
@@ -91,6 +118,51 @@ class Fleet {
     return this.isStarted;
   }
 
+  /** Whether messages go through the log. Before the start it is not known who reads it. */
+  get isLogged() {
+    return this.log !== undefined || this.readers > 0 || !this.isStarted;
+  }
+
+  /** Returns whether there is a server of release 0.3 with, or without, recovery. @param {boolean} hasLog */
+  hasOlder(hasLog) {
+    return [...this.peers.values()].some((peer) => !peer.revision && peer.hasLog === hasLog);
+  }
+
+  /** @param {Map<string, Peer>} peers */
+  setPeers(peers) {
+    const [before, hadOlder] = [this.peers, this.hasOlder(false)];
+    this.peers = peers;
+    this.readers = [...peers.values()].filter(({ hasLog }) => hasLog).length;
+    if (this.readers > 0) this.hasNotedUnlogged = false;
+    if (this.log && hadOlder !== this.hasOlder(false)) this.noteUnlogged();
+    const gone = [...before.keys()].filter((uid) => !peers.has(uid));
+    if (gone.length > 0) this.requests.gone(gone);
+  }
+
+  /** Tells the log, if there is one, that it lacks a packet. */
+  noteUnlogged() {
+    const { log, writer, outbox } = this;
+    if (this.hasNotedUnlogged || !this.hasCluster) return;
+    this.hasNotedUnlogged = !log;
+    log?.distrust();
+    const message = { type: "unlogged", data: {} };
+    this.writes.put(outbox.key, async () => {
+      if (log || (await writer.command(["EXISTS", outbox.key], 0))) await outbox.append(this.uid + this.line(message));
+    });
+  }
+
+  /** False on a platform without the addon. */
+  get hasCluster() {
+    return "connect" in this.handle.shared.native;
+  }
+
+  /** Writes what recovery needs into a state that was flushed. */
+  saveAgain() {
+    for (const adapter of this.adapters.values()) adapter.recovery?.saveAgain();
+    this.emitters.relay?.save();
+    this.readTable();
+  }
+
   /** @param {string} uid */
   inbox(uid) {
     return `${this.key}:server:${uid}`;
@@ -99,6 +171,8 @@ class Fleet {
   async start() {
     await Promise.all([this.channels.hold(this.inbox(this.uid)), this.channels.hold(this.everyone)]);
     await this.log?.start();
+    this.own.since = this.log?.history;
+    await Promise.all([this.emitters.start(), this.log && this.shares.refresh()]);
     await this.patiently(() => this.enter());
     await this.readTable();
     this.isStarted = true;
@@ -106,19 +180,24 @@ class Fleet {
 
   /** Writes this server into the table. Resolves when every node has the news. */
   async enter() {
-    if (!this.closed) await this.writer.command(["HSET", this.table, this.uid, JSON.stringify(this.own)], BOUND);
+    await this.writeRow();
     if (!this.closed) await new Promise((counted) => this.announce(this.own, counted));
+  }
+
+  /** The leader knows the adapter's keys by a row that begins with `hasLog`, and reserves space for them. */
+  async writeRow() {
+    if (!this.closed) await this.writer.command(["HSET", this.table, this.uid, JSON.stringify(this.own)], BOUND);
   }
 
   /** Repeats a call until the cluster takes it. @param {() => Promise<any>} call */
   async patiently(call) {
-    for (;;) {
+    for (let failures = 0; ; failures += 1) {
       try {
         return await call();
       } catch (/** @type {any} */ error) {
         if (!PASSING.has(error.code) || this.isOver) throw error;
         this.report("the adapter waits for the cluster", error);
-        await sleep(RETRY_MS);
+        await backOff(failures);
       }
     }
   }
@@ -139,17 +218,29 @@ class Fleet {
           this.isTableStale = false;
           fields = await this.patiently(() => this.reader.command(["HGETALL", this.table], 0));
         }
-        const before = this.peers;
-        this.peers = new Map(fields.flatMap((uid, at) => (at % 2 === 0 && uid !== this.uid ? [[uid, JSON.parse(fields[at + 1])]] : [])));
-        this.requests.gone([...before.keys()].filter((uid) => !this.peers.has(uid)));
-        // The table has been deleted, or the cluster has gone back to an older state.
-        if (this.isStarted && !this.closed && !fields.includes(this.uid)) this.writes.put(this.table, () => this.enter());
+        if (this.isStarted && !this.closed && !fields.includes(this.uid)) this.enterAgain();
+        const peers = new Map(this.refilling && this.peers);
+        for (let at = 0; at < fields.length; at += 2) if (fields[at] !== this.uid) peers.set(fields[at], JSON.parse(fields[at + 1]));
+        this.setPeers(peers);
       } catch (/** @type {any} */ error) {
         this.report("the table of servers was not read", error);
       }
       this.reading = undefined;
     })();
     return this.reading;
+  }
+
+  /** The table has been deleted, or the cluster has gone back to an older state. The row comes last, and says that the sets are whole. */
+  enterAgain() {
+    if (this.isEntering) return;
+    this.isEntering = true;
+    clearTimeout(this.refilling);
+    this.refilling = setTimeout(() => {
+      this.refilling = undefined;
+      if (!this.isOver) this.readTable();
+    }, REFILL_MS).unref();
+    for (const adapter of this.adapters.values()) for (const id of adapter.connected) adapter.list(id, false);
+    this.writes.put(this.table, () => this.enter().then(() => (this.isEntering = false)));
   }
 
   /** @param {string} name @param {string} [reason] */
@@ -191,19 +282,35 @@ class Fleet {
     const line = this.line(message);
     if (this.isOver) {
       this.warn("a message was not sent", new QuorateError("STOPPED", "the adapter has stopped"));
-    } else if (this.log && !message.data.opts?.flags?.volatile) {
-      this.route(channels, line, message).catch((error) => this.report("a message did not reach the other processes", error));
+    } else if (this.isLogged && !message.data.opts?.flags?.volatile) {
+      this.route(channels, line, message);
     } else {
+      if (!this.hasNotedUnlogged && audienceOf(message)) this.noteUnlogged();
       for (const channel of channels) this.channels.send(channel, Kind.PLAIN, line);
     }
   }
 
-  /** Sends through the log, and directly for servers without recovery. @param {string[]} channels @param {string} line @param {Message} [message] */
-  route(channels, line, message) {
-    if (!this.isStarted || [...this.peers.values()].some((peer) => !peer.hasLog)) {
+  /**
+   * Sends through the log, and directly for servers without recovery.
+   *
+   * @param {string[]} channels @param {string} line @param {Message} [message] @param {(error: Error) => void} [refused]
+   */
+  route(channels, line, message, refused) {
+    if (!this.isStarted || this.readers < this.peers.size) {
       for (const channel of channels) this.channels.send(channel, Kind.MIRROR, line);
     }
-    return /** @type {Log} */ (this.log).append(line, message);
+    this.log?.expect(line, message);
+    this.outbox.push(this.uid + line, refused);
+  }
+
+  /** Acts on a message that has not come through the log. @param {string} uid @param {number} seq @param {Message} message */
+  deliverDirect(uid, seq, message) {
+    if (this.log && audienceOf(message)) {
+      // The packet needs an offset of its own.
+      this.seq += 1;
+      if (!this.hasOlder(false)) this.noteUnlogged();
+    }
+    this.deliver(uid, seq, message);
   }
 
   /** Acts on a message of another server. What a listener throws is uncaught, and holds up nothing. @param {string} uid @param {number} seq @param {Message} message */
@@ -212,8 +319,13 @@ class Fleet {
     const adapter = this.adapters.get(message.nsp ?? "");
     try {
       if (type === "table") {
-        if (data.own) this.peers.set(uid, data.own);
+        if (data.own) this.setPeers(new Map(this.peers).set(uid, data.own));
         this.readTable();
+      } else if (type === "tail") {
+        this.requests.respond(uid, "got", { requestId: seq });
+        this.repair.answer(data).then((answer) => this.requests.respond(uid, "answer", { ...answer, requestId: seq }));
+      } else if (type === "lost" && message.nsp === undefined) {
+        this.lose("a process could not write them to the log");
       } else if (type === "roll") {
         this.requests.answerRollCall(uid, data.requestId);
       } else {
@@ -253,10 +365,15 @@ class Fleet {
     this.dropClients();
   }
 
+  /** @param {string} why */
+  lose(why) {
+    this.requests.lost();
+    this.report("packets are missing, so the clients of this process are disconnected", new QuorateError("LOST", why));
+    this.dropClients();
+  }
+
   dropClients() {
-    for (const adapter of this.adapters.values()) {
-      for (const socket of [...adapter.nsp.sockets.values()]) socket.conn.close();
-    }
+    for (const adapter of this.adapters.values()) adapter.drop({ rooms: [], except: [] });
   }
 
   /** Ends what is under way and leaves the table. The node leaves its cluster unless others use it. */
@@ -265,20 +382,23 @@ class Fleet {
       // The other namespaces close in this turn.
       await nextTurn();
       this.channels.flush();
+      // A worker may emit and close at once. It stays in the table while it writes, so that nobody takes its place as the relay.
+      if (this.outbox.running && (await this.whenStarted())) await Promise.race([this.outbox.running, sleep(START_MAX_MS, undefined, { ref: false })]);
       const removed = this.writes.put(this.table, () => this.writer.command(["HDEL", this.table, this.uid], BOUND));
       const deadline = performance.now() + CLOSE_MAX_MS;
-      const isBusy = () => this.requests.pending.size > 0 || this.writes.running !== undefined;
+      const isBusy = () => this.requests.pending.size > 0 || (this.writes.running ?? this.outbox.running) !== undefined;
       while (this.isStarted && !this.isOver && isBusy() && performance.now() < deadline) await sleep(5);
       removed.then(() => this.isOver || this.announce());
       await nextTurn();
       this.channels.flush();
-      const unsubscribed = this.channels.close();
+      const unsubscribed = Promise.all([this.channels.close(), this.emitters.close()]);
       if (this.isStarted) await unsubscribed;
-      if (this.writes.running && this.isStarted) this.report("the last changes were not written", new QuorateError("TIMEOUT", "the cluster took too long"));
+      if (this.outbox.running || (this.writes.running && this.isStarted)) this.report("the last changes were not written", new QuorateError("TIMEOUT", "the cluster took too long"));
       this.isOver = true;
+      this.router?.close();
       this.handle.shared.events.off("event", this.onEvent);
       for (const request of [...this.requests.pending.values()]) request.end(new QuorateError("STOPPED", "the server is closed"));
-      await Promise.all([this.writer, this.reader, this.handle].map((handle) => handle.leave()));
+      await Promise.all([this.writer, this.reader, this.emitters.handle, this.handle].map((handle) => handle.leave()));
     })();
     return this.closed;
   }

@@ -18,7 +18,7 @@ function wrap(conn) {
   /** Packets, and the waits before them, in their order. @type {Array<unknown[] | { isOver: boolean }>} */
   let queue = [];
   let next = 0;
-  const release = (/** @type {boolean} */ isAll) => {
+  const writeOut = (/** @type {boolean} */ isAll) => {
     while (next < queue.length) {
       const item = queue[next];
       if (!Array.isArray(item) && !item.isOver && !isAll) return;
@@ -26,6 +26,15 @@ function wrap(conn) {
       if (Array.isArray(item)) write.apply(conn, item);
     }
     [queue, next] = [[], 0];
+  };
+  // One poll takes all. A client that got missed packets without the CONNECT behind them would keep them, and be sent them again.
+  const release = (/** @type {boolean} */ isAll) => {
+    const { transport } = conn;
+    if (transport?.name !== "polling" || !transport.writable) return writeOut(isAll);
+    transport.writable = false;
+    writeOut(isAll);
+    transport.writable = true;
+    conn.flush();
   };
   conn.write = (/** @type {unknown[]} */ ...args) => {
     if (queue.length === 0) write.apply(conn, args);

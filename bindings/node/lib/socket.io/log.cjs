@@ -1,13 +1,15 @@
 // With connection state recovery: the stream that carries the messages of all servers, and its recent packets.
-// Owns: reading it without a gap, trimming it, and offsets. Does not own: whose packets they are (`sessions.cjs`).
+// Owns: reading it without a gap, trimming it, and offsets. Does not own: whose packets they are (`sessions.cjs`), writing (`outbox.cjs`).
 // Invariant: a socket has been sent its packets up to the position that its last packet names, and none beyond.
 //
 // A server delivers its own packets at once, and those of the others in the order of the stream. So a position has two parts: an
 // index in the stream, and the number of the last message of the server that held the socket.
+//
+// Two types of entry say that packets are not in the log. After `unlogged`, no client is recovered from an earlier position. `lost` also
+// disconnects clients: those of its audience, or all if it names no namespace.
 "use strict";
 
 const { MessageType } = require("socket.io-adapter");
-const { QuorateError } = require("../error.cjs");
 const { UID_LENGTH } = require("./channels.cjs");
 
 const READ_MAX = 1024;
@@ -17,13 +19,13 @@ const TICK_MS = 1_000;
 const OVERHEAD = 200;
 /** The longest time for which anything is kept: 24 days, which timers can hold. */
 const DURATION_MAX_MS = 2 ** 31 - 1;
-/** Further than any reader can be ahead of another. */
-const JUMP = 1e9;
+/** These are written past the queue of their server, and so out of its order. @type {Set<unknown>} */
+const UNORDERED = new Set(["start", "resume", "takeover", "unlogged", "lost"]);
 const EVENT = 2;
 
 /** @typedef {import("./fleet.cjs").Message} Message */
 /** @typedef {{ index: number, uid: string, seq: number }} Position */
-/** Who gets a packet that can be sent again. @typedef {{ nsp?: string, rooms: string[], except: string[] }} Audience */
+/** Who gets a packet that can be sent again. @typedef {{ nsp?: string, rooms: string[], except: string[], isLost?: boolean }} Audience */
 /** `index` is infinite until the entry is read from the stream. @typedef {Position & { line: string, time: number, audience?: Audience }} Entry */
 
 /** @param {Position} position */
@@ -43,6 +45,7 @@ const isRecoverable = (packet, flags) => packet.type === EVENT && packet.id === 
 
 /** @param {Message} [message] @returns {Audience | undefined} */
 function audienceOf(message) {
+  if (message?.type === "lost") return message.data.opts && { ...message.data.opts, isLost: true };
   if (message?.type !== MessageType.BROADCAST || message.isRequest) return undefined;
   const { packet, opts } = message.data;
   return isRecoverable(packet, opts.flags) ? { nsp: message.nsp, rooms: opts.rooms, except: opts.except } : undefined;
@@ -50,6 +53,12 @@ function audienceOf(message) {
 
 /** Entries have the ids 0-1, 0-2 and so on, so that a gap shows. @param {string} id */
 const indexOf = (id) => Number(id.slice(2));
+
+/** Returns the index of the entry before this one. @param {number} index @param {string} text */
+const previousOf = (index, text) => Number(/^[\w-]+ \{"type":"resume","data":\{"after":(\d+)/.exec(text)?.[1] ?? index - 1);
+
+/** @param {Entry} entry */
+const weightOf = (entry) => Buffer.byteLength(entry.line) + OVERHEAD;
 
 class Log {
   /** @param {import("./fleet.cjs").Fleet} fleet @param {any} options of the server */
@@ -64,18 +73,27 @@ class Log {
     this.floor = 0;
     this.cursor = 0;
     this.bytes = 0;
+    /** Where the stream was made anew: the index that follows each such place. @type {Map<number, number>} */
+    this.jumps = new Map();
+    /** The stream may keep less than this server: the entries after `floor`. `excess` is what waits to be trimmed. */
+    this.stored = { floor: 0, floorBytes: 0, bytes: 0, excess: 0, trimAt: 0, isTrimming: false };
+    /** A position below this index may lack packets that are not in the log. */
+    this.trusted = 0;
+    /** The last entry of each sender. @type {Map<string, Entry>} */
+    this.latest = new Map();
     /** Packets of this server that have not come back from the stream, by their number. @type {Map<number, Entry>} */
     this.unread = new Map();
     /** @type {Set<{ index: number, resolve: (value?: unknown) => void }>} */
     this.waiters = new Set();
     /** Entries up to this one were written before this server began. It keeps them, and does not act on them. */
     this.history = Infinity;
-    this.first = this.append(fleet.line({ type: "start", data: {} })).catch(() => undefined);
   }
 
   async start() {
     const { fleet } = this;
-    this.history = (await this.first) ?? (await fleet.patiently(() => this.append(fleet.line({ type: "start", data: {} }))));
+    const begin = () => this.append({ type: "start", data: {} });
+    // In a full state, the first server has space for the log only when it is in the table.
+    this.history = await fleet.patiently(() => begin().catch((error) => (error.code === "OOM" ? fleet.writeRow().then(begin) : Promise.reject(error))));
     this.follow().catch((error) => fleet.fail(error));
     await this.reached(this.history);
   }
@@ -85,18 +103,25 @@ class Log {
     return { index: this.cursor, uid: this.fleet.uid, seq: this.fleet.seq };
   }
 
-  /** Gives the index of the entry. @param {string} line @param {Message} [message] @param {number | "*"} [index] */
-  async append(line, message, index = "*") {
-    const { uid, writer } = this.fleet;
-    const seq = parseInt(line, 10);
-    const audience = audienceOf(message);
-    if (audience) this.unread.set(seq, { index: Infinity, uid, seq, line, time: 0, audience });
-    try {
-      return indexOf(await writer.command(["XADD", this.key, `0-${index}`, "m", uid + line], 0));
-    } catch (error) {
-      this.unread.delete(seq);
-      throw error;
-    }
+  /** Writes a message of an unordered type, and returns its index. @param {Message} message @returns {Promise<number>} */
+  append(message) {
+    return this.fleet.outbox.append(this.fleet.uid + this.fleet.line(message));
+  }
+
+  /** Notes a message that this server has delivered and will write. @param {string} line @param {Message} [message] */
+  expect(line, message) {
+    const [seq, audience] = [parseInt(line, 10), audienceOf(message)];
+    if (audience) this.unread.set(seq, { index: Infinity, uid: this.fleet.uid, seq, line, time: 0, audience });
+  }
+
+  /** Recovers no client from what has been read so far. */
+  distrust() {
+    this.trusted = this.cursor + 1;
+  }
+
+  /** @param {number} index */
+  next(index) {
+    return this.jumps.get(index) ?? index + 1;
   }
 
   /** Resolves when the entry has been read, or reading has ended. @param {number} index */
@@ -107,19 +132,18 @@ class Log {
   async follow() {
     const { fleet } = this;
     const ask = (/** @type {unknown[]} */ ...words) => fleet.patiently(() => fleet.reader.command(words, 0));
-    let [trimmed, trimAt] = [0, 0];
     try {
       while (!fleet.isOver) {
         const reply = await ask("XREAD", "COUNT", READ_MAX, "BLOCK", TICK_MS, "STREAMS", this.key, `0-${this.cursor}`);
         if (fleet.isOver) break;
-        for (const [id, [, text]] of reply?.[0][1] ?? []) this.take(indexOf(id), text);
-        if (!reply) await this.repair();
+        for (const [id, [, text]] of reply?.[0][1] ?? []) {
+          const previous = previousOf(indexOf(id), text);
+          if (previous > this.cursor && this.cursor >= this.history) await this.fill(previous);
+          this.take(indexOf(id), text);
+        }
+        if (!reply) await fleet.patiently(() => fleet.repair.check());
         this.wake(this.cursor);
         this.forget();
-        if (this.floor !== trimmed && performance.now() >= trimAt) {
-          [trimmed, trimAt] = [this.floor, performance.now() + TICK_MS];
-          fleet.writes.put(this.key, () => fleet.writer.command(["XTRIM", this.key, "MINID", `0-${this.floor}`], 0));
-        }
       }
     } finally {
       this.wake(Infinity);
@@ -131,67 +155,125 @@ class Log {
     for (const waiter of this.waiters) if (waiter.index <= index && this.waiters.delete(waiter)) waiter.resolve();
   }
 
+  /** Reads from other servers what the stream no longer has, for as long as they have it. @param {number} upTo */
+  async fill(upTo) {
+    for (let before = -1; before < this.cursor && this.cursor < upTo && !this.fleet.isOver; this.forget()) {
+      before = this.cursor;
+      for (const [index, text] of await this.fleet.repair.fetch(before)) {
+        if (index <= upTo && previousOf(index, text) === this.cursor) this.take(index, text);
+      }
+    }
+  }
+
   /** @param {number} index @param {string} text */
   take(index, text) {
     const { fleet } = this;
-    if (index !== this.cursor + 1) this.skipTo(index - 1);
+    const previous = previousOf(index, text);
+    if (previous !== this.cursor || index !== previous + 1) this.cross(previous, index);
     const [uid, line] = [text.slice(0, UID_LENGTH), text.slice(UID_LENGTH)];
     const seq = parseInt(line, 10);
     const own = uid === fleet.uid ? this.unread.get(seq) : undefined;
-    const message = own ? undefined : fleet.read(line);
-    const audience = own?.audience ?? audienceOf(message);
+    const message = own?.line === line ? undefined : fleet.read(line);
     if (own) this.unread.delete(seq);
-    this.entries.set(index, { index, uid, seq, line, time: performance.now(), audience });
-    this.bytes += Buffer.byteLength(line) + OVERHEAD;
+    /** @type {Entry} */
+    const entry = { index, uid, seq, line, time: performance.now() };
+    const weight = weightOf(entry);
+    this.entries.set(index, entry);
+    this.bytes += weight;
+    this.stored.bytes += weight;
     this.cursor = index;
+    if (!UNORDERED.has(message?.type)) {
+      if (seq <= (this.latest.get(uid)?.seq ?? 0)) return;
+      this.latest.set(uid, entry);
+    }
+    if (message && !fleet.emitters.relay?.read(index, uid, message, index <= this.history)) return;
+    entry.audience = message ? audienceOf(message) : own?.audience;
+    if (message?.type === "unlogged" || (message?.type === "lost" && message.nsp === undefined)) this.trusted = index;
     if (message && uid !== fleet.uid && index > this.history) fleet.deliver(uid, seq, message);
+  }
+
+  /** Prepares for an entry whose index is not the next number. @param {number} previous @param {number} index */
+  cross(previous, index) {
+    const { fleet } = this;
+    // Whoever made the stream anew did not know of these entries, so the other servers may lack them.
+    const isLeftOut = (/** @type {number} */ known) => known > previous && known < index;
+    if ([this.cursor, ...fleet.outbox.written.keys()].some(isLeftOut)) fleet.outbox.push(fleet.uid + fleet.line({ type: "lost", data: {} }));
+    if (previous === this.cursor) this.jumps.set(previous, index);
+    else this.skipTo(index - 1);
+    if (index > previous + 1 && index > this.history) fleet.saveAgain();
   }
 
   /** Goes on behind a gap. Clients must learn of a loss, so they reconnect and are not recovered. @param {number} index */
   skipTo(index) {
-    this.entries.clear();
-    [this.floor, this.cursor, this.bytes] = [index, index, 0];
-    if (index <= this.history) return;
-    this.unread.clear();
-    this.fleet.requests.lost();
-    const why = "it fell behind by more than recoveryBytesMax, or the stream was deleted";
-    this.fleet.report("packets are missing, so the clients of this process are disconnected", new QuorateError("LOST", why));
-    this.fleet.dropClients();
-    this.fleet.readTable();
-  }
-
-  /** A stream that was deleted, or has gone back to an older state, would use its indexes again. This makes it a gap for every reader. */
-  async repair() {
     const { fleet } = this;
-    const [last] = await fleet.patiently(() => fleet.reader.command(["XREVRANGE", this.key, "+", "-", "COUNT", 1], 0));
-    if (last && indexOf(last[0]) >= this.cursor) return;
-    // It fails if another server was first. After any other failure, the next idle read comes here again.
-    await this.append(fleet.line({ type: "start", data: {} }), undefined, this.cursor + JUMP).catch(() => {});
+    for (const table of [this.entries, this.jumps, this.latest]) table.clear();
+    [this.floor, this.cursor, this.bytes] = [index, index, 0];
+    Object.assign(this.stored, { floor: index, floorBytes: 0, bytes: 0 });
+    if (index <= this.history) return;
+    for (const seq of this.unread.keys()) if (seq <= fleet.outbox.doneSeq) this.unread.delete(seq);
+    fleet.emitters.relay?.reset();
+    fleet.lose("it fell behind by more than recoveryBytesMax, or the cluster has gone back to an older state");
+    fleet.readTable();
   }
 
-  /** Drops the entries that are too old or too many. */
+  /** Drops the entries that are too old or too many, from the stream and from memory. */
   forget() {
+    const { fleet, stored } = this;
     const oldest = performance.now() - this.keepMs;
-    for (let entry; (entry = this.entries.get(this.floor + 1)); this.floor += 1) {
-      if (entry.time >= oldest && this.bytes <= this.fleet.settings.recoveryBytesMax) break;
-      this.entries.delete(entry.index);
-      this.bytes -= Buffer.byteLength(entry.line) + OVERHEAD;
+    const share = fleet.shares.log;
+    for (let entry; (entry = this.entries.get(this.next(stored.floor))); stored.floor = entry.index) {
+      if (entry.time >= oldest && stored.bytes <= share) break;
+      stored.floorBytes = weightOf(entry);
+      stored.bytes -= stored.floorBytes;
+      stored.excess += stored.floorBytes;
     }
+    for (let entry; (entry = this.entries.get(this.next(this.floor))); this.floor = entry.index) {
+      if (entry.time >= oldest && this.bytes <= fleet.settings.recoveryBytesMax) break;
+      this.entries.delete(entry.index);
+      this.jumps.delete(this.floor);
+      if (this.latest.get(entry.uid) === entry) this.latest.delete(entry.uid);
+      this.bytes -= weightOf(entry);
+    }
+    fleet.outbox.forget(this.cursor);
+    // An early trim costs slower readers nothing only if this server keeps more than the stream.
+    const isUrgent = stored.excess > share / 4 && share < fleet.settings.recoveryBytesMax;
+    if (!stored.isTrimming && (isUrgent || (stored.excess > 0 && performance.now() >= stored.trimAt))) this.trim();
   }
 
-  /** Whether all that follows a position is here. @param {Position} position */
-  covers(position) {
-    return position.index >= this.floor && position.index <= this.cursor;
+  async trim() {
+    const { fleet, stored } = this;
+    Object.assign(stored, { excess: 0, trimAt: performance.now() + TICK_MS, isTrimming: true });
+    // The entry at the floor stays, so that the stream is never empty. A large one gives way to a small one.
+    const isLarge = stored.floorBytes > Math.max(fleet.shares.log / 2, 2 * OVERHEAD);
+    const words = ["XTRIM", this.key, "MINID", `0-${stored.floor + (isLarge ? 1 : 0)}`];
+    try {
+      if ((await fleet.patiently(() => fleet.writer.command(words, 0))) > 0 && isLarge) await this.append({ type: "start", data: {} });
+    } catch (error) {
+      fleet.report("the log was not trimmed", error);
+    }
+    stored.isTrimming = false;
+  }
+
+  /** Whether all that follows a position is here. A server of release 0.3 without recovery writes no entries. @param {Position} position */
+  covers({ index }) {
+    return index >= this.trusted && (index === this.floor || this.entries.has(index)) && !this.fleet.hasOlder(false);
+  }
+
+  /** @param {number} index */
+  *entriesAfter(index) {
+    for (let entry; (entry = this.entries.get(this.next(index))); index = entry.index) yield entry;
+  }
+
+  /** @param {number} index @returns {Iterable<[number, string]>} */
+  *textsAfter(index) {
+    for (const entry of this.entriesAfter(index)) yield [entry.index, entry.uid + entry.line];
   }
 
   /** Gives the entries after a position that this server has delivered. @param {Position} position */
   *after(position) {
-    for (let index = position.index + 1; index <= this.cursor; index += 1) {
-      const entry = /** @type {Entry} */ (this.entries.get(index));
-      if (isAfter(entry, position)) yield entry;
-    }
+    for (const entry of this.entriesAfter(position.index)) if (isAfter(entry, position)) yield entry;
     for (const entry of this.unread.values()) if (isAfter(entry, position)) yield entry;
   }
 }
 
-module.exports = { Log, isAfter, isRecoverable, offsetOf, positionOf };
+module.exports = { Log, OVERHEAD, audienceOf, indexOf, isAfter, isRecoverable, offsetOf, positionOf };

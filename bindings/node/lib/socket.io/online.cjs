@@ -19,12 +19,12 @@ class Online {
     return `${this.fleet.key}:online:${nameOf(this.nsp, room)}`;
   }
 
-  /** @param {string} id @param {string | undefined} room @param {boolean} isIn */
-  set(id, room, isIn) {
+  /** @param {string} id @param {string | undefined} room @param {boolean} isIn @param {boolean} [isNew] whether the set surely lacks it */
+  set(id, room, isIn, isNew = true) {
     const { uid, writer, writes } = this.fleet;
     const key = this.keyOf(room);
     const write = () => writer.command([isIn ? "SADD" : "SREM", key, uid + id], BOUND);
-    if (isIn) writes.put(`${id} ${key}`, write, true);
+    if (isIn) writes.put(`${id} ${key}`, write, isNew);
     else writes.end(`${id} ${key}`, write);
   }
 

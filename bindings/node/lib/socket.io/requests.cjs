@@ -5,13 +5,14 @@
 // A receiver confirms each copy at once, by `got` if it will answer and by `pass` if not. The node counts the copies that it has
 // delivered, so a request is complete when all are confirmed and answered. A receiver can die before it confirms, and a stranger
 // can listen to the channel. So a request that takes long sends a roll call behind itself, and is then also complete when every
-// known server has been heard or has died.
+// known server has been heard or has died. Slow requests share their roll calls, whose rate does not depend on how many they are.
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
 const { Kind } = require("./channels.cjs");
 
-const ROLL_CALL_MS = 100;
+/** The time before a roll call and between two, and what each server adds to it. */
+const [ROLL_CALL_MS, PER_SERVER_MS] = [100, 5];
 
 /** @typedef {import("./fleet.cjs").Fleet} Fleet */
 /** @typedef {import("./fleet.cjs").Message} Message */
@@ -23,6 +24,8 @@ const ROLL_CALL_MS = 100;
  * @property {number} confirmed
  * @property {Set<string>} heard the servers that have confirmed a copy or the roll call
  * @property {Set<string>} open those of them that have not finished
+ * @property {boolean} isLogged whether it went through the log, as its roll call must then
+ * @property {Set<Request>} [roll] the pending requests that share its roll call
  * @property {string[]} [called] the servers that the roll call waits for
  * @property {boolean} [hasLoss] responses may be lost, so a roll call proves nothing
  */
@@ -35,33 +38,44 @@ class Requests {
     this.pending = new Map();
     /** Until when this server answers no roll call, because it may have lost the request. */
     this.silentUntil = 0;
+    /** Requests that wait for a roll call, with the time at which each began. @type {Map<Request, number>} */
+    this.uncalled = new Map();
+    /** @type {Map<number, Set<Request>>} */
+    this.rolls = new Map();
+    /** @type {NodeJS.Timeout | undefined} */
+    this.timer = undefined;
   }
 
   /**
    * Sends a request. Throws if it cannot be encoded.
    *
    * @param {string[]} channels @param {Message} message @param {number} timeoutMs @param {Request["take"]} take
+   * @param {boolean} [isBare] whether it needs neither the log nor the table of servers, and so has no roll call
    * @returns {Promise<void>}
    */
-  ask(channels, message, timeoutMs, take) {
+  ask(channels, message, timeoutMs, take, isBare = false) {
     const { fleet } = this;
     const line = fleet.line({ ...message, isRequest: true });
     const id = fleet.seq;
     return new Promise((resolve, reject) => {
       const late = () => new QuorateError("TIMEOUT", `timeout reached: not every process has answered within ${timeoutMs} ms`);
-      const timers = [setTimeout(() => request.end(late()), timeoutMs), setTimeout(() => this.callRoll(id), ROLL_CALL_MS)];
+      const timer = setTimeout(() => request.end(late()), timeoutMs);
       const end = (/** @type {Error | undefined} */ error) => {
-        timers.forEach(clearTimeout);
+        clearTimeout(timer);
+        this.uncalled.delete(request);
+        request.roll?.delete(request);
         this.pending.delete(id);
         if (error) reject(error);
         else resolve();
       };
       /** @type {Request} */
-      const request = { take, end, copies: Infinity, confirmed: 0, heard: new Set(), open: new Set() };
+      const request = { take, end, isLogged: !isBare && fleet.isLogged, copies: Infinity, confirmed: 0, heard: new Set(), open: new Set() };
       this.pending.set(id, request);
-      if (fleet.log) {
+      if (!isBare) this.uncalled.set(request, performance.now());
+      this.planRoll();
+      if (request.isLogged) {
         // Every server reads the log, so the request is its own roll call.
-        fleet.route(channels, line).catch(end);
+        fleet.route(channels, line, undefined, end);
         return this.expectAll(request);
       }
       const counts = channels.map((channel) => new Promise((counted) => fleet.channels.send(channel, Kind.REQUEST, line, counted)));
@@ -72,15 +86,32 @@ class Requests {
     });
   }
 
-  /** @param {number} id */
-  async callRoll(id) {
+  planRoll() {
+    if (this.timer || this.uncalled.size === 0) return;
+    this.timer = setTimeout(() => {
+      this.timer = undefined;
+      for (const [id, roll] of this.rolls) if (roll.size === 0) this.rolls.delete(id);
+      if (this.fleet.isStarted) for (const isLogged of [false, true]) this.callRoll(isLogged);
+      this.planRoll();
+    }, ROLL_CALL_MS + PER_SERVER_MS * this.fleet.peers.size).unref();
+  }
+
+  /** @param {boolean} isLogged */
+  callRoll(isLogged) {
     const { fleet } = this;
-    await fleet.whenStarted();
-    const request = this.pending.get(id);
-    if (!request || request.confirmed >= request.copies) return;
-    if (request.called?.every((uid) => request.heard.has(uid))) return;
-    fleet.send([fleet.everyone], { type: "roll", data: { requestId: id } });
-    this.expectAll(request);
+    /** @type {Set<Request>} */
+    const roll = new Set();
+    for (const [request, began] of this.uncalled) {
+      if (request.isLogged !== isLogged || performance.now() - began < ROLL_CALL_MS) continue;
+      this.uncalled.delete(request);
+      if (request.confirmed < request.copies && !request.called?.every((uid) => request.heard.has(uid))) request.roll = roll.add(request);
+    }
+    if (roll.size === 0) return;
+    const line = fleet.line({ type: "roll", data: { requestId: fleet.seq + 1 } });
+    this.rolls.set(fleet.seq, roll);
+    if (isLogged && fleet.isLogged) fleet.route([fleet.everyone], line);
+    else fleet.channels.send(fleet.everyone, Kind.PLAIN, line);
+    for (const request of roll) this.expectAll(request);
   }
 
   /** @param {Request} request */
@@ -107,13 +138,17 @@ class Requests {
 
   /** @param {string} uid @param {Message} response */
   answered(uid, response) {
+    for (const called of this.rolls.get(response.data.requestId) ?? []) {
+      called.heard.add(uid);
+      this.check(called);
+    }
     const request = this.pending.get(response.data.requestId);
     if (!request) return;
     request.heard.add(uid);
     if (response.type === "failed") return request.end(new QuorateError("ERR", `a process could not answer: ${response.data.reason}`));
     if (response.type === "got" || response.type === "pass") request.confirmed += 1;
     if (response.type === "got") request.open.add(uid);
-    if (typeof response.type === "number" && request.take(response, uid)) request.open.delete(uid);
+    if ((typeof response.type === "number" || response.type === "answer") && request.take(response, uid)) request.open.delete(uid);
     this.check(request);
   }
 
@@ -131,7 +166,7 @@ class Requests {
     for (const request of this.pending.values()) request.hasLoss = true;
   }
 
-  /** Throws if the data cannot be encoded. @param {string} uid @param {Message["type"]} type @param {{ requestId: number, reason?: string }} data */
+  /** Throws if the data cannot be encoded. @param {string} uid @param {Message["type"]} type @param {{ requestId: number } & Record<string, unknown>} data */
   respond(uid, type, data) {
     this.fleet.channels.send(this.fleet.inbox(uid), Kind.RESPONSE, this.fleet.line({ type, data }));
   }

@@ -4,13 +4,22 @@
 //
 // A session is a hash with one field for each time that it was taken over. The highest field counts, so a former holder that writes
 // late changes nothing. An empty field ends the session.
+//
+// A client knows only the offset of its last packet, which the log may have left far behind. So a session also has its quiet spans:
+// for an offset, up to which position the socket was sent nothing more.
 "use strict";
 
+const { QuorateError } = require("../error.cjs");
 const { isAfter, offsetOf, positionOf } = require("./log.cjs");
 const { decode, encode } = require("./wire.cjs");
 
 /** How often changes of `socket.data` are looked for, and for how long after an event, whose handler may take a while. */
 const [TICK_MS, WATCH_MS] = [1_000, 3_000];
+/** How many quiet spans, and how many rooms that it has left, a session keeps. */
+const [SPANS_MAX, PAST_MAX] = [3, 32];
+const OFFSET_MAX = 64;
+/** What a session takes in the state beside its text. */
+const OVERHEAD = 550;
 
 /** @typedef {import("./log.cjs").Position} Position */
 /**
@@ -19,6 +28,13 @@ const [TICK_MS, WATCH_MS] = [1_000, 3_000];
  * @property {number} generation
  * @property {Position} since when it first connected
  * @property {Map<string, Position>} rooms with when it joined each
+ * @property {Array<[room: string, joined: Position, left: Position]>} past
+ * @property {number} floor below this index its rooms are no longer known
+ * @property {Array<{ offset: string, until: Position, ticks: number }>} spans
+ * @property {string} [offset] that of the last packet that it was sent
+ * @property {boolean} [isQuiet] whether it was sent none since the last tick
+ * @property {boolean} [hasMissed] whether it is being disconnected for a loss
+ * @property {number} [bytes] what it takes in the state
  * @property {Position} [from] what a returning client had received
  * @property {any} [socket] once it is connected
  * @property {string} [data] `socket.data` as it was last written
@@ -26,6 +42,7 @@ const [TICK_MS, WATCH_MS] = [1_000, 3_000];
  * @property {number} [touchedAt] the time of its last event
  * @property {boolean} [isSettled] whether it has had its last write here
  */
+/** @typedef {Pick<Session, "key" | "generation" | "bytes">} Stored */
 
 class Sessions {
   /** @param {import("./adapter.cjs").QuorateAdapter} adapter @param {import("./log.cjs").Log} log */
@@ -39,6 +56,12 @@ class Sessions {
     this.restoring = new Set();
     /** By a former holder: sockets that it has sent packets which may yet come through the log. @type {Map<string, Map<string, number>>} */
     this.ahead = new Map();
+    /** Sessions whose clients may come back, oldest first. @type {Map<string, { record: Stored, text: string, end: number }>} */
+    this.away = new Map();
+    // Socket.IO does not try to recover a client that has never had a packet, and so has no offset.
+    const nsp = /** @type {any} */ (adapter.nsp);
+    const create = Object.getPrototypeOf(nsp)._createSocket;
+    nsp._createSocket = (/** @type {unknown} */ client, /** @type {any} */ auth) => create.call(nsp, client, auth?.pid ? { offset: "", ...auth } : auth);
     this.refreshMs = Math.max(log.durationMs / 2, TICK_MS);
     /** After a crash a session must last for the whole duration, however long ago it was written. */
     this.liveMs = Math.ceil(log.durationMs + this.refreshMs + TICK_MS);
@@ -54,7 +77,7 @@ class Sessions {
   connected(socket) {
     const since = this.log.position;
     /** @type {Session} */
-    const session = this.held.get(socket.id) ?? { key: this.keyOf(socket.pid), generation: 0, since, rooms: new Map() };
+    const session = this.held.get(socket.id) ?? { key: this.keyOf(socket.pid), generation: 0, since, rooms: new Map(), past: [], floor: 0, spans: [] };
     this.held.set(socket.id, session);
     this.restoring.delete(session.key);
     const rooms = new Map([...socket.rooms].map((room) => [room, session.rooms.get(room) ?? since]));
@@ -63,12 +86,38 @@ class Sessions {
       session.touchedAt = performance.now();
       next();
     });
+    // A client that was not recovered keeps the offset from its former session.
+    const { offset = "" } = socket.handshake.auth;
+    if (typeof offset === "string" && offset.length <= OFFSET_MAX) session.offset = offset;
+    this.extend(session, session.from ?? since);
     if (session.from) {
       // A middleware can take so long that the session has moved on, or its packets are gone.
-      if (session.isSettled || !this.log.covers(session.from)) return void socket.conn.close();
-      this.replay(session, session.from);
+      const missed = session.isSettled ? undefined : this.missed(session, session.from);
+      session.hasMissed = !missed;
+      if (!missed) return void socket.conn.close();
+      this.replay(session, session.from, missed);
     }
     this.save(session, session.generation === 0);
+  }
+
+  /** Notes the offset of a packet to a socket, or without one that a packet is missing. @param {string} id @param {string | undefined} offset */
+  sent(id, offset) {
+    const session = this.held.get(id);
+    if (!session) return;
+    session.offset = offset;
+    session.isQuiet = false;
+    session.hasMissed ||= offset === undefined;
+  }
+
+  /** Notes that a client with the session's offset has all its packets up to a position. @param {Session} session @param {Position} until */
+  extend(session, until) {
+    const { offset } = session;
+    if (offset === undefined || session.hasMissed) return;
+    const span = session.spans.find((each) => each.offset === offset);
+    if (span) return void Object.assign(span, { until, ticks: span.ticks + 1 });
+    // The later packets may have gone into a dead connection, so earlier spans still count, and the longest most.
+    const earlier = session.spans.filter((each) => each.until.index >= this.log.floor).sort((a, b) => b.ticks - a.ticks);
+    session.spans = [{ offset, until, ticks: 0 }, ...earlier.slice(0, SPANS_MAX - 1)];
   }
 
   /** Notes that a socket has joined or left rooms. Resolves when that is written. @param {string} id */
@@ -76,7 +125,10 @@ class Sessions {
     const session = this.held.get(id);
     if (!session?.socket) return undefined;
     const { rooms } = session.socket;
-    for (const room of session.rooms.keys()) if (!rooms.has(room)) session.rooms.delete(room);
+    for (const [room, joined] of session.rooms) {
+      if (!rooms.has(room) && session.rooms.delete(room)) session.past.push([room, joined, this.log.position]);
+    }
+    for (const [, , left] of session.past.splice(0, session.past.length - PAST_MAX)) session.floor = left.index + 1;
     for (const room of rooms) if (!session.rooms.has(room)) session.rooms.set(room, this.log.position);
     return this.save(session);
   }
@@ -85,24 +137,82 @@ class Sessions {
   save(session, isNew) {
     if (session.isSettled) return undefined;
     session.savedAt = performance.now();
-    return this.fleet.writes.put(this.partOf(session), () => this.write(session, this.liveMs, this.textOf(session)), isNew);
+    return this.fleet.writes.put(this.partOf(session), async () => session.isSettled || this.write(session, this.liveMs, this.textOf(session)), isNew);
   }
 
-  /** @param {Session} session */
+  /** Writes all sessions into a state that was flushed. */
+  saveAgain() {
+    for (const session of this.held.values()) if (session.socket) this.save(session);
+    for (const [id, { record }] of this.away) this.fleet.writes.put(this.partOf(record), () => this.writeAway(id));
+  }
+
+  /** @param {Stored} session */
   partOf(session) {
     return `${session.key} ${session.generation}`;
   }
 
-  /** @param {Session} session @param {number} ttlMs @param {string} text */
-  write({ key, generation }, ttlMs, text) {
-    return this.fleet.writer.command(["HSETEX", key, "PX", ttlMs, "FIELDS", 1, generation, text], 0);
+  /** Removes a session that does not fit, because its older text must not be recovered. @param {Stored} session @param {number} ttlMs @param {string} text */
+  async write(session, ttlMs, text) {
+    const { shares, writer } = this.fleet;
+    this.charge(session, text ? Buffer.byteLength(text) + OVERHEAD : 0);
+    if (text && shares.sessionBytes > shares.sessions) {
+      const why = `the sessions of this process take ${shares.sessionBytes} bytes, and their share of cluster.state_max is ${shares.sessions}`;
+      this.fleet.report("a session cannot be recovered", new QuorateError("OOM", why));
+      if (!this.makeSpace(session)) return this.remove(session);
+    }
+    try {
+      return await writer.command(["HSETEX", session.key, "PX", ttlMs, "FIELDS", 1, session.generation, text], 0);
+    } catch (/** @type {any} */ error) {
+      if (error.code !== "OOM") throw error;
+      this.fleet.report("a session cannot be recovered", error);
+      return this.remove(session);
+    }
+  }
+
+  /** Gives up the sessions that have been away longest. Returns whether this one fits then. @param {Stored} session */
+  makeSpace(session) {
+    const { shares, writes } = this.fleet;
+    for (const [id, { record }] of this.away) {
+      if (shares.sessionBytes <= shares.sessions || record === session || (session.bytes ?? 0) > shares.sessions) break;
+      this.release(id);
+      writes.put(this.partOf(record), () => this.remove(record));
+    }
+    return shares.sessionBytes <= shares.sessions;
+  }
+
+  /** @param {string} id */
+  async writeAway(id) {
+    const kept = this.away.get(id);
+    if (!kept) return;
+    await this.write(kept.record, Math.max(Math.ceil(kept.end - performance.now()), 1), kept.text);
+    if (!kept.record.bytes && this.away.get(id) === kept) this.away.delete(id);
+  }
+
+  /** @param {Stored} session */
+  remove(session) {
+    this.charge(session, 0);
+    return this.fleet.writer.command(["HDEL", session.key, session.generation], 0);
+  }
+
+  /** @param {Stored} session @param {number} bytes */
+  charge(session, bytes) {
+    this.fleet.shares.sessionBytes += bytes - (session.bytes ?? 0);
+    session.bytes = bytes;
+  }
+
+  /** Forgets a session that was away. @param {string} id */
+  release(id) {
+    const kept = this.away.get(id);
+    if (kept && this.away.delete(id)) this.charge(kept.record, 0);
   }
 
   /** Gives the empty text if the data cannot be encoded: old data must not be recovered. @param {Session} session */
   textOf(session) {
-    const { since, rooms, socket } = session;
+    // A server that still has older entries must not replay them without these rooms.
+    for (; session.past[0]?.[2].index < this.log.floor; session.past.shift()) session.floor = session.past[0][2].index + 1;
+    const { since, rooms, past, floor, spans, socket } = session;
     session.data = this.dataOf(session);
-    return session.data && encode({ nsp: this.adapter.nsp.name, sid: socket.id, since, rooms: [...rooms], data: session.data });
+    return session.data && encode({ nsp: this.adapter.nsp.name, sid: socket.id, since, rooms: [...rooms], past, floor, spans, data: session.data });
   }
 
   /** @param {Session} session */
@@ -117,11 +227,21 @@ class Sessions {
 
   tick() {
     const now = performance.now();
+    const { position } = this.log;
+    for (const [id, { end }] of this.away) if (end <= now) this.release(id);
+    if (this.adapter.isClosed && this.away.size === 0) clearInterval(this.timer);
     for (const session of this.held.values()) {
       const { socket, savedAt = 0, touchedAt = 0 } = session;
       if (!socket) continue;
+      if (session.isQuiet) this.extend(session, this.reachOf(session, position));
+      session.isQuiet = true;
       if (now - savedAt >= this.refreshMs || (now - touchedAt < WATCH_MS && this.dataOf(session) !== session.data)) this.save(session);
     }
+  }
+
+  /** A client that has had no packet here may still be ahead of the log by those of its former holder. @param {Session} session @param {Position} position */
+  reachOf({ from, offset }, position) {
+    return from && positionOf(offset ?? "")?.uid !== position.uid ? { ...from, index: position.index } : position;
   }
 
   /** Keeps the session of a socket whose client may come back. @param {string} id */
@@ -129,8 +249,12 @@ class Sessions {
     const session = this.held.get(id);
     if (!session?.socket || session.isSettled) return;
     session.isSettled = true;
-    const text = this.textOf(session);
-    this.fleet.writes.end(this.partOf(session), () => this.write(session, this.log.durationMs, text));
+    this.extend(session, this.reachOf(session, this.log.position));
+    const record = { key: session.key, generation: session.generation, bytes: session.bytes };
+    session.bytes = 0;
+    this.release(id);
+    this.away.set(id, { record, text: this.textOf(session), end: performance.now() + this.log.durationMs });
+    if (!this.fleet.writes.end(this.partOf(session), () => this.writeAway(id))) this.release(id);
   }
 
   /** Forgets a socket, and ends its session unless it is kept or was never connected here. @param {string} id */
@@ -138,17 +262,18 @@ class Sessions {
     const session = this.held.get(id);
     if (!session) return;
     this.held.delete(id);
+    this.charge(session, 0);
     if (!session.socket) this.restoring.delete(session.key);
     const former = session.from?.uid ?? "";
     if (this.ahead.get(former)?.delete(id) && this.ahead.get(former)?.size === 0) this.ahead.delete(former);
     if (!session.socket || session.isSettled) return;
     session.isSettled = true;
-    const remove = () => this.fleet.writer.command(["HDEL", session.key, 0], 0);
-    this.fleet.writes.end(this.partOf(session), session.generation === 0 ? remove : () => this.write(session, this.liveMs, ""));
+    this.fleet.writes.end(this.partOf(session), () => (session.generation === 0 ? this.remove(session) : this.write(session, this.liveMs, "")));
   }
 
   /** Closes a socket whose client has reconnected before its old connection was seen to end. @param {string} id @param {number} generation */
   takenOver(id, generation) {
+    if ((this.away.get(id)?.record.generation ?? Infinity) < generation) this.release(id);
     const session = this.held.get(id);
     if (!session || session.generation >= generation) return;
     session.isSettled = true;
@@ -157,18 +282,18 @@ class Sessions {
 
   /** Takes a session over, or gives null. @param {string} pid @param {string} offset both as the client has sent them */
   async restore(pid, offset) {
-    const [key, from] = [this.keyOf(pid), positionOf(offset)];
+    const key = this.keyOf(pid);
     // Two sockets with one id would share their rooms.
-    if (!from || !/^[\w-]{1,64}$/.test(pid) || this.restoring.has(key)) return null;
+    if (!/^[\w-]{1,64}$/.test(pid) || this.restoring.has(key)) return null;
     this.restoring.add(key);
-    const restored = await this.claim(key, from).catch((error) => this.fleet.report("a session was not recovered", error));
+    const restored = await this.claim(key, offset).catch((error) => this.fleet.report("a session was not recovered", error));
     if (restored) return { ...restored, pid, missedPackets: [] };
     this.restoring.delete(key);
     return null;
   }
 
-  /** @param {string} key @param {Position} from */
-  async claim(key, from) {
+  /** @param {string} key @param {string} offset */
+  async claim(key, offset) {
     const { fleet, log } = this;
     if (!(await fleet.whenStarted())) return undefined;
     /** @type {string[]} */
@@ -177,30 +302,49 @@ class Sessions {
     const last = Math.max(...names.map(Number));
     const text = fields[names.indexOf(String(last)) * 2 + 1];
     if (!text || this.adapter.isClosed) return undefined;
-    const { nsp, sid, since, rooms, data } = decode(text);
-    if (nsp !== this.adapter.nsp.name) return undefined;
+    const { nsp, sid, since, rooms, past = [], floor = 0, spans = [], data } = decode(text);
+    const from = spans.find((/** @type {{ offset: string }} */ span) => span.offset === offset)?.until ?? positionOf(offset);
+    if (!from || nsp !== this.adapter.nsp.name) return undefined;
     const generation = last + 1;
     if (!(await fleet.writer.command(["HSETEX", key, "FNX", "PX", this.liveMs, "FIELDS", 1, generation, text], 0))) return undefined;
     this.takenOver(sid, generation);
-    const told = log.append(fleet.line({ type: "takeover", nsp, data: { sid, generation } }));
+    const told = log.append({ type: "takeover", nsp, data: { sid, generation } });
     const [index] = await Promise.all([told, fleet.writer.command(["HDEL", key, ...names], 0)]);
     // The former holder may have read further than this server.
     await log.reached(index);
-    if (!log.covers(from) || fleet.isOver || this.adapter.isClosed) return undefined;
-    this.held.set(sid, { key, generation, since, rooms: new Map(rooms), from });
+    /** @type {Session} */
+    const session = { key, generation, since, rooms: new Map(rooms), past, floor, spans: [], from };
+    if (fleet.isOver || this.adapter.isClosed) return undefined;
+    if (!this.missed(session, from)) return void fleet.writes.put(this.partOf(session), () => this.write(session, this.liveMs, ""));
+    this.held.set(sid, session);
     return { sid, rooms: rooms.map((/** @type {[string]} */ [room]) => room), data: decode(data)[0] };
   }
 
-  /** @param {Session} session @param {Position} from */
-  replay({ since, rooms, socket }, from) {
-    const { log, adapter } = this;
-    for (const entry of log.after(from)) {
+  /** Returns the entries that a client has missed, unless one of them is not here. @param {Session} session @param {Position} from */
+  missed({ since, rooms, past, floor }, from) {
+    if (from.index < floor || !this.log.covers(from)) return undefined;
+    const entries = [];
+    for (const entry of this.log.after(from)) {
       const { audience } = entry;
-      if (!audience || audience.nsp !== adapter.nsp.name || audience.except.some((room) => rooms.has(room))) continue;
-      const joined = audience.rooms.length === 0 ? [since] : audience.rooms.map((room) => rooms.get(room));
-      if (!joined.some((position) => position && isAfter(entry, position))) continue;
+      if (!audience || audience.nsp !== this.adapter.nsp.name || !isAfter(entry, since)) continue;
+      const wasIn = (/** @type {string} */ room) => {
+        const joined = rooms.get(room);
+        return (joined && isAfter(entry, joined)) || past.some(([name, came, left]) => name === room && isAfter(entry, came) && !isAfter(entry, left));
+      };
+      if ((audience.rooms.length > 0 && !audience.rooms.some(wasIn)) || audience.except.some(wasIn)) continue;
+      if (audience.isLost) return undefined;
+      entries.push(entry);
+    }
+    return entries;
+  }
+
+  /** @param {Session} session @param {Position} from @param {import("./log.cjs").Entry[]} entries */
+  replay(session, from, entries) {
+    const [{ log }, { socket }] = [this, session];
+    for (const entry of entries) {
       const { packet } = /** @type {import("./fleet.cjs").Message} */ (this.fleet.read(entry.line)).data;
-      packet.data.push(offsetOf(entry.index <= log.cursor ? { ...from, index: entry.index } : { ...entry, index: log.cursor }));
+      session.offset = offsetOf(entry.index <= log.cursor ? { ...from, index: entry.index } : { ...entry, index: log.cursor });
+      packet.data.push(session.offset);
       socket.packet(packet);
     }
     if (from.uid !== this.fleet.uid) this.ahead.set(from.uid, (this.ahead.get(from.uid) ?? new Map()).set(socket.id, from.seq));
@@ -213,10 +357,6 @@ class Sessions {
     for (const [id, last] of ahead) if (last < seq) ahead.delete(id);
     if (ahead.size === 0) this.ahead.delete(uid);
     return [...ahead.keys()];
-  }
-
-  close() {
-    clearInterval(this.timer);
   }
 }
 

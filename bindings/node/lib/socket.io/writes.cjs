@@ -1,14 +1,12 @@
 // Keeps parts of the cluster's state as this server wants them.
 // Owns: what is not yet written, and retries. Does not own: what is written. Invariants: each part has at most one write that waits,
-// its latest; what begins and ends before it is written costs nothing, so an outage piles up no history.
+// its latest; what begins and ends before it is written costs nothing, so an outage piles up no history. Each may be done twice.
 "use strict";
 
-const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
+const { setImmediate: nextTurn } = require("node:timers/promises");
+const { PASSING, backOff } = require("./backoff.cjs");
 
 const TOGETHER_MAX = 1024;
-const RETRY_MS = 250;
-/** Errors that can pass. Every write here may be done twice. */
-const PASSING = new Set(["TRYAGAIN", "CLUSTERDOWN", "UNKNOWN", "OOM"]);
 
 /** @typedef {{ write: () => Promise<unknown>, isNew: boolean, tried: Promise<void>, resolve: () => void }} Entry */
 
@@ -56,15 +54,17 @@ class Writes {
 
   async run() {
     await nextTurn();
-    while (this.waiting.size > 0) {
+    for (let failures = 0; this.waiting.size > 0; ) {
       const attempts = [];
       for (const [part, entry] of this.waiting) {
         this.waiting.delete(part);
         if (attempts.push(this.attempt(part, entry)) === TOGETHER_MAX) break;
       }
-      if ((await Promise.all(attempts)).every(Boolean)) continue;
+      const results = await Promise.all(attempts);
+      if (results.some(Boolean)) failures = 0;
+      if (results.every(Boolean)) continue;
       for (const entry of this.waiting.values()) entry.resolve();
-      await sleep(RETRY_MS);
+      await backOff(failures++);
     }
     this.running = undefined;
   }
@@ -85,4 +85,4 @@ class Writes {
   }
 }
 
-module.exports = { PASSING, Writes };
+module.exports = { Writes };

@@ -109,6 +109,23 @@ for (const [mode, options] of MODES) {
   });
 }
 
+test("slow requests share their roll calls", async (t) => {
+  const servers = await start(t, 3, { settings: { requestTimeoutMs: 1_000 } });
+  await servers[1].run(({ io, seen }) => void (io.of("/").adapter.fleet.requests.answerRollCall = () => seen.push(0)));
+  await block(servers[2]);
+  await servers[0].run(({ io }) => Promise.allSettled(Array.from({ length: 500 }, () => io.fetchSockets())));
+  assert.ok((await servers[1].run(({ seen }) => seen.length)) <= 10);
+});
+
+test("who is online, and which rooms there are, is right after all keys were deleted", async (t) => {
+  const servers = await start(t, 3, { node: {}, settings: { online: true } });
+  const clients = await spread(servers, { rooms: "a" });
+  await servers[0].run(async ({ node }) => node.del(...(await node.command("KEYS", "*"))));
+  assert.deepEqual(await membersOf(servers[1], "a"), ids(...clients));
+  assert.deepEqual(await servers[2].run(async ({ io, allRooms }) => [...(await allRooms(io))].sort()), [...ids(...clients), "a"].sort());
+  await until("the set is written again", () => servers[0].run(async ({ io }) => (await io.of("/").adapter.online.size("a")) === 3));
+});
+
 test("who is online is right after joins, leaves and a crash", async (t) => {
   const servers = await start(t, 3, { settings: { online: true } });
   const clients = await spread(servers, { rooms: "a" });

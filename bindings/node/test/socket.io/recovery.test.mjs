@@ -132,7 +132,7 @@ test("packets whose write is slow come once, whether the client had them or not"
     await server.run(({ io, seen }) => {
       const { writer } = io.of("/").adapter.fleet;
       const command = writer.command.bind(writer);
-      const isSlow = (words) => words[0] === "XADD" && words[4].includes('["n",');
+      const isSlow = (words) => seen.length === 0 && words[0] === "XADD" && words.at(-1).includes('["n",');
       writer.command = (words, manner) => (isSlow(words) ? new Promise((go) => seen.push(go)).then(() => command(words, manner)) : command(words, manner));
     });
   }
@@ -187,10 +187,102 @@ test("the log keeps recoveryBytesMax, and a client that has missed more is not r
   assert.deepEqual(behind.got("n"), range(behind.got("n").length));
 });
 
-test("broadcasts go on after the stream was deleted", async (t) => {
+test("flushes and deletes under load cost no packet, connection or session", async (t) => {
+  const servers = await start(t, 3, { node: {}, server: RECOVERY });
+  const [away, ...clients] = await Promise.all([0, 0, 1, 2].map((at) => player(servers, servers[at])));
+  await servers.add({ server: {} });
+  await servers.know(4);
+  await cut(away);
+  for (const [at, server] of servers.entries()) {
+    await server.run(({ io, seen }, at) => void (seen.timer = setInterval(() => io.emit(`from ${at}`, seen.push(0) - 1), 3)), at);
+  }
+  for (const round of range(12)) {
+    // One reader is behind at each flush.
+    await servers[round % 3].run(() => void setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100)));
+    await servers[3].run(async ({ node }, round) => (round % 2 ? node.del(...(await node.command("KEYS", "*"))) : node.command("FLUSHALL")), round);
+    await drain(servers[round % 4], clients);
+  }
+  await until("the sessions are written again", () => servers[1].run(async ({ node }) => (await node.command("KEYS", "*:session:*")).length === 4));
+  await reconnect(away, servers[1]);
+  for (const [at, server] of servers.entries()) {
+    const sent = await server.run(({ seen }) => clearInterval(seen.timer) ?? seen.length);
+    await drain(server, [away, ...clients]);
+    for (const client of [away, ...clients]) assert.deepEqual(client.got(`from ${at}`), range(sent));
+  }
+});
+
+test("the log and the sessions keep to their shares of a small state", async (t) => {
+  const servers = await start(t, 3, { node: { config: '[cluster]\nstate_max = "4 MiB"' }, server: RECOVERY });
+  const [away, ...clients] = await Promise.all([0, 1, 2].map((at) => player(servers, servers[at])));
+  await cut(away);
+  await servers[0].run(({ io }) => void Array.from({ length: 1_000 }, (_, at) => io.to("a").emit("n", at, "x".repeat(8_000))));
+  await drain(servers[0], clients);
+  await reconnect(away, servers[1]);
+  for (const client of [away, ...clients]) assert.deepEqual(client.got("n"), range(1_000));
+  for (const at of range(100)) await cut(await servers.connect(servers[at % 3], { rooms: "b", auth: { data: "x".repeat(50_000) } }));
+  await servers[0].run(({ io }) => io.to("a").emit("large", "x".repeat(2 << 20)));
+  await until("it has come", () => clients.every((client) => client.got("large").length === 1));
+  await until("the state is small", () => servers[0].run(async ({ node }) => (await node.status()).state_bytes < (4 << 20) / 4));
+  assert.match(String(await servers[0].run(({ errors }) => errors)), /their share of cluster.state_max/);
+});
+
+test("servers start and recover clients while the state is full", async (t) => {
+  const servers = await start(t, 1, { node: { config: '[cluster]\nstate_max = "4 MiB"' } });
+  await servers[0].run(async ({ node }) => {
+    for (const size of [50_000, 1]) while (await node.set(`leak:${Math.random()}`, "x".repeat(size)).catch(() => false));
+  });
+  const own = { server: RECOVERY, settings: { key: "own", online: true } };
+  const client = await player(servers, await servers.add(own));
+  await cut(client);
+  await emit(servers[1], "a", 0);
+  await reconnect(client, await servers.add(own));
+  assert.deepEqual([client.recovered, client.got("n")], [true, [0]]);
+});
+
+test("a packet that the log refuses disconnects its audience alone, and one that is written twice comes once", async (t) => {
+  const servers = await start(t, 2, { server: RECOVERY });
+  const [member, other] = [await player(servers, servers[1]), await player(servers, servers[1], { rooms: "b" })];
+  await servers[0].run(({ io }) => io.to("a").emit("n", "x".repeat(17 << 20)));
+  await until("the member is told", () => !member.connected);
+  await reconnect(member, servers[0]);
+  await servers[0].run(({ io }) => {
+    const { writer } = io.of("/").adapter.fleet;
+    writer.command = async (...args) => {
+      delete writer.command;
+      await writer.command(...args);
+      throw Object.assign(new Error("a planted failure"), { code: "UNKNOWN" });
+    };
+    io.to("b").emit("n", 0);
+  });
+  await drain(servers[0], [other]);
+  assert.deepEqual([member.recovered, other.got("n")], [false, [0]]);
+});
+
+test("quiet clients are recovered when the log has left their offsets behind", async (t) => {
+  const servers = await start(t, 2, { server: RECOVERY, settings: { recoveryBytesMax: 20_000 } });
+  const [quiet, deaf, loser] = await Promise.all(["a", "a", "busy"].map((rooms) => player(servers, servers[0], { rooms })));
+  await drain(servers[0], [quiet, deaf, loser]);
+  const never = await servers.connect(servers[0], { rooms: "a" });
+  // These two have dead connections, which their server does not know.
+  for (const client of [deaf, loser]) client.io.engine.transport.ws.onmessage = null;
+  await emit(servers[0], "busy", ...range(300));
+  const isNoted = ({ io }, id) => io.of("/").adapter.recovery.held.get(id).spans[0].until.index > 300;
+  await until("the quiet time is noted", () => servers[0].run(isNoted, deaf.id));
+  await Promise.all([cut(quiet), cut(never)]);
+  await emit(servers[0], "a", 0);
+  await servers[0].run(({ io }, id) => io.of("/").sockets.get(id).leave("a"), deaf.id);
+  await Promise.all([cut(deaf), cut(loser)]);
+  await until("the sessions are written", () => servers[0].run(({ io }) => io.of("/").sockets.size === 0 && !io.of("/").adapter.fleet.writes.running));
+  const clients = [quiet, never, deaf, loser];
+  await Promise.all(clients.map((client) => reconnect(client, servers[1])));
+  await drain(servers[0], clients);
+  assert.deepEqual(clients.map((client) => [client.recovered, client.got("n")]), [[true, [0]], [true, [0]], [true, [0]], [false, []]]);
+});
+
+test("broadcasts go on after the stream has gone back to an older state", async (t) => {
   const servers = await start(t, 2, { node: {}, server: RECOVERY });
   const clients = [await player(servers, servers[0]), await player(servers, servers[1])];
-  await servers[0].run(({ node }) => node.del("socket.io:log"));
+  await servers[0].run(({ node }) => node.transaction([["DEL", "socket.io:log"], ["XADD", "socket.io:log", "0-1", "m", ""]]));
   await until("the clients are told", () => clients.every(({ connected }) => !connected));
   await drain(servers[0], [await servers.connect(servers[1])]);
   await emit(servers[0], "a", ...range(50));

@@ -2,19 +2,23 @@
 // Owns: the set-up, and the events that clients may send. Does not own: any check. Invariant: it ends when its parent does.
 import fs from "node:fs";
 import { createServer } from "node:http";
-import { Node } from "quorate";
-import { createAdapter, roomMembers, roomSize } from "quorate/socket.io";
+import { ClusterPresence, Node } from "quorate";
+import { allRooms, attach, createAdapter, roomMembers, roomSize } from "quorate/socket.io";
 import { Server } from "socket.io";
 
-const { adapter, redis, node: options, settings, server } = JSON.parse(process.argv[2]);
+const { adapter, redis, node: options, settings, server, isAttached } = JSON.parse(process.argv[2]);
 const http = createServer();
 const io = new Server(http, server);
 const node = adapter === "quorate" && options ? new Node(options) : undefined;
+/** Connects to the node's Redis port. */
+const store = async () => new (await import("ioredis")).Redis((node ?? new ClusterPresence()).ports.ioredis());
+const emitter = async () => new (await import("@socket.io/redis-emitter")).Emitter(await store());
 /** What the functions of a test get. `seen` is theirs to fill. */
-const context = { io, node, fs, roomMembers, roomSize, seen: [], errors: [] };
+const context = { io, node, fs, store, emitter, allRooms, createAdapter, roomMembers, roomSize, seen: [], errors: [] };
 
 if (adapter === "quorate") {
   io.adapter(createAdapter(node, settings));
+  if (isAttached) attach(io);
 } else {
   const [{ createClient }, adapters] = await Promise.all([import("redis"), import("@socket.io/redis-adapter")]);
   const clients = await Promise.all([0, 1].map(() => createClient({ socket: { host: "127.0.0.1", port: redis } }).connect()));
@@ -26,6 +30,7 @@ function serve(socket) {
   if (!socket.recovered) socket.data = socket.handshake.auth.data ?? {};
   socket.on("join", async (rooms, done) => done(await socket.join(rooms)));
   socket.on("leave", async (room, done) => done(await socket.leave(room)));
+  socket.on("echo", (value, done) => done(value));
   socket.on("say", (room, ...args) => socket.to(room).emit("said", ...args));
 }
 for (const name of ["/", "/other", /^\/dynamic-\d+$/]) io.of(name).on("connection", serve);

@@ -4,7 +4,8 @@ import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
-import { createServer } from "node:net";
+import { Agent } from "node:http";
+import { connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -15,11 +16,23 @@ const SERVER = fileURLToPath(new URL("server.mjs", import.meta.url));
 
 export const RECOVERY = { connectionStateRecovery: {} };
 
-async function startRedis(folder) {
+export async function freePort() {
   const probe = createServer().listen(0, "127.0.0.1");
   await once(probe, "listening");
   const { port } = probe.address();
   await new Promise((resolve) => probe.close(resolve));
+  return port;
+}
+
+/** Returns an HTTP agent that sends its first request to `owner`, and the later ones to `others` in turn. */
+export function through(owner, others) {
+  let count = 0;
+  const createConnection = () => connect({ host: "127.0.0.1", port: (count++ === 0 ? owner : others[count % others.length]).port, noDelay: true });
+  return Object.assign(new Agent(), { createConnection });
+}
+
+async function startRedis(folder) {
+  const port = await freePort();
   const words = ["--port", String(port), "--bind", "127.0.0.1", "--save", "", "--dir", folder];
   const child = spawn("redis-server", words, { stdio: ["ignore", "pipe", "inherit"] });
   let said = "";

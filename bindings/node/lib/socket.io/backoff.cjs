@@ -1,0 +1,14 @@
+// The pauses between attempts. They grow and differ, so that a cluster in trouble gets less work, and not from all processes at once.
+"use strict";
+
+const { setTimeout: sleep } = require("node:timers/promises");
+
+const [FIRST_MS, LONGEST_MS] = [100, 2_000];
+
+/** Errors that can pass. */
+const PASSING = new Set(["TRYAGAIN", "CLUSTERDOWN", "UNKNOWN", "OOM"]);
+
+/** @param {number} failures how many attempts have failed before the last one */
+const backOff = (failures) => sleep(Math.min(FIRST_MS * 2 ** failures, LONGEST_MS) * (1 - Math.random() / 2));
+
+module.exports = { PASSING, backOff };

@@ -1,0 +1,119 @@
+// Continues the recovery log after its stream was flushed, evicted or trimmed early, from what the servers have in memory.
+// Invariant: no index is used twice unnoticed, so a reader gets every entry or sees a gap.
+//
+// Whoever finds the stream missing asks all servers for the highest index that they have read or written. It makes the stream anew, far
+// above that index, with a `resume` entry that names it. A reader that is behind fetches the entries between from the other servers.
+"use strict";
+
+const { setImmediate: nextTurn } = require("node:timers/promises");
+const { OVERHEAD, indexOf } = require("./log.cjs");
+
+/** How far the index rises over a resumption, and over a gap. Both are further than one reader can be ahead of another. */
+const [RESUME_JUMP, GAP_JUMP] = [1e7, 1e9];
+/** A server that answers later is left out. If it knew more, it reports the loss when it reads the `resume` entry. */
+const ANSWER_TIMEOUT_MS = 3_000;
+const ANSWER_BYTES_MAX = 2 * 1024 * 1024;
+
+/** @typedef {{ after?: number, isChosen?: boolean }} Question */
+/** @typedef {{ uid: string, known: number, hasNext: boolean, isServing: boolean, entries: Array<[number, string]> }} Answer */
+
+class Repair {
+  /** @type {Promise<void> | undefined} */
+  #resuming;
+
+  /** @param {import("./fleet.cjs").Fleet} fleet */
+  constructor(fleet) {
+    this.fleet = fleet;
+  }
+
+  /** The highest index that this server has read or written. @returns {number} */
+  get known() {
+    return Math.max(this.fleet.log?.cursor ?? 0, this.fleet.outbox.last);
+  }
+
+  /** Returns the answers that come in time, or up to the first that is enough. @param {Question} data @param {(answer: Answer) => boolean} [isEnough] @returns {Promise<Answer[]>} */
+  ask(data, isEnough, channel = this.fleet.everyone) {
+    return new Promise((resolve) => {
+      /** @type {Answer[]} */
+      const answers = [];
+      const take = (/** @type {import("./fleet.cjs").Message} */ { data: answer }) => {
+        answers.push(answer);
+        if (isEnough?.(answer)) resolve(answers);
+        return true;
+      };
+      const end = () => resolve(answers);
+      this.fleet.requests.ask([channel], { type: "tail", data }, ANSWER_TIMEOUT_MS, take, true).then(end, end);
+    });
+  }
+
+  /** Every server gives what it has written itself. Only a chosen one gives all that it has read. @param {Question} question @returns {Promise<Answer>} */
+  async answer({ after = Infinity, isChosen }) {
+    const { uid, log, outbox, writer, isStarted } = this.fleet;
+    // Appends that are under way may have been applied before the stream was deleted.
+    await writer.flush().catch(() => {});
+    await nextTurn();
+    /** @type {Answer["entries"]} */
+    const entries = [];
+    let bytes = 0;
+    for (const [index, text] of isChosen && log ? log.textsAfter(after) : outbox.written) {
+      if (index <= after) continue;
+      entries.push([index, text]);
+      if ((bytes += text.length + OVERHEAD) > ANSWER_BYTES_MAX) break;
+    }
+    return { uid, known: this.known, hasNext: log?.entries.has(log.next(after)) ?? false, isServing: isStarted && !!log, entries };
+  }
+
+  /** Returns some entries after an index, in their order. @param {number} after */
+  async fetch(after) {
+    const answers = await this.ask({ after }, ({ hasNext }) => hasNext);
+    const chosen = answers.find(({ hasNext }) => hasNext);
+    if (chosen) answers.push(...(await this.ask({ after, isChosen: true }, () => true, this.fleet.inbox(chosen.uid))));
+    answers.push(await this.answer({ after }));
+    return [...new Map(answers.flatMap(({ entries }) => entries))].sort(([a], [b]) => a - b);
+  }
+
+  /** Returns the index of the stream's last entry, or 0. */
+  async top() {
+    const [last] = await this.fleet.reader.command(["XREVRANGE", this.fleet.outbox.key, "+", "-", "COUNT", 1], 0);
+    return last ? indexOf(last[0]) : 0;
+  }
+
+  /** Mends a stream that is missing, or has gone back to an older state. */
+  async check() {
+    const { known } = this;
+    const top = await this.top();
+    if (top === 0) await this.resume();
+    else if (top < known) await this.breakOff();
+  }
+
+  /** Makes the stream, unless another server is first. */
+  resume() {
+    this.#resuming ??= (async () => {
+      const answers = [...(await this.ask({})), await this.answer({})];
+      if ((await this.top()) > 0) return;
+      const after = Math.max(...answers.map(({ known }) => known));
+      if (after === 0) await this.#place(1, "start", {});
+      // A server of release 0.3 does not tell what it has written.
+      else if (this.fleet.hasOlder(true)) await this.#place(after + GAP_JUMP, "start", {});
+      else await this.#place(after + RESUME_JUMP, "resume", { after });
+    })().finally(() => (this.#resuming = undefined));
+    return this.#resuming;
+  }
+
+  /** Makes a gap for every reader. */
+  breakOff() {
+    return this.#place(this.known + GAP_JUMP, "start", {});
+  }
+
+  /** @param {number} index @param {string} type @param {object} data */
+  async #place(index, type, data) {
+    const { fleet } = this;
+    try {
+      await fleet.writer.command(["XADD", fleet.outbox.key, `0-${index}`, "m", fleet.uid + fleet.line({ type, data })], 0);
+    } catch (/** @type {any} */ error) {
+      if (!/equal or smaller/.test(error.message)) throw error;
+    }
+  }
+}
+
+module.exports = { Repair };

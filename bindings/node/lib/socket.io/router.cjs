@@ -1,0 +1,175 @@
+// Brings each request of a client to the process that has its Engine.IO session, so that a balancer need not be sticky.
+// Invariants: a session's id names its node and server, so routing reads no state; a request is forwarded at most once.
+//
+// A WebSocket takes a byte stream of its own. Polls are HTTP requests on a pool of streams, which saves the round trip that opens one.
+// If the owner cannot be reached, the local engine answers. It does not know the session, so the client reconnects.
+"use strict";
+
+const http = require("node:http");
+const { QuorateError } = require("../error.cjs");
+const { HEAD_MAX, describeRequest, disguise, forwardUpgrade, receiveUpgrade, restoreRequest } = require("../forwarded.cjs");
+const { connect, listen } = require("../stream.cjs");
+
+/** Carries the client's own request line, headers and address. Only requests on byte streams are searched for it. */
+const DESCRIPTION = "quorate-request";
+/** How many idle streams are kept to one server, and how often they are closed. */
+const [IDLE_MAX, SWEEP_INTERVAL_MS] = [128, 30_000];
+const HOP_HEADERS = new Set(["connection", "keep-alive", "transfer-encoding"]);
+const OWNER = /[?&]sid=([0-9a-f]{13}[\w-]{12})_/;
+const NODE_ID_LENGTH = 13;
+
+/** @typedef {import("node:stream").Duplex} Duplex */
+
+class Router {
+  /** The ids of this node and this server, once it listens. */
+  #name = "";
+  /** @type {Set<Duplex>} */
+  #streams = new Set();
+  /** @type {Array<() => void>} */
+  #stops = [];
+  #isClosed = false;
+  #agent = new http.Agent({ keepAlive: true, maxFreeSockets: IDLE_MAX });
+  #sweeper = setInterval(() => Object.values(this.#agent.freeSockets).flat().forEach((idle) => idle?.destroy()), SWEEP_INTERVAL_MS).unref();
+  /** A server that is attached to several HTTP servers has an engine for each. @type {Array<{ engine: any, serve: Function, upgrade: Function }>} */
+  #engines = [];
+  /** @type {Promise<void> | undefined} */
+  #listening;
+
+  /** @param {import("./fleet.cjs").Fleet} fleet @param {any} server */
+  constructor(fleet, server) {
+    this.fleet = fleet;
+    Object.assign(this.#agent, {
+      createConnection: (/** @type {{ host: string }} */ { host }, /** @type {(error: Error | null, stream?: Duplex) => void} */ done) => {
+        this.#connect(host, "poll").then((stream) => done(null, disguise(stream)), done);
+      },
+    });
+    if (server.engine) this.#takeOver(server.engine);
+    const { bind } = server;
+    server.bind = (/** @type {any} */ engine) => {
+      this.#takeOver(engine);
+      return bind.call(server, engine);
+    };
+  }
+
+  /** @param {any} engine */
+  #takeOver(engine) {
+    if (!engine.onWebSocket) throw new TypeError("attach needs an HTTP server of Node.js, and does not work with uWebSockets.js");
+    const [serve, upgrade] = [engine.handleRequest.bind(engine), engine.handleUpgrade.bind(engine)];
+    this.#engines.push({ engine, serve, upgrade });
+    const named = (/** @type {Function} */ generate) => async (/** @type {unknown} */ request) => {
+      if (!(await this.fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the node has not joined its cluster");
+      await (this.#listening ??= this.#listen().catch((error) => this.fleet.fail(error)));
+      return `${this.#name}_${await generate.call(engine, request)}`;
+    };
+    // A program may set its own generator before or after this.
+    let generateId = named(engine.generateId);
+    Object.defineProperty(engine, "generateId", {
+      configurable: true,
+      get: () => generateId,
+      set(own) {
+        generateId = named(own);
+      },
+    });
+    engine.handleRequest = (/** @type {http.IncomingMessage} */ request, /** @type {http.ServerResponse} */ response) => {
+      const owner = this.#ownerOf(request);
+      if (owner) this.#forward(owner, request, response, () => serve(request, response));
+      else serve(request, response);
+    };
+    engine.handleUpgrade = (/** @type {http.IncomingMessage} */ request, /** @type {Duplex} */ socket, /** @type {Buffer} */ head) => {
+      const owner = this.#ownerOf(request);
+      if (!owner) return upgrade(request, socket, head);
+      socket.on("error", () => socket.destroy());
+      this.#connect(owner, "upgrade")
+        .then((stream) => forwardUpgrade(stream, request, socket, head), () => false)
+        .then((isTaken) => isTaken || upgrade(request, socket, head));
+    };
+  }
+
+  /** Returns the name of the other server that has the session. @param {http.IncomingMessage} request */
+  #ownerOf(request) {
+    const owner = OWNER.exec(request.url ?? "")?.[1];
+    return owner === this.#name || this.#isClosed ? undefined : owner;
+  }
+
+  /** @param {http.IncomingMessage} request */
+  #engineOf({ url = "" }) {
+    const sid = this.#engines.length > 1 && new URLSearchParams(url.slice(url.indexOf("?"))).get("sid");
+    return this.#engines.find(({ engine }) => sid && Object.hasOwn(engine.clients, sid)) ?? this.#engines[0];
+  }
+
+  /** @param {Duplex} stream */
+  #track(stream) {
+    this.#streams.add(stream);
+    stream.on("error", () => {}).once("close", () => this.#streams.delete(stream));
+    return this.#isClosed ? stream.destroy() : stream;
+  }
+
+  /** @param {string} owner @param {"poll" | "upgrade"} service */
+  async #connect(owner, service) {
+    if (!(await this.fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the node has not joined its cluster");
+    const [node, uid] = [owner.slice(0, NODE_ID_LENGTH), owner.slice(NODE_ID_LENGTH)];
+    const stream = await connect(this.fleet.handle.shared, node, `socket.io:${service}:${uid}`).catch((error) => {
+      if (this.fleet.peers.has(uid) && !/nobody listens/.test(error.message)) this.fleet.report("a request was not forwarded", error);
+      throw error;
+    });
+    if (this.#track(stream).destroyed) throw new QuorateError("STOPPED", "the server is closed");
+    return stream;
+  }
+
+  async #listen() {
+    const { handle, uid } = this.fleet;
+    // It has no port, and only parses what comes on the streams.
+    const parser = http.createServer({ maxHeaderSize: HEAD_MAX }, (request, response) => {
+      try {
+        restoreRequest(Buffer.from(String(request.headers[DESCRIPTION]), "base64"), request);
+      } catch {
+        return void response.destroy();
+      }
+      this.#engineOf(request).serve(request, response);
+    });
+    parser.keepAliveTimeout = 0;
+    const upgrade = async (/** @type {Duplex} */ stream) => {
+      const request = await receiveUpgrade(this.#track(stream)).catch(() => undefined);
+      if (request) this.#engineOf(request).upgrade(request, stream, Buffer.alloc(0));
+      else stream.destroy();
+    };
+    this.#stops = await Promise.all([
+      listen(handle.shared, `socket.io:poll:${uid}`, (stream) => parser.emit("connection", disguise(this.#track(stream)))),
+      listen(handle.shared, `socket.io:upgrade:${uid}`, upgrade),
+    ]);
+    this.#name = (await handle.status()).node.id + uid;
+    if (this.#isClosed) this.close();
+  }
+
+  /** @param {string} owner @param {http.IncomingMessage} request @param {http.ServerResponse} response @param {() => void} refuse */
+  #forward(owner, request, response, refuse) {
+    const hasBody = request.method === "POST";
+    const headers = { [DESCRIPTION]: describeRequest(request).toString("base64") };
+    const onward = http.request({ agent: this.#agent, host: owner, method: hasBody ? "POST" : "GET", headers, maxHeaderSize: HEAD_MAX });
+    let isOver = false;
+    // The owner must see that the client has hung up. This does nothing to a stream that is back in the pool.
+    response.once("close", () => {
+      isOver = true;
+      onward.destroy();
+    });
+    onward.on("error", () => isOver || response.headersSent || refuse());
+    onward.once("close", () => request.unpipe(onward).resume());
+    onward.once("response", (answer) => {
+      if (isOver || response.headersSent) return void onward.destroy();
+      response.writeHead(answer.statusCode ?? 502, Object.fromEntries(Object.entries(answer.headers).filter(([name]) => !HOP_HEADERS.has(name))));
+      answer.on("error", () => response.destroy()).pipe(response);
+    });
+    if (hasBody) request.pipe(onward);
+    else onward.end();
+  }
+
+  /** Ends all forwarding from and to this server. The clients concerned reconnect. */
+  close() {
+    this.#isClosed = true;
+    clearInterval(this.#sweeper);
+    for (const stop of this.#stops.splice(0)) stop();
+    for (const stream of this.#streams) stream.destroy();
+  }
+}
+
+module.exports = { Router };
