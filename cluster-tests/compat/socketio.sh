@@ -1,19 +1,19 @@
 # Tests the adapter for Socket.IO as it is packed, on the oldest and the newest Socket.IO, beside the Redis adapter. `bench` measures.
 # Owns: the packages under target/socketio. Does not own: the checks (bindings/node/test/socket.io).
 # Invariant: what cannot be installed or started fails.
-options="[--line oldest|newest]... [types|features|faults|recovery|kill|bench]... [-- OPTIONS OF bench]"
+options="[--line oldest|newest]... [types|features|faults|recovery|forwarding|workers|kill|balancers|delay|bench]... [-- OPTIONS OF THE LAST THREE]"
 
 words=() lines=()
 while (($#)); do
   case $1 in
     --line) lines+=("${2:?$options}") && shift ;;
-    types | features | faults | recovery | kill | bench) words+=("$1") ;;
+    types | features | faults | recovery | forwarding | workers | kill | balancers | delay | bench) words+=("$1") ;;
     --) shift && break ;;
     *) usage "$options" ;;
   esac
   shift
 done
-((${#words[@]})) || words=(types features faults recovery kill)
+((${#words[@]})) || words=(types features faults recovery forwarding workers kill)
 ((${#lines[@]})) || lines=(newest oldest)
 
 command -v redis-server >/dev/null || { echo "redis-server is not installed" >&2; exit 1; }
@@ -22,7 +22,8 @@ unset NAPI_RS_NATIVE_LIBRARY_PATH
 
 install() { # install <line>: makes its folder the current one
   local place=$target/socketio/$1 tarball name
-  install_node "$place" "$root/cluster-tests/socketio/$1.json" "$root/bindings/node/test/cluster.mjs"
+  install_node "$place" "$root/cluster-tests/socketio/$1.json" "$root/bindings/node/test/cluster.mjs" \
+    "$root"/cluster-tests/{socketio/*,page/browser}.mjs
   cd "$place" && rm -rf socket.io node_modules/quorate* && cp -r "$root/bindings/node/test/socket.io" . || exit 1
   for tarball in "$root"/bindings/node/npm/*.tgz; do
     name=$(basename "${tarball%-*}")
@@ -40,11 +41,13 @@ types() {
 for line in "${lines[@]}"; do
   install "$line"
   for word in "${words[@]}"; do
-    [[ $line == "${lines[0]}" || ! $word =~ kill|bench ]] || continue
+    [[ $line == "${lines[0]}" || ! $word =~ kill|delay|bench ]] || continue
+    [[ $line == newest || $word != balancers ]] || continue
     echo "== Socket.IO $(node -p 'require("./node_modules/socket.io/package.json").version'): $word"
     case $word in
       types) types ;;
       kill) timeout 600 node socket.io/kill.mjs ;;
+      balancers | delay) node "$word.mjs" "$@" ;;
       bench) node socket.io/bench.mjs "$@" ;;
       *) timeout 600 node --test-reporter=spec "socket.io/$word.test.mjs" ;;
     esac
