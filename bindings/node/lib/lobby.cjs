@@ -19,9 +19,11 @@ class Lobby {
     this.presence = presence;
     this.known = new Set();
     this.shown = new Set();
+    this.swept = Promise.resolve();
+    this.isSweepDue = false;
     presence.handle.shared.events.on("event", (name) => {
       // What another process had bound is gone, and its rooms with it.
-      if (name === "boundTaken" || name === "missed") this.settle(this.sweep());
+      if (name === "boundTaken" || name === "missed") this.sweepSoon();
       // This process was thought dead, and its rooms are listed again.
       if (name === "sessionRenewed") this.show();
     });
@@ -44,6 +46,16 @@ class Lobby {
   /** The lobbies of this process are told of a room. */
   heard(message) {
     note(this.known, message);
+  }
+
+  /** Sweeps once for all events that come during a sweep, since each reads every room. */
+  sweepSoon() {
+    if (this.isSweepDue) return;
+    this.isSweepDue = true;
+    this.swept = this.swept.then(() => {
+      this.isSweepDue = false;
+      return this.sweep().catch(() => {});
+    });
   }
 
   async sweep() {

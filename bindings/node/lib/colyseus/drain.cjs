@@ -4,7 +4,7 @@
 const { BUSY } = require("./arrival.cjs");
 const { Departure } = require("./departure.cjs");
 const { RemoteArrival } = require("./dialogue.cjs");
-const { line } = require("./line.cjs");
+const { Ring } = require("./line.cjs");
 const { Obstacle } = require("./snapshot.cjs");
 const { sleep, until, within } = require("./wait.cjs");
 const { messageOf, warn } = require("./warn.cjs");
@@ -24,9 +24,10 @@ async function tryToMove(match, refusals) {
   const { fleet, room } = match;
   const others = await within(fleet.others().catch(() => undefined), fleet.deadline - performance.now());
   if (!others) return true;
-  const heirs = line(others, match.family, room.roomId);
+  const ring = Ring.of(others, match.family);
+  const heirs = ring.line(room.roomId);
   const heir = heirs.find((id) => (refusals.get(id)?.until ?? 0) <= performance.now());
-  const hasOlder = line(others, match.kind, room.roomId).some((id) => !heirs.includes(id));
+  const hasOlder = Ring.of(others, match.kind).ids.some((id) => !ring.indexes.has(id));
   try {
     if (heir) await new Departure(match).to(new RemoteArrival(fleet, heir, String(others.get(heir)?.node)));
     else if (hasOlder || others.size === 0 || (fleet.hasCrashed && heirs.length === 0)) await new Departure(match).release(hasOlder);

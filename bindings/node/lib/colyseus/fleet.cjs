@@ -17,7 +17,7 @@ const { Router } = require("./router.cjs");
 const { PREFIX } = require("./saves.cjs");
 const { Singletons } = require("./singletons.cjs");
 const { Vacancies } = require("./vacancies.cjs");
-const { sleep, within } = require("./wait.cjs");
+const { backOff, sleep, within } = require("./wait.cjs");
 const { warn } = require("./warn.cjs");
 
 /** The hash with a row for each process, which goes with that process. */
@@ -56,10 +56,11 @@ class Fleet {
   #stops = [];
   /** @type {Set<Promise<unknown>>} */
   #underWay = new Set();
-  /** @type {{ at: number, table: Promise<Map<string, Row>> } | undefined} */
+  /** @type {{ staleAt: number, table: Promise<Map<string, Row>>, others?: Promise<Map<string, Row>> } | undefined} */
   #copy;
   #pace = new Pace();
   #isAnnouncing = false;
+  #announced = Promise.resolve();
   #isServing = false;
   isLeaving = false;
   hasEnded = false;
@@ -131,7 +132,7 @@ class Fleet {
     this.#stops.push(await this.listings.listen());
     this.#isServing = true;
     await this.#announce();
-    this.#stops.push(await this.node.vacant(PREFIX, (name) => this.vacancies.lookAfter(name)));
+    this.#stops.push(await this.node.vacant(PREFIX, (name) => this.vacancies.note(name)));
     if (this.settings.moveEveryMs > 0) keepMoving(this, this.settings.moveEveryMs);
   }
 
@@ -210,29 +211,37 @@ class Fleet {
   announceSoon(ms = FRESH_MS) {
     if (this.#isAnnouncing) return;
     this.#isAnnouncing = true;
-    setTimeout(() => {
+    setTimeout(async () => {
+      // A slow cluster gets fewer writes, not a queue of them.
+      await this.#announced;
       this.#isAnnouncing = false;
-      this.#announce();
+      this.#announced = this.#announce();
     }, ms).unref();
+  }
+
+  /** Returns a recent copy of the table. One read is under way at most. */
+  #read() {
+    if (this.#copy && performance.now() <= this.#copy.staleAt) return this.#copy;
+    const staleAt = performance.now() + FRESH_MS;
+    const rows = this.node.hgetall(PROCESSES).finally(() => Object.assign(this.#copy ?? {}, { staleAt }));
+    this.#copy = { staleAt: Infinity, table: rows.then((all) => new Map(Object.entries(all).map(([id, row]) => [id, JSON.parse(row)]))) };
+    return this.#copy;
   }
 
   /** The processes by their ids in Colyseus. */
   table() {
-    if (!this.#copy || performance.now() - this.#copy.at > FRESH_MS) {
-      const table = this.node.hgetall(PROCESSES).then((rows) => new Map(Object.entries(rows).map(([id, row]) => [id, JSON.parse(row)])));
-      this.#copy = { at: performance.now(), table };
-    }
-    return this.#copy.table;
+    return this.#read().table;
   }
 
   /** Returns the other processes that stay and host rooms. @returns {Promise<Map<string, Row>>} */
-  async others() {
-    return new Map([...(await this.table())].filter(([id, row]) => id !== this.matchMaker.processId && !row.isLeaving && !row.isStandalone));
+  others() {
+    const copy = this.#read();
+    return (copy.others ??= copy.table.then((table) => new Map([...table].filter(([id, row]) => id !== this.matchMaker.processId && !row.isLeaving && !row.isStandalone))));
   }
 
   /** @param {Claim} claim @param {Buffer | undefined} last */
   async release(claim, last) {
-    for (let tries = 1; !claim.lost.aborted; tries++) {
+    for (let tries = 1, pause = FRESH_MS; !claim.lost.aborted; tries++) {
       try {
         return await claim.release(last);
       } catch (error) {
@@ -243,7 +252,8 @@ class Fleet {
           // The end of the session frees it.
           return;
         }
-        await sleep(FRESH_MS);
+        if (tries > RELEASE_TRIES) pause = backOff(pause);
+        await sleep(pause);
       }
     }
   }

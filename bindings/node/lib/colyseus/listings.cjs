@@ -4,30 +4,29 @@
 "use strict";
 
 const { prolongNextTimeout, scopes } = require("./ambient.cjs");
-const { PREFIX } = require("./saves.cjs");
-const { until, within } = require("./wait.cjs");
+const { Gaps } = require("./gaps.cjs");
+const { until } = require("./wait.cjs");
 
 const ROOMS = "roomcaches";
-const WAIT_MAX_MS = 5_000;
 /** The channel on which a process names each room that it pauses, and how long calls to that room then do not time out. */
 const [PAUSES, PAUSE_MAX_MS] = ["colyseus:pauses", 8_000];
-const LOOK_MS = 25;
-
-/** @typedef {import("./saves.cjs").Saved} Saved */
-/** @typedef {{ saved?: Promise<Saved | undefined>, wait: () => Promise<unknown> }} Gap */
+const [TWIN_WAIT_MS, POLL_MS, POLL_MAX_MS] = [5_000, 25, 500];
 
 class Listings {
-  /** The rooms that may be between owners. @type {Map<string, Gap>} */
-  #gaps = new Map();
+  /** @type {Gaps} */
+  #gaps;
   /** The rooms that have begun to move lately. @type {Map<string, NodeJS.Timeout>} */
   #moving = new Map();
   /** @type {WeakMap<object, { now: Promise<boolean>, next?: Promise<boolean> }>} */
   #writes = new WeakMap();
+  /** The listings of rooms that another process has created too. @type {WeakSet<object>} */
+  #duplicates = new WeakSet();
 
   /** @param {import("./fleet.cjs").Fleet} fleet @param {any} driver @param {any} presence */
   constructor(fleet, driver, presence) {
     this.fleet = fleet;
     this.driver = driver;
+    this.#gaps = new Gaps(fleet);
     /** Finds a listing without waiting. @type {(conditions: any, sort?: object) => Promise<any>} */
     this.find = driver.findOne.bind(driver);
     this.#guardWrites();
@@ -36,7 +35,7 @@ class Listings {
       const row = await this.find(conditions, sort);
       // A room that is being restored must not wait for itself.
       if (row || fleet.arrivals.has(scopes.getStore()?.activity.room?.roomId)) return row;
-      return (await this.#awaitGaps(conditions)) ? this.find(conditions, sort) : row;
+      return (await this.#gaps.awaitMissed(conditions)) ? this.find(conditions, sort) : row;
     };
   }
 
@@ -61,6 +60,7 @@ class Listings {
     // Colyseus removes a listing by its id alone, which may by now be that of a successor.
     driver.remove = (/** @type {string} */ roomId) => (fleet.matches.has(roomId) ? this.remove(roomId) : remove(roomId));
     const guarded = (/** @type {Function} */ write) => async (/** @type {any} */ row, /** @type {boolean} */ isNew) => {
+      if (this.#duplicates.has(row)) return false;
       if (fleet.singletons.isSurplus(row.roomId)) return true;
       return fleet.arrivals.has(row.roomId) && (isNew || write === insert) ? this.replace(row) : write(row, isNew);
     };
@@ -96,10 +96,10 @@ class Listings {
       return subscribe(topic, calls && !("listener" in handle) ? (/** @type {unknown} */ message) => calls.receive(message, handle) : handle);
     };
     presence.publish = (/** @type {string} */ topic, /** @type {unknown} */ message) => {
-      const gap = this.#gaps.get(roomOf(topic));
+      const back = this.#gaps.awaitRoom(roomOf(topic));
       const end = roomOf(topic) && performance.now() + PAUSE_MAX_MS;
       if (end) prolongNextTimeout(() => this.#moving.has(roomOf(topic)) && performance.now() < end);
-      return gap ? gap.wait().then(() => publish(topic, message)) : publish(topic, message);
+      return back ? back.then(() => publish(topic, message)) : publish(topic, message);
     };
   }
 
@@ -118,36 +118,22 @@ class Listings {
     return handle.books.keep(`room ${roomId}`, handle.drive("removeOf", roomId, this.fleet.matchMaker.processId), false, () => this.remove(roomId));
   }
 
+  /** Has Colyseus discard a new room and use the one that has its id. Returns whether that one is listed in time. @param {any} room */
+  yieldToTwin(room) {
+    this.#duplicates.add(this.fleet.internals.listing(room));
+    return until(() => this.find({ roomId: room.roomId }), TWIN_WAIT_MS, POLL_MS, POLL_MAX_MS);
+  }
+
   /** Makes calls to a room wait for a promise, and returns that. @param {string} roomId @param {Promise<unknown>} opened */
   holdCalls(roomId, opened) {
-    const done = opened.catch(() => {}).then(() => this.#gaps.delete(roomId));
-    this.#gaps.set(roomId, { wait: () => done });
+    this.#gaps.hold(roomId, opened);
     return opened;
   }
 
-  /** Notes that a room has lost its owner. The cluster is asked about it only if somebody looks for it. @param {string} roomId @param {Promise<Saved | undefined>} reading */
-  expect(roomId, reading) {
-    const { fleet } = this;
-    const end = performance.now() + WAIT_MAX_MS;
-    const saved = reading.then(async (one) => ((await fleet.vacancies.canBeRestored(one)) ? one : undefined)).catch(() => undefined);
-    // Colyseus 0.18 lists a room before it listens for calls.
-    const isBack = async () => ((await this.find({ roomId })) ? (await fleet.node.channels(`$${roomId}`)).length > 0 : !(await fleet.node.saved(PREFIX + roomId)));
-    /** @type {Promise<unknown> | undefined} */
-    let waiting;
-    const wait = () => (waiting ??= within(saved.then((one) => one && until(isBack, end - performance.now(), LOOK_MS)), WAIT_MAX_MS).catch(() => {}));
-    const gap = { saved, wait };
+  /** Notes that a room has lost its owner. @param {string} roomId */
+  expect(roomId) {
     this.#noteMove(roomId);
-    this.#gaps.set(roomId, gap);
-    setTimeout(() => this.#gaps.get(roomId) === gap && this.#gaps.delete(roomId), WAIT_MAX_MS).unref();
-  }
-
-  /** Waits for the rooms that a search may have missed. Returns whether there were any. @param {{ roomId?: string, name?: string }} conditions */
-  async #awaitGaps({ roomId, name }) {
-    const waits = [...this.#gaps].filter(([id]) => (roomId ?? id) === id).map(async ([, gap]) => {
-      const saved = await gap.saved;
-      if (roomId !== undefined || (saved && saved.name === name && !saved.isLocked && saved.seats.players.length < saved.maxClients)) await gap.wait();
-    });
-    return (await Promise.all(waits)).length > 0;
+    this.#gaps.open(roomId);
   }
 }
 

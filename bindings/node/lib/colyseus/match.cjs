@@ -92,6 +92,7 @@ class Match {
     if (arrival) [this.stage, room.roomId] = ["restoring", arrival.roomId];
     const defaults = fleet.types.all().find(({ name }) => name === room.roomName)?.defaults ?? {};
     const given = Object.fromEntries(Object.entries(options).filter(([key]) => !(key in defaults)));
+    const givenId = room.roomId;
     const build = async () => {
       this.options = structuredClone(given);
       for (const task of this.activity.tasks) task.isFixed = task.type === "handler";
@@ -101,7 +102,8 @@ class Match {
       }
       this.shape = Shape.of(internals.trees, this.hasSchema ? room.state.constructor : undefined);
       this.kind = kindFor(internals.line, room.roomName, plan.version, this.shape);
-      await (arrival ? arrival.host(this) : this.#begin());
+      if (arrival) await arrival.host(this);
+      else if (!(await this.#begin(room.roomId === givenId))) return;
       this.stage = "playing";
       internals.afterReservation(room, () => this.saver.save());
       this.calls.watch();
@@ -111,10 +113,13 @@ class Match {
     await (plan.isSingleton && !arrival ? fleet.singletons.create(this, build) : build());
   }
 
-  async #begin() {
+  /** Claims and saves a new room. Returns false for a duplicate. @param {boolean} hasGivenId whether Colyseus has chosen its id */
+  async #begin(hasGivenId) {
     const { room, fleet } = this;
     if (!this.hasHooks) this.contents.noteOrigin();
     const claim = await fleet.node.claim(PREFIX + room.roomId);
+    // When a process is slow to create a room, Colyseus 0.18 creates it elsewhere too, with the same id.
+    if (!claim && hasGivenId && (await fleet.listings.yieldToTwin(room))) return false;
     if (!claim || (claim.saved && (await fleet.vacancies.canBeRestored(unpack(claim.saved))))) {
       await claim?.release();
       throw new QuorateError("ERR", `a room with the id '${room.roomId}' exists already. If each process creates it, use 'singleton: true'`);
@@ -123,6 +128,7 @@ class Match {
     this.own(claim);
     // Before any client hears an id, the next successor must know how far they go.
     await this.saver.write();
+    return true;
   }
 
   /** @param {Claim} claim */

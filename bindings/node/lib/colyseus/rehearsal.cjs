@@ -5,7 +5,7 @@ const { QuorateError } = require("../error.cjs");
 const { BUSY } = require("./arrival.cjs");
 const { Departure } = require("./departure.cjs");
 const { RemoteArrival } = require("./dialogue.cjs");
-const { line } = require("./line.cjs");
+const { Ring } = require("./line.cjs");
 const { GRACE_MS } = require("./stand-ins.cjs");
 const { sleep, until } = require("./wait.cjs");
 const { messageOf } = require("./warn.cjs");
@@ -36,7 +36,7 @@ async function testMove(match, clients) {
 async function keepMoving(fleet, ms) {
   const move = async (/** @type {Match} */ match) => {
     const others = await fleet.others();
-    const [heir] = line(others, match.family, match.room.roomId);
+    const [heir] = Ring.of(others, match.family).line(match.room.roomId);
     await (heir ? new Departure(match).to(new RemoteArrival(fleet, heir, String(others.get(heir)?.node))) : new Departure(match).inPlace());
   };
   while (!fleet.isLeaving) {

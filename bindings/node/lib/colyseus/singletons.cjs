@@ -4,7 +4,7 @@
 
 const { QuorateError } = require("../error.cjs");
 const { PREFIX, unpack } = require("./saves.cjs");
-const { sleep } = require("./wait.cjs");
+const { backOff, sleep } = require("./wait.cjs");
 const { messageOf, warn } = require("./warn.cjs");
 
 /** The hash from each type to the id of its room. */
@@ -25,7 +25,8 @@ class Singletons {
   async create(match, build) {
     const { node, listings } = this.fleet;
     const name = match.room.roomName;
-    for (const end = performance.now() + WAIT_MAX_MS; performance.now() < end; await sleep(LOOK_MS)) {
+    const end = performance.now() + WAIT_MAX_MS;
+    for (let pause = LOOK_MS; performance.now() < end; pause = await sleep(pause, backOff(pause))) {
       const lock = await node.claim(`${KEY}:${name}`);
       try {
         const listing = await listings.find({ name });

@@ -1,29 +1,38 @@
 // Finds an owner for each room that has a save and none: after a crash, or when its process was the last one.
-// Invariant: such a room is restored whole, or its save is deleted with a warning.
+// Invariants: such a room is restored whole, or its save is deleted with a warning. A process far back in its line asks nothing before its turn.
 "use strict";
 
 const { Arrival } = require("./arrival.cjs");
-const { line } = require("./line.cjs");
+const { Ring } = require("./line.cjs");
 const { PREFIX, markOf, pack, unpack } = require("./saves.cjs");
-const { sleep, until } = require("./wait.cjs");
+const { backOff, sleep, timeSlice, until } = require("./wait.cjs");
 const { messageOf, warn } = require("./warn.cjs");
 
 /** How long each process in line leaves a room to those before it. */
 const TURN_MS = 250;
 /** How long all leave a room to the process to which it is being handed. */
 const HEIR_MS = 6_000;
-const RETRY_MS = 500;
+const [RETRY_MS, RETRY_MAX_MS] = [500, 2_000];
 /** A room is given up when so many owners in a row failed with it. */
 const FAILURES_MAX = 5;
 /** How long a save waits for a process of its own release. Its players still try to reconnect then, and are told. */
 const EXPIRY_MS = 20_000;
+/** After this time, a process at any place checks whether it can forget the room. */
+const WAIT_MAX_MS = 30_000;
 
 /** @typedef {import("./saves.cjs").Saved} Saved */
+/** @typedef {{ isStale: boolean, wake?: () => void }} Attempt It is stale once the name has become vacant again, which makes a new line. */
 
-const rest = (/** @type {number} */ ms) => sleep(ms, undefined, { ref: false });
+/** Waits, but only while the attempt is not stale. @param {Attempt} attempt @param {number} ms @returns {Promise<void>} */
+function rest(attempt, ms) {
+  return new Promise((resolve) => {
+    const timer = setTimeout(resolve, attempt.isStale ? 0 : Math.max(0, ms)).unref();
+    attempt.wake = () => resolve(clearTimeout(timer));
+  });
+}
 
 class Vacancies {
-  /** Names that are looked after, and whether each became vacant again meanwhile. @type {Map<string, boolean>} */
+  /** The names that are looked after. @type {Map<string, Attempt>} */
   #vacant = new Map();
 
   /** @param {import("./fleet.cjs").Fleet} fleet */
@@ -34,48 +43,64 @@ class Vacancies {
   /** Returns whether a process that runs now can restore a save. @param {Saved | undefined} saved */
   async canBeRestored(saved) {
     if (!saved || saved.lacks) return false;
-    return this.fleet.types.accepts(saved) || [...(await this.fleet.others()).values()].some(({ kinds }) => kinds.includes(String(saved.kind)));
+    return this.fleet.types.accepts(saved) || Ring.of(await this.fleet.others(), String(saved.kind)).ids.length > 0;
+  }
+
+  /** Takes the news that a room has lost its owner. @param {string} name */
+  note(name) {
+    this.fleet.listings.expect(name.slice(PREFIX.length));
+    const attempt = this.#vacant.get(name);
+    if (!attempt) return void this.lookAfter(name);
+    attempt.isStale = true;
+    attempt.wake?.();
   }
 
   /** Sees to it that a vacant room gets an owner. @param {string} name */
   async lookAfter(name) {
-    if (this.#vacant.has(name)) return void this.#vacant.set(name, true);
-    do {
-      this.#vacant.set(name, false);
+    if (this.#vacant.has(name) || !this.fleet.takesRooms) return;
+    for (let pause = RETRY_MS; !this.fleet.isLeaving; ) {
+      const attempt = { isStale: false };
+      this.#vacant.set(name, attempt);
       try {
-        await this.#takeInTurn(name, name.slice(PREFIX.length));
+        await this.#takeInTurn(attempt, name, name.slice(PREFIX.length));
+        if (!attempt.isStale) break;
       } catch (error) {
         if (/** @type {any} */ (error).code === "STOPPED") break;
-        this.#vacant.set(name, true);
-        await rest(RETRY_MS);
+        await rest(attempt, pause);
+        pause = backOff(pause, RETRY_MAX_MS);
+        this.fleet.listings.expect(name.slice(PREFIX.length));
       }
-    } while (this.#vacant.get(name) && !this.fleet.isLeaving);
+    }
     this.#vacant.delete(name);
   }
 
-  /** @param {string} name @param {string} roomId */
-  async #takeInTurn(name, roomId) {
+  /** @param {Attempt} attempt @param {string} name @param {string} roomId */
+  async #takeInTurn(attempt, name, roomId) {
     const { fleet } = this;
-    const reading = fleet.node.saved(name);
-    fleet.listings.expect(roomId, reading.then(unpack));
-    const [bytes, table] = await Promise.all([reading, fleet.table()]);
+    const { processId } = fleet.matchMaker;
+    const isSettledAfter = async (/** @type {number} */ ms) => {
+      if (ms <= 0) return false;
+      await rest(attempt, ms).then(timeSlice);
+      return attempt.isStale || fleet.node.owner(name);
+    };
+    const table = await fleet.table();
+    await timeSlice();
+    // Only the save tells the kind of the room, so this is the best place for any kind.
+    const places = table.get(processId)?.kinds.map((kind) => Ring.of(table, kind).earliestPlace(processId, roomId)) ?? [];
+    const waitedMs = Math.min(places.length > 0 ? Math.min(...places) * TURN_MS : 0, WAIT_MAX_MS);
+    if (await isSettledAfter(waitedMs)) return;
+    const bytes = await fleet.node.saved(name);
+    await timeSlice();
     const saved = unpack(bytes);
-    if (!bytes || !fleet.takesRooms) return;
+    if (!bytes) return;
     const isOurs = saved ? fleet.types.isDefined(saved.name) : fleet.types.marks().includes(markOf(bytes));
     if (!isOurs) return;
     const isReadable = saved && (saved.lacks || fleet.types.accepts(saved));
-    const hasFailed = (/** @type {string} */ id) => Number(saved?.failedIn?.includes(id) ?? false);
-    const order = line(table, markOf(bytes), roomId).sort((a, b) => hasFailed(a) - hasFailed(b));
-    const place = order.includes(fleet.matchMaker.processId) ? order.indexOf(fleet.matchMaker.processId) : order.length;
-    const isSettled = async () => this.#vacant.get(name) || (await fleet.node.owner(name));
-    for (let ms = 0; ms < HEIR_MS && saved?.heir && (await fleet.table()).has(saved.heir); ms += TURN_MS) if (await rest(TURN_MS).then(isSettled)) return;
-    for (let ms = 0; ms < (isReadable ? place * TURN_MS : EXPIRY_MS); ms += TURN_MS) {
-      await rest(TURN_MS);
-      // A name that became vacant again has a new line.
-      if (await isSettled()) return;
-    }
+    const place = Ring.of(table, markOf(bytes)).place(processId, roomId, saved?.failedIn);
+    for (let ms = waitedMs; ms < HEIR_MS && saved?.heir && (await fleet.table()).has(saved.heir); ms += TURN_MS) if (await isSettledAfter(TURN_MS)) return;
+    if (await isSettledAfter((isReadable ? place * TURN_MS : EXPIRY_MS) - waitedMs)) return;
     // This process may be the former owner, and not know yet.
-    await until(async () => !(fleet.matches.has(roomId) || fleet.arrivals.has(roomId)) || fleet.node.owner(name), Infinity, 100);
+    await until(async () => !(fleet.matches.has(roomId) || fleet.arrivals.has(roomId)) || fleet.node.owner(name), Infinity, 100, RETRY_MS);
     if (!fleet.isLeaving) await fleet.track(this.#take(name, roomId, bytes));
   }
 
@@ -86,6 +111,7 @@ class Vacancies {
     if (!claim) return;
     if (claim.givenUp) warn(`the room ${roomId} is given up: each process that took it ended soon after`);
     if (!claim.saved?.equals(expected)) return fleet.release(claim, undefined);
+    await timeSlice();
     const saved = unpack(expected);
     const giveUp = async (/** @type {string} */ why) => {
       warn(`the room ${roomId} is given up: ${why}`);
@@ -99,6 +125,7 @@ class Vacancies {
     const arrival = new Arrival(fleet);
     try {
       await arrival.create(roomId, saved);
+      await timeSlice();
       await arrival.restore(expected);
       await arrival.open(claim, failures);
       if (saved.underWay) warn(`the room ${roomId} goes on from a save that was made during ${saved.underWay}. The rest of that call is lost`);

@@ -1,12 +1,37 @@
-// Waiting with a deadline.
+// Waiting with a deadline, and for a share of the event loop.
 "use strict";
 
-const { setTimeout: sleep } = require("node:timers/promises");
+const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
 
-/** Returns whether the condition came true in time. @param {() => unknown} condition @param {number} ms */
-async function until(condition, ms, everyMs = 10) {
-  for (const end = performance.now() + ms; !(await condition()); await sleep(everyMs)) if (performance.now() >= end) return false;
+/** How much of one turn of the event loop the callers of `timeSlice` get together. */
+const SLICE_MS = 8;
+/** @type {Array<(value?: unknown) => void>} */
+const queued = [];
+
+/** Returns the pause after one of `ms`, for a loop that must ask less often the longer it waits. @param {number} ms */
+const backOff = (ms, maxMs = 1_000) => Math.min(ms * 1.5, maxMs);
+
+/** Returns whether the condition came true in time. The pauses grow up to `everyMaxMs`. @param {() => unknown} condition @param {number} ms */
+async function until(condition, ms, everyMs = 10, everyMaxMs = everyMs) {
+  for (const end = performance.now() + ms; !(await condition()); everyMs = backOff(everyMs, everyMaxMs)) {
+    if (performance.now() >= end) return false;
+    await sleep(everyMs);
+  }
   return true;
+}
+
+/** Resolves in a turn of the event loop that has time left, so that work for many rooms does not stop the game loops. */
+function timeSlice() {
+  return new Promise((resolve) => queued.push(resolve) === 1 && runQueued());
+}
+
+async function runQueued() {
+  for (let end = 0; queued.length > 0; queued.shift()) {
+    if (performance.now() >= end) end = await nextTurn().then(() => performance.now() + SLICE_MS);
+    queued[0]();
+    // A tick comes after all pending promise callbacks, so the caller has done its work by then.
+    await new Promise((resolve) => process.nextTick(resolve));
+  }
 }
 
 /** Returns the result of a promise, or nothing if that takes too long. @template T @param {Promise<T>} promise @param {number} ms @returns {Promise<T | undefined>} */
@@ -26,4 +51,4 @@ function signal() {
   return made;
 }
 
-module.exports = { signal, sleep, until, within };
+module.exports = { backOff, signal, sleep, timeSlice, until, within };

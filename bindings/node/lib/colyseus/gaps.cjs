@@ -1,0 +1,120 @@
+// The rooms that may be between owners, and the searches and calls of `listings.cjs` that wait for them.
+// Invariants: the cluster is asked about a room only if somebody looks for it. One loop polls for all rooms and all who wait.
+"use strict";
+
+const { outside } = require("./ambient.cjs");
+const { PREFIX, unpack } = require("./saves.cjs");
+const { sleep, timeSlice, until, within } = require("./wait.cjs");
+
+const WAIT_MAX_MS = 5_000;
+const [POLL_MS, POLL_MAX_MS] = [25, 500];
+/** For how many rooms each poll checks whether they were given up. */
+const SAVES_MAX = 4;
+
+/**
+ * Each promise is made when it is first needed.
+ *
+ * @typedef {object} Gap
+ * @property {string} roomId
+ * @property {number} end when nobody waits any more, by `performance.now()`
+ * @property {Promise<{ name: string, hasSeats: boolean } | undefined>} [about] nothing for a room that will not be restored
+ * @property {Promise<boolean>} [listed]
+ * @property {Promise<unknown>} [back] resolves when the room takes calls
+ */
+
+class Gaps {
+  /** @type {Map<string, Gap>} */
+  #gaps = new Map();
+  /** What the searches for each type of room wait for. @type {Map<unknown, Promise<unknown>>} */
+  #searches = new Map();
+  /** @type {Map<Gap, (isListed: boolean) => void>} */
+  #polled = new Map();
+  #isPolling = false;
+
+  /** @param {import("./fleet.cjs").Fleet} fleet */
+  constructor(fleet) {
+    this.fleet = fleet;
+  }
+
+  /** @param {string} roomId */
+  open(roomId) {
+    const gap = { roomId, end: performance.now() + WAIT_MAX_MS };
+    this.#gaps.set(roomId, gap);
+    this.#searches.clear();
+    setTimeout(() => this.#gaps.get(roomId) === gap && this.#gaps.delete(roomId), WAIT_MAX_MS).unref();
+  }
+
+  /** Opens a gap that lasts until a promise settles, for a room that stays listed. @param {string} roomId @param {Promise<unknown>} opened */
+  hold(roomId, opened) {
+    const back = opened.catch(() => {}).then(() => this.#gaps.delete(roomId));
+    this.#gaps.set(roomId, { roomId, end: Infinity, about: Promise.resolve(undefined), back });
+  }
+
+  /** Returns a promise if calls to a room have to wait. @param {string} roomId */
+  awaitRoom(roomId) {
+    const gap = this.#gaps.get(roomId);
+    if (!gap) return undefined;
+    // Colyseus 0.18 lists a room before it listens for calls.
+    const listens = async () => (await this.fleet.node.channels(`$${roomId}`)).length > 0;
+    const wait = async () => (await this.#about(gap)) && (await this.#listed(gap)) && until(listens, gap.end - performance.now(), POLL_MS, POLL_MAX_MS);
+    return (gap.back ??= within(wait(), WAIT_MAX_MS).catch(() => {}));
+  }
+
+  /** Waits for the rooms that a search may have missed. Returns whether there were any. @param {{ roomId?: string, name?: string }} conditions */
+  async awaitMissed({ roomId, name }) {
+    if (roomId !== undefined) return this.awaitRoom(roomId)?.then(() => true) ?? false;
+    if (this.#gaps.size === 0) return false;
+    const wait = (/** @type {Gap} */ gap) => this.#about(gap).then((about) => about?.hasSeats && about.name === name && this.#listed(gap));
+    if (!this.#searches.has(name)) this.#searches.set(name, within(Promise.all([...this.#gaps.values()].map(wait)), WAIT_MAX_MS));
+    await this.#searches.get(name);
+    return true;
+  }
+
+  /** @param {Gap} gap */
+  #about(gap) {
+    const read = async () => {
+      const bytes = await this.fleet.node.saved(PREFIX + gap.roomId);
+      await timeSlice();
+      const saved = unpack(bytes);
+      if (!saved || !(await this.fleet.vacancies.canBeRestored(saved))) return undefined;
+      return { name: saved.name, hasSeats: !saved.isLocked && saved.seats.players.length < saved.maxClients };
+    };
+    return (gap.about ??= outside(() => timeSlice().then(read).catch(() => undefined)));
+  }
+
+  /** Returns whether the room is listed before the gap ends. @param {Gap} gap */
+  #listed(gap) {
+    return (gap.listed ??= new Promise((resolve) => {
+      this.#polled.set(gap, resolve);
+      if (!this.#isPolling) outside(() => this.#poll());
+    }));
+  }
+
+  async #poll() {
+    const { driver, node } = this.fleet;
+    for (this.#isPolling = true; this.#polled.size > 0; await sleep(POLL_MS)) {
+      const gaps = [...this.#polled.keys()];
+      try {
+        const rows = await driver.findByIds(gaps.map(({ roomId }) => roomId));
+        for (const gap of gaps) if (rows.has(gap.roomId) || performance.now() >= gap.end) this.#settle(gap, rows.has(gap.roomId));
+        await Promise.all([...this.#polled].slice(0, SAVES_MAX).map(async ([gap, resolve]) => {
+          if (!(await node.saved(PREFIX + gap.roomId))) this.#settle(gap, false);
+          // To the back of the queue.
+          else if (this.#polled.delete(gap)) this.#polled.set(gap, resolve);
+        }));
+      } catch {
+        // The search or call that has waited meets the error itself.
+        for (const gap of gaps) this.#settle(gap, false);
+      }
+    }
+    this.#isPolling = false;
+  }
+
+  /** @param {Gap} gap @param {boolean} isListed */
+  #settle(gap, isListed) {
+    this.#polled.get(gap)?.(isListed);
+    this.#polled.delete(gap);
+  }
+}
+
+module.exports = { Gaps };
