@@ -14,12 +14,18 @@ class Shutdown {
   /** @type {Set<Drainable>} */
   #nodes = new Set();
   #crashedAt = -Infinity;
+  #crashedBefore = -Infinity;
   #isListening = false;
   #onSignal = () => this.#nodes.forEach((node) => node.beginDrain());
 
   /** Whether the process has recently had an uncaught exception. @returns {boolean} */
   get hasCrashed() {
     return performance.now() - this.#crashedAt < CRASH_MS;
+  }
+
+  /** Takes back the exception that is being handled now, because it ends only one room. */
+  noteContained() {
+    this.#crashedAt = this.#crashedBefore;
   }
 
   /** Drains `node` at the next signal that the program handles. @param {Drainable} node */
@@ -30,7 +36,7 @@ class Shutdown {
     this.#isListening = true;
     /** @type {NodeJS.EventEmitter} */
     const events = process;
-    events.on("uncaughtExceptionMonitor", () => (this.#crashedAt = performance.now()));
+    events.on("uncaughtExceptionMonitor", () => ([this.#crashedBefore, this.#crashedAt] = [this.#crashedAt, performance.now()]));
     events.on("newListener", (name, listener) => {
       // The program's listener is added after this event.
       if (SIGNALS.includes(name) && listener !== this.#onSignal) Promise.resolve().then(() => this.#listenFirst(name));

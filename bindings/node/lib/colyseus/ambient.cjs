@@ -9,6 +9,7 @@ const { basename, dirname, sep } = require("node:path");
 const timers = require("node:timers");
 const promises = require("node:timers/promises");
 const { promiseHooks } = require("node:v8");
+const { shutdown } = require("../shutdown.cjs");
 
 /** In one file with the game, this package cannot tell the game's timers from its own. */
 const IS_BUNDLED = typeof __filename !== "string" || basename(__filename) !== "ambient.cjs";
@@ -116,8 +117,11 @@ function watchProcess() {
   const { emit } = process;
   /** @type {any} */ (process).emit = function (/** @type {any[]} */ ...words) {
     if (words[0] !== "uncaughtException" && words[0] !== "unhandledRejection") return Reflect.apply(emit, this, words);
-    const isHandled = words[0] === "unhandledRejection" && Reflect.apply(emit, this, words);
-    return isHandled || scopes.getStore()?.activity.contain(words[1]) || (words[0] === "uncaughtException" && Reflect.apply(emit, this, words));
+    const contain = () => scopes.getStore()?.activity.contain(words[1]) ?? false;
+    if (words[0] === "unhandledRejection") return Reflect.apply(emit, this, words) || contain();
+    if (!contain()) return Reflect.apply(emit, this, words);
+    shutdown.noteContained();
+    return true;
   };
 }
 
