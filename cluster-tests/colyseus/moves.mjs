@@ -248,6 +248,8 @@ if (existsSync(PM2) && isWanted("pm2 reload")) {
     const moving = setInterval(() => players.forEach((player) => player.room.send("move")), 100).unref();
     await pm2("reload", "game");
     clearInterval(moving);
+    // The last moves of all players must have arrived before one of them compares.
+    await Promise.all(players.map((player) => player.ask("ping")));
     for (const player of players) await player.agrees();
     assert.deepEqual(players.map((player) => [player.pauses.length > 0, player.lost]), players.map(() => [true, 0]));
   }, 2 * PATIENCE_MS);

@@ -45,6 +45,9 @@ async function play(title, Game, { defaults, ...options }, check) {
     return client;
   };
   game.move = async () => (game.room = await testMove(game.room, { clients: game.clients }));
+  game.moveUntil = async (isDone, pauseMs) => {
+    for (const end = performance.now() + 20_000; !isDone(); await sleep(pauseMs).then(game.move)) assert.ok(performance.now() < end, `never true: ${isDone}`);
+  };
   game.cut = async (client) => {
     client.reconnection.enabled = false;
     game.room.clients.getById(client.sessionId).ref.terminate();
@@ -181,7 +184,7 @@ await play("each timer fires once, in the new room", class extends Room {
   first.begin("plain");
   await game.move();
   const left = [...first.fired];
-  while (!game.room.fired.includes("plain nested")) await sleep(150).then(game.move);
+  await game.moveUntil(() => game.room.fired.includes("plain nested"), 150);
   assert.deepEqual(game.room.fired.toSorted(), [1, 2, 3, "field", "first", "named", "plain", "plain nested"]);
   assert.deepEqual([journal.splice(0), first.fired, game.room.beat.elapsedTime > 500_000, game.room.never._destroyed], [["plain"], left, true, true]);
 });
@@ -240,7 +243,8 @@ await play("timers of helpers that no field holds keep their this", class extend
   }
 }, {}, async (game) => {
   game.room.begin();
-  while (game.room.blasts.length < 2) await game.move().then(() => sleep(200));
+  await game.move();
+  await game.moveUntil(() => game.room.blasts.length >= 2, 200);
   assert.deepEqual(game.room.blasts, [0, 1]);
 });
 
@@ -441,8 +445,17 @@ for (const where of ["loop", "timer", "handler", "promise", "immediate"]) {
     client.send("fail", where);
     await until(() => client.left && journal.length > 0);
     assert.deepEqual([client.left, journal.splice(0), /has thrown.*broken/.test(warnings[0])], [4002, ["disposed"], true]);
+    assert.equal(globalThis[Symbol.for("quorate.shutdown")].hasCrashed, false);
   });
 }
+
+if (process.env.QUORATE_TEST_COLYSEUS !== "0.17") await play("a creation that Colyseus repeats after a timeout yields the first room", class extends Room {}, {}, async (game) => {
+  const { roomId } = game.room;
+  assert.equal((await matchMaker.handleCreateRoom(game.name, {}, undefined, roomId)).roomId, roomId);
+  assert.equal(matchMaker.getLocalRoomById(roomId), game.room);
+  await game.join();
+  await game.move();
+});
 
 await play("a restored room outlives an exception in onLeave, as any room does", class extends Room {
   onLeave() {
