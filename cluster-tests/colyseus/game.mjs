@@ -82,7 +82,9 @@ const server = new Server({
   ...(await services(place)),
   publicAddress: `${ip}:${free}`,
 });
-server.define("game", GameRoom).filterBy(["mode"]).enableRealtimeListing();
+const moving = place.moves && (await import("quorate/colyseus"));
+if (moving) moving.attach(server);
+server.define("game", moving ? moving.movable(GameRoom) : GameRoom).filterBy(["mode"]).enableRealtimeListing();
 server.define("lobby", LobbyRoom);
 await server.listen(free, ip);
 

@@ -1,6 +1,7 @@
 // What processes use of the machine, as the kernel counts it.
-// Owns: reading /proc. Does not own: what is made of it. Invariant: a process that is gone has used what was read last.
-import { readFileSync } from "node:fs";
+// Owns: reading /proc, and quotas. Does not own: what is made of it. Invariant: a process that is gone has used what was read last.
+import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 
 /** Ticks a second of /proc, the same on every Linux of today. */
 const TICKS = 100;
@@ -21,4 +22,30 @@ export function memory(pid) {
   const text = readFileSync(`/proc/${pid}/smaps_rollup`, "utf8");
   const kib = (name) => Number(new RegExp(`^${name}:\\s+(\\d+)`, "m").exec(text)[1]);
   return (kib("Private_Clean") + kib("Private_Dirty")) / 1024;
+}
+
+/** A cgroup, of version 1 or 2, whose processes share `cores` of processor time. Making one throws without the right to do so. */
+export class Quota {
+  constructor(cores) {
+    const own = /^\d+:cpu(?:,cpuacct)?:(.*)$/m.exec(readFileSync("/proc/self/cgroup", "utf8"))?.[1];
+    this.folder = join("/sys/fs/cgroup", own ? `cpu${own}` : "", `quorate-test-${process.pid}`);
+    mkdirSync(this.folder);
+    process.once("exit", () => this.#remove());
+    writeFileSync(join(this.folder, own ? "cpu.cfs_quota_us" : "cpu.max"), `${Math.round(cores * 100_000)}`, { flag: "r+" });
+  }
+
+  add(pid) {
+    writeFileSync(join(this.folder, "cgroup.procs"), `${pid}`);
+  }
+
+  /** A cgroup is busy until its killed processes are gone. */
+  #remove() {
+    for (let tries = 0; tries < 100 && existsSync(this.folder); tries++) {
+      try {
+        rmdirSync(this.folder);
+      } catch {
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+      }
+    }
+  }
 }

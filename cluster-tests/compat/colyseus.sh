@@ -4,7 +4,7 @@
 # `port` plays a game with RedisPresence at the Redis ports of three nodes, and again with bound keys and kills.
 # Invariant: what cannot be installed or started fails; the redis-server beside which things are measured is the test's own.
 options="[--redis] [--bench] [--line 0.18|0.17|0.16]... [--rounds N] [--rooms N]
-  [port|play|compare|death|reload|query|matchmaking|idle|moves|shapes|deploys|browser|deploy|kill|kill-apart|freeze|cut|cost|saving]..."
+  [port|play|compare|death|reload|query|matchmaking|idle|overload|moves|shapes|deploys|browser|deploy|kill|kill-apart|freeze|cut|cost|saving]..."
 
 words=() lines=() place=embedded is_bench= rounds=2 rooms= wrapper=()
 while (($#)); do
@@ -14,7 +14,7 @@ while (($#)); do
     --line) lines+=("${2:?$options}") && shift ;;
     --rounds) rounds=${2:?$options} && shift ;;
     --rooms) rooms=${2:?$options} && shift ;;
-    port | play | compare | death | reload | query | matchmaking | idle) words+=("$1") ;;
+    port | play | compare | death | reload | query | matchmaking | idle | overload) words+=("$1") ;;
     moves | shapes | deploys | browser | deploy | kill | kill-apart | freeze | cut | cost | saving) words+=("$1") ;;
     *) usage "$options" ;;
   esac
@@ -65,6 +65,7 @@ for word in "${words[@]}"; do
     browser) run 0.18 200 moving-browser.mjs ;;
     kill-apart | cut) wrapper=(unshare --net --map-root-user env QUORATE_TEST_NETWORK=1) ;&
     deploy | kill | freeze) run "$newest" $((200 + 90 * rounds)) moving-load.mjs "$word" "$rounds" "${rooms:-100}" ;;
+    overload) run "$newest" 900 overload.mjs ;;
     saving) run "$newest" 200 saving.mjs ;;
     cost) run "$newest" 1000 moving-cost.mjs "${rooms:-1000}" ;;
     play) for line in "${lines[@]}"; do run "$line" 300 presence.mjs "$place"; done ;;

@@ -1,7 +1,8 @@
 // The matchmaking driver of Colyseus over the cluster: room listings that are answered from this process' own memory.
 // Owns: the calls that Colyseus 0.18, 0.17 and 0.16 make on a driver, and the shape of a row as they expect it. Does not
 // own: filtering, sorting, the binding of rows to this process (all in the addon), and the life of the node (`handle`).
-// Invariant: needs no package; calls take effect in the order in which they were made, awaited or not.
+// Invariant: needs no package; calls take effect in the order in which they were made, awaited or not. Only a search for a seat
+// can be held back (`admission.cjs`).
 "use strict";
 
 const { isOutage } = require("./bookkeeping.cjs");
@@ -94,6 +95,12 @@ class ClusterDriver {
     if (conditions.roomId !== undefined) {
       return (await this.findByIds([conditions.roomId])).get(conditions.roomId);
     }
+    // With these conditions Colyseus looks for a seat.
+    const admission = conditions.locked === false && conditions.private === false && this.handle.shared?.admission;
+    return admission ? admission.admit(() => this.first(conditions, sort)) : this.first(conditions, sort);
+  }
+
+  async first(conditions, sort) {
     const [asked, rest] = this.split(conditions);
     if (asked === undefined) return undefined;
     if (rest.length > 0) return (await this.query(conditions, sort))[0];

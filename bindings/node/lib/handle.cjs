@@ -137,11 +137,11 @@ class Handle {
   }
 
   driverInsert(_roomId, row) {
-    return this.drive("insert", row);
+    return this.shared.admission.track(this.drive("insert", row));
   }
 
   driverPersist(_roomId, row) {
-    return this.drive("persist", row);
+    return this.shared.admission.track(this.drive("persist", row));
   }
 
   driverRemove(roomId) {

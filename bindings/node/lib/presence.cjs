@@ -18,6 +18,9 @@ const [ROOM_COUNTS, JOIN_COUNTS] = ["roomcount", "ch:"];
 /** How the topic of a process begins. Colyseus subscribes to it first when a server listens. */
 const PROCESS_TOPICS = "p:";
 
+/** Returns whether a message is a remote call that reserves a seat or, without a method, creates a room. */
+const isJoinStep = (data) => Array.isArray(data) && typeof data[1] === "string" && (data[0] === "_reserveSeat" || data[0] === undefined);
+
 /** RedisPresence hands `resolve` to Redis as the callback: these calls never reject, they resolve with the error. */
 const settled = (promise) =>
   promise.then(
@@ -68,6 +71,7 @@ class ClusterPresence extends Leaderboard {
   }
 
   async unsubscribe(topic, callback) {
+    this.handle.shared.admission.end(topic, false);
     if (callback) this.subscriptions.removeListener(topic, callback);
     else this.subscriptions.removeAllListeners(topic);
     if (this.subscriptions.listenerCount(topic) === 0) await this.handle.unsubscribe(topic);
@@ -85,6 +89,8 @@ class ClusterPresence extends Leaderboard {
 
   async publish(topic, data) {
     if (topic === LOBBY) this.lobby.published(data);
+    // The step lasts until its reply comes, or until Colyseus stops listening for it.
+    if (isJoinStep(data) && this.subscriptions.listenerCount(`ipc:${data[1]}`) > 0) this.handle.shared.admission.begin(`ipc:${data[1]}`);
     this.checkReply?.(topic, data);
     return this.handle.publish(topic, JSON.stringify(data === undefined ? false : data)).then(() => {});
   }
@@ -152,6 +158,7 @@ class ClusterPresence extends Leaderboard {
       ["HINCRBY", key, field, value],
       ["EXPIRE", key, expireInSeconds],
     ]);
+    if (`${key}`.startsWith(JOIN_COUNTS)) this.handle.shared.admission.track(written);
     // Colyseus would not catch the error. Its next step fails too, and refuses the join.
     const [sum] = await written.catch((error) => (isOutage(error) && `${key}`.startsWith(JOIN_COUNTS) ? [] : Promise.reject(error)));
     // An increment that failed is told by no value, as with Redis.
@@ -228,6 +235,7 @@ class ClusterPresence extends Leaderboard {
       return;
     }
     if (topic === LOBBY) this.lobby.heard(data);
+    this.handle.shared.admission.end(topic, true);
     this.checkReply?.(topic, data);
     this.subscriptions.emit(topic, data);
   }

@@ -5,6 +5,7 @@
 "use strict";
 
 const { EventEmitter } = require("node:events");
+const { Admission } = require("./admission.cjs");
 const { context, removeAtExit } = require("./context.cjs");
 const { QuorateError } = require("./error.cjs");
 const { Handle } = require("./handle.cjs");
@@ -54,6 +55,7 @@ class Shared {
   constructor(options, key) {
     this.key = key;
     this.calls = new Map();
+    this.admission = new Admission();
     this.handles = new Set();
     this.lanes = new Map();
     this.responders = new Map();
@@ -205,6 +207,7 @@ class Shared {
   leave() {
     this.left ??= (async () => {
       this.forget();
+      this.native.cancelStart?.();
       await this.settle([...this.handles]);
       const left = this.ask((call) => this.native.leave(call, shutdown.hasCrashed));
       // The exit code is set last, because Colyseus ends with `process.exit(0)`.

@@ -1,0 +1,165 @@
+// Lets joins begin only as fast as the fleet ends them. Colyseus gives a reservation two seconds and then starts the join again, up to
+// five times, so a fleet that takes every join at once ends almost none. A join begins with a search for a seat, and waits there.
+//
+// The *steps* of joins are searches, writes of listings and counts, and calls to other processes. As many may be under way as have ended
+// within the last `TARGET_MS`, which by Little's law keeps each near that time.
+//
+// Node.js accepts one connection in each turn of its event loop. When joins make the turns long, players who have a seat wait in the
+// kernel behind all who ask for one, until the seat expires. So searches also wait until that queue is empty.
+//
+// Invariant: only a search waits or is refused.
+"use strict";
+
+const { subscribe } = require("node:diagnostics_channel");
+const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
+
+const TARGET_MS = 150;
+/** A process far from the leader has a higher target: so many times its fastest search. */
+const TARGET_SEARCHES = 4;
+/** How fast the time of the fastest search rises, since the leader can move. */
+const DRIFT = 0.002;
+const WINDOW_MIN = 16;
+/** A step that takes longer no longer counts, so that one silent room or process does not stop all joins. */
+const STEP_MAX_MS = 2_000;
+/** Once the oldest search has waited so long, the newest goes first: its player is the most likely to be still there. */
+const FAIR_MS = 500;
+const WAIT_MAX_MS = 4_000;
+/** While no step succeeds, the cause is an outage, and waiting counts only so much. */
+const OUTAGE_WEIGHT = 0.25;
+const WAITING_MAX = 16_384;
+const TICK_MS = 100;
+/** So many turns in a row that each accept a connection show a queue in the kernel. */
+const BACKLOG_TURNS = 3;
+
+/** Watches the connections that the servers of this thread accept. */
+class Backlog {
+  /** Called when the queue has become empty. @type {Set<() => void>} */
+  listeners = new Set();
+  #turns = 0;
+  #hasAccepted = false;
+
+  constructor() {
+    subscribe("net.server.socket", () => {
+      this.#hasAccepted = true;
+      if (this.#turns === 0) this.#count();
+    });
+  }
+
+  get exists() {
+    return this.#turns > BACKLOG_TURNS;
+  }
+
+  async #count() {
+    for (this.#turns = 1; await nextTurn().then(() => this.#hasAccepted); this.#turns++) this.#hasAccepted = false;
+    this.#turns = 0;
+    for (const listener of this.listeners) listener();
+  }
+}
+
+/** Made by the first search. @type {Backlog | undefined} */
+let backlog;
+
+/** @typedef {{ since: number, begin: () => void, reject: (error: Error) => void }} Waiter */
+
+class Admission {
+  /** When each step under way began, the oldest first. @type {Map<unknown, number>} */
+  #steps = new Map();
+  /** @type {Waiter[]} */
+  #waiting = [];
+  /** A count of the steps that have succeeded, which decays from `#endedAt` on. */
+  #ended = 0;
+  #endedAt = -Infinity;
+  #fastest = { ms: 0, at: -Infinity };
+  /** The clock of the searches that wait. */
+  #waitedMs = 0;
+  #isTicking = false;
+  /** Shared by all refusals until the queue is empty, because a stack is costly. @type {Error | undefined} */
+  #refusal;
+
+  /** Runs a search when there is room for another join. @template T @param {() => Promise<T>} search @returns {Promise<T>} */
+  admit(search) {
+    backlog ??= new Backlog();
+    if (this.#waiting.length === 0 && this.#hasRoom()) return this.#search(search);
+    return new Promise((resolve, reject) => {
+      if (this.#waiting.length >= WAITING_MAX) this.#refuseOldest();
+      this.#waiting.push({ since: this.#waitedMs, begin: () => resolve(this.#search(search)), reject });
+      if (!this.#isTicking) this.#tick();
+    });
+  }
+
+  /** Counts a promise as a step, and returns it. @template T @param {Promise<T>} step */
+  track(step) {
+    this.begin(step);
+    step.then(() => this.end(step, true), () => this.end(step, false));
+    return step;
+  }
+
+  /** @param {unknown} step */
+  begin(step) {
+    this.#steps.set(step, performance.now());
+  }
+
+  /** Does nothing for an unknown step. @param {unknown} step @param {boolean} hasSucceeded */
+  end(step, hasSucceeded) {
+    if (!this.#steps.delete(step)) return;
+    if (hasSucceeded) [this.#ended, this.#endedAt] = [this.#endedLately() + 1, performance.now()];
+    // The join whose step has ended gets the room for its next one first.
+    if (this.#waiting.length > 0) process.nextTick(() => this.#release());
+  }
+
+  /** @template T @param {() => Promise<T>} search */
+  async #search(search) {
+    const begin = performance.now();
+    const found = await this.track(search());
+    const at = performance.now();
+    this.#fastest = { ms: Math.min(at - begin, this.#fastest.ms + DRIFT * (at - this.#fastest.at)), at };
+    return found;
+  }
+
+  #endedLately() {
+    return this.#ended * Math.exp(Math.min(0, this.#endedAt - performance.now()) / Math.max(TARGET_MS, TARGET_SEARCHES * this.#fastest.ms));
+  }
+
+  #hasRoom() {
+    // One join at a time goes on, even if the connections never end.
+    if (backlog?.exists) return this.#steps.size === 0;
+    return this.#steps.size < Math.max(WINDOW_MIN, this.#endedLately());
+  }
+
+  #oldestMs() {
+    return this.#waitedMs - (this.#waiting[0]?.since ?? Infinity);
+  }
+
+  #release() {
+    while (this.#waiting.length > 0 && this.#hasRoom()) (this.#oldestMs() > FAIR_MS ? this.#waiting.pop() : this.#waiting.shift())?.begin();
+  }
+
+  #refuseOldest() {
+    if (!this.#refusal) {
+      // Colyseus makes the code the status of its HTTP response.
+      this.#refusal = Object.assign(new Error("the servers get more joins than they can take; try again later"), { code: 503 });
+      process.emitWarning(`joins are refused: ${this.#waiting.length} wait in this process, which is more than the fleet can take now`, "QuorateWarning");
+    }
+    this.#waiting.shift()?.reject(this.#refusal);
+  }
+
+  async #tick() {
+    const release = () => this.#release();
+    backlog?.listeners.add(release);
+    for (this.#isTicking = true; this.#waiting.length > 0; release()) {
+      const before = performance.now();
+      await sleep(TICK_MS, undefined, { ref: true });
+      const now = performance.now();
+      this.#waitedMs += (now - before) * (now - this.#endedAt < STEP_MAX_MS / 2 ? 1 : OUTAGE_WEIGHT);
+      while (this.#oldestMs() > WAIT_MAX_MS) this.#refuseOldest();
+      for (const [step, begin] of this.#steps) {
+        if (now - begin < STEP_MAX_MS) break;
+        this.#steps.delete(step);
+      }
+    }
+    backlog?.listeners.delete(release);
+    [this.#isTicking, this.#refusal] = [false, undefined];
+  }
+}
+
+module.exports = { Admission };
