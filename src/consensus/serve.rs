@@ -17,7 +17,7 @@ use crate::consensus::observers::relay;
 use crate::consensus::replica::raft::Types;
 use crate::consensus::replica::wire::{Answer, COMMIT_NEXT, Call, SnapshotDone, SnapshotHeader};
 use crate::consensus::requests::features::review;
-use crate::consensus::requests::{propose, read_index, reveal};
+use crate::consensus::requests::{clearance, propose, read_index};
 use crate::consensus::survival::formation::may_enter;
 use crate::consensus::survival::shared::Survival;
 use crate::consensus::survival::{deaths, manual_recovery, reform, resume, split, survey};
@@ -145,15 +145,15 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
             shared.observers.contact.set_quorum_lost(vote, is_lost);
             Answer::Done
         }
-        Call::Survey => survey::survey(shared, None).await,
-        Call::Yield { to, next } => survey::survey(shared, Some((to, next))).await,
+        Call::Survey => survey::survey(shared, None),
+        Call::Yield { to, next } => survey::survey(shared, Some((to, next))),
         Call::ReadIndex { node, vote } | Call::Lease { node, vote } => {
             read_index::answer(&shared.requests, node, vote).await
         }
         Call::Raise { level } => review::raise(&shared.requests, level).await,
         Call::GivenVote => shared.requests.report_vote().await,
         Call::Clock => Answer::Clock { unix: shared.replica.clock.now() },
-        Call::Ready { node, index } => reveal::answer(&shared.requests, node, index).await,
+        Call::Ready { index, .. } => clearance::answer(&shared.requests, index).await,
         Call::Applied { index } => users::answer(&shared.replica, index).await,
         Call::AdvanceTerm { node, vote } => shared.observers.advance_term(node, vote).await,
         Call::KillScript => shared.requests.order.kill_script(),

@@ -17,7 +17,7 @@ use super::replica::engine::{Phase, disk_error};
 use super::requests::features::review;
 use super::requests::index_queue::IndexWaiter;
 use super::requests::reads::{self, PendingRead};
-use super::requests::{read_index, reveal, sessions, submit, unix_time, writer};
+use super::requests::{clearance, read_index, sessions, submit, unix_time, writer};
 use super::session::batch::Submission;
 use super::survival::shared::Survival;
 use super::survival::{census, deaths, proof, recovery, retiming};
@@ -64,7 +64,7 @@ pub(super) fn start(
     tasks.spawn(guard("reads").wrap(reads::run(Arc::clone(requests), inboxes.reads)));
     let read_indexes = read_index::run(Arc::clone(requests), inboxes.read_indexes);
     tasks.spawn(guard("read index").wrap(read_indexes));
-    tasks.spawn(guard("long entries").wrap(reveal::run(Arc::clone(requests))));
+    tasks.spawn(guard("long entries").wrap(clearance::run(Arc::clone(requests))));
     tasks.spawn(guard("deaths").wrap(deaths::run(Arc::clone(shared))));
     tasks.spawn(guard("recovery").wrap(recovery::run(Arc::clone(shared))));
     tasks.spawn(guard("census").wrap(census::run(Arc::clone(shared))));

@@ -7,6 +7,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use openraft::EntryPayload;
@@ -14,7 +15,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::long_entry;
 use super::raft::{LogEntry, LogId, SnapshotMeta, StoredMembership, Types};
@@ -23,6 +24,10 @@ use super::state::State;
 use super::witness::{self, Applied, Deed, Seen};
 use crate::command::{Action, Entry};
 use crate::keyspace::{Keyspace, Restore, Snapshot};
+
+/// How long a finished long entry waits for clearance, in addition to twice the time of its work.
+/// The wait must end: an engine whose apply queue is full cannot vote for a new leader.
+const CLEARANCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
 pub(crate) struct StateMachine {
@@ -75,19 +80,22 @@ impl StateMachine {
         restore.finish().map_err(io::Error::other)
     }
 
-    /// Applies a long entry to a fork, which replaces the state once the entry may be visible.
+    /// Applies a long entry to a fork, which then replaces the state.
     async fn apply_long(&self, entry: &LogEntry, payload: Arc<Entry>) -> Result<(), io::Error> {
         let (id, state, start) = (entry.log_id(), Arc::clone(&self.state), Instant::now());
-        // Gate every step: a new engine may be applying the same entry.
-        self.gate.if_open(|| state.long.hide(id))?;
+        self.gate.if_open(|| ())?;
+        let cleared = state.clearance.request(id.index()).await;
         let forked = long_entry::run_blocking(move || state.apply_to_fork(id, &payload)).await?;
-        self.gate.if_open(|| self.state.long.mark_ready(id, start.elapsed()))?;
-        tokio::select! {
-            () = self.state.long.wait(id) => {}
-            () = self.gate.closed() => {}
-        }
+        let limit = CLEARANCE_TIMEOUT + start.elapsed() * 2;
+        let is_cleared = tokio::select! {
+            cleared = timeout(limit, cleared) => matches!(cleared, Ok(Ok(()))),
+            () = self.gate.closed() => false,
+        };
+        // A new engine may have applied the same entry meanwhile.
         self.gate.if_open(|| {
-            self.state.long.reveal(id);
+            if !is_cleared {
+                self.state.clearance.read_floor.store(id.index(), Ordering::SeqCst);
+            }
             let deed = self.state.install_fork(id, forked);
             finish_apply(&self.state, entry, None, deed);
         })
@@ -156,9 +164,7 @@ impl RaftStateMachine<Types> for StateMachine {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             match &entry.payload {
-                EntryPayload::Normal(proposal)
-                    if self.state.is_long(entry.log_id(), &proposal.0) =>
-                {
+                EntryPayload::Normal(proposal) if self.state.is_long(&proposal.0) => {
                     self.apply_long(&entry, Arc::clone(&proposal.0)).await?;
                 }
                 EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => {

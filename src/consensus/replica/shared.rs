@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::storage::RaftLogStorage;
 use openraft::{Instant as _, ServerState};
 use parking_lot::{Mutex, RwLock};
 use rand::Rng;
@@ -20,7 +19,7 @@ use super::engine::{Engines, Raft};
 use super::lease::{Lease, LeaseStamp};
 use super::links::Links;
 use super::log::LogStore;
-use super::raft::{LogId, StoredMembership};
+use super::raft::StoredMembership;
 use super::restart::VoteGate;
 use super::settings::{AdoptedSettings, LocalSettings, Ticker};
 use super::snapshots::Snapshots;
@@ -54,6 +53,11 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    /// Returns `time`, stretched while this process lacks processor time.
+    pub(crate) fn stretched(&self, time: Duration) -> Duration {
+        time.saturating_mul(self.links.transport.load().slowdown())
+    }
+
     pub(crate) fn raft(&self) -> Raft {
         self.engine.read().clone()
     }
@@ -203,10 +207,5 @@ impl Replica {
     /// Returns the engine's fatal error if it has stopped.
     pub(crate) fn check_running(&self) -> Result<(), String> {
         self.raft().metrics().borrow_watched().running_state.clone().map_err(|e| e.to_string())
-    }
-
-    pub(crate) async fn last_log_id(&self) -> Option<LogId> {
-        let mut log = self.log.clone();
-        log.get_log_state().await.ok().and_then(|state| state.last_log_id)
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::background_drop::BackgroundDrop;
 use super::cluster_time::ClusterTime;
-use super::long_entry::LongEntry;
+use super::long_entry::{Clearance, LONG_EFFORT};
 use super::raft::{LogId, SnapshotMeta, StoredMembership};
 use super::record;
 use super::recorder::Recorder;
@@ -84,7 +84,7 @@ struct ApplyEffects {
     /// Whether the level, the shared settings or the users have changed.
     is_reconfigured: bool,
     /// The changed keys, if a client may have cached them.
-    changes: Option<(Changes, Arc<Entry>)>,
+    changes: Option<Changes>,
 }
 
 /// The state after a long entry that is not yet visible.
@@ -123,7 +123,7 @@ pub(crate) struct State {
     pub(crate) evicted: AtomicU64,
     pub(crate) time: ClusterTime,
     pub(crate) witness: WitnessHook,
-    pub(crate) long: LongEntry,
+    pub(crate) clearance: Clearance,
     pub(crate) recorder: OnceLock<Arc<dyn Recorder>>,
     background: BackgroundDrop,
     /// Random seed for the next read. Starts at a different value on each node.
@@ -161,7 +161,7 @@ impl State {
             evicted: AtomicU64::new(0),
             time,
             witness,
-            long: LongEntry::default(),
+            clearance: Clearance::default(),
             recorder: OnceLock::new(),
             background: BackgroundDrop::default(),
         }
@@ -247,8 +247,8 @@ impl State {
     }
 
     /// Returns `true` if `entry` must be applied to a fork.
-    pub(super) fn is_long(&self, id: LogId, entry: &Entry) -> bool {
-        self.long.needs_fork(id, self.keyspace.read().effort(entry))
+    pub(super) fn is_long(&self, entry: &Entry) -> bool {
+        self.keyspace.read().effort(entry) >= LONG_EFFORT
     }
 
     /// Estimates the number of elements that `requests` touch.
@@ -258,7 +258,7 @@ impl State {
         keyspace.effort_of(session, requests)
     }
 
-    /// Applies an entry to a fork, while reads continue on the current state.
+    /// Applies an entry to a fork, without holding the lock of the current state.
     pub(super) fn apply_to_fork(&self, id: LogId, entry: &Arc<Entry>) -> ForkedState {
         self.time.observe(id.index(), entry.at);
         let mut keyspace = self.keyspace.read().fork();
@@ -295,7 +295,7 @@ impl State {
         let (removed, grown) = (keyspace.take_removed(), keyspace.take_grown());
         let (published, offset) = (keyspace.take_published(), keyspace.offset());
         let tally = keyspace.take_stats();
-        let changes = keyspace.take_changes().map(|changes| (changes, Arc::clone(entry)));
+        let changes = keyspace.take_changes();
         self.evicted.fetch_add(keyspace.take_evicted(), Ordering::Relaxed);
         ApplyEffects {
             flags,
@@ -326,11 +326,9 @@ impl State {
         self.time.set_offset(offset);
         self.readers.wake(&grown);
         // Invalidate before replying, so that a writer gets the invalidation with its reply.
-        if let Some((changes, entry)) = &effects.changes {
-            let current = self.pending.session();
-            let is_own =
-                matches!(outcome.event, Event::Replied { session, .. } if current == Some(session));
-            self.trackers.invalidate(changes, if is_own { entry.requests() } else { &[] });
+        if let Some(changes) = &effects.changes {
+            let sent = self.pending.sent(&outcome.event);
+            self.trackers.invalidate(changes, sent.as_deref().unwrap_or_default());
         }
         if removed.is_large() {
             self.background.put(removed);
@@ -411,7 +409,8 @@ impl State {
     pub(crate) fn forget_position(&self) {
         *self.position.lock() = Position::default();
         self.pending.written.set(0);
-        self.long.reset();
+        self.clearance.cleared.send_replace(0);
+        self.clearance.read_floor.store(0, Ordering::SeqCst);
         self.applied.send_replace(0);
     }
 
@@ -436,6 +435,7 @@ impl State {
     pub(crate) fn install(&self, meta: &SnapshotMeta, keyspace: Keyspace) {
         self.time.set_offset(keyspace.offset());
         let index = meta.last_log_id.map_or(0, |id| id.index());
+        self.clearance.read_floor.store(index, Ordering::SeqCst);
         let before = self.replace(keyspace, |recorder| recorder.record_snapshot(index));
         self.publish_users();
         // The skipped entries are unknown, so assume that any key may have changed.

@@ -63,7 +63,7 @@ pub(crate) enum Call {
     GivenVote,
     /// Requests the peer's wall clock time.
     Clock,
-    /// Reports that a long entry is ready, and asks whether the peer has revealed it.
+    /// Asks whether `node` may show a long entry; see `requests/clearance.rs`.
     Ready { node: NodeId, index: u64 },
     /// Kills the running script.
     KillScript,

@@ -58,7 +58,6 @@ impl Requests {
         }
         self.renew_lease();
         if self.replica.state.applied_index() < index {
-            let index = self.visible_index(index).await?;
             let mut applied = self.replica.state.applied();
             let reached = applied.wait_for(|applied| *applied >= index);
             timeout(APPLY_TIMEOUT, reached).await.ok()?.ok()?;

@@ -3,6 +3,7 @@
 //! Has both the requesting node's side and the leader's side. Invariant: one node's writes enter
 //! the log in the order of their serials.
 
+pub(super) mod clearance;
 mod eviction;
 pub(super) mod features;
 pub(super) mod index_queue;
@@ -11,7 +12,6 @@ mod order;
 pub(super) mod propose;
 pub(super) mod read_index;
 pub(super) mod reads;
-pub(super) mod reveal;
 mod script_timer;
 pub(super) mod session_clocks;
 pub(super) mod sessions;

@@ -10,8 +10,6 @@
 //! other callers; all waiters share ──► "your last vote?" ──► the other voters ──► a majority of each set ──► committed index
 //! ```
 //!
-//! A read does not wait for a long entry that this leader still hides; see `reveal`.
-//!
 //! Why a majority of votes suffices: a voter that had not voted in a later term when it answered
 //! had not done so when the request was sent. A later leader needs a majority, which includes one
 //! of these voters, so there was no later leader. Every acknowledged write is therefore in this
@@ -83,10 +81,6 @@ pub(crate) async fn answer(shared: &Requests, caller: NodeId, vote: Option<Vote>
     if index.is_none() {
         index = shared.read_indexes.index().await;
     }
-    let index = match index {
-        Some(index) => shared.visible_index(index).await,
-        None => None,
-    };
     match index {
         Some(index) => {
             if caller != shared.replica.node {

@@ -6,6 +6,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -101,12 +102,9 @@ async fn confirm(shared: &Requests) -> Option<Timestamp> {
     let Answer::ReadIndex { index, at } = reply else {
         return None;
     };
-    // This node has replayed a long entry that the leader still hides. Retry later.
-    if index < shared.replica.state.long.replayed() {
-        return None;
-    }
     let mut applied = shared.replica.state.applied();
     let reached = applied.wait_for(|applied| *applied >= index);
     timeout(REQUEST_TIMEOUT, reached).await.ok()?.ok()?;
-    Some(at)
+    // A leader of an earlier release may still hide a long entry that this state includes.
+    (index >= shared.replica.state.clearance.read_floor.load(Ordering::SeqCst)).then_some(at)
 }

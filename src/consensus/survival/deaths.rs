@@ -285,7 +285,7 @@ async fn best_candidate(shared: &Survival, voters: impl Iterator<Item = NodeId>)
         Some((last, voter))
     };
     let replies = join_all(voters.filter(|id| *id != shared.replica.node).map(last_of)).await;
-    let local = shared.replica.last_log_id().await;
+    let local = shared.replica.log.last_id();
     let best = replies.into_iter().flatten().filter(|(last, _)| *last > local).max();
     best.map_or(shared.replica.node, |(_, voter)| voter)
 }

@@ -116,7 +116,7 @@ async fn recover_copy(
 }
 
 async fn recover_member(shared: &Arc<Survival>, census: &View) -> Result<Recovered, Refusal> {
-    let view = shared.view().await;
+    let view = shared.view();
     if view.has_quorum() && view.is_led {
         let leader =
             shared.observers.leader().map_or("unknown".to_owned(), |(id, _)| format!("node {id}"));

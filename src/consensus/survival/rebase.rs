@@ -340,7 +340,6 @@ impl Survival {
         }
         // The apply task can outlive the shutdown.
         self.replica.engines.gate.lock().close();
-        self.replica.state.long.abandon();
         self.replica.state.witness.report(|| Seen::EngineStopped);
         raft.metrics().borrow_watched().current_term
     }
@@ -348,7 +347,6 @@ impl Survival {
     /// Applies what is left of the log when the engine has stopped for good.
     pub(crate) async fn drain_log(&self) -> Result<(), Error> {
         self.replica.engines.gate.lock().close();
-        self.replica.state.long.abandon();
         self.apply_rest().await
     }
 

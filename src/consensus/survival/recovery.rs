@@ -68,7 +68,7 @@ async fn step(shared: &Arc<Survival>) {
         return loss.clear_halt();
     }
     let current = shared.replica.links.formation();
-    let mut view = shared.view().await;
+    let mut view = shared.view();
     // A node that is leaving must not take over just before it exits.
     let resets_timer = view.is_led || shared.voters.leavers().contains(&shared.replica.node);
     view.silence = loss.silence(resets_timer, shared.replica.timing().election_max);

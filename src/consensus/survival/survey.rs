@@ -27,7 +27,7 @@ impl Survival {
     }
 
     /// Builds the arbiter's view of all known nodes.
-    pub(crate) async fn view(&self) -> View {
+    pub(crate) fn view(&self) -> View {
         let membership = self.replica.membership();
         let configurations = membership.membership().get_joint_config().clone();
         let voters = configurations.iter().flatten().copied();
@@ -35,7 +35,7 @@ impl Survival {
         let with_session: Vec<_> = peers.borrow().values().map(|peer| peer.node).collect();
         let known: BTreeSet<_> = voters.chain(with_session).collect();
         let (is_current, is_led) = (self.is_current(), self.observers.has_live_leader());
-        let last = self.replica.last_log_id().await;
+        let last = self.replica.log.last_id();
         let (host, peers) = (&self.replica.links.host, &self.replica.links.peers);
         let other = |id: &NodeId| {
             let evidence = host.evidence(*id);
@@ -95,8 +95,8 @@ pub(crate) async fn ask_all(
 }
 
 /// Reports this node's last log id to a survivor. With `promise`, also promises to follow it.
-pub(crate) async fn survey(shared: &Survival, promise: Option<(NodeId, FormationId)>) -> Answer {
-    let view = shared.view().await;
+pub(crate) fn survey(shared: &Survival, promise: Option<(NodeId, FormationId)>) -> Answer {
+    let view = shared.view();
     let is_led = view.has_quorum() && view.is_led;
     let mut is_promised = false;
     if let Some((to, next)) = promise.filter(|_| !is_led) {
@@ -117,5 +117,5 @@ pub(crate) async fn survey(shared: &Survival, promise: Option<(NodeId, Formation
         }
         is_promised = true;
     }
-    Answer::Surveyed { last: shared.replica.last_log_id().await, is_led, is_promised }
+    Answer::Surveyed { last: shared.replica.log.last_id(), is_led, is_promised }
 }

@@ -101,7 +101,7 @@ async fn a_leadership_transfer_overrides_the_lease_only_in_the_next_term() {
     let voter = nodes.iter().find(|node| address_of(node) != address_of(leader)).unwrap();
     let shared = &voter.consensus.shared;
     let current = shared.replica.log.vote().unwrap();
-    let last = shared.replica.last_log_id().await;
+    let last = shared.replica.log.last_id();
     let request_vote = async |term: u64| {
         // Within a term, the greatest node id wins.
         let vote = openraft::vote::RaftVote::from_leader_id(
