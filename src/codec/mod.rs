@@ -75,6 +75,33 @@ pub(crate) fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usi
     Ok((value, rest.len().saturating_sub(used)))
 }
 
+/// Reads a 64-bit integer as Redis does: no spaces, no leading `+` or zeros, no `-0`.
+/// Source: Redis 7.2, `string2ll`.
+#[must_use]
+#[inline]
+pub fn parse_integer(text: &[u8]) -> Option<i64> {
+    let (negative, digits) = match text {
+        [b'-', digits @ ..] => (true, digits),
+        digits => (false, digits),
+    };
+    match digits {
+        [b'0'] => return (!negative).then_some(0),
+        [b'1'..=b'9', ..] => {}
+        _ => return None,
+    }
+    let mut number: i64 = 0;
+    for digit in digits {
+        let digit = digit.wrapping_sub(b'0');
+        if digit > 9 {
+            return None;
+        }
+        let shifted = number.checked_mul(10)?;
+        // Accumulate as a negative number, so that `i64::MIN` fits.
+        number = shifted.checked_sub(i64::from(digit))?;
+    }
+    if negative { Some(number) } else { number.checked_neg() }
+}
+
 /// A decoding error. Retrying will not help: the sender is faulty or runs another version.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

@@ -12,6 +12,7 @@
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::inline;
+use crate::codec::parse_integer;
 
 /// Minimum size at which a partly received argument gets its own buffer, to avoid a copy.
 pub(super) const LARGE_BULK: usize = 32 * 1024;
@@ -358,28 +359,4 @@ fn refuse_http(words: &[Bytes]) -> Result<(), ProtocolError> {
         return Err(ProtocolError::CrossProtocol);
     }
     Ok(())
-}
-
-/// Reads a number as Redis' protocol does: no sign but a minus, no leading zeros, 64 bits.
-pub(super) fn parse_integer(text: &[u8]) -> Option<i64> {
-    let (negative, digits) = match text {
-        [b'-', digits @ ..] => (true, digits),
-        digits => (false, digits),
-    };
-    match digits {
-        [b'0'] => return (!negative).then_some(0),
-        [b'1'..=b'9', ..] => {}
-        _ => return None,
-    }
-    let mut number: i64 = 0;
-    for digit in digits {
-        let digit = digit.wrapping_sub(b'0');
-        if digit > 9 {
-            return None;
-        }
-        let shifted = number.checked_mul(10)?;
-        // Accumulate as a negative number, so that `i64::MIN` fits.
-        number = shifted.checked_sub(i64::from(digit))?;
-    }
-    if negative { Some(number) } else { number.checked_neg() }
 }

@@ -5,7 +5,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::decode::parse_integer;
+use crate::codec::parse_integer;
 
 /// Maximum nesting depth of a reply.
 pub(super) const DEPTH_MAX: usize = 32;

@@ -1,17 +1,13 @@
-//! Periodically records the memory, CPU time, log size and disk usage of processes.
-//!
-//! Sampling is refused if `/proc` belongs to another PID namespace.
+//! Samples the memory, CPU time, log size and disk usage of a process.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::timeout;
 
-use crate::check::history::{Line, Nanos, Recorder};
-use crate::harness::failure::{Failure, Outcome};
+use crate::check::history::{Line, Nanos};
+use crate::harness::failure::Outcome;
 use crate::harness::process::{processor_time, resident, status};
 
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -27,50 +23,6 @@ pub struct SampleTarget {
     pub http: Option<SocketAddr>,
     /// The data directory, if any.
     pub data: Option<PathBuf>,
-}
-
-/// A background sampling task, aborted on drop.
-#[derive(Debug)]
-pub struct Sampler(JoinHandle<()>);
-
-impl Sampler {
-    /// Samples the current `targets` once per `period`. Timestamps count from `start`.
-    ///
-    /// # Errors
-    /// When `/proc` belongs to another PID namespace.
-    pub fn start(
-        recorder: &Recorder,
-        start: Instant,
-        period: Duration,
-        targets: watch::Receiver<Vec<SampleTarget>>,
-    ) -> Outcome<Self> {
-        let proc_self = std::fs::read_link("/proc/self").unwrap_or_default();
-        if proc_self != Path::new(&std::process::id().to_string()) {
-            return Err(Failure::new("/proc is that of another namespace"));
-        }
-        let recorder = recorder.clone();
-        Ok(Self(tokio::spawn(async move {
-            let mut ticks = interval(period);
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            loop {
-                ticks.tick().await;
-                let current = targets.borrow().clone();
-                for target in current {
-                    let at = Nanos::try_from(start.elapsed().as_nanos()).unwrap_or(Nanos::MAX);
-                    // The process may have just exited.
-                    if let Ok(line) = sample(&target, at).await {
-                        recorder.record(line);
-                    }
-                }
-            }
-        })))
-    }
-}
-
-impl Drop for Sampler {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }
 
 /// Takes one sample of a process.
@@ -111,6 +63,7 @@ pub fn size(folder: &Path) -> u64 {
 #[cfg(target_os = "linux")]
 mod tests {
     use super::*;
+    use crate::harness::failure::Failure;
 
     #[tokio::test]
     async fn this_process_is_seen_with_its_folder() -> Outcome {
@@ -130,18 +83,8 @@ mod tests {
             return Err(Failure::new("another line"));
         };
         assert!(resident > 1 << 20, "{resident}");
-        let gone = SampleTarget { pid: u32::MAX, ..target.clone() };
+        let gone = SampleTarget { pid: u32::MAX, ..target };
         assert!(sample(&gone, 7).await.is_err());
-
-        let recorder = Recorder::new();
-        let targets = watch::Sender::new(vec![gone, target]);
-        let period = Duration::from_millis(1);
-        let sampler = Sampler::start(&recorder, Instant::now(), period, targets.subscribe())?;
-        while recorder.len() < 3 {
-            tokio::task::yield_now().await;
-        }
-        drop(sampler);
-        assert!(recorder.lines().iter().all(|line| matches!(line, Line::Sample { node: 2, .. })));
         Ok(())
     }
 }

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 
+pub use crate::codec::parse_integer;
 use crate::command::reply::Error;
 
 /// A cursor over the arguments of a request, excluding the command name.
@@ -112,22 +113,6 @@ impl<'a> Arguments<'a> {
     pub const fn end(&self) -> Result<(), Error> {
         if self.rest.is_empty() { Ok(()) } else { Err(Error::Syntax) }
     }
-}
-
-/// Reads a 64-bit integer as Redis does: no spaces, no leading `+` or zeros, no `-0`.
-/// Source: Redis 7.2, `string2ll`.
-#[must_use]
-pub fn parse_integer(text: &[u8]) -> Option<i64> {
-    let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let canonical = match digits {
-        [b'0'] => text.len() == 1,
-        [b'1'..=b'9', ..] => digits.len() <= 19 && digits.iter().all(u8::is_ascii_digit),
-        _ => false,
-    };
-    if !canonical {
-        return None;
-    }
-    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 #[cfg(test)]

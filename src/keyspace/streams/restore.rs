@@ -36,7 +36,8 @@ impl StreamParts {
                 is_first && block.is_some_and(|block| self.stream.push_block(block))
             }
             (_, Item::Group { name, last, read }) => {
-                let is_new = self.finish_group() && !self.stream.groups.contains_key(&name);
+                self.finish_group();
+                let is_new = !self.stream.groups.contains_key(&name);
                 self.group = Some((name, Group::new(last, read)));
                 is_new
             }
@@ -61,13 +62,12 @@ impl StreamParts {
         if is_valid { Ok(None) } else { Err("holds a part of a stream twice or out of order") }
     }
 
-    /// Moves the current group, if any, into the stream. Always returns `true`.
-    fn finish_group(&mut self) -> bool {
+    /// Moves the current group, if any, into the stream.
+    fn finish_group(&mut self) {
         self.consumer = None;
         if let Some((name, group)) = self.group.take() {
             self.stream.groups.insert(name, Arc::new(group));
         }
-        true
     }
 
     /// Returns the stream, or `None` if it is incomplete or inconsistent.
