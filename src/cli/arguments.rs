@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
+use quorate::node::config::ClusterConfig;
 use quorate::time::duration_text;
 use serde::de::IntoDeserializer;
 use serde::de::value::StrDeserializer;
@@ -92,8 +93,9 @@ pub(crate) struct Serve {
     /// that starts within that time loads it; 0s keeps nothing [default: 10m]
     #[arg(long, value_name = "TIME", requires = "rendezvous", value_parser = duration)]
     pub(crate) keep_state: Option<Duration>,
-    /// How many nodes must meet before they bootstrap a new cluster
-    #[arg(long, value_name = "N")]
+    /// How many nodes must meet before they bootstrap a new cluster; with `fleet`, a node
+    /// bootstraps if none of its seeds is in a cluster
+    #[arg(long, value_name = "N", value_parser = ClusterConfig::parse_bootstrap_expect)]
     pub(crate) bootstrap_expect: Option<u16>,
     /// The file with the cluster secret, as `quorate keygen` writes it
     #[arg(long, value_name = "FILE")]

@@ -100,15 +100,17 @@ pub struct Voting {
 }
 
 impl Voting {
+    /// The `replace_after` that a file calls `"auto"`. Earlier releases read this value alike.
+    pub(crate) const REPLACE_AUTO: Duration = Duration::from_secs(10);
+
     pub(crate) fn from_settings(settings: &Settings) -> Self {
         let replace_after = settings.duration(Setting::VoterReplaceAfter);
         Self { target: settings.count(Setting::VotersTarget), replace_after }
     }
 
-    /// Returns how long a voter may be silent if a spare node is available: at most the session
-    /// timeout plus one second, unless `replace_after` differs from its default.
+    /// Returns how long a voter may be silent if a spare node is available.
     pub(crate) fn replace_by_spare_after(&self, timing: &Timing) -> Duration {
-        if self.replace_after != Self::default().replace_after {
+        if self.replace_after != Self::REPLACE_AUTO {
             return self.replace_after;
         }
         self.replace_after.min(timing.session_timeout + Duration::from_secs(1))
@@ -117,7 +119,7 @@ impl Voting {
 
 impl Default for Voting {
     fn default() -> Self {
-        Self { target: 3, replace_after: Duration::from_secs(10) }
+        Self { target: 3, replace_after: Self::REPLACE_AUTO }
     }
 }
 

@@ -51,8 +51,8 @@ pub(super) fn local_offer(config: &Config, is_simulated: bool) -> LocalSettings 
         level_wait: cluster.feature_level_wait,
         policy: FleetPolicy {
             may_vote: config.node.vote,
-            is_fleet: cluster.bootstrap_expect == 0,
-            grows_to_five: cluster.bootstrap_expect == 0 && cluster.voters_max == 5,
+            is_fleet: cluster.is_fleet(),
+            grows_to_five: cluster.is_fleet() && cluster.voters_max == 5,
             continue_after: (cluster.lost_majority == LostMajority::Continue)
                 .then_some(cluster.lost_majority_after),
         },

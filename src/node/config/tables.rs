@@ -7,15 +7,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 use crate::command::Level;
 use crate::command::eviction::EvictionPolicy;
 use crate::command::settings::{Setting, Settings, nanoseconds};
-use crate::consensus::{LEVEL_WAIT, handshake_settings};
+use crate::consensus::{LEVEL_WAIT, Voting, handshake_settings};
 use crate::ids::Label;
 use crate::keyspace::Flags;
 use crate::membership::Resolver;
+use crate::time::duration_text;
 use crate::transport::Secret;
 
 /// The `[cluster]` table. The cluster's values override those in [`ClusterConfig::shared`].
@@ -37,8 +38,9 @@ pub struct ClusterConfig {
     pub users_file: Option<PathBuf>,
     /// The number of nodes that must meet before the cluster bootstraps and serves.
     ///
-    /// With the default of 1, a node without seeds bootstraps and a node with seeds joins. With 0,
-    /// which a URL sets, a node bootstraps if none of its seeds is in a cluster.
+    /// With the default of 1, a node without seeds bootstraps and a node with seeds joins. A URL
+    /// sets [`ClusterConfig::FLEET`], which is `"fleet"` in a file.
+    #[serde(deserialize_with = "count_or_fleet")]
     pub bootstrap_expect: u16,
     /// Whether this node only joins and never bootstraps a cluster. Default `false`.
     pub join_only: bool,
@@ -46,36 +48,35 @@ pub struct ClusterConfig {
     pub lost_majority: LostMajority,
     /// The delay before survivors continue. Default 10 s. Higher values lengthen the outage; lower
     /// values let shorter partitions split the fleet.
-    #[serde(with = "crate::time::duration_text")]
+    #[serde(with = "duration_text")]
     pub lost_majority_after: Duration,
-    /// The limit for automatic growth of the voter set: 3 or 5. Default 5. With
-    /// `bootstrap_expect = 0`, three voters grow to five while five machines of one region run a
-    /// node.
+    /// The limit for automatic growth of the voter set: 3 or 5. Default 5. In a fleet, three voters
+    /// grow to five while five machines of one region run a node.
     pub voters_max: u16,
     /// The desired number of voters: 1, 3 or 5. Default 3. More voters tolerate more failures, but
     /// each write waits for more replies.
     pub voters_target: u16,
-    /// How long a voter may be silent before it is replaced. Default 10 s, which means 3 s if a
-    /// spare node is available. Higher values risk a second failure before the first is repaired;
-    /// lower values replace voters that merely stalled.
-    #[serde(with = "crate::time::duration_text")]
+    /// How long a voter may be silent before it is replaced. Default
+    /// [`ClusterConfig::REPLACE_AUTO`], which is `"auto"` in a file. Higher values risk a second
+    /// failure before the first is repaired; lower values replace voters that merely stalled.
+    #[serde(serialize_with = "duration_text::serialize", deserialize_with = "duration_or_auto")]
     pub voter_replace_after: Duration,
     /// The leader's heartbeat interval, at most half of `election_timeout_min`. Default 50 ms.
     /// Higher values send fewer packets but detect failure later. The interval may double while a
     /// majority acknowledges every heartbeat.
-    #[serde(with = "crate::time::duration_text")]
+    #[serde(with = "duration_text")]
     pub heartbeat_interval: Duration,
     /// The minimum election timeout. Default 200 ms. Higher values block writes for longer when the
     /// leader dies; lower values mistake a pause for a death.
-    #[serde(with = "crate::time::duration_text")]
+    #[serde(with = "duration_text")]
     pub election_timeout_min: Duration,
     /// The maximum of the randomized election timeout, and how long a follower stays loyal to its
     /// leader. Default 400 ms. Higher values mean fewer split votes but slower elections.
-    #[serde(with = "crate::time::duration_text")]
+    #[serde(with = "duration_text")]
     pub election_timeout_max: Duration,
     /// How long a process may be silent before its session expires. Default 2 s. Higher values
     /// clean up after a dead process later; lower values expire stalled processes.
-    #[serde(with = "crate::time::duration_text")]
+    #[serde(with = "duration_text")]
     pub session_timeout: Duration,
     /// The maximum key length. Longer keys are rejected. Default 64 KiB.
     pub key_max: ByteSize,
@@ -93,7 +94,7 @@ pub struct ClusterConfig {
     pub feature_level_max: Option<u16>,
     /// How long all members must support a feature level before it is enabled automatically.
     /// Default one day. Higher values allow a rollback for longer, but delay the level's fixes.
-    #[serde(with = "crate::time::duration_text")]
+    #[serde(with = "duration_text")]
     pub feature_level_wait: Duration,
     /// For tests: simulates a release that supports only this level.
     #[doc(hidden)]
@@ -128,7 +129,7 @@ impl Default for ClusterConfig {
             lost_majority_after: Duration::from_secs(10),
             voters_max: 5,
             voters_target: 3,
-            voter_replace_after: Duration::from_secs(10),
+            voter_replace_after: Self::REPLACE_AUTO,
             heartbeat_interval: Duration::from_millis(50),
             election_timeout_min: Duration::from_millis(200),
             election_timeout_max: Duration::from_millis(400),
@@ -144,7 +145,40 @@ impl Default for ClusterConfig {
     }
 }
 
+fn count_or_fleet<'de, D: Deserializer<'de>>(input: D) -> Result<u16, D::Error> {
+    let value = serde_json::Value::deserialize(input)?;
+    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    ClusterConfig::parse_bootstrap_expect(&text).map_err(de::Error::custom)
+}
+
+fn duration_or_auto<'de, D: Deserializer<'de>>(input: D) -> Result<Duration, D::Error> {
+    match String::deserialize(input)?.as_str() {
+        "auto" => Ok(ClusterConfig::REPLACE_AUTO),
+        text => duration_text::parse(text).map_err(de::Error::custom),
+    }
+}
+
 impl ClusterConfig {
+    /// The `bootstrap_expect` of a fleet. A node bootstraps if none of its seeds is in a cluster,
+    /// the voters grow to `voters_max`, and the program skips default ports that are in use.
+    pub const FLEET: u16 = 0;
+
+    /// The `voter_replace_after` that adapts: a second after `session_timeout` if a spare node can
+    /// take the vote, and otherwise 10 s.
+    pub const REPLACE_AUTO: Duration = Voting::REPLACE_AUTO;
+
+    /// Returns `true` if `bootstrap_expect` is [`ClusterConfig::FLEET`].
+    #[must_use]
+    pub const fn is_fleet(&self) -> bool {
+        self.bootstrap_expect == Self::FLEET
+    }
+
+    #[doc(hidden)]
+    pub fn parse_bootstrap_expect(text: &str) -> Result<u16, String> {
+        let count = if text == "fleet" { Ok(Self::FLEET) } else { text.parse() };
+        count.map_err(|_| format!("'{text}' is neither a number of nodes nor \"fleet\""))
+    }
+
     /// Returns the configured values of the shared settings.
     #[must_use]
     pub fn shared(&self) -> Settings {

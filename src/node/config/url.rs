@@ -202,7 +202,7 @@ impl Url {
             cluster.id = name.clone();
         }
         if cluster.bootstrap_expect == 1 {
-            cluster.bootstrap_expect = 0;
+            cluster.bootstrap_expect = super::ClusterConfig::FLEET;
         }
         node.seeds.retain(|seed| !self.seeds.contains(seed));
         node.seeds.extend(self.seeds.iter().cloned());

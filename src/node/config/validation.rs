@@ -54,7 +54,7 @@ impl<R, H> File<R, H> {
         let cluster = &self.cluster;
         if self.node.restore.is_some() {
             for (other, is_set) in [
-                ("node.seeds", !self.node.seeds.is_empty() && cluster.bootstrap_expect > 0),
+                ("node.seeds", !self.node.seeds.is_empty() && !cluster.is_fleet()),
                 ("cluster.join_only", cluster.join_only),
                 ("node.vote = false", !self.node.vote),
                 ("cluster.bootstrap_expect", cluster.bootstrap_expect > 1),
@@ -144,10 +144,7 @@ impl<R, H> File<R, H> {
             let (key, missing) = ("cluster.bootstrap_expect", "cluster.secret_file");
             return Err(Error::Missing { key, missing });
         }
-        if node.listen.ip().is_unspecified()
-            && node.advertise.is_none()
-            && cluster.bootstrap_expect > 0
-        {
+        if node.listen.ip().is_unspecified() && node.advertise.is_none() && !cluster.is_fleet() {
             return Err(Error::Missing {
                 key: "node.listen on every address",
                 missing: "node.advertise",

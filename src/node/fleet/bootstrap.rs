@@ -194,7 +194,7 @@ impl JoinLoop<'_> {
             }
         }
         let table = node.0.fleet.contacts.lock();
-        let has_answers = are_seeds_settled(&table, others, config.cluster.bootstrap_expect == 0);
+        let has_answers = are_seeds_settled(&table, others, config.cluster.is_fleet());
         // Leave consensus time to ask another cluster whether it has replaced this one.
         let is_rival =
             |it: &Candidate| it.formation.is_some() && it.formation != consensus.formation();

@@ -24,6 +24,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(7);
 const RELOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a one-off incident stays in the status.
 const INCIDENT_RETENTION: Duration = Duration::from_secs(3600);
+/// Number of polls for which a node must be late before that is reported.
+const LATE_POLLS: u32 = 4;
 const PROBLEMS_MAX: usize = 32;
 const SPLIT_PREFIX: &str = "a split";
 
@@ -125,11 +127,7 @@ fn seed_problems(node: &Node) -> Vec<(String, String)> {
         (format!("name {seed}"), format!("seed {seed} cannot be resolved: {why}"))
     });
     let mut all: Vec<_> = contacts.chain(names).collect();
-    if !is_member
-        && !all.is_empty()
-        && node.0.config.cluster.bootstrap_expect == 0
-        && !has_seed(&table)
-    {
+    if !is_member && !all.is_empty() && node.0.config.cluster.is_fleet() && !has_seed(&table) {
         let local = node.address().ip();
         let text = format!(
             "this node founds no cluster, because no seed answers and none is its own address {local}"
@@ -162,10 +160,19 @@ fn link_problems(node: &Node, down_since: &mut BTreeMap<NodeId, Instant>) -> Vec
     persistent.map(describe).collect()
 }
 
+/// Reports a lasting lack of processor time. `late_polls` rises while the node is late.
+fn load_problem(node: &Node, late_polls: &mut u32) -> Option<(String, String)> {
+    let is_late = node.0.transport.load().slowdown() > 1;
+    *late_polls =
+        if is_late { (*late_polls + 1).min(LATE_POLLS * 2) } else { late_polls.saturating_sub(1) };
+    let text = "this node lacks processor time: its timers run late, so it answers slowly and notices deaths later. Raise its CPU quota, or take work off its machine";
+    (*late_polls >= LATE_POLLS).then(|| ("a lack of time".to_owned(), text.to_owned()))
+}
+
 /// Checks for problems and logs new ones, until the node leaves.
 pub(super) async fn run(node: &Node) {
     let (mut ticks, mut down_since) = (beat::every(POLL_INTERVAL), BTreeMap::new());
-    let mut last_wait = None;
+    let (mut last_wait, mut late_polls) = (None, 0);
     while node.phase() < Phase::Leaving {
         ticks.tick().await;
         let splits = node.0.consensus.lasting_splits().into_iter();
@@ -180,6 +187,7 @@ pub(super) async fn run(node: &Node) {
         let wait = wait.filter(|_| has_lasted).map(|text| (format!("a wait: {text}"), text));
         let detected = splits
             .chain(wait)
+            .chain(load_problem(node, &mut late_polls))
             .chain(link_problems(node, &mut down_since))
             .chain(seed_problems(node));
         let is_starting = node.phase() < Phase::Ready;

@@ -14,6 +14,14 @@ fn an_empty_file_yields_the_defaults() {
 }
 
 #[test]
+fn named_modes_equal_their_earlier_values() {
+    let read = |keys| Config::from_toml(&format!("cluster = {{ {keys} }}")).unwrap();
+    let named = read("bootstrap_expect = 'fleet', voter_replace_after = 'auto'");
+    assert_eq!(named, read("bootstrap_expect = 0, voter_replace_after = '10s'"));
+    assert!(error_of("cluster.bootstrap_expect = -1").contains("'-1' is neither a number"));
+}
+
+#[test]
 fn unknown_key_is_refused_with_its_name_and_line() {
     let text = error_of("[cluster]\nid = \"a\"\nheartbeet = \"1s\"\n");
     assert!(text.starts_with("line 3: unknown field `heartbeet`"), "{text}");
@@ -98,5 +106,13 @@ fn broken_relation_names_both_keys_and_both_values() {
         ),
     ] {
         assert_eq!(error_of(toml), expected, "{toml}");
+    }
+}
+
+#[test]
+fn a_bad_size_names_the_expected_forms() {
+    for value in ["'lots'", "'1 parsec'", "-1", "1.5", "true"] {
+        let error = Config::read(&format!("scripts.memory_max = {value}")).unwrap_err().to_string();
+        assert!(error.contains("expected a size such as"), "{error}");
     }
 }
