@@ -77,6 +77,8 @@ pub mod time;
 pub mod transport;
 pub mod tunnel;
 
+#[doc(hidden)]
+pub use self::api::start;
 pub use self::api::{
     Arg, Args, Builder, Call, Calls, Db, Effect, Error, ErrorKind, FromValue, Json, Message,
     Pending, Result, Subscription, TickHandle, Ttl, Value, Watch,

@@ -39,8 +39,8 @@ export interface NodeOptions {
   /** The machine and the zone that the node stands in, so that votes are spread over them. Default the machine's name; none. */
   host?: string;
   zone?: string;
-  /** How many nodes the very first formation waits for. Default 1. */
-  bootstrapExpect?: number;
+  /** How many nodes the very first formation waits for. Default 1. With "fleet", a node bootstraps if no seed is in a cluster. */
+  bootstrapExpect?: number | "fleet";
   /**
    * For how long the state outlives the last process, where they find each other by themselves: that one saves it when it leaves, and
    * the next one takes it over. Default ten minutes; 0: never.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
+use super::start::{Discovery, Preference, read_config_file};
 use super::{Error, ErrorKind, Result, TickHandle};
 use crate::adapters::{Ports, Tls};
 use crate::node::config::Url;
@@ -141,7 +142,7 @@ impl Builder {
     pub fn config_file(mut self, path: impl AsRef<Path>) -> Self {
         let path = path.as_ref();
         let invalid = |why: &dyn Display| config_error(format_args!("{}: {why}", path.display()));
-        let text = std::fs::read_to_string(path).map_err(|error| invalid(&error));
+        let text = read_config_file(path).map_err(|error| invalid(&error));
         let parsed = text.and_then(|text| Ports::read(&text).map_err(|error| invalid(&error)));
         (self.config, self.ports) = self.defer_error(parsed).unwrap_or_default();
         self
@@ -190,7 +191,7 @@ impl Builder {
             ports = self.redis.into_iter().fold(ports, Ports::redis);
             self.apply_access_options(&mut ports)?;
             ports.check().map_err(config_error)?;
-            let node = self.start_node().await?;
+            let node = self.start_node(&ports).await?;
             if let Err(error) = serve(&node, &ports).await {
                 node.leave().await;
                 return Err(error);
@@ -220,7 +221,7 @@ impl Builder {
         outcome.map_err(|error| self.first_error.get_or_insert(error)).ok()
     }
 
-    async fn start_node(self) -> Result<Node> {
+    async fn start_node(self, ports: &Ports) -> Result<Node> {
         let Self { mut config, cluster, url, is_alone, folder, keep_state, first_error, .. } = self;
         first_error.map_or(Ok(()), Err)?;
         config.node.restore = self.restore.or(config.node.restore);
@@ -233,26 +234,20 @@ impl Builder {
                 "a node that is alone takes no url, seeds or bootstrap_expect",
             ));
         }
-        let url = if url.is_some() || is_alone { url } else { Url::from_env_for(&config)? };
-        let is_configured = has_peers || config.can_be_joined() || config.node.data_dir.is_some();
-        if url.is_none() && (is_alone || is_configured) {
-            if folder.is_some() || keep_state.is_some() {
-                return Err(config_error(
-                    "folder and keep_state are for processes that find each other by themselves; set node.data_dir instead",
-                ));
-            }
-            return Ok(Node::start(config).await?);
+        let preference = if is_alone { Preference::Alone } else { Preference::Embedded };
+        let discovery = Discovery::choose(&mut config, url, preference)?;
+        if matches!(discovery, Discovery::Configured) && (folder.is_some() || keep_state.is_some())
+        {
+            return Err(config_error(
+                "folder and keep_state are for processes that find each other by themselves; set node.data_dir instead",
+            ));
         }
         let mut options = rendezvous::Options::default();
-        options = url.into_iter().fold(options, rendezvous::Options::url);
         options = folder.as_deref().into_iter().fold(options, rendezvous::Options::folder);
         options = keep_state.into_iter().fold(options, rendezvous::Options::keep_state);
-        let name = config.cluster.id.to_string();
-        Ok(options.begin(&name, config).await?)
+        Ok(discovery.start(config, options, ports, None).await?)
     }
-}
 
-impl Builder {
     fn apply_access_options(&mut self, ports: &mut Ports) -> Result<()> {
         if ports.http.is_none() && self.http_tls.is_some() {
             return Err(config_error("http_tls needs the option http too"));

@@ -14,6 +14,7 @@ mod commands;
 mod db;
 mod error;
 mod job;
+pub mod start;
 mod subscription;
 #[cfg(test)]
 mod tests;

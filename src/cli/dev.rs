@@ -7,6 +7,7 @@ use std::net::{SocketAddr, UdpSocket};
 
 use futures_util::future::{join_all, select_all, try_join_all};
 use quorate::admin::new_secret;
+use quorate::start::Discovery;
 use quorate::transport::Secret;
 
 use super::arguments::Dev;
@@ -21,8 +22,11 @@ pub(crate) fn dev(flags: &Dev) -> Result<(), Failure> {
     file_limit::raise(configs.iter().map(|config| config.resp.files_needed()).sum());
     runtime(None)?.block_on(async {
         let mut signals = Signals::listen()?;
-        let starts =
-            try_join_all(configs.into_iter().map(|config| RunningNode::start(config, None)));
+        let starts = try_join_all(
+            configs
+                .into_iter()
+                .map(|config| RunningNode::start(config, Discovery::Configured, None)),
+        );
         let Some(started) = signals.interruptible(starts).await else { return Ok(()) };
         let nodes = started?;
         if let Some(failure) = signals.interruptible(run_until_failure(&nodes)).await {

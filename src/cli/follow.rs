@@ -9,10 +9,10 @@ use super::{Failure, serve, settings};
 
 /// Runs a node with a bridge until a signal asks it to leave.
 pub(crate) fn run(flags: &Follow) -> Result<(), Failure> {
-    let (mut settings, url) = settings::load(&flags.serve)?;
+    let (mut settings, discovery) = settings::load(&flags.serve)?;
     settings.bridge.url.clone_from(&flags.url);
     settings.bridge.write_back |= flags.write_back;
-    serve::run((settings, url), &flags.serve)
+    serve::run((settings, discovery), &flags.serve)
 }
 
 /// Sends the bridge the command that the flags select, if any, and returns the bridge's status.

@@ -5,13 +5,14 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::time::Duration;
 use std::{fmt, io};
 
-use quorate::adapters::{http, resp};
+use quorate::adapters::{Ports, http, resp};
 use quorate::bridge::Bridge;
 use quorate::node::Node;
-use quorate::node::config::Url;
-use quorate::rendezvous;
+use quorate::rendezvous::Options;
+use quorate::start::Discovery;
 use tokio::runtime::{Builder, Runtime};
 
 use super::arguments::Serve;
@@ -25,18 +26,11 @@ pub(crate) fn serve(flags: &Serve) -> Result<(), Failure> {
 }
 
 /// Like [`serve`], but with settings that are already loaded.
-pub(crate) fn run((settings, url): (Settings, Option<Url>), flags: &Serve) -> Result<(), Failure> {
-    let mut options = rendezvous::Options::default();
-    if let Some(time) = flags.keep_state {
-        options = options.keep_state(time);
-    }
-    let cluster = settings.cluster.id.to_string();
-    let name = flags.rendezvous.as_deref().or(url.is_some().then_some(cluster.as_str()));
-    if let Some(url) = url {
-        options = options.url(url);
-    }
-    let discovery = name.map(|name| (name, options));
-    if !settings.can_be_joined() && discovery.is_none() {
+pub(crate) fn run(
+    (settings, discovery): (Settings, Discovery),
+    flags: &Serve,
+) -> Result<(), Failure> {
+    if !settings.can_be_joined() && matches!(discovery, Discovery::Configured) {
         tracing::info!("no secret is set, so no other node can join (see QUORATE_URL)");
     }
     // Each client of a bridge has a connection to Redis.
@@ -46,10 +40,8 @@ pub(crate) fn run((settings, url): (Settings, Option<Url>), flags: &Serve) -> Re
     runtime(Some(flags.threads.unwrap_or(1)))?.block_on(async {
         let mut signals = Signals::listen()?;
         let hangups = has_certificate_files.then(Hangups::listen).transpose()?;
-        let Some(started) = signals.interruptible(Box::pin(RunningNode::start(settings, discovery))).await
-        else {
-            return Ok(());
-        };
+        let start = Box::pin(RunningNode::start(settings, discovery, flags.keep_state));
+        let Some(started) = signals.interruptible(start).await else { return Ok(()) };
         let running = started?;
         let serving = async {
             tokio::select! {
@@ -104,18 +96,18 @@ pub(crate) struct RunningNode {
 }
 
 impl RunningNode {
-    /// Starts the node, by rendezvous if `discovery` is given, then opens its ports.
+    /// Starts the node, then opens its ports.
     pub(crate) async fn start(
         settings: Settings,
-        discovery: Option<(&str, rendezvous::Options)>,
+        discovery: Discovery,
+        keep_state: Option<Duration>,
     ) -> Result<Self, Failure> {
         let (config, resp, http) = settings.split();
-        let node = match discovery {
-            Some((name, options)) => {
-                options.begin(name, config).await.map_err(|error| Failure::of_meeting(&error))
-            }
-            None => Node::start(config).await.map_err(|error| Failure::of_node(&error)),
-        }?;
+        let options = keep_state.into_iter().fold(Options::default(), Options::keep_state);
+        let mut ports = Ports::default();
+        (ports.http, ports.http_access) = (Some(http.base.clone()), http.extension.clone());
+        let node = discovery.start(config, options, &ports, None).await;
+        let node = node.map_err(|error| Failure::of_meeting(&error))?;
         let mut running = Self { node, bridge: None, resp: None, http: None };
         if let Err(failure) = running.open_ports(resp, http).await {
             running.leave().await;
@@ -128,20 +120,8 @@ impl RunningNode {
         let usage = |error: &dyn fmt::Display| Failure::Usage(error.to_string());
         self.bridge = Bridge::start(&self.node).map_err(|error| usage(&error))?;
         let (node, bridge) = (&self.node, &self.bridge);
-        let is_fleet = node.config().cluster.bootstrap_expect == 0;
-        if http.enabled {
-            let try_next_port = is_fleet && http.listen == http::Config::default().listen;
-            let bind = async |listen| {
-                let config = http::Config { listen, ..http.base.clone() };
-                let access = http.extension.clone();
-                http::Server::bind_with_access(node.clone(), bridge.clone(), &config, access).await
-            };
-            self.http = Some(
-                bind_first_free(http.listen, try_next_port, bind)
-                    .await
-                    .map_err(|error| usage(&error))?,
-            );
-        }
+        let is_fleet = node.config().cluster.is_fleet();
+        // The Redis port goes first, because its password also guards the HTTP port.
         if resp.enabled {
             let try_next_port = is_fleet && resp.listen == resp::Config::default().listen;
             let bind = async |listen| {
@@ -151,6 +131,19 @@ impl RunningNode {
             };
             self.resp = Some(
                 bind_first_free(resp.listen, try_next_port, bind)
+                    .await
+                    .map_err(|error| usage(&error))?,
+            );
+        }
+        if http.enabled {
+            let try_next_port = is_fleet && http.listen == http::Config::default().listen;
+            let bind = async |listen| {
+                let config = http::Config { listen, ..http.base.clone() };
+                let access = http.extension.clone();
+                http::Server::bind_with_access(node.clone(), bridge.clone(), &config, access).await
+            };
+            self.http = Some(
+                bind_first_free(http.listen, try_next_port, bind)
                     .await
                     .map_err(|error| usage(&error))?,
             );

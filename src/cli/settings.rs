@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 
 use quorate::adapters::{Tls, http, resp};
 use quorate::bridge::Bridge;
-use quorate::codec;
-use quorate::node::config::{File, Url};
+use quorate::node::config::File;
+use quorate::rendezvous;
+use quorate::start::{Discovery, Preference, read_config_file};
 
 use super::Failure;
 use super::arguments::Serve;
@@ -13,29 +14,23 @@ use super::arguments::Serve;
 /// The settings of a node and its listeners.
 pub(crate) type Settings = File<resp::Table, http::Table>;
 
-/// Size limit of a configuration file.
-const FILE_BYTES_MAX: u64 = 1024 * 1024;
-
 #[cfg(test)]
 fn settings(flags: &Serve) -> Result<Settings, Failure> {
     load(flags).map(|(settings, _)| settings)
 }
 
-/// Reads the configuration file, if any, and applies the flags and the URL. Also returns the URL.
-pub(crate) fn load(flags: &Serve) -> Result<(Settings, Option<Url>), Failure> {
+/// Reads the configuration file, if any, and applies the flags and the URL.
+pub(crate) fn load(flags: &Serve) -> Result<(Settings, Discovery), Failure> {
     let mut settings = match &flags.config {
         Some(path) => read(path)?,
         None => Settings::default(),
     };
     apply_flags(&mut settings, flags)?;
-    let url = flags
-        .fleet
-        .as_deref()
-        .map_or_else(|| Url::from_env_for(&settings), |it| it.parse().map(Some));
-    let url = url.map_err(|error| Failure::Usage(error.to_string()))?;
-    if let Some(url) = &url {
-        url.apply(&mut settings);
-    }
+    let preference =
+        if flags.rendezvous.is_some() { Preference::Rendezvous } else { Preference::Program };
+    let url = flags.fleet.as_deref().map(str::parse).transpose();
+    let discovery = url.and_then(|url| Discovery::choose(&mut settings, url, preference));
+    let discovery = discovery.map_err(|error| Failure::Usage(error.to_string()))?;
     let prefix =
         flags.config.as_deref().map_or(String::new(), |path| format!("{}: ", path.display()));
     settings.check().map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
@@ -44,7 +39,7 @@ pub(crate) fn load(flags: &Serve) -> Result<(Settings, Option<Url>), Failure> {
     resp.extension.check(resp).map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
     http.extension.check(http).map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
     Bridge::check(&settings.bridge).map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
-    Ok((settings, url))
+    Ok((settings, discovery))
 }
 
 /// Checks a configuration file as `serve` would.
@@ -54,12 +49,7 @@ pub(crate) fn check_config(path: &Path) -> Result<(), Failure> {
 
 fn read(path: &Path) -> Result<Settings, Failure> {
     let invalid = |reason: String| Failure::Usage(format!("{}: {reason}", path.display()));
-    let size = std::fs::metadata(path).map_err(|error| invalid(error.to_string()))?.len();
-    if size > FILE_BYTES_MAX {
-        return Err(invalid(format!("{size} bytes exceed the limit of {FILE_BYTES_MAX}")));
-    }
-    let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
-    let text = codec::text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
+    let text = read_config_file(path).map_err(|error| invalid(error.to_string()))?;
     Settings::read(&text).map_err(|error| invalid(error.to_string()))
 }
 
@@ -68,6 +58,10 @@ fn apply_flags(settings: &mut Settings, flags: &Serve) -> Result<(), Failure> {
     if let Some(name) = &flags.name {
         let name = name.parse().map_err(|error| Failure::Usage(format!("--name: {error}")))?;
         node.name = Some(name);
+    }
+    if let Some(name) = &flags.rendezvous {
+        cluster.id =
+            name.parse().map_err(|it| Failure::of_meeting(&rendezvous::Error::Name(it)))?;
     }
     if !flags.seeds.is_empty() {
         node.seeds.clone_from(&flags.seeds);

@@ -3,12 +3,12 @@
 //! Invariant: with IP addresses only, as in a simulation, the system's resolver is never called.
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
-use tokio::net::lookup_host;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::Error;
@@ -41,6 +41,14 @@ impl PartialEq for Resolver {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
+}
+
+/// Asks the system's resolver on a detached thread. A lookup cannot be cancelled, and a runtime
+/// waits for its own blocking threads when it shuts down.
+async fn lookup_host(seed: &str) -> io::Result<std::vec::IntoIter<SocketAddr>> {
+    let (seed, (done, result)) = (seed.to_owned(), oneshot::channel());
+    std::thread::Builder::new().spawn(move || done.send(seed.to_socket_addrs()))?;
+    result.await.map_err(io::Error::other)?
 }
 
 /// Resolves a seed to at least one address, or returns an error message.

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 
 use super::cluster_dir::ClusterDir;
 use super::copies::StoredCopies;
@@ -37,10 +37,17 @@ pub(super) async fn start(
     url: &Url,
     mut config: Config,
     keep_state: Duration,
+    cancel: Option<BoxFuture<'_, ()>>,
 ) -> Result<Node, Error> {
     let folder = open_folder(folder, url, &mut config, keep_state).await?;
     let dir = folder.dir.clone();
-    let detected = address::find(&url.seeds).await;
+    let detected = tokio::select! {
+        biased;
+        detected = address::find(&url.seeds) => detected,
+        Some(()) = OptionFuture::from(cancel) => {
+            return Err(Error::Stopped("it was shut down while it waited for DNS".to_owned()));
+        }
+    };
     let is_configured = config.node.listen != NodeConfig::default().listen;
     let first = if is_configured { config.node.listen } else { detected };
     let (socket, listen) = address::bind(first)?;

@@ -204,19 +204,30 @@ impl Options {
     ) -> BoxFuture<'a, Result<Node, Error>> {
         Box::pin(async move {
             let name: Label = name.parse()?;
-            let folder = self.folder.clone().map_or_else(default_folder, Ok)?;
             let url = match &self.url {
                 None if !self.is_local => Url::from_env_for(&config),
                 url => Ok(url.clone()),
             };
             if let Some(url) = url.map_err(StartError::Config)? {
                 config.cluster.id = name;
-                return fleet::start(&folder, &url, config, self.keep_state).await;
+                return self.begin_in_fleet(&url, config, None).await;
             }
+            let folder = self.folder.clone().map_or_else(default_folder, Ok)?;
             let dir = ClusterDir::open(&folder, name.as_str())?;
             let config = adapt_config(config, name, &dir)?;
             startup::join_or_bootstrap(&dir, &config, self.keep_state, JOIN_TIMEOUT).await
         })
+    }
+
+    /// Starts a fleet node, unless `cancel` resolves while it waits for DNS.
+    pub(crate) async fn begin_in_fleet(
+        &self,
+        url: &Url,
+        config: Config,
+        cancel: Option<BoxFuture<'_, ()>>,
+    ) -> Result<Node, Error> {
+        let folder = self.folder.clone().map_or_else(default_folder, Ok)?;
+        Box::pin(fleet::start(&folder, url, config, self.keep_state, cancel)).await
     }
 }
 

@@ -177,7 +177,8 @@ async fn ready(
     pending: &mut VecDeque<Job>,
     port: &Port,
 ) -> Option<Node> {
-    loop {
+    let mut is_open = true;
+    while is_open || !pending.is_empty() {
         let now = stage.borrow_and_update().clone();
         match now {
             Stage::Ready(node) => return Some(node),
@@ -192,13 +193,13 @@ async fn ready(
             changed = stage.changed() => {
                 changed.ok()?;
             }
-            job = inbox.recv(), if pending.len() < QUEUE_LEN_MAX => match job {
-                Some(job) => pending.push_back(job),
-                None if pending.is_empty() => return None,
-                None => {
-                    // The inbox is closed, but calls are still pending.
-                    stage.changed().await.ok()?;
+            job = inbox.recv(), if is_open && pending.len() < QUEUE_LEN_MAX => match job {
+                // A leave need not wait for a node that has nothing to flush.
+                Some(Job { number, call: Call::Flush, .. }) if pending.is_empty() => {
+                    port.answer(number, Value::Null);
                 }
+                Some(job) => pending.push_back(job),
+                None => is_open = false,
             },
             () = until(deadline) => {
                 let text = format!("TRYAGAIN the node was not ready within {READY_WAIT:?}");
@@ -208,6 +209,7 @@ async fn ready(
             }
         }
     }
+    None
 }
 
 /// Fails every call, until no caller is left.

@@ -13,9 +13,8 @@ use napi::{Env, Error, Result, Status};
 use napi_derive::napi;
 use parking_lot::Mutex;
 use quorate::Node;
-use quorate::adapters::Ports;
 use quorate::pubsub::Kind;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -24,12 +23,15 @@ use crate::call_queue::{self, Job, Stage};
 use crate::claims::Claims;
 use crate::driver_call::DriverCall;
 use crate::listen::{self, MessageSink, PendingRequests};
-use crate::options::{self, Context, Discovery};
+use crate::options::{self, Context, Setup};
 use crate::port::{Item, Kind as ItemKind, Port};
 use crate::runtime::runtime;
 use crate::streams::Streams;
 use crate::value::{self, Failure, Value};
 use crate::{project, watchdog};
+
+/// Time that DNS gets even if the node leaves at once, so that a short script completes its calls.
+const DNS_GRACE: Duration = Duration::from_secs(1);
 
 /// A string or bytes.
 pub(crate) type Word = Either<String, Buffer>;
@@ -61,7 +63,8 @@ pub struct NativeNode {
     pub(crate) claims: Claims,
     pub(crate) streams: Arc<Streams>,
     limits: Limits,
-    stage: watch::Receiver<Stage>,
+    pub(crate) stage: watch::Receiver<Stage>,
+    shutdown: Arc<Notify>,
     requests: Arc<PendingRequests>,
     responders: Mutex<BTreeMap<u32, AbortHandle>>,
     test_folder: Option<String>,
@@ -90,21 +93,15 @@ impl NativeNode {
     ) -> Result<Self> {
         let mut context =
             Context::from_json(context.as_deref()).map_err(|failure| js_error(&failure))?;
-        let (config, discovery, ports) =
-            options::read(&options, &mut context).map_err(|failure| js_error(&failure))?;
-        let limits = Limits::of(&config.cluster.shared());
+        let setup = options::read(&options, &mut context).map_err(|failure| js_error(&failure))?;
+        let limits = Limits::of(&setup.config.cluster.shared());
         let has_default_name = context.project.is_some();
         let port = Arc::new(Port::new(&wake)?);
         let (stage_tx, stage) = watch::channel(Stage::Starting);
-        or_throw(runtime())?.spawn(start(
-            config,
-            discovery,
-            ports.clone(),
-            context.project,
-            stage_tx,
-            Arc::clone(&port),
-        ));
-        let ports = crate::ports::State::new(&ports);
+        let (ports, shutdown) = (crate::ports::State::new(&setup.ports), Arc::default());
+        let task =
+            start(setup, context.project, stage_tx, Arc::clone(&port), Arc::clone(&shutdown));
+        or_throw(runtime())?.spawn(task);
         if context.is_worker {
             leave_with_thread(env, stage.clone())?;
         }
@@ -118,6 +115,7 @@ impl NativeNode {
             streams,
             limits,
             stage,
+            shutdown,
             requests,
             responders,
             test_folder,
@@ -180,6 +178,12 @@ impl NativeNode {
         })
     }
 
+    /// Announces a shutdown, which fails a start that still waits for DNS.
+    #[napi]
+    pub fn cancel_start(&self) {
+        self.shutdown.notify_one();
+    }
+
     /// Hands over, ends the session and leaves the cluster. Resolves to `true` if the state is
     /// unsaved.
     ///
@@ -202,6 +206,7 @@ impl NativeNode {
     /// Fails if the runtime cannot be started.
     #[napi]
     pub fn drain(&self, call: u32) -> Result<()> {
+        self.cancel_start();
         self.with_node(call, async |node| {
             node.drain().await;
             Value::Null
@@ -328,28 +333,19 @@ fn leave_with_thread(env: &Env, mut stage: watch::Receiver<Stage>) -> Result<()>
 
 /// Starts a node and publishes its progress to `stage`.
 async fn start(
-    config: quorate::Config,
-    discovery: Discovery,
-    ports: Ports,
+    Setup { config, discovery, rendezvous, ports }: Setup,
     project: Option<String>,
     stage: watch::Sender<Stage>,
     port: Arc<Port>,
+    shutdown: Arc<Notify>,
 ) {
-    let node = match discovery {
-        Discovery::Configured => {
-            Node::start(config).await.map_err(|error| (error.is_configuration(), error.to_string()))
-        }
-        Discovery::Rendezvous(options) => {
-            let name = config.cluster.id.clone();
-            options
-                .begin(name.as_str(), config)
-                .await
-                .map_err(|error| (error.is_configuration(), error.to_string()))
-        }
-    };
-    let node = match node {
+    let cancel = Box::pin(async {
+        tokio::time::sleep(DNS_GRACE).await;
+        shutdown.notified().await;
+    });
+    let node = match discovery.start(config, rendezvous, &ports, Some(cancel)).await {
         Ok(node) => crate::ports::open(&ports, node).await,
-        failed => failed,
+        Err(error) => Err((error.is_configuration(), error.to_string())),
     };
     let reached = match node {
         Ok(node) => {

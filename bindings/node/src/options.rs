@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate::adapters::Ports;
-use quorate::node::config::Url;
+use quorate::node::config::ClusterConfig;
+use quorate::start::{Discovery, Preference};
 use quorate::transport::Secret;
 use quorate::{Config, rendezvous};
 use serde::Deserialize;
@@ -36,7 +37,7 @@ pub(crate) struct Options {
     data_dir: Option<PathBuf>,
     host: Option<String>,
     zone: Option<String>,
-    bootstrap_expect: Option<u16>,
+    bootstrap_expect: Option<serde_json::Value>,
     keep_state_ms: Option<u64>,
     join_only: bool,
     vote: Option<bool>,
@@ -82,70 +83,55 @@ enum Seeds {
     Many(Vec<String>),
 }
 
-/// How a node finds its cluster.
-#[derive(Debug)]
-pub(crate) enum Discovery {
-    /// Through the configured seeds. Without seeds, the node forms a cluster of one.
-    Configured,
-    /// By rendezvous with this user's local processes and, given a URL, those on other machines.
-    Rendezvous(Box<rendezvous::Options>),
+/// Everything that a node's start needs.
+pub(crate) struct Setup {
+    pub(crate) config: Config,
+    pub(crate) discovery: Discovery,
+    pub(crate) rendezvous: rendezvous::Options,
+    pub(crate) ports: Ports,
 }
 
 /// Parses and validates the JSON options.
-pub(crate) fn read(
-    json: &str,
-    context: &mut Context,
-) -> Result<(Config, Discovery, Ports), Failure> {
+pub(crate) fn read(json: &str, context: &mut Context) -> Result<Setup, Failure> {
     let options: Options = serde_json::from_str(json).map_err(|error| config_error(&error))?;
     let text = options.config.as_deref().unwrap_or_default();
     let (mut config, ports) = Ports::read(text).map_err(|error| config_error(&error))?;
     let ports = crate::ports::configure(ports, options.http.as_ref(), options.redis.as_ref());
     let ports = ports.map_err(|error| config_error(&error))?;
     apply_options(&mut config, &options)?;
-    let url = match (&options.url, options.alone) {
-        (Some(_), true) => return Err(config_error(&"url and alone exclude each other")),
-        (Some(text), false) => text.parse().map(Some),
-        (None, true) => Ok(None),
-        (None, false) => Url::from_env_for(&config),
+    let is_isolated = options.isolate_tests == Some(true);
+    let preference = match (options.alone, is_isolated && context.test_run.is_some()) {
+        (true, _) => Preference::Alone,
+        (false, true) => Preference::Test,
+        (false, false) => Preference::Embedded,
     };
-    let is_isolated = options.isolate_tests == Some(true) && context.test_run.is_some();
-    let url = url.map_err(|error| config_error(&error))?.filter(|_| !is_isolated);
-    let is_configured = url.is_none()
-        && (!config.node.seeds.is_empty()
-            || config.node.data_dir.is_some()
-            || config.cluster.bootstrap_expect > 1
-            || config.can_be_joined());
-    if is_configured && options.isolate_tests == Some(true) {
+    let url = options.url.as_deref().map(str::parse).transpose();
+    let discovery = url.and_then(|url| Discovery::choose(&mut config, url, preference));
+    let discovery = discovery.map_err(|error| config_error(&error))?;
+    let is_configured = matches!(discovery, Discovery::Configured);
+    // A node that is alone is isolated already, unless others can join it or it has a folder.
+    let is_private = options.alone && !config.can_be_joined() && config.node.data_dir.is_none();
+    if is_isolated && is_configured && !is_private {
         return Err(config_error(
             &"isolateTests excludes seeds, secret, dataDir and bootstrapExpect",
         ));
     }
-    let is_local = url.is_none() && !is_configured && !options.alone;
+    let is_local = matches!(discovery, Discovery::Local);
     let is_unnamed = options.cluster.is_none() && config.cluster.id == Config::default().cluster.id;
     context.project.take_if(|_| !(is_local && is_unnamed));
-    let mut join_options = rendezvous::Options::default();
+    let mut rendezvous = rendezvous::Options::default();
     if is_local && options.isolate_tests.unwrap_or(is_unnamed) {
         context.isolate(&mut config)?;
-        join_options = join_options.local();
-    }
-    if let Some(url) = url {
-        url.apply(&mut config);
-        join_options = join_options.url(url);
     }
     if let Some(time) = options.keep_state_ms {
-        if options.alone || is_configured {
+        if is_configured {
             let text = "keepStateMs is for processes that find each other by themselves; give dataDir instead";
             return Err(config_error(&text));
         }
-        join_options = join_options.keep_state(Duration::from_millis(time));
+        rendezvous = rendezvous.keep_state(Duration::from_millis(time));
     }
-    let discovery = if options.alone || is_configured {
-        Discovery::Configured
-    } else {
-        Discovery::Rendezvous(Box::new(join_options))
-    };
     config.check().map_err(|error| config_error(&error))?;
-    Ok((config, discovery, ports))
+    Ok(Setup { config, discovery, rendezvous, ports })
 }
 
 fn apply_options(config: &mut Config, options: &Options) -> Result<(), Failure> {
@@ -185,8 +171,10 @@ fn apply_options(config: &mut Config, options: &Options) -> Result<(), Failure> 
     }
     cluster.join_only |= options.join_only;
     node.vote = options.vote.unwrap_or(node.vote);
-    if let Some(count) = options.bootstrap_expect {
-        cluster.bootstrap_expect = count;
+    if let Some(value) = &options.bootstrap_expect {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        cluster.bootstrap_expect = ClusterConfig::parse_bootstrap_expect(&text)
+            .map_err(|error| config_error(&format!("bootstrapExpect: {error}")))?;
     }
     Ok(())
 }

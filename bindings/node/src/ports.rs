@@ -11,6 +11,7 @@ use quorate::Node;
 use quorate::adapters::{Ports, PrivateRedis, http, resp};
 use serde_json::{Value as Json, json};
 
+use crate::call_queue::Stage;
 use crate::classes::{NativeNode, or_throw};
 use crate::value::Value;
 
@@ -94,6 +95,13 @@ impl NativeNode {
     /// Fails if the runtime cannot be started.
     #[napi]
     pub fn http_get(&self, call: u32, path: String) -> Result<()> {
+        let route = path.split('?').next().unwrap_or_default();
+        if matches!((&*self.stage.borrow(), route), (Stage::Starting, "/healthz" | "/readyz")) {
+            let (status, body) = http::startup::answer(route);
+            let head = Value::text(json!({ "status": status, "headers": [] }).to_string());
+            self.port.answer(call, Value::Array(vec![head, Value::Bytes(body.into())]));
+            return Ok(());
+        }
         let handler = Arc::clone(&self.ports.handler);
         self.with_node(call, async move |node| {
             let answer = handler.get_or_init(|| http::Handler::new(&node)).get(&path).await;

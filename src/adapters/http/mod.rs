@@ -1,20 +1,24 @@
 //! The HTTP port: the cluster's page, health, status and Prometheus metrics.
 //!
 //! Only `recover` and `follow` change the node. Invariants: connections, time and request size are
-//! bounded; only local callers may change the node or export its data.
+//! bounded; only local callers may change the node or export its data, and `guard.rs` checks them.
 
 mod access;
 mod backup;
 mod caller;
 mod config;
 mod follow;
+mod guard;
 mod handler;
 mod listener;
 mod metrics;
 mod page;
 mod recover;
+#[doc(hidden)]
+pub mod startup;
 #[cfg(test)]
 mod tests;
+pub(crate) mod token;
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,6 +28,7 @@ use axum::Json;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -33,12 +38,15 @@ use tokio::task::JoinHandle;
 pub use self::access::{Access, Table};
 use self::caller::Caller;
 pub use self::config::Config;
+use self::guard::Guard;
 pub use self::handler::{Answer, Handler};
 use self::listener::BoundedListener;
 use self::recover::RecoverFn;
+use self::token::Token;
 use crate::bridge::Bridge;
 use crate::node::Node;
 use crate::node::status::{self, Status};
+use crate::transport::Tls;
 
 /// Returns the node's status. Cheap and non-blocking.
 type StatusFn = Arc<dyn Fn() -> Status + Send + Sync>;
@@ -101,18 +109,27 @@ impl Server {
         });
         Box::pin(async move {
             let bind_error = |source| Error::Bind { address: config.listen, source };
-            let page = page::router(node.clone(), config).map_err(bind_error)?;
-            let backup = backup::router(node);
+            let password = page::password(config).map_err(bind_error)?;
+            let has_certificate = access.tls.as_ref().is_some_and(Tls::requires_certificate);
+            let complete = move |routes: Router, address| {
+                let routes = routes
+                    .merge(page::router(node.clone(), password.clone()))
+                    .merge(backup::router(node.clone()))
+                    .merge(follow::router(bridge));
+                let token = Token::new(&node, address)?;
+                let guard = Arc::new(Guard { node, password, has_certificate, token });
+                Ok(routes.route_layer(from_fn_with_state(guard, guard::check)))
+            };
             let get_status = Arc::new(move || status_node.status());
-            let extra_routes = page.merge(backup).merge(follow::router(bridge));
-            Self::start(get_status, recover, extra_routes, config, &access).await
+            Self::start(get_status, recover, complete, config, &access).await
         })
     }
 
+    /// `complete` gets the bound address, and adds the routes and checks that need a node.
     async fn start(
         get_status: StatusFn,
         recover: RecoverFn,
-        extra_routes: Router,
+        complete: impl FnOnce(Router, SocketAddr) -> io::Result<Router>,
         config: &Config,
         access: &Access,
     ) -> Result<Self, Error> {
@@ -127,7 +144,7 @@ impl Server {
         let bounded =
             BoundedListener::new(listener, tls, config.connections_max, config.request_timeout);
         let recover = recover::router(recover);
-        let routes = router(get_status).merge(recover).merge(extra_routes);
+        let routes = complete(router(get_status).merge(recover), address).map_err(bind_error)?;
         let serving = axum::serve(bounded, routes.into_make_service_with_connect_info::<Caller>());
         let task = tokio::spawn(async move {
             tokio::select! {

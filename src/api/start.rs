@@ -1,0 +1,124 @@
+//! The one way in which the program, the builder and the Node.js addon start a node.
+
+use std::io::{self, Read};
+use std::path::Path;
+
+use futures_util::future::BoxFuture;
+
+use crate::adapters::{Ports, http};
+use crate::node::config::{self, File, Url};
+use crate::node::{Config, Node};
+use crate::{codec, rendezvous};
+
+/// Size limit of a configuration file.
+const FILE_BYTES_MAX: u64 = 1024 * 1024;
+
+/// Reads a configuration file in UTF-8 or UTF-16.
+///
+/// # Errors
+/// Fails if the file is unreadable, too large, or in another encoding.
+pub fn read_config_file(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!(
+            "the file exceeds the limit of {FILE_BYTES_MAX} bytes"
+        )));
+    }
+    codec::text::decode(&bytes).map_err(io::Error::other)
+}
+
+/// The caller's choice for a node that is given no URL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Preference {
+    /// `QUORATE_URL`, or else the configuration.
+    Program,
+    /// `QUORATE_URL`, or else this machine's processes.
+    Rendezvous,
+    /// `QUORATE_URL`, a configuration that describes a cluster, or else this machine's processes.
+    Embedded,
+    /// Like `Embedded`, but ignores every URL.
+    Test,
+    /// Only the configuration.
+    Alone,
+}
+
+/// How a node finds its cluster.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Discovery {
+    /// Through the configured seeds. Without seeds, the node bootstraps a cluster.
+    Configured,
+    /// By rendezvous with this user's processes on this machine.
+    Local,
+    /// Through the machines that a URL names.
+    Fleet(Box<Url>),
+}
+
+impl Discovery {
+    /// Chooses how the node finds its cluster, and applies the URL, if any, to `config`.
+    ///
+    /// # Errors
+    /// Fails if `QUORATE_URL` is invalid, or a node that is alone has a URL.
+    pub fn choose<R, H>(
+        config: &mut File<R, H>,
+        url: Option<Url>,
+        preference: Preference,
+    ) -> Result<Self, config::Error> {
+        let url = match (preference, url) {
+            (Preference::Alone, Some(_)) => {
+                return Err(config::Error::Both { one: "url", other: "alone" });
+            }
+            (Preference::Alone | Preference::Test, _) => None,
+            (_, None) => Url::from_env_for(config)?,
+            (_, url) => url,
+        };
+        if let Some(url) = url {
+            url.apply(config);
+            return Ok(Self::Fleet(Box::new(url)));
+        }
+        let describes_cluster = config.can_be_joined()
+            || !config.node.seeds.is_empty()
+            || config.node.data_dir.is_some()
+            || config.cluster.bootstrap_expect != 1;
+        Ok(match preference {
+            Preference::Program | Preference::Alone => Self::Configured,
+            Preference::Embedded | Preference::Test if describes_cluster => Self::Configured,
+            Preference::Embedded | Preference::Test | Preference::Rendezvous => Self::Local,
+        })
+    }
+
+    /// Starts the node, which may not be ready yet. The caller then opens `ports`.
+    ///
+    /// A fleet node needs DNS to find its own address. While it waits, the HTTP port answers health
+    /// checks, and `cancel` ends the start with [`rendezvous::Error::Stopped`].
+    #[must_use]
+    pub fn start<'a>(
+        self,
+        config: Config,
+        options: rendezvous::Options,
+        ports: &'a Ports,
+        cancel: Option<BoxFuture<'a, ()>>,
+    ) -> BoxFuture<'a, Result<Node, rendezvous::Error>> {
+        Box::pin(async move {
+            let name = config.cluster.id.clone();
+            match self {
+                Self::Configured => {
+                    if config.cluster.is_fleet() && !config.can_be_joined() {
+                        tracing::warn!(
+                            "bootstrap_expect asks for a fleet, but without QUORATE_URL or a secret this node stays alone"
+                        );
+                    }
+                    Ok(Node::start(config).await?)
+                }
+                Self::Local => options.local().begin(name.as_str(), config).await,
+                Self::Fleet(url) => tokio::select! {
+                    biased;
+                    node = options.begin_in_fleet(&url, config, cancel) => node,
+                    never = http::startup::serve(ports.http.as_ref(), &ports.http_access) => match never {},
+                },
+            }
+        })
+    }
+}
