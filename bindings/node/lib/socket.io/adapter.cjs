@@ -305,7 +305,7 @@ class QuorateAdapter extends ClusterAdapter {
     const { writes, reader, table, uid } = this.fleet;
     await writes.flush();
     // A flush takes the table together with the sets.
-    if (!(await reader.command(["HEXISTS", table, uid], 0))) await this.fleet.readTable();
+    if (!(await reader.command(["HGET", table, uid], 0))) await this.fleet.readTable();
     return this.fleet.refilling ? undefined : this.online;
   }
 

@@ -12,6 +12,8 @@ const { OVERHEAD, indexOf } = require("./log.cjs");
 const [RESUME_JUMP, GAP_JUMP] = [1e7, 1e9];
 /** A server that answers later is left out. If it knew more, it reports the loss when it reads the `resume` entry. */
 const ANSWER_TIMEOUT_MS = 3_000;
+/** A reader that gives up disconnects its clients, which adds to the load, so it waits longer. */
+const FETCH_TIMEOUT_MS = 20_000;
 const ANSWER_BYTES_MAX = 2 * 1024 * 1024;
 
 /** @typedef {{ after?: number, isChosen?: boolean }} Question */
@@ -42,7 +44,7 @@ class Repair {
         return true;
       };
       const end = () => resolve(answers);
-      this.fleet.requests.ask([channel], { type: "tail", data }, ANSWER_TIMEOUT_MS, take, true).then(end, end);
+      this.fleet.requests.ask([channel], { type: "tail", data }, data.after === undefined ? ANSWER_TIMEOUT_MS : FETCH_TIMEOUT_MS, take, true).then(end, end);
     });
   }
 

@@ -216,7 +216,7 @@ test("the log and the sessions keep to their shares of a small state", async (t)
   const [away, ...clients] = await Promise.all([0, 1, 2].map((at) => player(servers, servers[at])));
   await cut(away);
   await servers[0].run(({ io }) => void Array.from({ length: 1_000 }, (_, at) => io.to("a").emit("n", at, "x".repeat(8_000))));
-  await drain(servers[0], clients);
+  await until("all have come", () => clients.every((client) => client.got("n").length >= 1_000), 60_000);
   await reconnect(away, servers[1]);
   for (const client of [away, ...clients]) assert.deepEqual(client.got("n"), range(1_000));
   for (const at of range(100)) await cut(await servers.connect(servers[at % 3], { rooms: "b", auth: { data: "x".repeat(50_000) } }));
