@@ -25,7 +25,7 @@ mod report;
 mod requests;
 mod subscribers;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod traffic;
 
 use std::net::SocketAddr;
@@ -276,7 +276,7 @@ impl PubSub {
     /// Returns the cluster-wide number of direct subscribers of each channel. Unresponsive peers
     /// are left out, as in [`PubSub::channels`].
     pub async fn subscriber_counts(&self, kind: Kind, channels: Vec<Bytes>) -> Vec<u64> {
-        let counts = self.hub().subscriber_counts(kind, channels).await;
+        let counts = self.hub().subscriber_counts(kind, channels, None).await;
         counts.iter().map(|reach| reach.count).collect()
     }
 

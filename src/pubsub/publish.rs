@@ -67,7 +67,7 @@ impl State {
             }
             is_complete &= expected == run.len();
         }
-        Aggregate { sum: Tally { sums: vec![0; run.len()], pending }, is_complete }
+        Aggregate { sum: Tally { sums: vec![0; run.len()], pending, receiver: None }, is_complete }
     }
 }
 

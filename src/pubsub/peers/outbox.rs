@@ -177,11 +177,13 @@ impl Outbox {
     /// This method is cancel safe: cancelling it loses no frames.
     pub(crate) async fn take(&self) -> Option<Vec<Bytes>> {
         loop {
+            // Read first: frames that are pushed just before the close must still be taken.
+            let is_open = *self.status.borrow() == Status::Open;
             let frames = self.try_take();
             if !frames.is_empty() {
                 return Some(frames);
             }
-            if *self.status.borrow() != Status::Open {
+            if !is_open {
                 return None;
             }
             self.notify.notified().await;

@@ -243,6 +243,8 @@ impl State {
     fn on_disconnected(&mut self, peer: NodeId, outbox: &Arc<Outbox>, since: Instant) -> bool {
         let Some(peer_stream) = self.peer_stream(peer, outbox) else { return false };
         peer_stream.is_up = false;
+        // The last fence may have been lost with the stream.
+        peer_stream.log_fence = 0;
         let is_expired = !peer_stream.is_confirmed && since.elapsed() >= UNCONFIRMED_TIMEOUT;
         if is_expired {
             self.unlink(peer);

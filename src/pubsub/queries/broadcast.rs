@@ -46,11 +46,13 @@ impl Hub {
         (names, answers.is_complete)
     }
 
-    /// Returns the cluster-wide number of direct subscribers of each channel.
+    /// Returns the cluster-wide number of direct subscribers of each channel. With `only`, no
+    /// other peer is queried.
     pub(crate) async fn subscriber_counts(
         self: &Arc<Self>,
         kind: Kind,
         channels: Vec<Bytes>,
+        only: Option<NodeId>,
     ) -> Vec<Reach> {
         let limit = self.config.name_limit();
         // Skip duplicates, and names too long to have a subscriber.
@@ -58,7 +60,8 @@ impl Hub {
         let names: BTreeSet<Bytes> = names.collect();
         let (mut counts, mut is_whole) = (BTreeMap::<Bytes, u64>::new(), true);
         for chunk in wire::chunks(names.into_iter().collect(), Bytes::len) {
-            let answers = self.query_all(Question::Counts { kind, channels: chunk.clone() }).await;
+            let answers =
+                self.query(Question::Counts { kind, channels: chunk.clone() }, only).await;
             is_whole &= answers.is_complete;
             for answer in answers.sum {
                 let Answer::Counts(partial) = answer else { continue };
@@ -91,6 +94,14 @@ impl Hub {
     /// Queries this node and all connected peers, and returns the answers that arrive in time.
     /// Silent peers are queried too, to detect their recovery, but are not awaited.
     async fn query_all(self: &Arc<Self>, question: Question) -> Aggregate<Vec<Answer>> {
+        self.query(question, None).await
+    }
+
+    async fn query(
+        self: &Arc<Self>,
+        question: Question,
+        only: Option<NodeId>,
+    ) -> Aggregate<Vec<Answer>> {
         let deadline = Instant::now() + self.config.count_timeout;
         let mut local = Vec::new();
         let collect = |answer, _| {
@@ -98,7 +109,7 @@ impl Hub {
             true
         };
         self.answer(&question, collect).await;
-        let mut pending = self.start_query(question, local);
+        let mut pending = self.start_query(question, local, only);
         match timeout_at(deadline, &mut pending.answers).await {
             Ok(Ok(answers)) => answers,
             Ok(Err(_)) | Err(_) => pending.give_up(),
@@ -106,13 +117,21 @@ impl Hub {
     }
 
     /// Sends the query to the peers. `local` is this node's own answer.
-    fn start_query(self: &Arc<Self>, question: Question, local: Vec<Answer>) -> PendingQuery {
+    fn start_query(
+        self: &Arc<Self>,
+        question: Question,
+        local: Vec<Answer>,
+        only: Option<NodeId>,
+    ) -> PendingQuery {
         let mut state = self.state();
         let id = state.queries.next_id();
         let fence = matches!(question, Question::Receivers { .. }).then_some(state.logged_position);
         let query = Control::Query { id, question };
         let (mut awaited, mut is_complete) = (BTreeSet::new(), true);
         for (peer, peer_stream) in &mut state.peer_streams {
+            if only.is_some_and(|only| only != *peer) {
+                continue;
+            }
             if let Some(fence) = fence.filter(|_| peer_stream.is_up) {
                 peer_stream.fence_after(fence);
             }

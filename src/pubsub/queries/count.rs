@@ -87,12 +87,16 @@ impl Counts {
 
     /// Waits for the count of a single-message run.
     pub(in crate::pubsub) async fn wait_one(self) -> Reach {
-        let result = self.wait().await;
-        let count = result.as_ref().and_then(|result| result.sum.sums.first().copied());
-        Reach {
-            count: count.unwrap_or(0),
-            is_whole: result.is_some_and(|result| result.is_complete),
-        }
+        self.wait_with_receiver().await.0
+    }
+
+    /// Like [`Counts::wait_one`], and also returns a peer that has reported a subscriber.
+    pub(in crate::pubsub) async fn wait_with_receiver(self) -> (Reach, Option<NodeId>) {
+        let Some(Aggregate { sum, is_complete }) = self.wait().await else {
+            return (Reach { count: 0, is_whole: false }, None);
+        };
+        let count = sum.sums.first().copied().unwrap_or(0);
+        (Reach { count, is_whole: is_complete }, sum.receiver)
     }
 
     async fn wait(self) -> Option<Aggregate<Tally>> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::ids::NodeId;
 use crate::pubsub::{Error, Kind, PubSub};
 
 /// How many subscriptions in the cluster a message has reached, or would reach.
@@ -40,14 +41,14 @@ impl PubSub {
     }
 
     /// Publishes a call whose receiver sends one reply on `reply`. The reply is routed only to this
-    /// node and the receiver's own.
+    /// node and the receiver's own. The future also yields a peer that has received the call.
     pub(crate) fn publish_call(
         &self,
         channel: &[u8],
         payload: Bytes,
         reply: Bytes,
-    ) -> Result<impl Future<Output = Reach> + Send + use<>, Error> {
-        Ok(self.hub().publish_call(channel, payload, reply)?.wait_one())
+    ) -> Result<impl Future<Output = (Reach, Option<NodeId>)> + Send + use<>, Error> {
+        Ok(self.hub().publish_call(channel, payload, reply)?.wait_with_receiver())
     }
 
     /// Returns the cluster-wide number of direct subscribers of each channel, and whether it is
@@ -56,7 +57,23 @@ impl PubSub {
     /// Queries every peer, and waits up to `count_timeout` for a connected peer that does not
     /// reply.
     pub async fn listeners(&self, kind: Kind, channels: Vec<Bytes>) -> Vec<Reach> {
-        Arc::clone(self.hub()).subscriber_counts(kind, channels).await
+        Arc::clone(self.hub()).subscriber_counts(kind, channels, None).await
+    }
+
+    /// Like [`PubSub::listeners`], but counts only on this node and on `peer`.
+    pub(crate) async fn listeners_at(&self, peer: NodeId, channels: Vec<Bytes>) -> Vec<Reach> {
+        Arc::clone(self.hub()).subscriber_counts(Kind::Channel, channels, Some(peer)).await
+    }
+
+    /// Returns `true` if `peer` is linked, whether or not it answers.
+    pub(crate) fn has_peer(&self, peer: NodeId) -> bool {
+        self.hub().state().peer_streams.contains_key(&peer)
+    }
+
+    /// Returns a peer that keeps cluster-wide counts from being complete.
+    pub(crate) fn unresponsive_peer(&self) -> Option<NodeId> {
+        let state = self.hub().state();
+        state.peer_streams.iter().find(|(_, stream)| !stream.is_responsive()).map(|(peer, _)| *peer)
     }
 
     /// Returns `true` if `channel` has a direct subscriber on this node.

@@ -13,6 +13,8 @@ pub(crate) struct Tally {
     pub(crate) sums: Vec<u64>,
     /// The indices of `sums` that each peer has yet to answer, sorted by peer.
     pub(crate) pending: Vec<(NodeId, Range<usize>)>,
+    /// A peer that has reported a subscriber.
+    pub(crate) receiver: Option<NodeId>,
 }
 
 impl Tally {
@@ -23,6 +25,9 @@ impl Tally {
             return true;
         };
         for (count, index) in counts.zip(&mut *pending) {
+            if count > 0 {
+                self.receiver = Some(peer);
+            }
             if let Some(sum) = self.sums.get_mut(index) {
                 *sum = sum.saturating_add(count);
             }
@@ -38,7 +43,8 @@ mod tests {
     #[test]
     fn a_peer_answers_in_pieces_and_only_what_it_was_sent() {
         let [one, other] = [1, 2].map(NodeId::from_random);
-        let mut tally = Tally { sums: vec![1; 3], pending: vec![(one, 0..3), (other, 0..1)] };
+        let mut tally =
+            Tally { sums: vec![1; 3], pending: vec![(one, 0..3), (other, 0..1)], receiver: None };
         assert!(!tally.add(one, [10, 20].into_iter()));
         assert!(tally.add(other, [100, 200].into_iter()));
         assert!(tally.add(one, [u64::MAX, 40].into_iter()));

@@ -27,11 +27,11 @@ use crate::transport::{
 /// Generous timeout for events that are expected to happen.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-fn id(number: u8) -> NodeId {
+pub(crate) fn id(number: u8) -> NodeId {
     NodeId::from_random(number.into())
 }
 
-fn address(number: u8) -> SocketAddr {
+pub(crate) fn address(number: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, number], 7_400))
 }
 
@@ -77,7 +77,7 @@ async fn node(network: &MemoryNetwork, number: u8) -> PubSub {
 }
 
 /// Starts nodes 1 to `count`, each with a peer stream to each other.
-async fn nodes(network: &MemoryNetwork, count: u8) -> Vec<PubSub> {
+pub(crate) async fn nodes(network: &MemoryNetwork, count: u8) -> Vec<PubSub> {
     let mut nodes = Vec::new();
     for number in 1..=count {
         nodes.push(node(network, number).await);

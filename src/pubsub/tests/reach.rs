@@ -83,7 +83,7 @@ async fn the_reply_to_a_call_reaches_only_the_node_that_asked() {
     listen(&caller, Kind::Channel, "reply");
     listen(&room, Kind::Channel, "room");
     let call = nodes[0].publish_call(b"room", "call".into(), "reply".into()).unwrap();
-    assert_eq!(call.await, complete(1));
+    assert_eq!(call.await, (complete(1), Some(id(2))));
     assert_eq!(reach(&nodes[1], "reply").await, complete(1));
     assert_eq!(try_next(&caller).unwrap().channel, "reply");
     assert_eq!([1, 3, 4].map(|to| received(&nodes, 2, to)), [1, 0, 0]);
@@ -111,4 +111,20 @@ async fn only_the_first_count_waits_for_a_far_node_without_subscribers() {
     let late = nodes[2].subscriber();
     late.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
     assert_eq!(reach(&nodes[0], "news").await, complete(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_for_one_peer_involves_no_other() {
+    let network = MemoryNetwork::new(3);
+    let nodes = nodes(&network, 3).await;
+    let room = nodes[1].subscriber();
+    listen(&room, Kind::Channel, "room");
+    network.isolate(address(3));
+    let at = |peer| nodes[0].listeners_at(id(peer), vec!["room".into()]);
+    assert_eq!(at(2).await, [complete(1)]);
+    assert_eq!(nodes[0].unresponsive_peer(), None);
+    assert_eq!(at(3).await, [Reach { count: 0, is_whole: false }]);
+    assert_eq!(nodes[0].unresponsive_peer(), Some(id(3)));
+    nodes[0].unlink(id(3));
+    assert_eq!(at(3).await, [complete(0)]);
 }
