@@ -309,8 +309,9 @@ impl<E> Wal<E> {
         if len > end {
             let zeros = vec![0; usize::try_from(len - end).unwrap_or(0)];
             self.file.write_at(end, &zeros).map_err(io_error("write it"))?;
-            self.file.sync_data().map_err(io_error("sync it"))?;
         }
+        // A killed process may have left its last frame unsynced, and that frame counts from now on.
+        self.file.sync_data().map_err(io_error("sync it"))?;
         let (path, first) = (self.disk.place(""), self.segments.front().map(|(number, _)| *number));
         let names = self.disk.list().map_err(Error::io(path.clone(), "list the folder"))?;
         for name in names {
