@@ -4,6 +4,7 @@
 //! `relay.rs` does the sending. Invariant: a node has one slot, however often it connects.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -40,6 +41,8 @@ pub(crate) struct Followers {
     pub(crate) head: watch::Sender<u64>,
     /// The followers by slot number.
     slots: Mutex<BTreeMap<u64, Follower>>,
+    /// Numbers are never reused, because a replaced stream removes its slot when it ends.
+    next_slot: AtomicU64,
     pub(crate) count: watch::Sender<usize>,
     pub(crate) snapshot: Mutex<Option<SnapshotInUse>>,
 }
@@ -91,7 +94,7 @@ impl Followers {
             // The ring is not filled while there are no followers, so its head is stale.
             self.ring.lock().reset(Some(applied));
         }
-        let number = slots.last_key_value().map_or(0, |(last, _)| last.saturating_add(1));
+        let number = self.next_slot.fetch_add(1, Ordering::Relaxed);
         slots.insert(number, follower);
         self.count.send_replace(slots.len());
         drop(slots);

@@ -78,9 +78,11 @@ impl VoterTracker {
     /// Records another node's report that `node` has exited and cannot return.
     pub(crate) fn record_dead(&self, node: NodeId) {
         let mut reported_dead = self.reported_dead.lock();
-        if reported_dead.len() < DEAD_NODES_MAX {
-            reported_dead.insert(node);
+        if reported_dead.len() >= DEAD_NODES_MAX {
+            // A forgotten voter is only replaced later.
+            reported_dead.clear();
         }
+        reported_dead.insert(node);
     }
 
     pub(crate) fn is_reported_dead(&self, node: NodeId) -> bool {
