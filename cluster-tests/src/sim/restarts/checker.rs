@@ -59,6 +59,8 @@ pub(super) struct Write {
 #[derive(Debug, Default)]
 pub(super) struct Checker {
     pub(super) uses_dns: bool,
+    /// The machine that is not a seed.
+    pub(super) worker: Option<usize>,
     /// The machines that have served the fleet's state since their folders were empty.
     pub(super) established: BTreeSet<usize>,
     /// Empty machines that have run without reaching an established one.

@@ -11,8 +11,9 @@ pub(super) enum Excuse {
     /// served it has lost its folder, and every other process that served it has ended.
     EveryCopyDestroyed,
     /// A machine serves an empty state because it cannot distinguish its start from the fleet's
-    /// first. It never stored the fleet's state, its URL lists addresses, and it reached no machine
-    /// that has the state. The fleet's state must still win in full.
+    /// first. It never stored the fleet's state, and it reached no machine that has it. Its URL
+    /// lists addresses, or a name that lists no such machine. The fleet's state must still win in
+    /// full.
     EmptyMachineAlone,
     /// A write to an isolated empty machine is discarded because the fleet's state wins. New keys
     /// cannot conflict, so they must still be carried over.
@@ -23,6 +24,11 @@ pub(super) enum Excuse {
     /// The fleet waits for `recover` because a data folder that may have had a newer state is lost.
     /// This excuses no loss.
     DataFolderLost,
+    /// The fleet waits for `recover` because a machine has lost its folder while the URL still
+    /// lists the address of a removed one. Only the lost folder could show that the removed machine
+    /// never came back and took writes, as it does in the plan `silent-seed-has-the-newest-state`.
+    /// This excuses no loss.
+    RemovedSeedStillListed,
     /// A node with a data folder stops after `recover` at another node, because only the operator
     /// may discard a data folder. It is started again with an empty one.
     ReplacedByRecover,
@@ -39,7 +45,9 @@ pub(super) fn for_loss(write: &Write) -> Option<Excuse> {
 
 /// Returns the excuse for a machine that serves nothing of the fleet's state.
 pub(super) fn for_empty_state(checker: &Checker, machine: usize) -> Option<Excuse> {
-    (!checker.uses_dns && checker.alone.contains(&machine)).then_some(Excuse::EmptyMachineAlone)
+    let is_listed = |machine: &usize| checker.uses_dns && checker.worker != Some(*machine);
+    (!checker.established.iter().any(is_listed) && checker.alone.contains(&machine))
+        .then_some(Excuse::EmptyMachineAlone)
 }
 
 /// Returns the excuse for a wait after a machine has lost its folders.
@@ -53,6 +61,11 @@ pub(super) fn for_wait(
     } else {
         is_durable.then_some(Excuse::DataFolderLost)
     }
+}
+
+/// Returns the excuse for a wait after one machine was removed and another one wiped.
+pub(super) fn for_stale_url(uses_dns: bool, any_removed: bool, any_wiped: bool) -> Option<Excuse> {
+    (!uses_dns && any_removed && any_wiped).then_some(Excuse::RemovedSeedStillListed)
 }
 
 /// Returns the excuse for a node that stops by itself.

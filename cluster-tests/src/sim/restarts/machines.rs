@@ -51,6 +51,7 @@ pub(super) struct Fleet {
     /// The process at which an operator ran `recover`.
     pub(super) recovered: Option<usize>,
     pub(super) is_verbose: bool,
+    any_removed: bool,
     locks: Vec<MemoryHost>,
     root: PathBuf,
 }
@@ -71,6 +72,7 @@ impl Fleet {
         let host = |it| (it, Host::new(it, address(it), plan.durable.contains(&(it / SLOTS))));
         let checker = SharedChecker::default();
         checker.lock().uses_dns = plan.uses_dns;
+        checker.lock().worker = plan.worker;
         seeded::set_clocks(Duration::from_millis(EPOCH), INITIAL_UPTIME);
         Self {
             now: Duration::ZERO,
@@ -82,6 +84,7 @@ impl Fleet {
             left_cleanly: BTreeSet::new(),
             may_wait: None,
             recovered: None,
+            any_removed: false,
             is_verbose,
             locks: (0..plan.machines).map(|_| MemoryHost::booted(rng.next())).collect(),
             root: root.to_owned(),
@@ -180,7 +183,9 @@ impl Fleet {
         let is_durable = self.plan.durable.contains(&machine);
         let excuse =
             excuses::for_wait(is_removed, is_durable, self.left_cleanly.contains(&machine));
-        self.may_wait = self.may_wait.or(excuse);
+        let stale_url = excuses::for_stale_url(self.plan.uses_dns, self.any_removed, !is_removed);
+        self.any_removed |= is_removed;
+        self.may_wait = self.may_wait.or(excuse).or(stale_url);
         Ok(())
     }
 

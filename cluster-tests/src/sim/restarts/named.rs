@@ -17,7 +17,7 @@ pub(super) fn all() -> Vec<(&'static str, Plan)> {
     let observed = Plan::new(4).form(3).start(&[3]).then([Cut(vec![3]), Load, Kill(vec![0, 1, 2])]);
     let with_worker = Plan { worker: Some(3), ..Plan::new(4) }.form(4);
     let new_disk = durable(3, vec![0, 1, 2]).then([Kill(vec![0, 1, 2]), RebootEmpty(0)]);
-    vec![
+    let mut plans = vec![
         ("restart-in-the-same-order", stop(three(), 3).start(&[0]).start(&[1]).start(&[2])),
         ("deploy-during-a-cut", deploy(late.then([Heal]))),
         ("restart-behind-a-cut", stale().then([Kill(vec![2])]).start(&[2]).then([Heal])),
@@ -53,6 +53,30 @@ pub(super) fn all() -> Vec<(&'static str, Plan)> {
         ("control-newcomer", Plan::new(4).form(3).then([Cut(vec![3])]).start(&[3]).then([Heal])),
         ("control-lost-folder", Plan::new(1).form(1).then([RebootEmpty(0)]).start(&[0])),
         ("control-lost-majority", three().then([Remove(0), Remove(1), Settle, AwaitVotes])),
+    ];
+    plans.extend(lost_folders());
+    plans
+}
+
+/// Returns the plans in which half of the voters or more lose their folders.
+fn lost_folders() -> [(&'static str, Plan); 2] {
+    // Machine 1 knows only that machine 0 has left.
+    let unseen_return = Plan { worker: Some(1), ..Plan::new(3) }
+        .form(3)
+        .then([Stop(vec![0]), Stop(vec![1])])
+        .start(&[0])
+        .then([AwaitVotes])
+        .then([Kill(vec![0, 2]), RebootEmpty(2)]);
+    let worker = Plan { uses_dns: true, worker: Some(1), ..Plan::new(2) }.form(2);
+    [
+        (
+            "silent-seed-has-the-newest-state",
+            unseen_return.start(&[1, 2]).then([Wait(5_000)]).start(&[0]),
+        ),
+        (
+            "only-seed-loses-its-folder",
+            worker.then([Cut(vec![1]), RebootEmpty(0)]).start(&[0]).then([Heal]),
+        ),
     ]
 }
 
