@@ -28,8 +28,8 @@ pub(super) struct Processor(Arc<Mutex<Account>>);
 
 #[derive(Debug, Default)]
 struct Account {
-    /// Thousandths of a core, or `None` for no limit.
-    quota: Option<u32>,
+    /// Processor time per second, or `None` for no limit.
+    quota: Option<Duration>,
     granted: Duration,
     used: Duration,
     is_stopped: bool,
@@ -42,9 +42,14 @@ impl Processor {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn set_quota(&self, quota: Option<u32>) {
+    pub(super) fn set_quota(&self, quota: Option<Duration>) {
         let mut account = self.account();
         (account.quota, account.granted, account.is_stopped) = (quota, account.used, false);
+    }
+
+    /// Returns the processor time that has been charged.
+    pub(super) fn used(&self) -> Duration {
+        self.account().used
     }
 
     /// Returns the number of dials that the host has answered.
@@ -56,9 +61,9 @@ impl Processor {
     pub(super) fn grant(&self, step: Duration) -> bool {
         let mut account = self.account();
         if let Some(quota) = account.quota {
-            let full = account.used + PERIOD * quota / 1000;
+            let full = account.used + quota.mul_f64(PERIOD.as_secs_f64());
             let is_stopped = account.is_stopped || account.used >= account.granted;
-            account.granted = full.min(account.granted + step * quota / 1000);
+            account.granted = full.min(account.granted + quota.mul_f64(step.as_secs_f64()));
             account.is_stopped = is_stopped && account.granted < full;
         }
         if let Some(reader) = account.reader.take() {

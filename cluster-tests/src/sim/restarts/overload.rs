@@ -12,10 +12,10 @@ use crate::harness::rng::Rng;
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the fleet is watched for dials afterwards.
 const CALM_PERIOD: Duration = Duration::from_secs(5);
-/// Thousandths of a core: about twice what an idle node is charged.
-const TIGHT_QUOTA: u32 = 12;
+/// How long the idle fleet is measured, in seconds.
+const IDLE_SECONDS: u32 = 3;
 
-/// Returns a plan in which an idle fleet with a tight quota suffers `overload`.
+/// Returns a plan in which an idle fleet with a quota suffers `overload`.
 pub(super) fn plan(machines: usize, overload: Overload) -> Plan {
     let mut plan = Plan { uses_dns: true, ..Plan::new(machines) }.form(machines);
     plan.steps.extend([Step::Wait(5_000), Step::Overload(overload)]);
@@ -33,8 +33,8 @@ pub(super) fn generate(number: u64) -> Plan {
 impl Fleet {
     /// Performs `overload`. The fleet must then serve, stop dialling, and have all its sessions.
     pub(super) fn overload(&mut self, overload: Overload) -> Outcome {
-        let sessions = self.sessions();
-        self.set_quota(Some(TIGHT_QUOTA));
+        let (sessions, quota) = (self.sessions(), self.idle_need()? * 2);
+        self.set_quota(Some(quota));
         let (Overload::Blackout(millis) | Overload::Stall(millis) | Overload::Starvation(millis)) =
             overload;
         match overload {
@@ -42,12 +42,12 @@ impl Fleet {
                 self.hosts.values().for_each(|host| self.network.isolate(host.address));
             }
             Overload::Stall(_) => self.hosts.values_mut().for_each(|host| host.pause(true)),
-            Overload::Starvation(_) => self.set_quota(Some(TIGHT_QUOTA / 4)),
+            Overload::Starvation(_) => self.set_quota(Some(quota / 4)),
         }
         self.wait(Duration::from_millis(millis))?;
         self.network.heal();
         self.hosts.values_mut().for_each(|host| host.pause(false));
-        self.set_quota(Some(TIGHT_QUOTA));
+        self.set_quota(Some(quota));
 
         let (deadline, before) = (self.now + RECOVERY_TIMEOUT, self.dials());
         let serves = self.await_converged(RECOVERY_TIMEOUT)? && self.now <= deadline;
@@ -67,7 +67,15 @@ impl Fleet {
         ensure(lost == 0, || format!("{lost} living nodes have lost their sessions"))
     }
 
-    fn set_quota(&self, quota: Option<u32>) {
+    /// Returns the processor time that the busiest node needs in a second.
+    fn idle_need(&mut self) -> Outcome<Duration> {
+        let before: Vec<_> = self.hosts.values().map(|host| host.processor.used()).collect();
+        self.wait(Duration::from_secs(IDLE_SECONDS.into()))?;
+        let used = self.hosts.values().zip(before).map(|(host, old)| host.processor.used() - old);
+        Ok(used.max().unwrap_or_default() / IDLE_SECONDS)
+    }
+
+    fn set_quota(&self, quota: Option<Duration>) {
         self.hosts.values().for_each(|host| host.processor.set_quota(quota));
     }
 
