@@ -7,18 +7,20 @@
 //! is given only when every peer has reported no subscriber for the target, never for a slow or
 //! stalled process. Source: `@colyseus/core` 0.16 to 0.18, `IPC.ts`.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::de::{Deserialize, Deserializer, IgnoredAny, SeqAccess, Visitor};
 use tokio::time::{Instant, MissedTickBehavior};
 
+use crate::ids::NodeId;
 use crate::node::bind::{Bind, BindTo};
-use crate::pubsub::{Error, Kind, PubSub, Reach};
+use crate::pubsub::{Error, Kind, PubSub};
 
 /// The error that Colyseus itself raises for an unanswered call, so that its usual handling
 /// applies.
@@ -26,6 +28,9 @@ const IPC_TIMEOUT_REPLY: &[u8] = br#"[1,"ipc_timeout"]"#;
 
 /// Interval for checking that the targets of pending calls still have subscribers.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Minimum interval between queries to all peers, unless a receiver has left the cluster.
+const SURVEY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Maximum number of tracked calls. Older ones fall back to the caller's own timeout.
 const PENDING_MAX: usize = 4096;
@@ -57,6 +62,7 @@ pub struct Calls {
 struct State {
     pending: VecDeque<Call>,
     is_watching: bool,
+    surveyed_at: Option<Instant>,
 }
 
 /// A remote call that awaits its reply.
@@ -65,7 +71,13 @@ struct Call {
     target: Bytes,
     reply: Bytes,
     since: Instant,
+    /// The peer that has received the call, or a silent one that may have. The call cannot fail
+    /// while this peer listens or stays silent, so no other is polled.
+    receiver: Option<NodeId>,
 }
+
+/// The targets of pending calls, by [`Call::receiver`].
+type Targets = BTreeMap<Option<NodeId>, BTreeSet<Bytes>>;
 
 impl fmt::Debug for Calls {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -84,7 +96,8 @@ impl Calls {
     /// subscriber is left to answer. The reply is sent to this node only.
     ///
     /// Cost: a call needs a subscriber count from the peers; other messages cost nothing extra.
-    /// While calls are pending, each peer gets one combined query every 100 ms.
+    /// While calls are pending, each of their receivers gets one combined query every 100 ms. All
+    /// peers are queried only about a target that its receiver no longer has.
     ///
     /// # Errors
     /// As [`PubSub::publish`].
@@ -101,11 +114,12 @@ impl Calls {
         let reach = self.pubsub.publish_call(topic, payload, reply.clone())?;
         let (calls, since) = (self.clone(), Instant::now());
         tokio::spawn(async move {
-            let reach: Reach = reach.await;
+            let (reach, receiver) = reach.await;
             if reach.is_nobody() {
                 calls.fail(&reply);
             } else {
-                calls.remember(Call { target, reply, since });
+                let receiver = receiver.or_else(|| calls.pubsub.unresponsive_peer());
+                calls.remember(Call { target, reply, since, receiver });
             }
         });
         Ok(())
@@ -136,19 +150,45 @@ impl Calls {
             let Some(targets) = self.targets() else {
                 return;
             };
-            let reaches = self.pubsub.listeners(Kind::Channel, targets.clone()).await;
-            let results = targets.into_iter().zip(reaches);
-            let lost: BTreeSet<Bytes> =
-                results.filter(|(_, reach)| reach.is_nobody()).map(|(target, _)| target).collect();
-            for reply in self.take(&lost) {
-                self.fail(&reply);
+            let receivers: Vec<NodeId> = targets.keys().flatten().copied().collect();
+            let polls = targets.into_iter().map(|(peer, targets)| self.missing_at(peer, targets));
+            let missing: BTreeSet<Bytes> = join_all(polls).await.into_iter().flatten().collect();
+            let is_due =
+                self.state.lock().surveyed_at.is_none_or(|at| at.elapsed() >= SURVEY_INTERVAL);
+            let has_left = receivers.iter().any(|peer| !self.pubsub.has_peer(*peer));
+            if !missing.is_empty() && (is_due || has_left) {
+                self.survey(missing).await;
             }
         }
     }
 
-    /// Prunes finished and expired calls. Returns the remaining targets, or `None` if there are
-    /// none.
-    fn targets(&self) -> Option<Vec<Bytes>> {
+    /// Returns the targets for which `receiver` certainly has no subscriber.
+    async fn missing_at(&self, receiver: Option<NodeId>, targets: BTreeSet<Bytes>) -> Vec<Bytes> {
+        let targets: Vec<Bytes> = targets.into_iter().take(TARGETS_PER_POLL).collect();
+        let Some(peer) = receiver else { return targets };
+        let reaches = self.pubsub.listeners_at(peer, targets.clone()).await;
+        let results = targets.into_iter().zip(reaches);
+        results.filter(|(_, reach)| reach.is_nobody()).map(|(target, _)| target).collect()
+    }
+
+    /// Queries all peers, since a room may have moved, and fails the calls that none can answer.
+    async fn survey(&self, targets: BTreeSet<Bytes>) {
+        let reaches = self.pubsub.listeners(Kind::Channel, targets.iter().cloned().collect()).await;
+        let lost = targets.iter().zip(reaches).filter(|(_, reach)| reach.is_nobody());
+        for reply in self.take(&lost.map(|(target, _)| target.clone()).collect()) {
+            self.fail(&reply);
+        }
+        let receiver = self.pubsub.unresponsive_peer();
+        let mut state = self.state.lock();
+        state.surveyed_at = Some(Instant::now());
+        for call in state.pending.iter_mut().filter(|call| targets.contains(&call.target)) {
+            call.receiver = receiver;
+        }
+    }
+
+    /// Prunes finished and expired calls. Returns the targets without a local subscriber, or `None`
+    /// if no call is left.
+    fn targets(&self) -> Option<Targets> {
         let mut state = self.state.lock();
         let now = Instant::now();
         let is_open = |call: &Call| {
@@ -160,8 +200,13 @@ impl Calls {
             state.is_watching = false;
             return None;
         }
-        let targets: BTreeSet<&Bytes> = state.pending.iter().map(|call| &call.target).collect();
-        Some(targets.into_iter().take(TARGETS_PER_POLL).cloned().collect())
+        let mut targets = Targets::new();
+        for call in &state.pending {
+            if !self.pubsub.is_heard_here(Kind::Channel, &call.target) {
+                targets.entry(call.receiver).or_default().insert(call.target.clone());
+            }
+        }
+        Some(targets)
     }
 
     /// Removes the calls to `targets` and returns their reply topics.
@@ -304,5 +349,32 @@ mod tests {
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
         assert_eq!(calls.state.lock().pending.len(), PENDING_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_call_polls_only_its_receiver() {
+        use crate::pubsub::tests::{address, id, nodes};
+
+        for dies in [false, true] {
+            let network = crate::transport::MemoryNetwork::new(3);
+            let nodes = nodes(&network, 3).await;
+            let calls = Calls::new(nodes[0].clone());
+            let (caller, room) = (subscribe(&nodes[0], "ipc:1"), subscribe(&nodes[1], "$room"));
+            calls.publish(b"$room", Bytes::from_static(br#"["m","1",[]]"#)).unwrap();
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            if dies {
+                network.isolate(address(2));
+            }
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            assert_eq!(calls.state.lock().surveyed_at, None);
+            assert_eq!(caller.try_receive(), Ok(None));
+            drop(room);
+            if dies {
+                nodes[0].unlink(id(2));
+                // Subscribers are told that messages of that peer may be lost.
+                assert!(caller.receive().await.unwrap().message().is_none());
+            }
+            assert_eq!(next(&caller).await, IPC_TIMEOUT_REPLY);
+        }
     }
 }
