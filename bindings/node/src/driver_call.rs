@@ -72,7 +72,12 @@ impl DriverCall {
             Self::RemoveOf { room, process } => {
                 Value::Boolean(driver.remove_of(&room, &process).await?)
             }
-            Self::Cleanup(process) => Value::number(driver.cleanup(&process).await?),
+            // Colyseus asks this for a process that is two seconds late, which a busy one can be.
+            // The session and the watchdog of a member know better.
+            Self::Cleanup(process) => {
+                let is_alive = driver.is_other_member(&process).await?;
+                Value::number(if is_alive { 0 } else { driver.cleanup(&process).await? })
+            }
             Self::Clear => {
                 driver.clear().await?;
                 Value::Null

@@ -3,10 +3,13 @@
 //!
 //! An event-loop turn or a call counts as activity; `Node::stall_program` handles a stall.
 //! Invariants: no ordered call is in flight when a stall begins, and the first call after it waits
-//! until bound state is restored.
+//! until bound state is restored. Waiting for a processor is not a hang: on a busy machine, each
+//! process would otherwise pass its rooms to others that are just as slow.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use quorate::Node;
 use quorate::command::settings::Setting;
@@ -19,6 +22,20 @@ use crate::port::Port;
 /// whole process is not a stall.
 const CHECKS_PER_TIMEOUT: u32 = 4;
 
+/// After this many checks without activity, even a starved thread counts as hung.
+const MISSED_MAX: u32 = 15 * CHECKS_PER_TIMEOUT;
+
+/// The unit of processor time in `/proc`.
+const CLOCK_TICK_MS: u64 = 10;
+
+/// What Linux reports about a thread.
+#[derive(Clone, Copy)]
+struct Usage {
+    /// Whether it runs, or waits for a processor or the disk.
+    is_runnable: bool,
+    processor_time: Duration,
+}
+
 /// State shared between JavaScript and a node's watchdog.
 #[derive(Default)]
 pub(crate) struct Liveness {
@@ -27,9 +44,27 @@ pub(crate) struct Liveness {
     is_stalled: watch::Sender<bool>,
     /// Each call in flight holds a clone.
     calls: Arc<()>,
+    /// The `stat` file of the JavaScript thread, on Linux.
+    stat: Option<PathBuf>,
 }
 
 impl Liveness {
+    pub(crate) fn of_this_thread() -> Self {
+        let thread = std::fs::read_link("/proc/thread-self").ok();
+        Self { stat: thread.map(|it| Path::new("/proc").join(it).join("stat")), ..Self::default() }
+    }
+
+    fn usage(&self) -> Option<Usage> {
+        let text = std::fs::read_to_string(self.stat.as_ref()?).ok()?;
+        // The name in parentheses may contain anything. Then come the state, ten other fields, and
+        // the user and system times.
+        let mut fields = text.rsplit_once(") ")?.1.split(' ');
+        let is_runnable = matches!(fields.next()?, "R" | "D");
+        let ticks =
+            fields.skip(10).take(2).map(|it| it.parse::<u64>().ok()).sum::<Option<u64>>()?;
+        Some(Usage { is_runnable, processor_time: Duration::from_millis(ticks * CLOCK_TICK_MS) })
+    }
+
     pub(crate) fn record_activity(&self) {
         self.has_run.store(true, Ordering::Relaxed);
         if *self.is_stalled.borrow() {
@@ -68,25 +103,42 @@ pub(crate) async fn run(node: Node, port: Arc<Port>) {
 
 async fn check(node: &Node, port: &Port) {
     let liveness = &port.liveness;
-    let (mut since, mut missed) = (Instant::now(), 0u32);
+    let (mut since, mut missed, mut hung) = (Instant::now(), 0u32, Duration::ZERO);
     loop {
+        let interval = node.settings().duration(Setting::SessionTimeout) / CHECKS_PER_TIMEOUT;
+        let (begun, before) = (Instant::now(), liveness.usage());
         port.ping();
         tokio::select! {
-            () = sleep(node.settings().duration(Setting::SessionTimeout) / CHECKS_PER_TIMEOUT) => {}
+            () = sleep(interval) => {}
             () = liveness.woke.notified() => {}
         }
+        let is_stalled = *liveness.is_stalled.borrow();
         if liveness.take_activity() {
-            if missed >= CHECKS_PER_TIMEOUT {
+            if is_stalled {
                 node.resume_program().await;
                 liveness.is_stalled.send_replace(false);
             }
-            (since, missed) = (Instant::now(), 0);
+            (since, missed, hung) = (Instant::now(), 0, Duration::ZERO);
         } else {
             missed = missed.saturating_add(1);
-            if missed >= CHECKS_PER_TIMEOUT {
+            hung += time_hung(interval, begun.elapsed(), before.zip(liveness.usage()));
+            if is_stalled || hung >= interval * CHECKS_PER_TIMEOUT || missed >= MISSED_MAX {
                 liveness.is_stalled.send_replace(true);
                 node.stall_program(since);
             }
         }
+    }
+}
+
+/// Returns how much of a check without activity was the program's own doing.
+fn time_hung(interval: Duration, elapsed: Duration, usage: Option<(Usage, Usage)>) -> Duration {
+    match usage {
+        // With the margin, an endless loop that has most of a processor counts in full.
+        Some((before, after)) if after.is_runnable => {
+            interval.min(after.processor_time.saturating_sub(before.processor_time) * 5 / 4)
+        }
+        // The watchdog itself was late, so the machine is busy or was stalled.
+        _ if elapsed > interval * 5 / 4 => Duration::ZERO,
+        _ => interval,
     }
 }

@@ -54,6 +54,12 @@ const own = {
     while (!existsSync(file)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
     return Promise.all([driver.remove(roomId), own.rooms()]);
   },
+  /** Computes until a file exists. */
+  spin(file) {
+    while (!existsSync(file));
+  },
+  cleanup: (processId) => driver.cleanup(processId),
+  takeCalls: (processId) => presence.subscribe(`p:${processId}`, () => {}).then(() => {}),
   bind: (key, value) => node.bound.set(key, value),
   respond: (channel) => node.respond(channel, (payload) => `${payload} from ${process.pid}`).then(() => process.pid),
   async hold(name, state) {

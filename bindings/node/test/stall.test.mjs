@@ -2,11 +2,13 @@
 // Owns: a blocked event loop, and worker threads. Does not own: a process that stops as a whole. Invariant: a hang lasts until the
 // test has seen its effect.
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
+import { execFile, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
+import { setPriority } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { Worker } from "node:worker_threads";
 import { Node } from "quorate";
@@ -28,6 +30,44 @@ test("the rooms of a hung process are hidden, and back before its first call", a
   assert.deepEqual(await other.call("rooms"), ["stays"]);
   assert.equal(await hung.call("saveWhenLost"), "LOST");
   assert.equal((await hung.call("node.status")).node.stalled_ms, null);
+});
+
+test("JavaScript that waits for a processor does not hang", async (t) => {
+  if (process.platform !== "linux") return console.error("left out: starving a thread, which needs Linux");
+  const folder = place();
+  const [starved, other] = await meeting(t, folder, [{}, {}]);
+  await starved.call("hold", "match", "saved");
+  // Both settings apply only to the main thread.
+  const [, core] = /Cpus_allowed_list:\s*(\d+)/.exec(readFileSync("/proc/self/status", "utf8"));
+  execFileSync("taskset", ["-pc", core, `${starved.child.pid}`]);
+  setPriority(starved.child.pid, 19);
+  const hog = spawn("taskset", ["-c", core, "sh", "-c", "while kill -0 $PPID; do :; done"]);
+  const woke = starved.call("spin", join(folder, "wake"));
+  await sleep(4_000);
+  hog.kill();
+  writeFileSync(join(folder, "wake"), "");
+  await woke;
+  assert.notEqual(await other.call("node.owner", "match"), null);
+});
+
+test("an endless loop hangs", { timeout: 60_000 }, async (t) => {
+  const folder = place();
+  const [hung, other] = await meeting(t, folder, [{}, {}]);
+  await hung.call("hold", "match", "saved");
+  hung.call("spin", join(folder, "never")).catch(() => {});
+  while (await other.call("node.owner", "match")) await sleep(50);
+});
+
+test("a failed health check of Colyseus unlists no room of a living member", async (t) => {
+  const [slow, other] = await meeting(t, place(), [{}, {}]);
+  await slow.call("takeCalls", "slow");
+  for (const processId of ["slow", "gone"]) {
+    await slow.call("persist", { roomId: processId, processId });
+    await other.call("cleanup", processId);
+  }
+  assert.deepEqual(await other.call("rooms"), ["slow"]);
+  await slow.call("cleanup", "slow");
+  assert.deepEqual(await other.call("rooms"), []);
 });
 
 /** A worker that starts a node, binds a key, and ends in the given way when it is told to. */

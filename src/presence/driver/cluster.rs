@@ -22,6 +22,7 @@ use crate::command::{BoundCommand, Command, HashCommand, KeyCommand, Operation, 
 use crate::node::{self, Node};
 use crate::presence::budget::RetryBudget;
 use crate::presence::{self, Config};
+use crate::pubsub::Kind;
 
 /// Attempts per change when other processes modify the same room.
 const ATTEMPTS_MAX: usize = 16;
@@ -93,6 +94,35 @@ impl ClusterDriver {
             }
         }
         Err(Error::Contended { room_id: room_id.to_owned(), tries: ATTEMPTS_MAX })
+    }
+
+    /// Returns `true` if the Colyseus process `process_id` is another member of the cluster: it has
+    /// rooms that are bound to another node, and may still listen for calls. Its rooms then go by
+    /// themselves if it dies. Cost: O(rooms), and a query to each peer.
+    ///
+    /// # Errors
+    /// As [`Driver::query`].
+    pub async fn is_other_member(&self, process_id: &str) -> Result<bool, Error> {
+        let room = self
+            .scan(&mut self.new_budget(), &Conditions::none(), |rows| {
+                let rows = rows.filter(|row| row.text("processId") == Some(process_id));
+                rows.map(|row| field(row.room_id())).next()
+            })
+            .await?;
+        let consensus = self.node.consensus();
+        let session = consensus.session();
+        let is_bound = consensus
+            .with_state(|state| state.owners(0, &key()))
+            .into_iter()
+            .filter(|(field, _)| field.is_some() && *field == room)
+            .flat_map(|(_, owners)| owners)
+            .any(|owner| owner.client == 0 && Some(owner.session) != session);
+        if !is_bound {
+            return Ok(false);
+        }
+        let channel = Bytes::from(format!("p:{process_id}"));
+        let reaches = self.node.pubsub().listeners(Kind::Channel, vec![channel]).await;
+        Ok(reaches.iter().any(|reach| !reach.is_nobody()))
     }
 
     fn new_budget(&self) -> RetryBudget {
