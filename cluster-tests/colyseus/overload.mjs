@@ -12,7 +12,7 @@ const [seconds = 60, ...chosen] = process.argv.slice(2);
 const CORES = Number(process.env.QUORATE_TEST_CORES ?? 0.4);
 const [PROCESSES, ROOMS_EACH] = [3, 4];
 const [MEASURE_MS, PATIENCE_MS, RECOVERY_MS] = [6_000, 10_000, 10_000];
-const [CROWD, WARM_UP_JOINS, MEASURED_JOINS] = [64, 1_500, 600];
+const [CROWD, WARM_UP_JOINS, MEASURED_JOINS] = [64, 1_500, 400];
 const GROWTH_MAX_MIB = 200;
 
 let turn = 0;
@@ -58,7 +58,9 @@ async function outcome(visits) {
 async function overload(kind, sides, stayers, pids) {
   await capacity(sides, WARM_UP_JOINS);
   for (const pid of pids) quota.add(pid);
-  const rate = await capacity(sides, MEASURED_JOINS);
+  // The best round counts, since other load on the machine would make the overload milder.
+  let rate = 0;
+  for (let round = 0; round < 3; round++) rate = Math.max(rate, await capacity(sides, MEASURED_JOINS));
   assert.ok(rate > 0, "no join succeeds");
   const before = await outcome(await arrive(sides, rate / 3, MEASURE_MS));
   const [base, unlisted] = [pids.map(memory), new Set()];
@@ -107,7 +109,7 @@ for (const kind of chosen.length > 0 ? chosen : ["redis", "cluster", "movable"])
       stayers.push(talk(await side.client.joinById((await side.ask("createHere", "game", { mode: "stay" })).roomId), 1_000));
     }
     await overload(kind, sides, stayers, [...backend.pids, ...sides.map(({ pid }) => pid)]);
-  }, seconds * 1000 + 180_000);
+  }, seconds * 1000 + 240_000);
   await Promise.all(sides.map((side) => (side.kill(), side.ended)));
   await backend.close();
 }
