@@ -164,6 +164,11 @@ impl<R: Read> Input<R> {
         Ok(())
     }
 
+    /// Returns the limit on the elements of one value.
+    pub(super) fn elements_max(&self) -> usize {
+        usize::try_from(self.limits.elements).unwrap_or(usize::MAX)
+    }
+
     fn charge_bytes(&mut self, bytes: u64) -> Result<(), Error> {
         let remaining = self.budget.bytes.checked_sub(bytes);
         self.budget.bytes =

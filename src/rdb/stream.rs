@@ -127,7 +127,8 @@ pub(super) fn read<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream, Er
             return Err(input.damaged(DAMAGED));
         };
         let packed = input.text()?;
-        let mut node = Node::open(&packed, raw_id(base)).map_err(|_| input.damaged(DAMAGED))?;
+        let mut node = Node::open(&packed, raw_id(base), input.elements_max())
+            .map_err(|_| input.damaged(DAMAGED))?;
         while let Some(entry) = node.next().map_err(|_| input.damaged(DAMAGED))? {
             input.charge_elements(1 + 2 * entry.fields.len() as u64)?;
             if stream.entries.last().is_some_and(|last| last.id >= entry.id) {
@@ -228,6 +229,10 @@ struct Node<'a> {
     cursor: Cursor<'a>,
     base: StreamId,
     fields: Vec<Bytes>,
+    /// The number of names in the header, of which `fields` has the first `fields_max`.
+    field_count: i64,
+    /// Further fields are not kept: an entry with this many already exceeds the limit on elements.
+    fields_max: usize,
 }
 
 fn integer(cursor: &mut Cursor<'_>) -> Result<i64, PackError> {
@@ -236,14 +241,20 @@ fn integer(cursor: &mut Cursor<'_>) -> Result<i64, PackError> {
 }
 
 impl<'a> Node<'a> {
-    fn open(packed: &'a [u8], base: StreamId) -> Result<Self, PackError> {
+    fn open(packed: &'a [u8], base: StreamId, elements_max: usize) -> Result<Self, PackError> {
         let mut cursor = Cursor(packed);
         cursor.take(listpack::HEADER_LEN)?;
         let (_count, _deleted) = (integer(&mut cursor)?, integer(&mut cursor)?);
-        let fields = 0..integer(&mut cursor)?;
-        let fields = fields.map(|_| listpack::element(&mut cursor)).collect::<Result<_, _>>()?;
+        let (field_count, fields_max) = (integer(&mut cursor)?, elements_max.div_ceil(2));
+        let mut fields = Vec::new();
+        for _ in 0..field_count {
+            let name = listpack::element(&mut cursor)?;
+            if fields.len() < fields_max {
+                fields.push(name);
+            }
+        }
         let _end = integer(&mut cursor)?;
-        Ok(Self { cursor, base, fields })
+        Ok(Self { cursor, base, fields, field_count, fields_max })
     }
 
     /// Returns the next entry that is not deleted.
@@ -256,13 +267,16 @@ impl<'a> Node<'a> {
                 sequence: self.base.sequence.wrapping_add_signed(sequence),
             };
             let mut fields = Vec::new();
-            if flags & SAME_FIELDS != 0 {
-                for name in &self.fields {
-                    fields.push((name.clone(), listpack::element(cursor)?));
-                }
-            } else {
-                for _ in 0..integer(cursor)? {
-                    fields.push((listpack::element(cursor)?, listpack::element(cursor)?));
+            let (has_same_fields, mut names) = (flags & SAME_FIELDS != 0, self.fields.iter());
+            let count = if has_same_fields { self.field_count } else { integer(cursor)? };
+            for _ in 0..count {
+                let name = match has_same_fields {
+                    true => names.next().cloned().unwrap_or_default(),
+                    false => listpack::element(cursor)?,
+                };
+                let value = listpack::element(cursor)?;
+                if fields.len() < self.fields_max {
+                    fields.push((name, value));
                 }
             }
             let _parts = integer(cursor)?;
