@@ -101,7 +101,7 @@ where
             let before = text.get(..start).unwrap_or_default();
             Error::Text {
                 line: before.matches('\n').count() + 1,
-                message: error.message().trim().replace('\n', ", "),
+                message: explain_size(error.message().trim()).replace('\n', ", "),
             }
         })
     }
@@ -115,6 +115,14 @@ where
         config.check()?;
         Ok(config)
     }
+}
+
+/// Replaces what `bytesize` says that it expects with the forms of a size.
+fn explain_size(message: &str) -> String {
+    const SIZE: &str = "a size such as \"512 KiB\", \"64 MiB\" or \"2 GB\", or a number of bytes";
+    let vague = ["parsable string", "integer overflow", "an integer or string"];
+    let start = vague.iter().find_map(|end| message.strip_suffix(end));
+    start.map_or_else(|| message.to_owned(), |start| format!("{start}{SIZE}"))
 }
 
 impl<R, H> File<R, H> {
