@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use mlua::{Lua, MultiValue, Table, Value};
 
 use super::fault::ScriptError;
-use super::value::{Version, integer, text};
+use super::value::{Version, check_copies, integer, text};
 use crate::command::script::ScriptName;
 use crate::command::table;
 use crate::command::users::User;
@@ -120,6 +120,7 @@ fn log(lua: &Lua, arguments: MultiValue) -> mlua::Result<()> {
     }
     let level = integer(lua, &arguments, 1, "log")
         .map_err(|_| ScriptError::reply("ERR First argument must be a number (log level)."))?;
+    check_copies(lua, &arguments)?;
     let words: Vec<_> = arguments.iter().skip(1).filter_map(text).collect();
     let line = String::from_utf8_lossy(&words.join(&b' ')).into_owned();
     match level {
@@ -149,6 +150,7 @@ pub(super) struct ScriptUser(pub(super) Option<Arc<User>>);
 
 /// Returns `true` if the script's user may run a command.
 fn acl_check(lua: &Lua, arguments: MultiValue) -> mlua::Result<bool> {
+    check_copies(lua, &arguments)?;
     let words = super::value::words(&arguments).unwrap_or_default();
     if words.is_empty() {
         return Err(ScriptError::reply(MISSING_COMMAND));

@@ -51,6 +51,7 @@ impl Sandbox {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
         lua.set_memory_limit(limits.memory_max)?;
+        lua.set_app_data(value::MemoryMax(limits.memory_max));
         let (stop, protocol, random) =
             (StopFlag::default(), Protocol::default(), Random::default());
         let json = Json::default();
@@ -216,6 +217,7 @@ impl Sandbox {
         if words.is_empty() {
             return Ok(Error::text(MISSING_COMMAND).into());
         }
+        value::check_copies(&self.lua, words)?;
         let Some(words) = value::words(words) else {
             return Ok(Error::text(
                 "ERR Lua redis lib command arguments must be strings or integers",

@@ -5,7 +5,7 @@
 use mlua::{Lua, MultiValue, Table, Value};
 
 use super::fault::ScriptError;
-use super::value::{integer, number, string};
+use super::value::{check_size, integer, number, string};
 
 /// The longest integer, in bytes.
 const INTEGER_MAX: usize = 32;
@@ -152,6 +152,7 @@ fn pack(lua: &Lua, arguments: MultiValue) -> mlua::Result<mlua::LuaString> {
                 let text = string(lua, &arguments, at, "pack")?;
                 let size = if size == 0 { text.len() } else { size };
                 let text = text.get(..size);
+                check_size(lua, out.len() + text.map_or(0, <[u8]>::len))?;
                 out.extend(text.ok_or_else(|| format.bad_argument(at + 1, "string too short"))?);
                 out.extend((option == b's').then_some(0));
                 continue;

@@ -18,6 +18,22 @@ pub(super) enum Version {
     Resp3,
 }
 
+/// The value of `scripts.memory_max`, kept in each Lua state.
+pub(super) struct MemoryMax(pub(super) usize);
+
+/// Fails if a buffer of `bytes` would exceed the memory limit. Lua does not count Rust's buffers.
+pub(super) fn check_size(lua: &Lua, bytes: usize) -> mlua::Result<()> {
+    let fits = lua.app_data_ref::<MemoryMax>().is_none_or(|limit| bytes <= limit.0);
+    if fits { Ok(()) } else { Err(mlua::Error::MemoryError(NO_MEMORY.to_owned())) }
+}
+
+/// Fails if copies of all arguments would exceed the memory limit. Lua holds a string once, however
+/// often it is passed.
+pub(super) fn check_copies(lua: &Lua, arguments: &MultiValue) -> mlua::Result<()> {
+    let sizes = arguments.iter().filter_map(Value::as_string).map(|text| text.as_bytes().len());
+    check_size(lua, sizes.fold(0, usize::saturating_add))
+}
+
 /// Converts the arguments of `redis.call`. Returns `None` unless all are strings or numbers.
 pub(super) fn words(arguments: &MultiValue) -> Option<Vec<Bytes>> {
     let word = |value: &Value| match value {
@@ -221,6 +237,12 @@ impl ReplyBuilder {
         Ok(bytes)
     }
 
+    fn line(&mut self, text: &mlua::LuaString) -> mlua::Result<String> {
+        let line = one_line(&text.to_string_lossy());
+        self.spend(line.len().max(text.as_bytes().len()))?;
+        Ok(line)
+    }
+
     fn spend(&mut self, bytes: usize) -> mlua::Result<()> {
         let budget = self.budget.checked_sub(bytes);
         self.budget = budget.ok_or_else(|| mlua::Error::MemoryError(NO_MEMORY.to_owned()))?;
@@ -246,10 +268,10 @@ impl ReplyBuilder {
     fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<Reply> {
         let field = |name: &str| table.raw_get::<Value>(name);
         if let Value::String(error) = field("err")? {
-            return Ok(Error::Text(one_line(&error.to_string_lossy()).into()).into());
+            return Ok(Error::Text(self.line(&error)?.into()).into());
         }
         if let Value::String(status) = field("ok")? {
-            let status = one_line(&status.to_string_lossy());
+            let status = self.line(&status)?;
             return Ok(if status == "OK" { Reply::Ok } else { Reply::Text(status) });
         }
         match field("double")? {
@@ -259,7 +281,7 @@ impl ReplyBuilder {
             _ => {}
         }
         if let Value::String(number) = field("big_number")? {
-            return Ok(Reply::Bulk(one_line(&number.to_string_lossy()).into()));
+            return Ok(Reply::Bulk(self.line(&number)?.into()));
         }
         if let Value::Table(verbatim) = field("verbatim_string")?
             && let (Value::String(_), Value::String(text)) =

@@ -345,3 +345,23 @@ fn messages_belong_to_the_entry_from_level_3_on_and_to_the_reply_below() {
     let endless = "while true do redis.call('publish', 'c', string.rep('x', 10000)) end";
     assert!(env.eval(endless).contains("exceeds the 1048576 bytes that are left"));
 }
+
+#[test]
+fn copies_of_one_string_count_against_the_memory_limit() {
+    let many = "local function many(v) local t = {} for i = 1, 40 do t[i] = v end return t end";
+    for call in [
+        "redis.call('exists', unpack(many(s)))",
+        "redis.acl_check_cmd('exists', unpack(many(s)))",
+        "redis.log(0, unpack(many(s)))",
+        "struct.pack(('s'):rep(40), unpack(many(s)))",
+        "many({ok = s})",
+        "many({err = s})",
+        "many({big_number = s})",
+    ] {
+        let mut harness = Harness::new();
+        let limits = Limits { memory_max: 1 << 20, watch: Arc::new(Budget::default()) };
+        harness.engine = Some(Box::new(Engine::new(limits)));
+        let reply = harness.eval(&format!("{many} local s = ('x'):rep(50000) return {call}"));
+        assert!(reply.contains("memory"), "{call}: {reply:.200}");
+    }
+}
