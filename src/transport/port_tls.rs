@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use ring::digest;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::sign::SingleCertAndKey;
 use rustls::{RootCertStore, ServerConfig, ServerConnection};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -21,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::tls_client::parse_pem;
+use super::tls_client::{certified_key, explain, parse_pem};
 
 /// Interval between reads of the certificate files.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -137,13 +138,14 @@ impl PemFiles {
                 file_error(&tls.certificate_file, format!("its chain is damaged: {error}"))
             })?;
         }
-        let mut config = builder.with_single_cert(chain, key).map_err(|error| {
+        let identity = certified_key(chain, key).map_err(|error| {
             let key = tls.key_file.display();
             file_error(
                 &tls.certificate_file,
                 format!("cannot be used with the key in {key}: {error}"),
             )
         })?;
+        let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
         if tls.authorities_file.is_some() {
             // Resumption skips the certificate check, so a session could outlive its certificate.
             config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -237,7 +239,8 @@ impl TlsServer {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(io::Error::other(
                     "the client left during the handshake; it may not trust the certificate",
                 )),
-                accepted => Ok(MaybeTlsStream::Secure(TlsConnection(Box::new(accepted?)))),
+                Err(error) => Err(explain(error)),
+                Ok(stream) => Ok(MaybeTlsStream::Secure(TlsConnection(Box::new(stream)))),
             }
         };
         let limit = self.tls.handshake_timeout;
@@ -428,6 +431,26 @@ mod tests {
             let error = TlsServer::new(&tls).unwrap_err().to_string();
             assert!(error.contains("localhost.key") && error.contains(cause), "{error}");
         }
+    }
+
+    #[test]
+    fn a_certificate_of_version_1_serves_with_its_own_key_only() {
+        let (folder, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let mut tls = issue(folder.path());
+        for line in [
+            "req -newkey rsa:2048 -nodes -keyout localhost.key -subj /CN=localhost -out request",
+            "x509 -req -in request -signkey localhost.key -out localhost.pem",
+        ] {
+            let mut openssl = std::process::Command::new("openssl");
+            let Ok(output) = openssl.args(line.split(' ')).current_dir(folder.path()).output()
+            else {
+                return writeln!(io::stderr(), "left out: openssl is not installed").unwrap();
+            };
+            assert!(output.status.success(), "{output:?}");
+        }
+        TlsServer::new(&tls).unwrap();
+        tls.key_file = issue(other.path()).key_file;
+        assert!(TlsServer::new(&tls).unwrap_err().to_string().contains("KeyMismatch"));
     }
 
     #[test]

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, InconsistentKeys, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -17,7 +18,7 @@ use crate::codec;
 
 /// The settings of a TLS client.
 #[derive(Clone, Debug)]
-pub(crate) struct TlsClient(Arc<ClientConfig>);
+pub(crate) struct TlsClient(pub(super) Arc<ClientConfig>);
 
 impl TlsClient {
     /// Trusts the authorities in a PEM file, or else those of the system. `identity` is a
@@ -39,7 +40,8 @@ impl TlsClient {
         Ok(Self(Arc::new(match identity {
             Some((certificate, key)) => {
                 let key = read::<PrivateKeyDer<'_>>(key)?.swap_remove(0);
-                builder.with_client_auth_cert(read(certificate)?, key).map_err(io::Error::other)?
+                let identity = certified_key(read(certificate)?, key).map_err(io::Error::other)?;
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
             }
             None => builder.with_no_client_auth(),
         })))
@@ -52,12 +54,50 @@ impl TlsClient {
         stream: TcpStream,
     ) -> io::Result<impl AsyncRead + AsyncWrite + Send + Sync + Unpin + use<>> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        TlsConnector::from(Arc::clone(&self.0)).connect(name, stream).await
+        TlsConnector::from(Arc::clone(&self.0)).connect(name, stream).await.map_err(explain)
     }
 }
 
+/// Returns a certificate's `SubjectPublicKeyInfo` in DER.
+pub(super) fn public_key(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, rustls::Error> {
+    // Only the parser for authorities takes X.509 version 1. It strips the tag and the length.
+    let mut store = RootCertStore::empty();
+    store.add(certificate.clone())?;
+    let contents = store.roots.swap_remove(0).subject_public_key_info;
+    let mut der = match u16::try_from(contents.len()).unwrap_or(u16::MAX).to_be_bytes() {
+        [0, low @ ..0x80] => vec![0x30, low],
+        [0, low] => vec![0x30, 0x81, low],
+        [high, low] => vec![0x30, 0x82, high, low],
+    };
+    der.extend_from_slice(&contents);
+    Ok(der)
+}
+
+/// Pairs a chain with its key. Unlike `rustls`, accepts a certificate of X.509 version 1.
+pub(super) fn certified_key(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<CertifiedKey, rustls::Error> {
+    let key = rustls::crypto::ring::default_provider().key_provider.load_private_key(key)?;
+    let identity = CertifiedKey::new(chain, key);
+    let certified = public_key(identity.end_entity_cert()?)?;
+    if identity.key.public_key().is_some_and(|own| own.as_ref() != certified.as_slice()) {
+        return Err(InconsistentKeys::KeyMismatch.into());
+    }
+    Ok(identity)
+}
+
+/// Adds the remedy to the error for a peer's certificate of X.509 version 1.
+pub(super) fn explain(error: io::Error) -> io::Error {
+    if !error.to_string().contains("UnsupportedCertVersion") {
+        return error;
+    }
+    let remedy = "it must be of X.509 version 3; sign it by `openssl x509 -req` with -extfile";
+    io::Error::new(error.kind(), format!("{error}: {remedy}"))
+}
+
 /// Reads all sections of type `T` from a PEM file. Fails if there are none.
-fn read<T: PemObject>(path: &Path) -> io::Result<Vec<T>> {
+pub(super) fn read<T: PemObject>(path: &Path) -> io::Result<Vec<T>> {
     let file_error = |error| io::Error::other(format!("{}: {error}", path.display()));
     parse_pem(path, &std::fs::read(path).map_err(file_error)?)
 }
