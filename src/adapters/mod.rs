@@ -6,6 +6,8 @@
 pub mod http;
 mod ports;
 pub mod resp;
+#[cfg(test)]
+mod tests;
 
 pub use self::ports::{PortError, Ports, PrivateRedis};
 #[doc(inline)]

@@ -126,7 +126,8 @@ impl Ports {
                 resp.map(|base| Port::Resp(Extended { base, extension: self.resp_access.clone() }));
             // Bind all ports before spawning any task, so that an error leaves none open.
             let mut bound = Vec::new();
-            for port in http.into_iter().chain(resp) {
+            // The Redis port goes first, because its password also guards the HTTP port.
+            for port in resp.into_iter().chain(http) {
                 bound.push((port.bind(node).await?, port));
             }
             for (server, port) in bound {

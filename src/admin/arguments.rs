@@ -81,24 +81,37 @@ pub(super) struct NodeSelector {
     /// log]
     #[arg(long, value_name = "NAME")]
     pub(super) node: Option<String>,
+    #[command(flatten)]
+    pub(super) access: HttpAccess,
 }
 
-/// Normalizes `HOST:PORT` or a URL to an `http://` URL without a trailing slash.
-fn http_url(text: &str) -> Result<String, String> {
-    let rest = match text.split_once("://") {
-        None => text,
-        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => rest,
-        Some((scheme, _)) if scheme.eq_ignore_ascii_case("https") => {
-            return Err("this command has no HTTPS. Give the cluster's --url, or run it on the node's machine, where the port \
-                also takes http://".to_owned());
-        }
-        Some(_) => {
-            return Err(
-                "give IP:PORT or an http:// URL; a quorate:// URL goes after --url".to_owned()
-            );
-        }
-    };
-    Ok(format!("http://{}", rest.trim_end_matches('/')))
+/// The flags for an HTTP port with a password or with TLS.
+#[derive(Clone, Debug, Default, Args)]
+pub(super) struct HttpAccess {
+    /// A file with the password for the HTTP port. The user who runs the node needs none
+    #[arg(long, value_name = "FILE")]
+    pub(super) password_file: Option<PathBuf>,
+    /// The user of the Redis port whose password that is
+    #[arg(long, value_name = "NAME", requires = "password_file")]
+    pub(super) user: Option<String>,
+    /// For HTTPS: the authorities to trust, or the port's own certificate [default: the system's]
+    #[arg(long, value_name = "FILE", requires = "http")]
+    pub(super) tls_ca_cert_file: Option<PathBuf>,
+    /// For HTTPS: a client certificate
+    #[arg(long, value_name = "FILE", requires_all = ["http", "tls_key_file"])]
+    pub(super) tls_cert_file: Option<PathBuf>,
+    /// The key of the client certificate
+    #[arg(long, value_name = "FILE", requires = "tls_cert_file")]
+    pub(super) tls_key_file: Option<PathBuf>,
+}
+
+/// Normalizes `HOST:PORT` or a URL to a URL without a trailing slash.
+fn http_url(text: &str) -> Result<String, &'static str> {
+    let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
+    match scheme.to_ascii_lowercase().as_str() {
+        scheme @ ("http" | "https") => Ok(format!("{scheme}://{}", rest.trim_end_matches('/'))),
+        _ => Err("give IP:PORT, or an http:// or https:// URL; a quorate:// URL goes after --url"),
+    }
 }
 
 /// The flags of `keygen`.

@@ -13,7 +13,7 @@ use crate::node::operator::Request;
 
 pub(super) enum Connection {
     /// The URL of an HTTP port.
-    Http(String),
+    Http(String, http::Credentials),
     Fleet(Box<FleetConnection>),
 }
 
@@ -24,14 +24,17 @@ impl Connection {
         preference: NodePreference<'_>,
         environment: &Environment,
     ) -> Result<Self, Failure> {
-        let NodeSelector { http, url, cluster, node } = selector;
+        let NodeSelector { http, url, cluster, node, access } = selector;
+        let over_http = |base: &str| {
+            http::Credentials::read(base, access).map(|it| Self::Http(base.to_owned(), it))
+        };
         if let Some(base) = http {
-            return Ok(Self::Http(base.clone()));
+            return over_http(base);
         }
         let is_explicit =
             url.is_some() || cluster.is_some() || node.is_some() || environment.url.is_some();
         if !is_explicit && !http::is_closed(&environment.http) {
-            return Ok(Self::Http(environment.http.clone()));
+            return over_http(&environment.http);
         }
         let target = match target::find(url.as_deref(), cluster.as_ref(), environment) {
             Err(failure) if !is_explicit => {
@@ -47,7 +50,7 @@ impl Connection {
     /// Sends `request` and returns the response body.
     pub(super) fn request(&self, request: Request) -> Result<Box<dyn Read + '_>, Failure> {
         Ok(match self {
-            Self::Http(base) => Box::new(http::request(base, request)?),
+            Self::Http(base, credentials) => Box::new(http::request(base, credentials, request)?),
             Self::Fleet(fleet) => Box::new(fleet.request(request)?),
         })
     }
@@ -65,7 +68,7 @@ impl Connection {
 impl fmt::Display for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Http(base) => write!(f, "the node at {base}"),
+            Self::Http(base, _) => write!(f, "the node at {base}"),
             Self::Fleet(fleet) => {
                 write!(f, "node {} at {}", plain(&fleet.node.name), fleet.node.address)
             }

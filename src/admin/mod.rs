@@ -9,12 +9,14 @@ mod connection;
 mod doctor;
 mod fleet;
 pub mod http;
+mod https;
 mod recover;
 mod restore;
 mod status;
 mod target;
 #[cfg(test)]
 mod tests;
+mod token;
 
 use std::io::{self, Write};
 

@@ -19,6 +19,7 @@ pub(super) struct Addresses {
     http: Mutex<Option<SocketAddr>>,
     redis: Mutex<Option<SocketAddr>>,
     pub(super) query_handlers: QueryHandlers,
+    pub(super) locks: Mutex<super::port_locks::PortLocks>,
 }
 
 impl Node {

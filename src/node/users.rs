@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::config::{self, ClusterConfig};
 use super::{Error, Node};
 use crate::codec;
-use crate::command::users::{self, Caller, DEFAULT, UsersChange, UsersFile};
+use crate::command::users::{self, Caller, DEFAULT, User, UsersChange, UsersFile};
 use crate::command::{Level, Reply};
 use crate::consensus::{self, KnownUsers};
 use crate::keyspace::Users;
@@ -51,6 +51,15 @@ impl Node {
     /// Subscribes to this node's copy of the users.
     pub(crate) fn users(&self) -> watch::Receiver<KnownUsers> {
         self.consensus().users().subscribe()
+    }
+
+    /// Returns this node's copy of a user, unless the users file is about to replace it.
+    pub(super) fn known_user(&self, name: &[u8]) -> Option<Arc<User>> {
+        let file = self.0.users_file.lock().clone();
+        if file.is_some_and(|file| file.users.contains_key(name) && !was_loaded(self, &file)) {
+            return None;
+        }
+        self.consensus().users().borrow().users.get(name).cloned()
     }
 
     /// Waits until this node's copy of the users is current.

@@ -64,7 +64,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("crc32c", &["storage"]),
     ("axum", &["adapters/http"]),
     ("tower_service", &["adapters/http"]),
-    ("base64", &["adapters/http"]),
+    ("base64", &["adapters/http", "admin"]),
     ("clap", &["main", "cli", "admin"]),
     ("tracing_subscriber", &["main", "cli", "bindings/node"]),
     ("ureq", &["admin"]),

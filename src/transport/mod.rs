@@ -19,14 +19,18 @@ mod close;
 mod config;
 mod credentials;
 mod datagrams;
+mod dial;
 mod endpoint;
 mod error;
 mod frame;
+mod health;
 mod hello;
 mod link_faults;
 mod links;
 mod liveness;
+mod load;
 mod memory;
+mod monitor;
 mod notice;
 mod pace;
 mod peer;
@@ -43,6 +47,8 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod tls;
+#[cfg(feature = "admin")]
+pub(crate) mod tls_blocking;
 pub(crate) mod tls_client;
 mod verify;
 mod watchdog;
@@ -50,11 +56,11 @@ mod watchdog;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 
 pub use self::calls::serve_calls;
 pub(crate) use self::capabilities::Capabilities;
@@ -67,7 +73,8 @@ pub use self::error::Error;
 pub use self::frame::{FrameReceiver, FrameSender};
 pub(crate) use self::hello::CAPABILITIES_SINCE;
 pub use self::link_faults::Link;
-pub(crate) use self::links::LinkInfo;
+pub(crate) use self::links::{LinkInfo, RoundTrips};
+use self::load::Load;
 pub use self::memory::{MemoryNetwork, Trace};
 pub use self::peer::{Class, Identity, Peer, Purpose, Remote};
 pub use self::port_tls::Tls;
@@ -166,12 +173,7 @@ struct Shared {
     links: links::Links,
     inbound: Arc<accept::InboundConnections>,
     liveness: liveness::Liveness,
-    /// Limits concurrent dials to new peers.
-    dials: Semaphore,
-    /// Held by the dial that is next in line for permits from `dials`.
-    next_dial: tokio::sync::Mutex<()>,
-    /// Whether a timer has been late within the last second or so.
-    is_starved: AtomicBool,
+    dial_slots: dial::DialSlots,
     callers: calls::Callers,
     datagrams: datagrams::DatagramState,
     warnings: notice::WarningLimiter,
@@ -204,9 +206,7 @@ impl Transport {
         let shared = Arc::new(Shared {
             second_port: second_port::SecondPort::new(&inbox_tx),
             liveness: liveness::Liveness::new(identity.node, config.clone()),
-            dials: Semaphore::new(links::dials_max(&config)),
-            next_dial: tokio::sync::Mutex::default(),
-            is_starved: AtomicBool::new(false),
+            dial_slots: dial::DialSlots::new(&config),
             config,
             capabilities: watch::Sender::new(Capabilities::fixed(identity.settings.clone())),
             identity,
@@ -298,7 +298,7 @@ impl Transport {
         if address == self.advertised() || self.0.0.second_port.address() == Some(address) {
             return Ok(None);
         }
-        match links::link(&self.0.0, &Peer { id: None, address }).await {
+        match dial::link(&self.0.0, &Peer { id: None, address }, Class::Gossip).await {
             Ok(link) => Ok(Some(link.info())),
             Err(Error::Refused { reason, .. }) if reason == hello::SELF_DIAL => Ok(None),
             Err(error) => Err(error),
@@ -311,11 +311,18 @@ impl Transport {
     }
 
     /// Returns the minimum and the smoothed round-trip time to each linked node.
-    pub(crate) fn round_trips(&self) -> Vec<(NodeId, Duration, Duration)> {
+    pub(crate) fn round_trips(&self) -> Vec<(NodeId, RoundTrips)> {
         let rtts = |link: &Arc<links::Link>| {
-            (link.remote.id, link.connection.min_rtt(), link.connection.rtt())
+            let (shortest, smoothed) = (link.connection.min_rtt(), link.connection.rtt());
+            let is_loaded = link.health.is_loaded.load(Ordering::Relaxed);
+            (link.remote.id, RoundTrips { shortest, smoothed, is_loaded })
         };
-        self.0.0.links.open_links().iter().map(rtts).collect()
+        self.0.0.links.up_links().iter().map(rtts).collect()
+    }
+
+    /// Returns how well this process keeps up.
+    pub(crate) fn load(&self) -> Load {
+        self.0.0.load()
     }
 
     /// Returns the minimum round-trip time to `peer`, if a link is up.
@@ -401,7 +408,7 @@ impl Transport {
                 lost_packets: stats.path.lost_packets,
             }
         };
-        self.0.0.links.open_links().iter().map(report).collect()
+        self.0.0.links.up_links().iter().map(report).collect()
     }
 
     /// Closes all links and notifies the peers, so that they need not wait for a timeout.
@@ -411,7 +418,7 @@ impl Transport {
         // Do not wait for unanswered dials or for old connections that are still draining: they
         // take three probe timeouts of a second each.
         let lingering =
-            endpoint.open_connections().saturating_sub(links.open_links().len() + inbound.count());
+            endpoint.open_connections().saturating_sub(links.up_links().len() + inbound.count());
         endpoint.close(close::GOODBYE, close::truncate(reason));
         let closed = async {
             while endpoint.open_connections() > lingering {
@@ -424,6 +431,15 @@ impl Transport {
 }
 
 impl Shared {
+    fn load(&self) -> Load {
+        *self.liveness.load.lock()
+    }
+
+    /// Returns `timeout`, stretched if this node is late.
+    fn stretched(&self, timeout: Duration) -> Duration {
+        timeout.saturating_mul(self.load().slowdown())
+    }
+
     /// Opens a stream and sends its header.
     async fn open(
         self: &Arc<Self>,
@@ -431,13 +447,12 @@ impl Shared {
         header: StreamHeader,
     ) -> Result<(FrameSender, FrameReceiver, Remote), Error> {
         let address = peer.address;
-        // A joining node opens a publish stream to every peer, so those dials are throttled. Votes
-        // and log traffic must not wait behind them.
-        let link = if header.purpose.class == Class::Publish {
-            links::link_throttled(self, peer).await?
-        } else {
-            links::link(self, peer).await?
-        };
+        let link = dial::link(self, peer, header.purpose.class).await?;
+        let breaker = link.health.breaker(address);
+        // The breaker misses a suspension that came just before it.
+        if link.health.is_suspended() {
+            return Err(Error::Unreachable { address, reason: "it does not answer".to_owned() });
+        }
         // A 0.2.0 node would treat the stream as malformed and close the whole link.
         if header.purpose.class == Class::Tunnel && link.version < CAPABILITIES_SINCE {
             let name = &link.remote.name;
@@ -445,7 +460,8 @@ impl Shared {
             return Err(Error::Refused { address, reason });
         }
         let open_timeout = self.config.handshake_timeout;
-        let opened = tokio::time::timeout(open_timeout, link.connection.open_bi()).await;
+        let opened =
+            breaker.guard(tokio::time::timeout(open_timeout, link.connection.open_bi())).await?;
         let Ok(opened) = opened else {
             let reason = format!("{} streams are open already", self.config.streams_max);
             return Err(Error::Unreachable { address, reason });
@@ -453,8 +469,8 @@ impl Shared {
         let (stream, recv) = opened.map_err(|e| close::connection_error(&e, address))?;
         stream::prioritize(&stream, header);
         let (class, limit) = (header.purpose.class, header.limit(&self.config));
-        let mut sender = FrameSender::new(stream, address, class, limit);
-        let receiver = FrameReceiver::new(recv, address, class, limit);
+        let mut sender = FrameSender::new(stream, breaker.clone(), class, limit);
+        let receiver = FrameReceiver::new(recv, breaker, class, limit);
         sender.send(header.encode()).await?;
         Ok((sender, receiver, link.remote.clone()))
     }

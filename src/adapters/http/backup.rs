@@ -1,6 +1,6 @@
 //! `GET /backup`: the whole state as a backup file, or with `?format=rdb` as a Redis RDB file.
 //!
-//! The route has no password, so it accepts only local requests. Invariant: a truncated response
+//! Accepts only local requests, which `guard.rs` has checked. Invariant: a truncated response
 //! lacks the final chunk that marks it complete.
 
 use std::convert::Infallible;

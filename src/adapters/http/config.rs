@@ -14,12 +14,13 @@ use serde::{Deserialize, Serialize};
 pub struct Config {
     /// Whether the port is opened. Default true.
     pub enabled: bool,
-    /// The TCP address. Default `127.0.0.1:7380`; port 0 picks a free port. Only the page requires
-    /// a password: any client that reaches the port can read the names and addresses of all nodes.
-    /// Local clients may also use `POST /recover` and `GET /backup`.
+    /// The TCP address. Default `127.0.0.1:7380`; port 0 picks a free port. Any client that reaches
+    /// the port can read the names and addresses of all nodes. Only local clients may use
+    /// `POST /recover` and `GET /backup`.
     pub listen: SocketAddr,
     /// A file with the password that remote clients need for the page; surrounding whitespace is
-    /// trimmed. Default none: remote clients are refused. Local clients need no password.
+    /// trimmed. Default none: remote clients are refused. Local clients need it to see data or to
+    /// change the node.
     pub password_file: Option<PathBuf>,
     /// Maximum number of open connections; further clients wait. Default 64. Higher values use more
     /// memory.

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use crate::command::users::{Caller, UsersFile};
+use crate::command::users::{Caller, PasswordHash, UsersFile};
 use crate::command::{Operation, Reply, Request};
 use crate::consensus::{KnownUsers, Receipt};
 use crate::node::{self, Interrupt, Node};
@@ -16,6 +16,8 @@ use crate::node::{self, Interrupt, Node};
 /// The user-related methods of [`Node`] that the port needs.
 #[async_trait]
 pub(super) trait Accounts {
+    fn add_port_lock(&self, _password: Option<PasswordHash>, _needs_certificate: bool) {}
+
     fn users(&self) -> watch::Receiver<KnownUsers>;
 
     async fn await_users(&self) -> Result<(), node::Error>;
@@ -42,6 +44,10 @@ pub(super) trait Accounts {
 
 #[async_trait]
 impl Accounts for Node {
+    fn add_port_lock(&self, password: Option<PasswordHash>, needs_certificate: bool) {
+        self.add_port_lock(password, needs_certificate);
+    }
+
     fn users(&self) -> watch::Receiver<KnownUsers> {
         self.users()
     }

@@ -35,6 +35,7 @@ use super::stats::Stats;
 use super::unix::{UnixPort, UnixStream};
 use super::wire::Wire;
 use crate::bridge::Bridge;
+use crate::command::users::PasswordHash;
 use crate::consensus::Client;
 use crate::node::bind::Patterns;
 use crate::node::{ClientQueryHandler, Node};
@@ -200,6 +201,8 @@ impl Server {
             Err(Error::Exposed { .. }) if access.requires_certificate() => None,
             password => password?,
         };
+        let hash = password.as_ref().map(|password| PasswordHash::of(password.reveal()));
+        backend.add_port_lock(hash, access.requires_certificate());
         let address = config.listen;
         let to_error = |source| Error::Bind { address, source };
         let listener = TcpListener::bind(address).await.map_err(to_error)?;

@@ -112,7 +112,7 @@ fn http_flag_accepts_address_or_url_and_excludes_other_selectors() {
         assert_eq!(selector(&format!("--http {form}")).http.unwrap(), "http://127.0.0.1:1");
     }
     for invalid in
-        ["status --http https://a", "recover --http a:1 --cluster b", "backup f --cluster A!"]
+        ["status --http ftp://a", "recover --http a:1 --cluster b", "backup f --cluster A!"]
     {
         assert_eq!(parse(invalid).unwrap_err().exit_code(), 2, "{invalid}");
     }
@@ -268,4 +268,36 @@ fn restore_replaces_the_state_of_a_stopped_cluster() {
     assert!(restore(format!("{file} --url {url}")).starts_with("restored 1 keys"));
     let fleet = Options::default().url(url.parse().unwrap());
     assert_eq!(value_at_next_start(fleet), Reply::Bulk("saved".into()));
+}
+
+#[test]
+fn backup_over_https_takes_the_token_or_the_password() {
+    let (machine, other) = (Machine::new(), tempfile::tempdir().unwrap());
+    let node = machine.start("game", "one", Options::default());
+    let file = |name: &str| Some(machine.folder.path().join(name));
+    let mut ports = Ports::default().http(any_port());
+    ports.http_access.tls = Some(crate::transport::port_tls::issue(machine.folder.path()));
+    ports.http.as_mut().unwrap().password_file = file("right");
+    for name in ["right", "wrong"] {
+        std::fs::write(file(name).unwrap(), name).unwrap();
+    }
+    machine.runtime.block_on(ports.open(&node)).unwrap();
+    let foreign = crate::transport::port_tls::issue(other.path()).certificate_file;
+    let port = node.http_address().unwrap().port();
+    for (trusted, password, error) in [
+        (file("authorities.pem"), None, None),
+        (file("localhost.pem"), file("right"), None),
+        (file("authorities.pem"), file("wrong"), Some("needs the password")),
+        (Some(foreign), None, Some("invalid peer certificate")),
+    ] {
+        let mut flags = selector(&format!("--http https://localhost:{port}"));
+        (flags.access.tls_ca_cert_file, flags.access.password_file) = (trusted, password);
+        let connection = Connection::open(&flags, NodePreference::Any, &machine.environment);
+        let result = connection.unwrap().request(Request::Backup).map(drop);
+        match error {
+            None => result.unwrap(),
+            Some(text) => assert!(result.unwrap_err().text().contains(text), "{text}"),
+        }
+    }
+    machine.runtime.block_on(node.leave());
 }

@@ -1,9 +1,9 @@
 //! Access control for the page.
 //!
-//! Requests from this machine need no password; all others do. Invariants: without a password, only
-//! this machine sees the page; a site in a local browser cannot read it, even if the site's name
-//! resolves to this machine (DNS rebinding). Source: RFC 7617 (Basic),
-//! <https://www.w3.org/TR/fetch-metadata/>.
+//! Requests from other machines need the password; `guard.rs` checks those from this one.
+//! Invariants: without a password, only this machine sees the page; a site in a local browser
+//! cannot read it, even if the site's name resolves to this machine (DNS rebinding).
+//! Source: RFC 7617 (Basic), <https://www.w3.org/TR/fetch-metadata/>.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::adapters::http::caller::{Caller, has_trusted_host, header_str, is_cro
 use crate::node::config::Password;
 
 /// Slows down password guessing.
-const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(500);
+pub(in crate::adapters::http) const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug)]
 pub(super) struct Admission(Option<Arc<Password>>);
@@ -53,22 +53,29 @@ impl Admission {
         let Some(password) = &self.0 else {
             return Verdict::Refused(if is_local { UNTRUSTED_HOST } else { LOCAL_ONLY });
         };
-        match header_str(headers, "authorization").map(basic_password) {
+        match header_str(headers, "authorization").map(basic_credentials) {
             None => Verdict::MissingPassword,
-            Some(Some(given)) if password.matches(&given) => Verdict::Admitted,
+            Some(Some((_, given))) if password.matches(&given) => Verdict::Admitted,
             Some(_) => Verdict::WrongPassword,
         }
     }
 }
 
-/// Extracts the password from `Basic` credentials. The user name is ignored.
-fn basic_password(credentials: &str) -> Option<Vec<u8>> {
+/// Extracts the user name and the password from `Basic` credentials.
+pub(in crate::adapters::http) fn basic_credentials(
+    credentials: &str,
+) -> Option<(Vec<u8>, Vec<u8>)> {
     let (scheme, encoded) = credentials.split_once(' ')?;
     let decoded = BASE64_STANDARD.decode(encoded.trim()).ok()?;
     let colon = decoded.iter().position(|byte| *byte == b':')?;
-    scheme
-        .eq_ignore_ascii_case("basic")
-        .then(|| decoded.get(colon + 1..).unwrap_or_default().to_vec())
+    let (user, password) = (decoded.get(..colon)?, decoded.get(colon + 1..)?);
+    scheme.eq_ignore_ascii_case("basic").then(|| (user.to_vec(), password.to_vec()))
+}
+
+/// Returns the response that asks for credentials.
+pub(in crate::adapters::http) fn challenge(text: &'static str) -> Response {
+    let scheme = [(header::WWW_AUTHENTICATE, "Basic realm=\"quorate\", charset=\"UTF-8\"")];
+    (StatusCode::UNAUTHORIZED, scheme, text).into_response()
 }
 
 /// Middleware that rejects unauthorized requests.
@@ -86,10 +93,7 @@ pub(super) async fn admit(
         Verdict::Admitted => next.run(request).await,
         Verdict::Refused(why) => (StatusCode::FORBIDDEN, format!("{why}\n")).into_response(),
         Verdict::MissingPassword | Verdict::WrongPassword => {
-            let challenge =
-                [(header::WWW_AUTHENTICATE, "Basic realm=\"quorate\", charset=\"UTF-8\"")];
-            (StatusCode::UNAUTHORIZED, challenge, "The password of http.password_file is needed.\n")
-                .into_response()
+            challenge("The password of http.password_file is needed.\n")
         }
     }
 }

@@ -11,7 +11,7 @@
 //! All routes are read-only; `admission.rs` controls access. Invariants: the page loads no external
 //! resource; other sites cannot read or frame it; data is gathered only on request.
 
-mod admission;
+pub(super) mod admission;
 mod key;
 mod rooms;
 #[cfg(test)]
@@ -66,14 +66,15 @@ const SECURITY_HEADERS: [(&str, &str); 6] = [
 ];
 
 /// Returns the page's routes, with access control.
-///
-/// # Errors
-/// Fails if the password file is unreadable or empty.
-pub(super) fn router(node: Node, config: &Config) -> io::Result<Router> {
-    let admission = Admission::new(password(config)?);
-    Ok(routes(node)
-        .layer(from_fn_with_state(admission, admit))
-        .layer(map_response(add_security_headers)))
+pub(super) fn router(node: Node, password: Option<Password>) -> Router {
+    routes(node)
+        .layer(from_fn_with_state(Admission::new(password), admit))
+        .layer(map_response(add_security_headers))
+}
+
+/// Returns `true` if `path` names a static file of the page.
+pub(super) fn is_asset(path: &str) -> bool {
+    FILES.iter().any(|(file, ..)| path.strip_prefix("/page/") == Some(*file))
 }
 
 /// Returns the page's routes for a server that does its own authentication.

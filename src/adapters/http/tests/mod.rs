@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use axum::Router;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -125,7 +124,7 @@ async fn open(config: &Config, state: State, reason: Option<&'static str>) -> Se
     Server::start(
         Arc::new(move || status(state, reason)),
         recover(),
-        Router::new(),
+        |routes, _| Ok(routes),
         &config,
         &Access::default(),
     )
@@ -268,7 +267,7 @@ async fn bind_error_names_the_address() {
     let again = Server::start(
         Arc::new(|| status(State::Ready, None)),
         recover(),
-        Router::new(),
+        |routes, _| Ok(routes),
         &config,
         &Access::default(),
     )

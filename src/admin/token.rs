@@ -1,0 +1,57 @@
+//! Reads the token that a node keeps for the user who runs it (`adapters/http/token.rs`).
+//!
+//! The server names the file and is not trusted. Invariant: a token goes only to its own port.
+
+use std::net::{SocketAddr, ToSocketAddrs};
+
+use ureq::http::Uri;
+
+use crate::adapters::http::token::LABEL;
+
+const FILE_BYTES_MAX: u64 = 256;
+
+/// Returns the URL to ask again and the token, if `path` has the token of the port at `url`.
+pub(super) fn read(path: &str, url: &str) -> Option<(String, String)> {
+    let metadata = std::fs::metadata(path).ok()?;
+    if !metadata.is_file() || !(1..=FILE_BYTES_MAX).contains(&metadata.len()) {
+        return None;
+    }
+    let contents = std::fs::read_to_string(path).ok()?;
+    let (bound, token) = contents.strip_prefix(LABEL)?.trim().split_once(' ')?;
+    let (bound, uri): (SocketAddr, Uri) = (bound.parse().ok()?, url.parse().ok()?);
+    let is_https = uri.scheme_str() == Some("https");
+    let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
+    let mut addresses = (uri.host()?.trim_matches(['[', ']']), port).to_socket_addrs().ok()?;
+    let address = addresses.find(|address| reaches(*address, bound))?;
+    // Another program may listen at the name's other addresses, and only TLS would notice.
+    let url = if is_https {
+        url.to_owned()
+    } else {
+        format!("http://{address}{}", uri.path_and_query()?)
+    };
+    Some((url, token.to_owned()))
+}
+
+fn reaches(address: SocketAddr, bound: SocketAddr) -> bool {
+    let is_covered = bound.ip().is_unspecified() && (bound.is_ipv6() || address.is_ipv4());
+    address == bound || (is_covered && address.ip().is_loopback() && address.port() == bound.port())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_goes_only_to_its_own_port() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("token").display().to_string();
+        std::fs::write(&path, format!("{LABEL} 0.0.0.0:7 t")).unwrap();
+        let own = "http://127.0.0.1:7/backup?format=rdb";
+        assert_eq!(read(&path, own), Some((own.to_owned(), "t".to_owned())));
+        for other in ["http://127.0.0.1:8/", "http://[::1]:7/", "http://192.0.2.1:7/"] {
+            assert_eq!(read(&path, other), None, "{other}");
+        }
+        std::fs::write(&path, "0.0.0.0:7 t").unwrap();
+        assert_eq!(read(&path, own), None);
+    }
+}
