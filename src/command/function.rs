@@ -67,6 +67,11 @@ impl Function {
     pub const fn is_read_only(&self) -> bool {
         self.flags & 1 != 0
     }
+
+    /// Returns `true` if the function has the `allow-oom` flag.
+    pub(crate) const fn allows_oom(&self) -> bool {
+        self.flags & 2 != 0
+    }
 }
 
 /// The treatment of existing libraries when new ones are loaded.

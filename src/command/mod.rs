@@ -18,6 +18,7 @@ mod port;
 pub mod publish;
 pub mod reply;
 pub mod script;
+pub(crate) mod script_notes;
 mod sets;
 mod sorted_sets;
 mod streams;

@@ -45,6 +45,7 @@ impl Keyspace {
     pub(crate) fn begin_committed(&mut self, track_changes: bool) {
         self.changes = Changes { is_enabled: track_changes, ..Changes::default() };
         self.eviction.is_speculative = false;
+        self.start_last_uses();
     }
 
     /// Takes the changes of the last entry, if they were tracked.

@@ -246,6 +246,7 @@ fn spawn_tasks(node: &Node, incoming: Incoming, backup: Option<Backup>) {
     tokio::spawn(overview::serve(node.clone()));
     tokio::spawn(super::memory::watch(node.clone()));
     tokio::spawn(super::users::run(node.clone()));
+    tokio::spawn(super::idle_time::run(node.clone()));
     tokio::spawn(super::cache::run(node.clone()));
     super::operator::start(node);
 }

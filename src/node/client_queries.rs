@@ -72,7 +72,9 @@ impl Node {
         let mut answers = self.query_local_ports(words, Some(origin)).await.into_bytes();
         let (query, budget) = (codec::encode(&words), AtomicUsize::new(bytes_max));
         let others = self.live_peers();
-        let send = |node: &NodeId| timeout(QUERY_TIMEOUT, self.query_node(*node, &query, &budget));
+        let send = |node: &NodeId| {
+            timeout(QUERY_TIMEOUT, self.query_node(*node, SERVICE, &query, &budget))
+        };
         for (node, answer) in others.iter().zip(join_all(others.iter().map(send)).await) {
             match answer.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok(answer) => answers.extend(answer),
@@ -93,13 +95,14 @@ impl Node {
         nodes
     }
 
-    async fn query_node(
+    pub(super) async fn query_node(
         &self,
         node: NodeId,
+        service: &[u8],
         query: &[u8],
         budget: &AtomicUsize,
     ) -> io::Result<Vec<u8>> {
-        let mut stream = match timeout(IDLE_TIMEOUT, self.connect(node, SERVICE)).await? {
+        let mut stream = match timeout(IDLE_TIMEOUT, self.connect(node, service)).await? {
             Ok(stream) => stream,
             // The node has no Redis port, or runs release 0.2.0.
             Err(tunnel::Error::Refused(_)) => return Ok(Vec::new()),

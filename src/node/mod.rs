@@ -17,6 +17,7 @@ pub mod events;
 mod features;
 mod fleet;
 mod gossip;
+mod idle_time;
 mod leave_hook;
 mod lifecycle;
 mod local_claims;
@@ -28,6 +29,7 @@ mod notify;
 pub(crate) mod operator;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod overview;
+mod port_locks;
 mod ports;
 mod reads;
 mod redis_endpoints;

@@ -17,7 +17,7 @@ use super::limits::{Config, Limits, Watch, out_of_memory};
 use super::registration::{Header, Registry};
 use super::sandbox::Sandbox;
 use super::{Engine, value};
-use crate::command::function::{BYTES_MAX, FUNCTIONS_MAX, Library, not_found, too_many};
+use crate::command::function::{BYTES_MAX, FUNCTIONS_MAX, Function, Library, not_found, too_many};
 use crate::command::script::Run;
 use crate::command::{Error, Reply};
 use crate::keyspace::{Calls, Stopped};
@@ -55,8 +55,8 @@ pub(super) struct LibraryCache {
     sandbox: Sandbox,
     /// The callbacks, by lowercase function name.
     callbacks: Table,
-    /// The library code and `no-writes` flag of each function, by lowercase name.
-    functions: BTreeMap<String, (Bytes, bool)>,
+    /// The library code and the flags of each function, by lowercase name.
+    functions: BTreeMap<String, (Bytes, Function)>,
     /// Total size of all cached code, including libraries that were since replaced.
     bytes: usize,
 }
@@ -127,8 +127,9 @@ impl LibraryCache {
         let (library, callbacks) = self.run(code)?;
         let copy = |name: Value, callback: Value| self.callbacks.raw_set(name, callback);
         callbacks.for_each(copy).map_err(|error| self.to_failure(&error))?;
-        for function in &library.functions {
-            self.functions.insert(lower(&function.name), (code.clone(), function.is_read_only()));
+        for function in library.functions {
+            let function = Function { description: None, ..function };
+            self.functions.insert(lower(&function.name), (code.clone(), function));
         }
         self.bytes = self.bytes.saturating_add(code.len());
         Ok(())
@@ -141,7 +142,11 @@ impl LibraryCache {
             self.load(code)?;
         }
         let entry = self.functions.get(&name).filter(|(cached, _)| is_same(cached));
-        if entry.ok_or_else(not_found)?.1 {
+        let (_, function) = entry.ok_or_else(not_found)?;
+        if function.allows_oom() {
+            calls.allow_oom();
+        }
+        if function.is_read_only() {
             calls.forbid_writes();
         } else if run.is_read_only {
             return Err(refusal("Can not execute a script with write flag using *_ro command."));

@@ -95,6 +95,9 @@ impl Interpreter for Engine {
         let ready = Shebang::read(body).and_then(|shebang| {
             shebang.admit(run.is_read_only)?;
             self.limits.watch.admit()?;
+            if shebang.allows_oom {
+                calls.allow_oom();
+            }
             if shebang.forbids_writes() {
                 calls.forbid_writes();
             }

@@ -10,11 +10,11 @@ pub(super) struct Shebang {
     /// Length of the line, or 0 if there is none.
     len: usize,
     has_no_writes: bool,
+    pub(super) allows_oom: bool,
 }
 
 /// Flags that are accepted for compatibility with Redis, but have no effect.
-const IGNORED_FLAGS: [&str; 4] =
-    ["allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+const IGNORED_FLAGS: [&str; 3] = ["allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
 impl Shebang {
     /// Reads the line, if there is one.
@@ -34,7 +34,7 @@ impl Shebang {
         if engine != "#!lua" {
             return Err(error(format!("Unexpected engine in script shebang: {engine}")));
         }
-        let mut shebang = Self { len, has_no_writes: false };
+        let mut shebang = Self { len, ..Self::default() };
         for word in words {
             let Some(flags) = word.strip_prefix("flags=") else {
                 return Err(error(format!("Unknown lua shebang option: {word}")));
@@ -42,6 +42,8 @@ impl Shebang {
             for flag in flags.split(',') {
                 if flag == "no-writes" {
                     shebang.has_no_writes = true;
+                } else if flag == "allow-oom" {
+                    shebang.allows_oom = true;
                 } else if !IGNORED_FLAGS.contains(&flag) {
                     return Err(error(format!("Unexpected flag in script shebang: {flag}")));
                 }

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use super::accounts::Accounts;
 use super::discovery::Discovery;
 use crate::command::eviction::EvictionPolicy;
+use crate::command::function::FunctionCommand;
 use crate::command::{Level, Reply, Request};
 use crate::consensus::{Client, Tracker, Trackers};
 use crate::keyspace::{Flags, KeyStats, Keyspace, Size, Snapshot, Usage};
@@ -89,6 +90,14 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
     fn set_notify_flags(&self, flags: Flags);
 
     async fn execute(&self, requests: Vec<Request>) -> Vec<Result<Reply, node::Error>>;
+
+    /// Turns the error for a change of libraries that another node has just made into a success.
+    fn acknowledge_function(&self, _command: &FunctionCommand, _reply: &mut Reply) {}
+
+    /// Returns the seconds since any node used each key, given with its database.
+    async fn idle_times(&self, _keys: &[(u8, Bytes)]) -> Vec<Option<i64>> {
+        Vec::new()
+    }
 
     /// Kills the running Lua script. Returns `false` if there is none.
     async fn kill_script(&self) -> bool {
@@ -236,6 +245,14 @@ impl Backend for Node {
 
     async fn execute(&self, requests: Vec<Request>) -> Vec<Result<Reply, node::Error>> {
         self.execute_as_bound(requests).await
+    }
+
+    fn acknowledge_function(&self, command: &FunctionCommand, reply: &mut Reply) {
+        self.consensus().with_state(|state| state.acknowledge_function(command, reply));
+    }
+
+    async fn idle_times(&self, keys: &[(u8, Bytes)]) -> Vec<Option<i64>> {
+        self.idle_times(keys).await
     }
 
     async fn kill_script(&self) -> bool {

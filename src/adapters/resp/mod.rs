@@ -7,6 +7,7 @@
 mod access;
 mod accounts;
 mod admit;
+mod amend;
 mod backend;
 mod batch;
 mod binding;

@@ -28,8 +28,12 @@ pub(super) struct RawRequest {
 
 impl Connection {
     /// Executes requests that were checked against the current user.
-    pub(super) async fn execute_for_user(&mut self, requests: Vec<Request>) -> Replies {
-        let replies = self.shared.backend.execute_for(self.login.caller(), requests).await;
+    pub(super) async fn execute_for_user(&mut self, mut requests: Vec<Request>) -> Replies {
+        let amendments = self.shared.plan_amendments(&mut requests);
+        let mut replies = self.shared.backend.execute_for(self.login.caller(), requests).await;
+        if !amendments.is_empty() {
+            Box::pin(self.shared.amend(amendments, &mut replies)).await;
+        }
         if matches!(replies.first(), Some(Ok(reply)) if !is_outdated(reply)) {
             self.login.confirm();
         }

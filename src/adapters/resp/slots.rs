@@ -118,19 +118,12 @@ enum SlotFilter {
     ListedSize,
 }
 
-fn operations(request: &mut Request) -> &mut [Operation] {
-    match request {
-        Request::One(operation) => std::slice::from_mut(operation),
-        Request::Transaction { operations, .. } => operations,
-    }
-}
-
 /// Returns a filter for each operation, in order, rewriting DBSIZE where necessary.
 fn plan_filters(requests: &mut [Request]) -> Vec<SlotFilter> {
     let (mut filters, mut no_later_write) = (Vec::new(), true);
     for request in requests.iter_mut().rev() {
         let is_single = matches!(request, Request::One(_));
-        for Operation { database, command, .. } in operations(request).iter_mut().rev() {
+        for Operation { database, command, .. } in request.as_mut_slice().iter_mut().rev() {
             no_later_write &= !command.is_write();
             filters.push(if let Command::Database(DatabaseCommand::Scan { page, .. }) = command {
                 SlotFilter::Page { is_first: page.cursor == 0 }
@@ -154,10 +147,10 @@ impl Connection {
     /// Executes requests. With `resp.cluster`, KEYS, SCAN and DBSIZE cover only this node's slots.
     pub(super) async fn execute(
         &mut self,
-        requests: Vec<Request>,
+        mut requests: Vec<Request>,
     ) -> Vec<Result<Reply, node::Error>> {
         if let Some(tracking) = &mut self.tracking {
-            tracking.begin(&requests);
+            tracking.begin(&mut requests);
         }
         let replies = if self.shared.config.cluster {
             Box::pin(self.execute_for_share(requests)).await
@@ -178,8 +171,9 @@ impl Connection {
         if filters.iter().all(|filter| *filter == SlotFilter::None) {
             return self.execute_for_user(requests).await;
         }
-        let shape =
-            |request: &mut Request| (matches!(request, Request::One(_)), operations(request).len());
+        let shape = |request: &mut Request| {
+            (matches!(request, Request::One(_)), request.as_mut_slice().len())
+        };
         let shapes: Vec<_> = requests.iter_mut().map(shape).collect();
         let mut replies = self.execute_for_user(requests).await;
         let continues_scan = filters.iter().all(|filter| {

@@ -95,7 +95,7 @@ impl Tracking {
     }
 
     /// Call right before executing `requests`.
-    pub(super) fn begin(&mut self, requests: &[Request]) {
+    pub(super) fn begin(&mut self, requests: &mut [Request]) {
         self.tracker.track(&std::mem::take(&mut self.keys));
         if self.options.is_no_loop {
             self.tracker.expect_own(requests);
@@ -106,7 +106,7 @@ impl Tracking {
     /// client's write may have been mistaken for this client's.
     pub(super) fn end(&self, has_failed: bool) {
         if self.options.is_no_loop {
-            self.tracker.expect_own(&[]);
+            self.tracker.expect_own(&mut []);
             if has_failed {
                 self.tracker.inbox.put_all();
             }

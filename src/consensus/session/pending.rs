@@ -234,6 +234,14 @@ impl PendingWrites {
         }
     }
 
+    /// Returns the batch that `event` answers as this node sent it, before its scripts ran.
+    pub(crate) fn sent(&self, event: &Event) -> Option<Arc<[Request]>> {
+        let Event::Replied { session, serial, .. } = event else { return None };
+        let inner = self.inner.lock();
+        let position = inner.position_of(*serial).filter(|_| inner.session == Some(*session))?;
+        Some(Arc::clone(&inner.batches.get(position)?.requests))
+    }
+
     /// Returns the nonce that identifies the current or requested session.
     pub(crate) fn nonce(&self) -> u64 {
         self.inner.lock().nonce

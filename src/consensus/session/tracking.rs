@@ -14,7 +14,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::command::{Command, Operation, Request};
+use crate::command::Request;
 use crate::keyspace::Changes;
 
 /// Size limits in bytes, and the estimated overhead per key and per reader.
@@ -169,6 +169,9 @@ impl Table {
     /// Returns the client that sent `request`. Confusing two identical requests is harmless,
     /// because each client is invalidated by the other's.
     fn writer_of(&mut self, request: &Request) -> Option<u64> {
+        if let Some(id) = request.script_writer() {
+            return Some(id);
+        }
         let (id, writes) = self.writes.iter_mut().find(|(_, it)| it.front() == Some(request))?;
         writes.pop_front();
         Some(*id)
@@ -268,16 +271,15 @@ impl Tracker {
         &self.prefixes
     }
 
-    /// Sets the requests in flight whose invalidations this client skips. Scripts are logged as
-    /// their effects, so they cannot be matched.
-    pub(crate) fn expect_own(&self, requests: &[Request]) {
-        let is_script = |it: &Operation| matches!(it.command, Command::Script(_));
-        let is_plain = |request: &&Request| match request {
-            Request::One(operation) => !is_script(operation),
-            Request::Transaction { operations, .. } => !operations.iter().any(is_script),
-        };
-        let writes = requests.iter().filter(|it| it.is_write()).filter(is_plain);
-        let writes: VecDeque<_> = writes.cloned().collect();
+    /// Sets the requests in flight whose invalidations this client skips. Scripts are marked with
+    /// the client's id, because two runs of one script may write different keys.
+    pub(crate) fn expect_own(&self, requests: &mut [Request]) {
+        let mut writes = VecDeque::new();
+        for request in requests.iter_mut().filter(|it| it.is_write()) {
+            if !request.set_script_writer(self.id) {
+                writes.push_back(request.clone());
+            }
+        }
         let mut table = self.trackers.table.lock();
         if writes.is_empty() {
             table.writes.remove(&self.id);

@@ -137,6 +137,7 @@ impl Keyspace {
     /// Records a write access to an existing key.
     #[inline]
     pub(in crate::keyspace) fn track_write(&self, database: u8, key: &[u8]) {
+        self.eviction.last_uses.record(key, self.now);
         if let Some(stats) =
             self.eviction.accesses.as_ref().filter(|_| !self.eviction.is_speculative)
         {
@@ -189,9 +190,9 @@ impl Reader<'_> {
     #[inline]
     pub(in crate::keyspace) fn track_read(&self, key: &[u8]) {
         let eviction = &self.keyspace.eviction;
-        if let Some(stats) = &eviction.accesses
-            && let Some(context) = self.context.filter(|context| context.is_access)
-        {
+        let Some(context) = self.context.filter(|context| context.is_access) else { return };
+        eviction.last_uses.record(key, self.at);
+        if let Some(stats) = &eviction.accesses {
             let mode = match (eviction.is_speculative, context.is_logged) {
                 (true, _) => RecordMode::Report,
                 (false, true) => RecordMode::Local,
@@ -210,7 +211,14 @@ impl Reader<'_> {
             return Reply::Integer(0);
         }
         let criterion = self.keyspace.eviction_policy().criterion();
-        let text = match self.keyspace.last_access(self.database, key) {
+        let access = self.keyspace.last_access(self.database, key);
+        if is_idle_time && !is_logged && criterion != Some(Criterion::Frequency) {
+            let last =
+                access.map(LastAccess::at).or_else(|| self.keyspace.eviction.last_uses.get(key));
+            let seconds = last.map_or(0, |last| self.at.as_millis().saturating_sub(last) / 1000);
+            return Reply::Integer(seconds.try_into().unwrap_or(i64::MAX));
+        }
+        let text = match access {
             _ if criterion != Some(requested) && !is_idle_time => {
                 "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust."
             }
@@ -221,10 +229,6 @@ impl Reader<'_> {
                 "ERR the use of a key is not told in a script, in a transaction that writes, or between the writes of a pipeline"
             }
             None => "ERR this node has seen no use of the key since it began to record uses",
-            Some(access) if is_idle_time => {
-                let seconds = self.at.as_millis().saturating_sub(access.at()) / 1000;
-                return Reply::Integer(seconds.try_into().unwrap_or(i64::MAX));
-            }
             Some(access) => return Reply::Integer(access.frequency(self.at).into()),
         };
         Error::text(text).into()

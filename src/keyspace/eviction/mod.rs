@@ -8,6 +8,7 @@
 //! a transaction or script; access statistics never affect what an entry does.
 
 pub(super) mod access_stats;
+mod last_use;
 mod victims;
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::access_stats::AccessStats;
+use self::last_use::LastUses;
 use super::cost::footprint::is_reserved;
 use super::cost::quota::RESERVE_DIVISOR;
 use super::random::Random;
@@ -33,6 +35,7 @@ const SAMPLES: usize = 16;
 pub(super) struct Eviction {
     /// Access statistics, if the policy needs them. Shared with forks.
     pub(super) accesses: Option<Arc<AccessStats>>,
+    last_uses: LastUses,
     /// Whether this is a fork that applies entries before they are committed.
     pub(super) is_speculative: bool,
     /// The size of the state when the current request began, if keys will be evicted at its end.
@@ -43,7 +46,12 @@ pub(super) struct Eviction {
 
 impl Eviction {
     pub(super) fn fork(&self) -> Self {
-        Self { accesses: self.accesses.clone(), is_speculative: true, ..Self::default() }
+        Self {
+            accesses: self.accesses.clone(),
+            last_uses: self.last_uses.clone(),
+            is_speculative: true,
+            ..Self::default()
+        }
     }
 }
 

@@ -63,6 +63,9 @@ pub trait Calls {
     /// Makes the script read-only.
     fn forbid_writes(&mut self);
 
+    /// Lets the script write although the state is at its limit.
+    fn allow_oom(&mut self) {}
+
     /// Executes the command named by `words[0]`.
     ///
     /// # Errors
@@ -86,6 +89,8 @@ pub(crate) struct SpeculativeRun {
     pub(crate) limits: ScriptLimits,
     /// The result of each script in order, or `None` if it has not run.
     pub(crate) results: VecDeque<Option<Ran>>,
+    /// What to log in place of other commands, by position of the request and of its operation.
+    pub(crate) replacements: Vec<(usize, usize, Ran)>,
     pub(crate) stopped: Option<Stopped>,
     pub(crate) pubsub: ScriptPubSub,
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::interpreter::{SpeculativeRun, Stopped};
+use super::repeats::RecentChanges;
 use super::speculative_run::entry_too_large;
 use crate::command::function::{
     BYTES_MAX, FLAGS, FUNCTIONS_MAX, Function, FunctionCommand, Library, Policy, error_quoting,
@@ -23,7 +24,7 @@ use crate::{codec, rdb};
 
 /// All libraries. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Libraries(Arc<Inner>);
+pub(crate) struct Libraries(Arc<Inner>, pub(super) RecentChanges);
 
 #[derive(Clone, Debug, Default)]
 struct Inner {
@@ -186,6 +187,7 @@ impl Keyspace {
                 if !next.remove(name) {
                     return Error::text("ERR Library not found").into();
                 }
+                next.1.record(name, self.now);
                 self.replace_libraries(next);
                 Ok(Reply::Ok)
             }
@@ -210,6 +212,9 @@ impl Keyspace {
         libraries.iter().try_for_each(|library| next.add(library.clone()))?;
         let total = next.footprint().saturating_sub(self.libraries.footprint());
         self.check_growth(Footprint { total, reserved: 0 }, |limit| limit)?;
+        if let Some(first) = libraries.first() {
+            next.1.record(&first.name, self.now);
+        }
         self.replace_libraries(next);
         Ok(())
     }

@@ -5,6 +5,7 @@
 pub(super) mod commands;
 pub(super) mod interpreter;
 pub(super) mod libraries;
+mod repeats;
 pub(super) mod script_pubsub;
 pub(super) mod speculative_run;
 pub(super) mod store;

@@ -17,6 +17,7 @@ use crate::command::entry::{Binding, DATABASES};
 use crate::command::key::{busy_key, key_before_payload};
 use crate::command::reply::Message;
 use crate::command::script::{Ran, Run, ScriptName, Write, Written};
+use crate::command::script_notes::Trace;
 use crate::command::table::{self, Spec};
 use crate::command::users::User;
 use crate::command::{
@@ -29,8 +30,14 @@ use crate::keyspace::expiry::deadline::Deadline;
 use crate::keyspace::random::Random;
 use crate::keyspace::records::access::Writer;
 use crate::keyspace::records::value::Value;
-use crate::keyspace::{Effects, Event, Keyspace, Outcome};
+use crate::keyspace::{Effects, Event, Keyspace, Outcome, Removed};
 use crate::time::Timestamp;
+
+/// Maximum size of the calls that `MONITOR` shows of one script.
+const TRACE_BYTES_MAX: usize = 64 * 1024;
+
+/// With `allow-oom`, the state may exceed its limit by a quarter, or by this if it is more.
+const OOM_EXCESS_MIN: u64 = 64 * 1024 * 1024;
 
 /// The result of speculatively running an entry's scripts.
 #[derive(Debug)]
@@ -49,16 +56,12 @@ impl Keyspace {
         interpreter: Box<dyn Interpreter>,
         limits: ScriptLimits,
     ) -> (Box<dyn Interpreter>, Rehearsed) {
-        let run = SpeculativeRun {
-            interpreter,
-            limits,
-            results: VecDeque::new(),
-            stopped: None,
-            pubsub: ScriptPubSub::default(),
-        };
+        let run = SpeculativeRun::new(interpreter, limits);
         let mut effects = Effects { speculative_run: Some(run), ..Effects::default() };
         let outcome = self.apply_with(0, entry, &mut effects);
-        let SpeculativeRun { interpreter, mut results, stopped, pubsub, .. } =
+        // Let go of flushed data now, while the state still shares it and that frees nothing.
+        self.removed = Removed::default();
+        let SpeculativeRun { interpreter, mut results, replacements, stopped, pubsub, .. } =
             effects.take_speculative_run();
         if stopped.is_some() {
             // The fork is discarded, so scripts that had effects must run again.
@@ -79,8 +82,11 @@ impl Keyspace {
             | Action::Evict(_) => Arc::default(),
         };
         let is_done = stopped.is_none();
-        let rehearsed =
-            if is_done { Rehearsed::Done(requests) } else { Rehearsed::Again(requests) };
+        let rehearsed = if is_done {
+            Rehearsed::Done(replace_protected(requests, replacements))
+        } else {
+            Rehearsed::Again(requests)
+        };
         (interpreter, rehearsed)
     }
 }
@@ -98,13 +104,7 @@ impl Keyspace {
         let no_op = Request::Transaction { watched: Vec::new(), operations: Vec::new() };
         // Advance the clock and remove expired keys first.
         self.apply_request(at, &no_op);
-        let run = SpeculativeRun {
-            interpreter,
-            limits,
-            results: VecDeque::new(),
-            stopped: None,
-            pubsub: ScriptPubSub::default(),
-        };
+        let run = SpeculativeRun::new(interpreter, limits);
         let mut effects = Effects { speculative_run: Some(run), ..Effects::default() };
         let reply = self.request_within_limit(None, request, &mut effects);
         let SpeculativeRun { interpreter, stopped, .. } = effects.take_speculative_run();
@@ -158,7 +158,36 @@ fn replace_scripts(
     requests.iter().zip(&**replies).map(rewrite_request).collect()
 }
 
+/// Replaces the operations that `protected.rs` has applied with their recorded effects.
+fn replace_protected(
+    mut requests: Arc<[Request]>,
+    replacements: Vec<(usize, usize, Ran)>,
+) -> Arc<[Request]> {
+    for (position, index, ran) in replacements {
+        let operation = match Arc::make_mut(&mut requests).get_mut(position) {
+            Some(Request::One(operation)) => Some(operation),
+            Some(Request::Transaction { operations, .. }) => operations.get_mut(index),
+            None => None,
+        };
+        if let Some(operation) = operation {
+            operation.command = Command::Script(ran.into_logged());
+        }
+    }
+    requests
+}
+
 impl SpeculativeRun {
+    fn new(interpreter: Box<dyn Interpreter>, limits: ScriptLimits) -> Self {
+        Self {
+            interpreter,
+            limits,
+            results: VecDeque::new(),
+            replacements: Vec::new(),
+            stopped: None,
+            pubsub: ScriptPubSub::default(),
+        }
+    }
+
     /// Executes a command that needs Lua and records its result.
     pub(crate) fn run(
         &mut self,
@@ -231,7 +260,11 @@ impl SpeculativeRun {
             Some(owner) if owner.client == 0 => Binding::Node,
             Some(owner) => Binding::Client(owner.client),
         };
+        // Each further trace gets a smaller share, which leaves most of the entry to the writes.
+        let share = (self.limits.bytes_max / 64).checked_div(self.results.len().max(1));
         let mut calls = ScriptCalls {
+            trace: run.wants_trace().then(|| Trace::new(share.unwrap_or(0).min(TRACE_BYTES_MAX))),
+            first_allowance: Allowance::Limit,
             allowance: writer.keyspace.allowance_of_script(),
             keyspace: writer.keyspace,
             effects,
@@ -248,7 +281,7 @@ impl SpeculativeRun {
             pubsub: &mut self.pubsub,
         };
         let mut reply = self.interpreter.run(run, &body, &mut calls)?;
-        let ScriptCalls { writes, messages, .. } = calls;
+        let ScriptCalls { writes, messages, trace, .. } = calls;
         if !messages.is_empty() {
             reply = Reply::Published(messages, Box::new(reply));
         }
@@ -257,7 +290,12 @@ impl SpeculativeRun {
         if should_keep {
             writer.keyspace.scripts.keep(body);
         }
-        let ran = Ran { revision: Some(revision), writes, calls, kept, reply };
+        let mut ran = Ran { revision: Some(revision), writes, calls, kept, reply };
+        if let Some(traced) = trace.map(|trace| trace.attach(&ran.reply))
+            && codec::size_of(&(&ran, &traced)) <= self.limits.bytes_max
+        {
+            ran.reply = traced;
+        }
         let size = codec::size_of(&ran);
         if size > self.limits.bytes_max {
             return Err(entry_too_large(size, self.limits.bytes_max));
@@ -280,6 +318,9 @@ pub(super) fn entry_too_large(size: usize, limit: usize) -> Stopped {
 
 /// Executes and records the calls of one script.
 struct ScriptCalls<'a> {
+    trace: Option<Trace>,
+    /// How far the script's first write may grow the state.
+    first_allowance: Allowance,
     /// How far the script may grow the state after its first write.
     allowance: Allowance,
     keyspace: &'a mut Keyspace,
@@ -313,6 +354,14 @@ impl Calls for ScriptCalls<'_> {
         self.is_read_only = true;
     }
 
+    fn allow_oom(&mut self) {
+        let usage = self.keyspace.usage();
+        let limit = usage.limit.unwrap_or(u64::MAX);
+        let ceiling = limit.saturating_add((limit / 4).max(OOM_EXCESS_MIN));
+        self.allowance = Allowance::UpTo(ceiling.max(usage.used));
+        self.first_allowance = self.allowance;
+    }
+
     fn call(&mut self, args: &[Bytes]) -> Result<Reply, Stopped> {
         let Some(spec) = table::row_of(args) else {
             return Ok(error_reply("ERR Unknown Redis command called from script"));
@@ -325,6 +374,9 @@ impl Calls for ScriptCalls<'_> {
         }
         if let Some(error) = self.effects.guard.permission_error(spec, args) {
             return Ok(error.into());
+        }
+        if let Some(trace) = &mut self.trace {
+            trace.record(self.database, args);
         }
         if let ("publish" | "spublish", [_, channel, payload]) = (spec.name, args) {
             let (channel, payload) = (channel.clone(), payload.clone());
@@ -384,10 +436,19 @@ impl ScriptCalls<'_> {
         }
         let binding = if is_write { self.binding_of(&command) } else { Binding::None };
         let operation = Operation { database: self.database, binding, command };
+        let bytes_left = self.limits.bytes_max.saturating_sub(self.bytes);
+        if let Some(steps) = self.keyspace.plan_flush(&operation, bytes_left) {
+            self.bytes = self.bytes.saturating_add(codec::size_of(&steps));
+            for step in steps {
+                let writes = (self.revision, &mut self.writes);
+                self.keyspace.record_write(self.session, step, writes, self.effects);
+            }
+            return Ok(Reply::Ok);
+        }
         let after = self.keyspace.revision.saturating_sub(self.revision);
         // A script's read replies are short-lived, so exclude them from the entry's limit.
         let elements = std::mem::take(&mut self.keyspace.reply_elements);
-        let allowance = if self.writes.is_empty() { Allowance::Limit } else { self.allowance };
+        let allowance = if self.writes.is_empty() { self.first_allowance } else { self.allowance };
         let reply = self.keyspace.with_allowance(allowance, |state| {
             state.operation(self.session, None, &operation, self.effects)
         });

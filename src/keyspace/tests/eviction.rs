@@ -142,15 +142,24 @@ fn a_watch_sees_an_eviction() {
 }
 
 #[test]
-fn idle_time_and_frequency_fail_unless_tracked() {
+fn idle_time_is_always_tracked_and_frequency_under_lfu() {
     let mut runner = limited_runner();
     runner.run("SET old v");
+    runner.keyspace.begin_committed(false);
+    for _ in 0..2 {
+        runner.wait(3_000);
+        assert_eq!(read(&runner, "OBJECT IDLETIME old"), Reply::Integer(3));
+        read(&runner, "GET old");
+    }
+    runner.wait(3_000);
+    runner.run("SET old w");
     let is_error = |runner: &Runner, line| matches!(read(runner, line), Reply::Error(_));
-    assert!(is_error(&runner, "OBJECT IDLETIME old") && is_error(&runner, "OBJECT FREQ old"));
+    assert!(is_error(&runner, "OBJECT FREQ old"));
     runner.expect(&[("QUORATE.SET eviction_policy allkeys-lru", "+OK"), ("SET k v", "+OK")]);
     runner.wait(7_000);
     assert_eq!(read(&runner, "OBJECT IDLETIME k"), Reply::Integer(7));
-    assert!(is_error(&runner, "OBJECT IDLETIME old") && is_error(&runner, "OBJECT FREQ k"));
+    assert_eq!(read(&runner, "OBJECT IDLETIME old"), Reply::Integer(7));
+    assert!(is_error(&runner, "OBJECT FREQ k"));
     assert!(runner.exec(Vec::new(), &["DEL x", "OBJECT IDLETIME k"]).contains("is not told"));
     read(&runner, "GET k");
     assert_eq!(read(&runner, "OBJECT IDLETIME k"), Reply::Integer(0));
@@ -166,7 +175,7 @@ fn idle_time_and_frequency_fail_unless_tracked() {
     runner.keyspace = Keyspace::at_start_of_log(Limits::default());
     runner.run("SET k v");
     assert_eq!(runner.keyspace.level(), Level::V0_2);
-    assert!(is_error(&runner, "OBJECT IDLETIME k"));
+    assert_eq!(read(&runner, "OBJECT IDLETIME k"), Reply::Integer(0));
     assert!(runner.exec(Vec::new(), &["DEL x", "OBJECT IDLETIME k"]).ends_with(":0]"));
 }
 

@@ -1,7 +1,6 @@
 //! PING, HELLO, AUTH, SELECT and other commands about the connection itself.
 //!
-//! Invariant: as in Redis, a failed HELLO or AUTH changes nothing, except for a name that was set
-//! before the failure.
+//! Invariant: as in Redis, a failed HELLO or AUTH changes nothing.
 
 use bytes::Bytes;
 
@@ -69,14 +68,15 @@ async fn apply_hello(connection: &mut Connection, words: &[Bytes]) -> Result<(),
         }
     };
     let mut rest = words.get(2..).unwrap_or_default();
+    let (mut login, mut new_name) = (None, None);
     while let Some((option, after)) = rest.split_first() {
         rest = match after {
             [user, password, after @ ..] if is(option, "auth") => {
-                connection.log_in(user, password).await?;
+                login = Some((user, password));
                 after
             }
             [name, after @ ..] if is(option, "setname") => {
-                set_name(connection, name)?;
+                new_name = Some(parse_name(name)?);
                 after
             }
             _ => {
@@ -85,12 +85,18 @@ async fn apply_hello(connection: &mut Connection, words: &[Bytes]) -> Result<(),
             }
         };
     }
+    if let Some((user, password)) = login {
+        connection.log_in(user, password).await?;
+    }
     if !connection.is_authenticated {
         return Err(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> \
              <pass> option can be used to authenticate the client and select the RESP protocol version at the same time"
                 .to_owned(),
         );
+    }
+    if let Some(name) = new_name {
+        connection.handle.update(|info| info.name = name);
     }
     connection.version = version;
     Ok(())
@@ -131,11 +137,13 @@ async fn auth(connection: &mut Connection, words: &[Bytes]) {
 
 /// Sets the connection's name. An empty name clears it.
 pub(super) fn set_name(connection: &Connection, name: &[u8]) -> Result<(), String> {
-    let name = printable(name).ok_or_else(|| {
-        "ERR Client names cannot contain spaces, newlines or special characters.".to_owned()
-    })?;
+    let name = parse_name(name)?;
     connection.handle.update(|info| info.name = name);
     Ok(())
+}
+
+fn parse_name(name: &[u8]) -> Result<String, &'static str> {
+    printable(name).ok_or("ERR Client names cannot contain spaces, newlines or special characters.")
 }
 
 /// Returns `text` if it is short enough and contains only visible ASCII.

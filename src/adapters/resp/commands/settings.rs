@@ -58,10 +58,23 @@ const PROTECTED: Setter = Setter::Fixed("can't set protected config");
 const STORAGE: Setter =
     Setter::Fixed("what is kept on disk is set by data_dir in the configuration file");
 
+/// In Redis, the time after which a script can be killed. It never ends a script, so it must not
+/// change `scripts.time_max`. Here `SCRIPT KILL` works at any time.
+const BUSY_THRESHOLD: &str = "busy-reply-threshold";
+const SET_BUSY_THRESHOLD: Setter = Setter::Parse(|value| match number(value)? {
+    millis @ 0.. => Ok(Change::Inert(BUSY_THRESHOLD, millis.to_string())),
+    _ => Err(format!("argument must be between 0 and {} inclusive", i64::MAX)),
+});
+
+fn busy_threshold(shared: &Shared) -> String {
+    shared.inert_settings.lock().get(BUSY_THRESHOLD).map_or("5000", String::as_str).to_owned()
+}
+
 const PARAMETERS: &[Parameter] = &[
     Parameter("appendfsync", |_| "no".to_owned(), STORAGE),
     Parameter("appendonly", |_| "no".to_owned(), STORAGE),
     Parameter("bind", |shared| shared.address.ip().to_string(), IMMUTABLE),
+    Parameter(BUSY_THRESHOLD, busy_threshold, SET_BUSY_THRESHOLD),
     Parameter(
         "client-output-buffer-limit",
         output_limits,
@@ -82,6 +95,7 @@ const PARAMETERS: &[Parameter] = &[
     ),
     Parameter("dir", |shared| path_part(shared, Path::parent), PROTECTED),
     Parameter("latency-monitor-threshold", |_| "0".to_owned(), Setter::Fixed("use SLOWLOG")),
+    Parameter("lua-time-limit", busy_threshold, SET_BUSY_THRESHOLD),
     Parameter(
         "maxclients",
         |shared| shared.config.clients_max.to_string(),

@@ -243,20 +243,11 @@ async fn cluster_replies_have_the_shape_of_redis() {
     let listeners = ips.map(|ip| std::net::TcpListener::bind((ip, 0)).unwrap());
     let [ip2, ip3] = ips;
     let [second, third] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
-    let dead = endpoint(0xd4, dead_address(4));
-    fixture.set_fleet(&[
-        fixture.own_endpoint(),
-        dead,
-        endpoint(0xb2, second),
-        endpoint(0xc3, third),
-    ]);
+    let (own, dead) = (fixture.own_endpoint(), endpoint(0xd4, dead_address(4)));
+    fixture.set_fleet(&[own, dead, endpoint(0xb2, second), endpoint(0xc3, third)]);
     let (second, third) = (second.port(), third.port());
     let mut client = fixture.connect().await;
-    let (a, b, c) = (
-        format!("{ID_PADDING}00000000000a1"),
-        format!("{ID_PADDING}00000000000b2"),
-        format!("{ID_PADDING}00000000000c3"),
-    );
+    let [a, b, c] = ["a1", "b2", "c3"].map(|id| format!("{ID_PADDING}00000000000{id}"));
     let slots = format!(
         "[[:0 :5460 ['127.0.0.1' :{port} '{a}' []]] [:5461 :10921 ['{ip2}' :{second} '{b}' []]] \
          [:10922 :16383 ['{ip3}' :{third} '{c}' []]]]"

@@ -13,6 +13,7 @@ mod fairness;
 mod handshakes;
 mod limits;
 mod saving;
+mod scripts;
 mod slow_subscribers;
 mod subscriptions;
 mod transactions;

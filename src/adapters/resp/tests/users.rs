@@ -5,7 +5,7 @@ use crate::adapters::resp::Password;
 use crate::command::table::{self, Spec};
 use crate::node::Node;
 
-async fn open(password: Option<&str>) -> (Node, Server) {
+pub(super) async fn open(password: Option<&str>) -> (Node, Server) {
     let node = Node::start(node::Config::default()).await.unwrap();
     timeout(TIMEOUT, node.ready()).await.unwrap();
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -14,7 +14,7 @@ async fn open(password: Option<&str>) -> (Node, Server) {
     (node, server.unwrap())
 }
 
-async fn connect(address: SocketAddr) -> Client {
+pub(super) async fn connect(address: SocketAddr) -> Client {
     Client { stream: TcpStream::connect(address).await.unwrap(), input: BytesMut::new() }
 }
 
@@ -138,5 +138,14 @@ async fn requests_racing_a_user_change_apply_once_and_in_order() {
         };
         tokio::join!(admin.check("acl setuser u on", &["+OK"]), client.check(request, replies));
     }
+    node.leave().await;
+}
+
+#[tokio::test]
+async fn a_failed_hello_does_not_log_in() {
+    let (node, server) = open(Some("p")).await;
+    let mut client = connect(server.address()).await;
+    client.check("HELLO 2 AUTH default p X", &["-ERR Syntax error in HELLO option 'X'"]).await;
+    client.check("GET k", &["-NOAUTH Authentication required."]).await;
     node.leave().await;
 }

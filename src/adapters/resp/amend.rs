@@ -1,0 +1,114 @@
+//! Completes the replies that depend on more than the replicated state.
+//!
+//! An entry has the same reply on every node and in every release, so the caller's port adds the
+//! rest. Invariant: no amendment changes the state.
+
+use bytes::Bytes;
+
+use super::server::Shared;
+use crate::command::function::FunctionCommand;
+use crate::command::script_notes::Trace;
+use crate::command::{Command, InspectCommand, Operation, Reply, Request, ScriptCommand};
+use crate::node;
+
+/// The work to do on one reply.
+pub(super) struct Amendment {
+    request: usize,
+    /// The position in a transaction.
+    item: Option<usize>,
+    kind: Kind,
+}
+
+enum Kind {
+    /// Shows a script's calls to the monitors.
+    Trace,
+    /// A cluster client sends this to every master, and expects each to succeed.
+    Function(FunctionCommand),
+    /// Other nodes may have read this key of this database.
+    IdleTime(u8, Bytes),
+}
+
+impl Amendment {
+    fn reply<'a>(&self, replies: &'a mut [Result<Reply, node::Error>]) -> Option<&'a mut Reply> {
+        match (replies.get_mut(self.request)?.as_mut().ok()?, self.item) {
+            (reply, None) => Some(reply),
+            (Reply::Array(items), Some(item)) => items.get_mut(item),
+            (_, Some(_)) => None,
+        }
+    }
+}
+
+impl Shared {
+    /// Returns the amendments that the replies will need, and asks for traces.
+    pub(super) fn plan_amendments(&self, requests: &mut [Request]) -> Vec<Amendment> {
+        let mut amendments = Vec::new();
+        for (index, request) in requests.iter_mut().enumerate() {
+            let is_transaction = matches!(request, Request::Transaction { .. });
+            for (item, operation) in request.as_mut_slice().iter_mut().enumerate() {
+                if let Some(kind) = self.plan_amendment(operation) {
+                    let item = is_transaction.then_some(item);
+                    amendments.push(Amendment { request: index, item, kind });
+                }
+            }
+        }
+        amendments
+    }
+
+    fn plan_amendment(&self, Operation { database, command, .. }: &mut Operation) -> Option<Kind> {
+        if let Command::Script(ScriptCommand::Run(run)) = command
+            && self.monitors.has_monitors()
+        {
+            run.request_trace();
+            Some(Kind::Trace)
+        } else if let Command::Script(ScriptCommand::Function(command)) = command {
+            self.config.cluster.then(|| Kind::Function(command.clone()))
+        } else if let Command::Inspect(InspectCommand::Idle { key }) = command {
+            Some(Kind::IdleTime(*database, key.clone()))
+        } else {
+            None
+        }
+    }
+
+    pub(super) async fn amend(
+        &self,
+        amendments: Vec<Amendment>,
+        replies: &mut [Result<Reply, node::Error>],
+    ) {
+        let (mut idle, mut keys) = (Vec::new(), Vec::new());
+        for amendment in &amendments {
+            let Some(reply) = amendment.reply(replies) else { continue };
+            match &amendment.kind {
+                Kind::Trace => self.show_trace(Trace::detach(reply).unwrap_or_default()),
+                Kind::Function(command) => self.backend.acknowledge_function(command, reply),
+                Kind::IdleTime(database, key) if lacks_uses(reply) => {
+                    idle.push(amendment);
+                    keys.push((*database, key.clone()));
+                }
+                Kind::IdleTime(..) => {}
+            }
+        }
+        for (amendment, seconds) in idle.into_iter().zip(self.backend.idle_times(&keys).await) {
+            if let Some((reply, seconds)) = amendment.reply(replies).zip(seconds) {
+                *reply = Reply::Integer(seconds);
+            }
+        }
+    }
+
+    fn show_trace(&self, trace: Trace) {
+        let now = self.clock.now();
+        for (database, words) in trace.calls {
+            self.monitors.broadcast(now, database, "lua", &words);
+        }
+        if trace.lost > 0 {
+            let words = ["quorate.lost".into(), trace.lost.to_string().into()];
+            self.monitors.broadcast(now, 0, "quorate", &words);
+        }
+    }
+}
+
+/// Returns `true` if this reply of `OBJECT IDLETIME` may miss a use, or was withheld from the log.
+fn lacks_uses(reply: &Reply) -> bool {
+    let Reply::Error(error) = reply else { return matches!(reply, Reply::Integer(1..)) };
+    let text = error.to_string();
+    text.starts_with("ERR An LRU maxmemory policy") || text.starts_with("ERR the use of a key")
+}

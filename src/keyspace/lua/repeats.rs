@@ -1,0 +1,84 @@
+//! Recent changes of libraries, so that a cluster client can repeat one at every master.
+//!
+//! In Redis Cluster each master has its own libraries, and a change succeeds once at each.
+//! Invariant: the list is not replicated, and no logged reply depends on it.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+
+use crate::command::Reply;
+use crate::command::function::FunctionCommand;
+use crate::keyspace::Keyspace;
+use crate::time::Timestamp;
+
+const CHANGES_MAX: usize = 1024;
+/// How long a client may take to reach all masters.
+const REPEAT_MILLIS: u64 = 60_000;
+
+/// The latest changes, newest first. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RecentChanges(Arc<VecDeque<Arc<Change>>>);
+
+#[derive(Debug)]
+struct Change {
+    /// The name of the library, or the first name if there were several.
+    name: Bytes,
+    at: Timestamp,
+    /// Whether this node has reported the change to a client as a success.
+    is_acknowledged: AtomicBool,
+}
+
+impl RecentChanges {
+    pub(super) fn record(&mut self, name: &[u8], at: Timestamp) {
+        let (changes, name) = (Arc::make_mut(&mut self.0), Bytes::copy_from_slice(name));
+        changes.push_front(Arc::new(Change { name, at, is_acknowledged: false.into() }));
+        changes.truncate(CHANGES_MAX);
+    }
+
+    /// Returns `true` once for the last change of a library, if it is recent.
+    fn acknowledge(&self, name: &[u8], now: Timestamp) -> bool {
+        self.0.iter().find(|change| change.name == name).is_some_and(|change| {
+            now.as_millis().saturating_sub(change.at.as_millis()) <= REPEAT_MILLIS
+                && !change.is_acknowledged.swap(true, Ordering::Relaxed)
+        })
+    }
+}
+
+impl Keyspace {
+    /// Notes that a client of this node gets `reply`. Replaces it with a success if `command` has
+    /// failed only because it was just done through another node.
+    pub(crate) fn acknowledge_function(&self, command: &FunctionCommand, reply: &mut Reply) {
+        if let Reply::Error(error) = reply {
+            let text = error.to_string();
+            if text != "ERR Library not found" && !text.ends_with(" already exists") {
+                return;
+            }
+        }
+        let name = match command {
+            FunctionCommand::Load { code, .. } => self.first_installed(std::slice::from_ref(code)),
+            FunctionCommand::Restore { codes, .. } => self.first_installed(codes),
+            FunctionCommand::Delete { name } => self.libraries.get(name).is_none().then_some(name),
+            FunctionCommand::Install { .. }
+            | FunctionCommand::Flush
+            | FunctionCommand::List { .. }
+            | FunctionCommand::Dump
+            | FunctionCommand::Stats => None,
+        };
+        if let Some(name) = name
+            && self.libraries.1.acknowledge(name, self.now)
+        {
+            let is_load = matches!(command, FunctionCommand::Load { .. });
+            *reply = if is_load { Reply::Bulk(name.clone()) } else { Reply::Ok };
+        }
+    }
+
+    /// Returns the first name of the libraries with these codes, if all of them are installed.
+    fn first_installed(&self, codes: &[Bytes]) -> Option<&Bytes> {
+        let wanted: BTreeSet<&[u8]> = codes.iter().map(|code| &**code).collect();
+        let found: Vec<_> = self.libraries.iter().filter(|it| wanted.contains(&*it.code)).collect();
+        found.first().filter(|_| found.len() == codes.len()).map(|library| &library.name)
+    }
+}

@@ -1,0 +1,100 @@
+//! `OBJECT IDLETIME` for the whole cluster.
+//!
+//! A read is known only to its node, so all nodes are asked, in the way of `client_queries.rs`.
+//! Invariant: a node that does not answer is logged.
+
+use std::io;
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+
+use super::{Consistency, Node};
+use crate::codec;
+use crate::command::entry::DATABASES;
+use crate::command::{Command, InspectCommand, Operation, Reply, Request};
+use crate::ids::NodeId;
+use crate::tunnel::ByteStream;
+
+const SERVICE: &[u8] = b"quorate.idle";
+const QUERY_BYTES_MAX: usize = 4 * 1024 * 1024;
+const CONCURRENT_QUERIES_MAX: usize = 4;
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Node {
+    /// Returns the seconds since any node used each key, given with its database.
+    pub(crate) async fn idle_times(&self, keys: &[(u8, Bytes)]) -> Vec<Option<i64>> {
+        if keys.is_empty() {
+            return Vec::new();
+        }
+        let mut times = self.local_idle_times(keys).await;
+        if times.iter().flatten().all(|seconds| *seconds == 0) {
+            return times;
+        }
+        let (query, others) = (codec::encode(&keys), self.live_peers());
+        let ask = |node: &NodeId| timeout(QUERY_TIMEOUT, self.idle_times_at(*node, &query));
+        for (node, answer) in others.iter().zip(join_all(others.iter().map(ask)).await) {
+            match answer.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok(answer) => {
+                    for (time, theirs) in times.iter_mut().zip(answer) {
+                        *time = time.map(|ours| ours.min(theirs.unwrap_or(ours)));
+                    }
+                }
+                Err(error) => tracing::warn!(%node, %error, "OBJECT IDLETIME left out a node"),
+            }
+        }
+        times
+    }
+
+    async fn idle_times_at(&self, node: NodeId, query: &[u8]) -> io::Result<Vec<Option<i64>>> {
+        let budget = AtomicUsize::new(QUERY_BYTES_MAX);
+        let answer = self.query_node(node, SERVICE, query, &budget).await?;
+        if answer.is_empty() {
+            return Err(io::Error::other("it gave no answer, and may run an older release"));
+        }
+        codec::decode(&answer).map_err(io::Error::other)
+    }
+
+    async fn local_idle_times(&self, keys: &[(u8, Bytes)]) -> Vec<Option<i64>> {
+        let request = |(database, key): &(u8, Bytes)| {
+            let command = Command::Inspect(InspectCommand::Idle { key: key.clone() });
+            Request::One(Operation::new(database % DATABASES, command))
+        };
+        let requests: Vec<_> = keys.iter().map(request).collect();
+        let replies = self.read(&requests, Consistency::Local).await.unwrap_or_default();
+        let seconds = |reply| if let Reply::Integer(it) = reply { Some(it) } else { None };
+        replies.into_iter().map(seconds).collect()
+    }
+}
+
+/// Answers the queries of other nodes until this one ends.
+pub(super) async fn run(node: Node) {
+    let listener = match node.listen(SERVICE) {
+        Ok(listener) => listener,
+        Err(error) => return tracing::warn!(%error, "other nodes cannot ask for idle times"),
+    };
+    let queries = stream::unfold(listener, |mut listener| async move {
+        listener.accept().await.map(|query| (query, listener))
+    });
+    let node = &node;
+    let serve = queries.for_each_concurrent(CONCURRENT_QUERIES_MAX, |query| async move {
+        // The node that asks logs a failure.
+        let _ignored = timeout(QUERY_TIMEOUT, answer(node, query)).await;
+    });
+    tokio::select! {
+        biased;
+        () = node.ends() => {}
+        () = serve => {}
+    }
+}
+
+async fn answer(node: &Node, mut stream: ByteStream) -> io::Result<()> {
+    let mut query = Vec::new();
+    (&mut stream).take(QUERY_BYTES_MAX as u64).read_to_end(&mut query).await?;
+    let keys: Vec<(u8, Bytes)> = codec::decode(&query).map_err(io::Error::other)?;
+    stream.write_all(&codec::encode(&node.local_idle_times(&keys).await)).await
+}
