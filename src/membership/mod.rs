@@ -177,6 +177,11 @@ impl Membership {
         self.signals.changed.notify_one();
     }
 
+    /// Makes quick rounds rarer, and timeouts longer, by `factor`.
+    pub(crate) fn set_slowdown(&self, factor: u32) {
+        self.signals.slowdown.store(factor, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Gossips once with whichever node is at `address`.
     pub(crate) fn contact(&self, address: SocketAddr) {
         // `Membership::stopped` reports a stopped engine.

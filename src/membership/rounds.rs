@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -100,6 +101,8 @@ pub(super) struct Signals {
     /// Notified when chitchat's state or the set of links changes.
     pub(super) changed: Notify,
     pub(super) linked: parking_lot::Mutex<BTreeSet<NodeId>>,
+    /// The factor by which this node slows down for lack of processor time.
+    pub(super) slowdown: AtomicU32,
 }
 
 /// Runs until chitchat stops or all view receivers are dropped.
@@ -113,13 +116,20 @@ pub(super) async fn run(
     let mut ticks = beat::every(interval);
     // The version of this node's facts, and the round in which it last changed.
     let mut local_change = (0, 0);
+    let mut skipped = 0;
     loop {
-        let is_round = tokio::select! {
+        let is_tick = tokio::select! {
             biased;
             _ = ticks.tick() => true,
             () = signals.changed.notified() => false,
             () = view_tx.closed() => return,
         };
+        roster.slowdown = signals.slowdown.load(Ordering::Relaxed).max(1);
+        skipped += u32::from(is_tick);
+        let is_round = is_tick && skipped >= roster.slowdown;
+        if is_round {
+            skipped = 0;
+        }
         let (peers, has_changed) = {
             let mut state = chitchat.lock().await;
             let version = state.self_node_state().max_version();
@@ -149,7 +159,7 @@ pub(super) async fn run(
             }
         } else if has_changed {
             // Each view copies all facts, so pause to batch further changes.
-            sleep(interval / 4).await;
+            sleep(interval / 4 * roster.slowdown).await;
         }
     }
 }

@@ -100,6 +100,8 @@ impl Instance {
         let is_alive = if was_alive { is_linked || last } else { last && (is_linked || before) };
         if is_alive != was_alive {
             self.status = if is_alive { Status::Alive } else { Status::Dead(now) };
+            // A longer timeout must not make these count again.
+            self.beats = self.beats.map(|at| at.filter(|_| is_alive));
         }
         is_alive != was_alive
     }
@@ -132,6 +134,8 @@ pub(super) struct Roster {
     id: NodeId,
     /// How long a heartbeat keeps a node alive.
     timeout: Duration,
+    /// The factor by which `timeout` is stretched.
+    pub(super) slowdown: u32,
     dead_grace: Duration,
     instances: BTreeMap<ChitchatId, Instance>,
 }
@@ -139,7 +143,7 @@ pub(super) struct Roster {
 impl Roster {
     pub(super) fn new(config: &Config, local: ChitchatId, id: NodeId) -> Self {
         let (timeout, dead_grace) = (config.heartbeat_timeout(), config.dead_grace);
-        Self { local, id, timeout, dead_grace, instances: BTreeMap::new() }
+        Self { local, id, timeout, slowdown: 1, dead_grace, instances: BTreeMap::new() }
     }
 
     /// Applies chitchat's node states and the links. Returns `true` if the view may have changed.
@@ -161,7 +165,7 @@ impl Roster {
         // A link identifies only a node id, so credit it to the newest instance, which sorts last.
         let mut newer = None;
         // Heartbeats take longer to spread in a large fleet.
-        let timeout = self.timeout * if states.len() > SMALL_FLEET { 2 } else { 1 };
+        let timeout = self.timeout * self.slowdown * if states.len() > SMALL_FLEET { 2 } else { 1 };
         for (name, instance) in self.instances.iter_mut().rev() {
             let is_newest = newer.replace(instance.id) != Some(instance.id);
             if *name == self.local {

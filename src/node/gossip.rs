@@ -6,6 +6,7 @@
 use super::Node;
 use crate::ids::{FormationId, GroupId};
 use crate::membership::Wire;
+use crate::time::beat;
 use crate::transport::{Class, Inbound, Purpose, Transport};
 
 const PURPOSE: Purpose =
@@ -19,15 +20,20 @@ pub(super) fn wire(transport: &Transport) -> Wire {
     })
 }
 
-/// Reports the connected nodes to membership until the node ends.
+/// Reports the connected nodes and the load to membership, until the node ends.
 pub(super) async fn report_links(node: Node) {
     let mut linked = node.0.transport.linked();
+    let mut ticks = beat::every(node.0.config.membership.gossip_interval);
+    linked.mark_changed();
     loop {
-        node.0.membership.set_linked(&linked.borrow_and_update());
         tokio::select! {
             biased;
             () = node.ends() => return,
-            changed = linked.changed() => if changed.is_err() { return },
+            _ = ticks.tick() => node.0.membership.set_slowdown(node.0.transport.load().slowdown()),
+            changed = linked.changed() => match changed {
+                Ok(()) => node.0.membership.set_linked(&linked.borrow_and_update()),
+                Err(_) => return,
+            },
         }
     }
 }

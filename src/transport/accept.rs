@@ -7,22 +7,29 @@
 //! ```
 //!
 //! Invariant: an unauthenticated peer holds at most one counted handshake, for at most the
-//! handshake timeout.
+//! handshake timeout times this node's slowdown.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::close::{self, MALFORMED, REFUSED, STALLED, SUPERSEDED};
 use super::frame::{FrameReceiver, FrameSender};
-use super::liveness::Dialler;
+use super::health::{Breaker, Health};
+use super::monitor::Dialler;
 use super::notice::Kind;
 use super::stream::{self, StreamHeader};
 use super::{Class, Config, Error, Inbound, Remote, Shared, hello};
 use crate::ids::NodeId;
+
+/// How long repeats of a dial's first packet are ignored, and for how many dials.
+const REPEAT_WINDOW: Duration = Duration::from_millis(100);
+const RECENT_DIALS_MAX: usize = 64;
 
 /// Number of handshakes in progress, in total and per IP address.
 #[derive(Debug, Default)]
@@ -67,15 +74,27 @@ impl Drop for HandshakeSlot {
     }
 }
 
+#[derive(Clone, Debug)]
+struct InboundLink {
+    connection: quinn::Connection,
+    health: Arc<Health>,
+}
+
+impl InboundLink {
+    fn is_up(&self) -> bool {
+        self.connection.close_reason().is_none() && !self.health.is_suspended()
+    }
+}
+
 /// The incoming connections of each peer, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct InboundConnections(Mutex<BTreeMap<NodeId, (Remote, Vec<quinn::Connection>)>>);
+pub(super) struct InboundConnections(Mutex<BTreeMap<NodeId, (Remote, Vec<InboundLink>)>>);
 
 /// A connection's entry in [`InboundConnections`], removed on drop.
 struct Registration {
     inbound: Arc<InboundConnections>,
     id: NodeId,
-    connection: quinn::Connection,
+    link: InboundLink,
 }
 
 impl InboundConnections {
@@ -83,7 +102,7 @@ impl InboundConnections {
     fn add(
         self: &Arc<Self>,
         remote: &Remote,
-        connection: &quinn::Connection,
+        link: InboundLink,
         config: &Config,
     ) -> Result<Registration, String> {
         let id = remote.id;
@@ -97,27 +116,23 @@ impl InboundConnections {
         }
         let (stored, connections) = peers.entry(id).or_insert_with(|| (remote.clone(), Vec::new()));
         stored.clone_from(remote);
-        connections.push(connection.clone());
+        connections.push(link.clone());
         let surplus = connections.len().saturating_sub(config.connections_per_node_max.max(1));
-        connections.drain(..surplus).for_each(|oldest| oldest.close(SUPERSEDED, b""));
-        Ok(Registration { inbound: Arc::clone(self), id, connection: connection.clone() })
+        connections.drain(..surplus).for_each(|oldest| oldest.connection.close(SUPERSEDED, b""));
+        Ok(Registration { inbound: Arc::clone(self), id, link })
     }
 
     /// Returns the number of open connections.
     pub(super) fn count(&self) -> usize {
         let peers = self.0.lock();
-        peers
-            .values()
-            .flat_map(|(_, connections)| connections)
-            .filter(|it| it.close_reason().is_none())
-            .count()
+        peers.values().flat_map(|(_, connections)| connections).filter(|it| it.is_up()).count()
     }
 
     /// Returns each connected peer with the source address of its newest connection.
     pub(super) fn callers(&self) -> Vec<(Remote, SocketAddr)> {
-        let with_source = |(remote, connections): &(Remote, Vec<quinn::Connection>)| {
-            let open = connections.last().filter(|it| it.close_reason().is_none())?;
-            Some((remote.clone(), open.remote_address()))
+        let with_source = |(remote, connections): &(Remote, Vec<InboundLink>)| {
+            let open = connections.last().filter(|it| it.is_up())?;
+            Some((remote.clone(), open.connection.remote_address()))
         };
         self.0.lock().values().filter_map(with_source).collect()
     }
@@ -126,7 +141,7 @@ impl InboundConnections {
     pub(super) fn close_all(&self) -> usize {
         let peers = self.0.lock();
         let connections = peers.values().flat_map(|(_, connections)| connections);
-        connections.map(|connection| connection.close(STALLED, b"")).count()
+        connections.map(|link| link.connection.close(STALLED, b"")).count()
     }
 }
 
@@ -134,7 +149,7 @@ impl Drop for Registration {
     fn drop(&mut self) {
         let mut peers = self.inbound.0.lock();
         if let Some((_, connections)) = peers.get_mut(&self.id) {
-            connections.retain(|other| other.stable_id() != self.connection.stable_id());
+            connections.retain(|other| !Arc::ptr_eq(&other.health, &self.link.health));
             if connections.is_empty() {
                 peers.remove(&self.id);
             }
@@ -149,9 +164,19 @@ pub(super) async fn run(
     inbox: mpsc::Sender<Inbound>,
 ) {
     let gate = Arc::new(HandshakeGate::default());
+    let mut recent = VecDeque::<(quinn::ConnectionId, Instant)>::new();
     while let Some(incoming) = endpoint.accept().await {
         // A stateless retry proves the source address before a handshake slot is spent on it.
         if !incoming.remote_address_validated() {
+            // A dialler that has given up answers each retry with a close, which looks like its
+            // first packet. Ignoring one of those ends the exchange.
+            let id = incoming.orig_dst_cid();
+            if recent.iter().any(|(other, at)| *other == id && at.elapsed() < REPEAT_WINDOW) {
+                incoming.ignore();
+                continue;
+            }
+            recent.push_front((id, Instant::now()));
+            recent.truncate(RECENT_DIALS_MAX);
             if let Err(error) = incoming.retry() {
                 error.into_incoming().ignore();
             }
@@ -178,15 +203,16 @@ async fn handle_connection(
 ) {
     let address = incoming.remote_address();
     let admitted = admit(&shared, incoming, address);
-    let admitted = tokio::time::timeout(shared.config.handshake_timeout, admitted).await;
+    let limit = shared.stretched(shared.config.handshake_timeout);
+    let admitted = tokio::time::timeout(limit, admitted).await;
     drop(slot);
     let Ok(Some((registration, remote, version))) = admitted else { return };
-    let connection = &registration.connection;
+    let InboundLink { connection, health } = &registration.link;
     if version >= hello::CAPABILITIES_SINCE {
-        shared.liveness.add(remote.id, connection, Dialler::Peer);
+        shared.liveness.add(remote.id, connection, health, Dialler::Peer);
     }
     tokio::select! {
-        () = serve(&shared, connection, &remote, &inbox) => {}
+        () = serve(&shared, &registration.link, &remote, &inbox) => {}
         // Newer peers check the capabilities themselves.
         Some(reason) = wait_until_outdated(&shared, &remote), if version < hello::CAPABILITIES_SINCE => {
             connection.close(REFUSED, close::truncate(&reason));
@@ -246,12 +272,14 @@ async fn receive_hello(
     let refused = |reason| Error::Refused { address, reason };
     let (stream, recv) =
         connection.accept_bi().await.map_err(|e| close::connection_error(&e, address))?;
-    let mut sender = FrameSender::new(stream, address, Class::Control, hello::SIZE_MAX);
-    let mut receiver = FrameReceiver::new(recv, address, Class::Control, hello::SIZE_MAX);
+    let link = InboundLink { connection: connection.clone(), health: Arc::default() };
+    let breaker = link.health.breaker(address);
+    let mut sender = FrameSender::new(stream, breaker.clone(), Class::Control, hello::SIZE_MAX);
+    let mut receiver = FrameReceiver::new(recv, breaker, Class::Control, hello::SIZE_MAX);
     let hello = receiver.receive().await?.ok_or(Error::Malformed { what: "hello" })?;
     let caps = shared.capabilities.borrow().clone();
     let (remote, version) = hello::validate(&shared.identity, &caps, &hello).map_err(refused)?;
-    let registration = shared.inbound.add(&remote, connection, &shared.config).map_err(refused)?;
+    let registration = shared.inbound.add(&remote, link, &shared.config).map_err(refused)?;
     sender.send(hello::welcome(&shared.identity, &caps, shared.advertised, version)).await?;
     sender.finish();
     Ok((registration, remote, version))
@@ -260,7 +288,7 @@ async fn receive_hello(
 /// Dispatches a connection's streams and datagrams until it closes.
 async fn serve(
     shared: &Arc<Shared>,
-    connection: &quinn::Connection,
+    InboundLink { connection, health }: &InboundLink,
     remote: &Remote,
     inbox: &mpsc::Sender<Inbound>,
 ) {
@@ -271,7 +299,7 @@ async fn serve(
             opened = connection.accept_bi() => opened,
             datagram = connection.read_datagram() => match datagram {
                 Ok(datagram) => {
-                    if !shared.liveness.receive(&datagram) {
+                    if !shared.liveness.receive(remote.id, &datagram) {
                         shared.datagrams.receive(&sender, &datagram);
                     }
                     continue;
@@ -284,6 +312,7 @@ async fn serve(
                 let acceptor = StreamAcceptor {
                     shared: Arc::clone(shared),
                     connection: connection.clone(),
+                    breaker: health.breaker(connection.remote_address()),
                     remote: remote.clone(),
                     inbox: inbox.clone(),
                 };
@@ -304,6 +333,7 @@ async fn serve(
 struct StreamAcceptor {
     shared: Arc<Shared>,
     connection: quinn::Connection,
+    breaker: Breaker,
     remote: Remote,
     inbox: mpsc::Sender<Inbound>,
 }
@@ -312,9 +342,13 @@ impl StreamAcceptor {
     /// Reads a stream's header and queues the stream. `streams_max` bounds these tasks.
     async fn run(self, stream: quinn::SendStream, recv: quinn::RecvStream) {
         let limit = self.shared.config.handshake_timeout;
-        let address = self.connection.remote_address();
-        let mut receiver =
-            FrameReceiver::new(recv, address, Class::Control, stream::HEADER_BYTES_MAX);
+        let address = self.breaker.address;
+        let mut receiver = FrameReceiver::new(
+            recv,
+            self.breaker.clone(),
+            Class::Control,
+            stream::HEADER_BYTES_MAX,
+        );
         let header = match tokio::time::timeout(limit, receiver.receive()).await {
             Ok(Ok(Some(frame))) => StreamHeader::decode(&frame),
             Ok(Err(Error::Closed { .. })) | Err(_) => return,
@@ -328,7 +362,8 @@ impl StreamAcceptor {
                 return;
             }
         };
-        let (sender, receiver) = header.into_halves(&self.shared.config, stream, receiver, address);
+        let (sender, receiver) =
+            header.into_halves(&self.shared.config, stream, receiver, self.breaker);
         let inbound = Inbound {
             remote: self.remote,
             purpose: header.purpose,

@@ -196,11 +196,16 @@ impl Caller {
         state.error = Some(error.clone());
         drop(state);
         for pending in pending.into_values() {
-            let error = if pending.request.is_some() { unsent(&error) } else { error.clone() };
+            let error = if pending.request.is_some() { unsent(&error) } else { sent(&error) };
             // The call may have just been cancelled.
             let _cancelled = pending.reply_tx.send(Err(error));
         }
     }
+}
+
+/// Converts a stream error into the error for a request that the peer may have seen.
+fn sent(error: &Error) -> Error {
+    if error.effect_is_none() { Error::closed(error.to_string()) } else { error.clone() }
 }
 
 /// Converts a stream error into the error for a request that was never written.

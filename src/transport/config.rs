@@ -18,8 +18,9 @@ pub struct Config {
     /// traffic but detects failures later.
     #[serde(with = "crate::time::duration_text")]
     pub keep_alive: Duration,
-    /// Time without a response after which a connection is considered dead. Default 1.5 s. A higher
-    /// value detects dead peers later. A lower value disconnects peers that are only paused.
+    /// Time without a response after which a connection's streams fail. The connection itself is
+    /// kept for 20 times as long. Default 1.5 s. A higher value detects dead peers later. A lower
+    /// value interrupts the traffic of peers that are only paused.
     #[serde(with = "crate::time::duration_text")]
     pub idle_timeout: Duration,
     /// Timeout for a connection's handshake and hello, and for a stream's header. Default 3 s. A

@@ -9,13 +9,13 @@
 //! Invariants: a frame's length is checked before memory is allocated for it; a stream that has
 //! lost part of a frame carries no more frames.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::time::timeout;
 
 use super::close::{self, ABANDONED, MALFORMED};
+use super::health::Breaker;
 use super::{Class, Error};
 
 const PREFIX_LEN: usize = 4;
@@ -28,7 +28,7 @@ const READ_CHUNKS_MAX: usize = 32;
 #[derive(Debug)]
 pub struct FrameSender {
     stream: quinn::SendStream,
-    address: SocketAddr,
+    breaker: Breaker,
     class: Class,
     limit: usize,
     /// Set during a write. Stays set if the write is cancelled or fails, leaving a partial frame.
@@ -39,11 +39,11 @@ pub struct FrameSender {
 impl FrameSender {
     pub(super) const fn new(
         stream: quinn::SendStream,
-        address: SocketAddr,
+        breaker: Breaker,
         class: Class,
         limit: usize,
     ) -> Self {
-        Self { stream, address, class, limit, is_poisoned: false, is_finished: false }
+        Self { stream, breaker, class, limit, is_poisoned: false, is_finished: false }
     }
 
     /// Sends one frame. Returns once it is buffered locally, which does not imply delivery.
@@ -101,14 +101,17 @@ impl FrameSender {
         self.is_poisoned = true;
         let mut remaining = &mut chunks[..];
         while !remaining.is_empty() {
-            let write = self.stream.write_chunks(remaining);
+            let write = self.breaker.guard(self.stream.write_chunks(remaining));
             let written = match stall_timeout {
                 Some(stall_timeout) => timeout(stall_timeout, write).await.map_err(|_| {
-                    Error::closed(format!("{} took nothing for {stall_timeout:?}", self.address))
+                    Error::closed(format!(
+                        "{} took nothing for {stall_timeout:?}",
+                        self.breaker.address
+                    ))
                 })?,
                 None => write.await,
             };
-            let written = written.map_err(|e| close::write_error(&e, self.address))?;
+            let written = written?.map_err(|e| close::write_error(&e, self.breaker.address))?;
             remaining = &mut remaining[written.chunks..];
         }
         self.is_poisoned = false;
@@ -133,7 +136,7 @@ impl FrameSender {
     /// Waits until the peer no longer reads this stream, or its connection has ended.
     pub async fn stopped(&self) {
         // A stopped stream and a lost connection are equivalent here.
-        let _outcome = self.stream.stopped().await;
+        let _outcome = self.breaker.guard(self.stream.stopped()).await;
     }
 }
 
@@ -172,7 +175,7 @@ fn encode_frames(frames: &mut Vec<Bytes>) -> Vec<Bytes> {
 #[derive(Debug)]
 pub struct FrameReceiver {
     stream: quinn::RecvStream,
-    address: SocketAddr,
+    breaker: Breaker,
     class: Class,
     limit: usize,
     buffer: BytesMut,
@@ -182,11 +185,11 @@ pub struct FrameReceiver {
 impl FrameReceiver {
     pub(super) fn new(
         stream: quinn::RecvStream,
-        address: SocketAddr,
+        breaker: Breaker,
         class: Class,
         limit: usize,
     ) -> Self {
-        Self { stream, address, class, limit, buffer: BytesMut::new(), is_ended: false }
+        Self { stream, breaker, class, limit, buffer: BytesMut::new(), is_ended: false }
     }
 
     /// Sets the class and frame limit once the stream header has been read.
@@ -212,13 +215,13 @@ impl FrameReceiver {
                 return self.end_of_stream();
             }
             let mut chunks = [const { Bytes::new() }; READ_CHUNKS_MAX];
-            match self.stream.read_chunks(&mut chunks).await {
+            match self.breaker.guard(self.stream.read_chunks(&mut chunks)).await? {
                 Ok(Some(count)) => {
                     self.buffer.reserve(chunks.iter().take(count).map(Bytes::len).sum());
                     chunks.iter().take(count).for_each(|chunk| self.buffer.put_slice(chunk));
                 }
                 Ok(None) => self.is_ended = true,
-                Err(e) => return Err(close::read_error(&e, self.address)),
+                Err(e) => return Err(close::read_error(&e, self.breaker.address)),
             }
         }
     }
@@ -256,7 +259,7 @@ impl FrameReceiver {
         if self.buffer.is_empty() {
             return Ok(None);
         }
-        Err(Error::closed(format!("{} ended the stream inside a frame", self.address)))
+        Err(Error::closed(format!("{} ended the stream inside a frame", self.breaker.address)))
     }
 
     /// Removes the first frame from the buffer if it is complete.

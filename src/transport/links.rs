@@ -1,51 +1,41 @@
-//! This node's outgoing connections: one per peer, dialled when first needed, and shared by all
-//! callers.
+//! The table of this node's outgoing connections: one per peer, shared by all callers.
 //!
-//! ```text
-//! (nothing) ──open──► Dialling ──hello answered──► Up ──connection ends, next open──► Dialling …
-//!                        └──failed──► (nothing)
-//! ```
-//!
-//! At most one dial runs per node and address. All waiting callers get its outcome, and none can
-//! cancel it. A dial to a dead node never blocks a dial to another node at the same address.
+//! `dial.rs` fills it. A dial to a dead node never delays one to another node at the same address.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::close::{self, REFUSED, STALLED, SUPERSEDED};
-use super::frame::{FrameReceiver, FrameSender};
-use super::liveness::{Dialler, quic_timeouts};
-use super::notice::Kind;
+use super::health::Health;
 use super::pace::Pacer;
-use super::{Capabilities, Class, Config, Error, Peer, Remote, Shared, hello};
+use super::{Capabilities, Error, Peer, Remote};
 use crate::ids::NodeId;
 
 /// Table size from which closed connections are pruned before an address is added.
 const SWEEP_THRESHOLD: usize = 64;
-/// How long a throttled dial may hold its permits, since its peer may be dead.
-const DIAL_PERMIT_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Returns the limit on concurrent dials for publish streams. When a large fleet starts at once,
-/// each node must finish this many handshakes within `handshake_timeout`.
-pub(super) fn dials_max(config: &Config) -> usize {
-    (config.handshakes_max / 16).clamp(1, 1_024)
-}
+/// The least time between the starts of two dials. It doubles with each failure.
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+/// Bootstrap relies on this: a new process must be dialled within two seconds.
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// How long failures are remembered.
+const BACKOFF_TTL: Duration = Duration::from_secs(30);
 
 /// An outgoing connection that has completed the hello exchange.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) connection: quinn::Connection,
+    pub(super) health: Arc<Health>,
     pub(super) remote: Remote,
     /// The negotiated protocol version.
     pub(super) version: u16,
     /// The peer's capabilities at the time of the hello.
-    capabilities: Capabilities,
+    pub(super) capabilities: Capabilities,
     pub(super) pacer: Mutex<Pacer>,
     /// Free space of the datagram send buffer when it is empty.
     pub(super) datagram_capacity: usize,
@@ -61,6 +51,15 @@ pub(crate) struct LinkInfo {
     pub(crate) packet_max: u16,
 }
 
+/// The round-trip times of a link.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RoundTrips {
+    pub(crate) shortest: Duration,
+    pub(crate) smoothed: Duration,
+    /// Whether they may include a lack of processor time at either end.
+    pub(crate) is_loaded: bool,
+}
+
 impl Link {
     pub(super) fn info(&self) -> LinkInfo {
         let (round_trip, packet_max) =
@@ -73,27 +72,66 @@ impl Link {
         }
     }
 
-    fn is_up(&self) -> bool {
+    pub(super) fn is_up(&self) -> bool {
+        !self.health.is_suspended() && self.is_open()
+    }
+
+    fn is_open(&self) -> bool {
         self.connection.close_reason().is_none()
     }
 
-    fn matches(&self, peer: &Peer) -> bool {
+    pub(super) fn matches(&self, peer: &Peer) -> bool {
         peer.id.is_none_or(|id| id == self.remote.id)
     }
 }
 
-type DialOutcome = Option<Result<Arc<Link>, Error>>;
+/// The state of the link to a peer.
+pub(super) enum Entry {
+    Up(Arc<Link>),
+    Dialling(watch::Receiver<DialOutcome>),
+    /// The caller must dial at the given time, and then call [`Links::finish_dial`].
+    Vacant(watch::Sender<DialOutcome>, Instant),
+}
+
+/// The dials to a peer since its last link.
+#[derive(Clone, Copy, Debug)]
+struct Backoff {
+    attempts: u32,
+    next_start: Instant,
+}
+
+pub(super) type DialOutcome = Option<Result<Arc<Link>, Error>>;
 
 #[derive(Debug, Default)]
 struct AddressState {
     link: Option<Arc<Link>>,
     /// Dials in progress, by expected node. `None` accepts any node at the address.
     dials: BTreeMap<Option<NodeId>, watch::Receiver<DialOutcome>>,
+    backoffs: BTreeMap<Option<NodeId>, Backoff>,
 }
 
 impl AddressState {
     fn open_link(&self) -> Option<&Arc<Link>> {
-        self.link.as_ref().filter(|link| link.is_up())
+        self.link.as_ref().filter(|link| link.is_open())
+    }
+
+    /// Stores a new link. Returns the link to use.
+    fn insert(&mut self, link: Arc<Link>) -> Arc<Link> {
+        self.backoffs.retain(|id, _| id.is_some_and(|id| id != link.remote.id));
+        match self.open_link() {
+            Some(existing) if !existing.is_up() => existing.connection.close(SUPERSEDED, b""),
+            // Two dials reached the same node. Keep the first connection.
+            Some(existing) if existing.remote.id == link.remote.id => {
+                link.connection.close(SUPERSEDED, b"another dial was quicker");
+                return Arc::clone(existing);
+            }
+            Some(_) | None => {}
+        }
+        Arc::clone(self.link.insert(link))
+    }
+
+    fn prune_backoffs(&mut self) {
+        self.backoffs.retain(|_, backoff| backoff.next_start.elapsed() < BACKOFF_TTL);
     }
 }
 
@@ -102,7 +140,11 @@ impl AddressState {
 pub(super) struct Links(Mutex<BTreeMap<SocketAddr, AddressState>>);
 
 impl Links {
-    pub(super) fn open_links(&self) -> Vec<Arc<Link>> {
+    pub(super) fn up_links(&self) -> Vec<Arc<Link>> {
+        self.open_links().into_iter().filter(|link| !link.health.is_suspended()).collect()
+    }
+
+    fn open_links(&self) -> Vec<Arc<Link>> {
         self.0.lock().values().filter_map(AddressState::open_link).cloned().collect()
     }
 
@@ -124,8 +166,39 @@ impl Links {
         }
     }
 
+    /// Returns the link to `peer` or the dial to it, and otherwise registers a dial by `local`.
+    pub(super) fn entry(&self, peer: &Peer, local: NodeId) -> Entry {
+        let mut table = self.0.lock();
+        if !table.contains_key(&peer.address) && table.len() >= SWEEP_THRESHOLD {
+            table.retain(|_, entry| {
+                entry.prune_backoffs();
+                entry.open_link().is_some() || !entry.dials.is_empty() || !entry.backoffs.is_empty()
+            });
+        }
+        let entry = table.entry(peer.address).or_default();
+        if let Some(link) = entry.link.as_ref().filter(|link| link.is_up() && link.matches(peer)) {
+            return Entry::Up(Arc::clone(link));
+        }
+        if let Some(outcome) = entry.dials.get(&peer.id).or_else(|| entry.dials.get(&None)) {
+            return Entry::Dialling(outcome.clone());
+        }
+        entry.prune_backoffs();
+        let now = Instant::now();
+        let backoff =
+            entry.backoffs.entry(peer.id).or_insert(Backoff { attempts: 0, next_start: now });
+        let start = backoff.next_start.max(now);
+        let delay = BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(backoff.attempts));
+        // Node ids are random, so nodes that fail together retry apart.
+        let [jitter, ..] = local.as_u64().rotate_right(backoff.attempts).to_le_bytes();
+        backoff.next_start = start + delay.min(BACKOFF_MAX) * (256 + u32::from(jitter)) / 512;
+        backoff.attempts = backoff.attempts.saturating_add(1);
+        let (outcome_tx, outcome) = watch::channel(None);
+        entry.dials.insert(peer.id, outcome);
+        Entry::Vacant(outcome_tx, start)
+    }
+
     /// Stores the outcome of a dial. Returns the link to use.
-    fn finish_dial(
+    pub(super) fn finish_dial(
         &self,
         peer: &Peer,
         result: Result<Arc<Link>, Error>,
@@ -133,176 +206,31 @@ impl Links {
         let mut table = self.0.lock();
         let entry = table.entry(peer.address).or_default();
         entry.dials.remove(&peer.id);
-        result.map(|link| match entry.open_link() {
-            // Two dials reached the same node. Keep the first connection.
-            Some(existing) if existing.remote.id == link.remote.id => {
-                link.connection.close(SUPERSEDED, b"another dial was quicker");
-                Arc::clone(existing)
-            }
-            Some(_) | None => Arc::clone(entry.link.insert(link)),
-        })
+        result.map(|link| entry.insert(link))
     }
 
-    /// Returns `true` if `address` has not been dialled recently.
-    fn is_new(&self, address: SocketAddr) -> bool {
-        !self.0.lock().contains_key(&address)
+    /// Stores a link whose dial has already been reported as failed.
+    pub(super) fn insert(&self, address: SocketAddr, link: Arc<Link>) {
+        self.0.lock().entry(address).or_default().insert(link);
+    }
+
+    /// Returns `true` if `peer` was recently dialled without success.
+    pub(super) fn has_failed(&self, peer: &Peer) -> bool {
+        self.0.lock().get(&peer.address).is_some_and(|it| it.backoffs.contains_key(&peer.id))
     }
 
     /// Returns the link to a peer, if it is up.
     pub(super) fn get(&self, peer: &Peer) -> Option<Arc<Link>> {
+        self.open_link(peer).filter(|link| !link.health.is_suspended())
+    }
+
+    /// Returns the link to a peer, if it is suspended.
+    pub(super) fn suspended(&self, peer: &Peer) -> Option<Arc<Link>> {
+        self.open_link(peer).filter(|link| link.health.is_suspended())
+    }
+
+    fn open_link(&self, peer: &Peer) -> Option<Arc<Link>> {
         let table = self.0.lock();
         table.get(&peer.address)?.open_link().filter(|link| link.matches(peer)).cloned()
-    }
-}
-
-/// Returns the link to `peer`, dialling it if there is none.
-pub(super) async fn link(shared: &Arc<Shared>, peer: &Peer) -> Result<Arc<Link>, Error> {
-    let mut outcome = match shared.links_entry(peer) {
-        Entry::Ready(link) => return Ok(link),
-        Entry::Wait(outcome) => outcome,
-    };
-    let result = match outcome.wait_for(Option::is_some).await {
-        Ok(outcome) => outcome.clone(),
-        Err(_) => None,
-    };
-    let link = result.unwrap_or_else(|| Err(Error::closed("this node is stopping")))?;
-    if link.matches(peer) {
-        return Ok(link);
-    }
-    // This caller shared a dial that accepted any node, and it reached a different one.
-    let reason = format!("another node was expected, node {} is here", link.remote.id);
-    Err(Error::Refused { address: peer.address, reason })
-}
-
-/// Like [`link`], but limits concurrent dials to new addresses, to two while starved of CPU.
-pub(super) async fn link_throttled(shared: &Arc<Shared>, peer: &Peer) -> Result<Arc<Link>, Error> {
-    if shared.links.is_new(peer.address) {
-        let guard = shared.next_dial.lock().await;
-        // When starved, more concurrent handshakes would finish no sooner and delay heartbeats.
-        let permits = if shared.is_starved.load(Ordering::Relaxed) {
-            dials_max(&shared.config) / 2
-        } else {
-            1
-        };
-        let _permit = shared.dials.acquire_many(u32::try_from(permits).unwrap_or(1).max(1)).await;
-        drop(guard);
-        if let Ok(outcome) = tokio::time::timeout(DIAL_PERMIT_TIMEOUT, link(shared, peer)).await {
-            return outcome;
-        }
-    }
-    // After a timeout above, this rejoins the same dial without holding permits.
-    link(shared, peer).await
-}
-
-enum Entry {
-    Ready(Arc<Link>),
-    Wait(watch::Receiver<DialOutcome>),
-}
-
-impl Shared {
-    fn links_entry(self: &Arc<Self>, peer: &Peer) -> Entry {
-        let mut table = self.links.0.lock();
-        if !table.contains_key(&peer.address) && table.len() >= SWEEP_THRESHOLD {
-            table.retain(|_, entry| entry.open_link().is_some() || !entry.dials.is_empty());
-        }
-        let entry = table.entry(peer.address).or_default();
-        if let Some(link) = entry.open_link().filter(|link| link.matches(peer)) {
-            return Entry::Ready(Arc::clone(link));
-        }
-        if let Some(outcome) = entry.dials.get(&peer.id).or_else(|| entry.dials.get(&None)) {
-            return Entry::Wait(outcome.clone());
-        }
-        let (outcome_tx, outcome) = watch::channel(None);
-        entry.dials.insert(peer.id, outcome.clone());
-        drop(table);
-        tokio::spawn(dial(Arc::clone(self), *peer, outcome_tx));
-        Entry::Wait(outcome)
-    }
-}
-
-/// Dials, records the outcome and wakes all waiters, then reads probes until the link closes.
-async fn dial(shared: Arc<Shared>, peer: Peer, outcome_tx: watch::Sender<DialOutcome>) {
-    let limit = shared.config.handshake_timeout;
-    let result = match tokio::time::timeout(limit, connect(&shared, &peer)).await {
-        Ok(result) => result.map(Arc::new),
-        Err(_) => {
-            let reason = format!("no answer within {} ms", limit.as_millis());
-            Err(Error::Unreachable { address: peer.address, reason })
-        }
-    };
-    if let Err(Error::Refused { reason, .. }) = &result {
-        shared.warnings.warn(peer.address, Kind::Dial, reason);
-    }
-    let dialled = result.as_ref().ok().cloned();
-    outcome_tx.send_replace(Some(shared.links.finish_dial(&peer, result)));
-    let Some(link) =
-        dialled.filter(|link| link.is_up() && link.version >= hello::CAPABILITIES_SINCE)
-    else {
-        return;
-    };
-    shared.liveness.add(link.remote.id, &link.connection, Dialler::Local);
-    // A peer that has not dialled back sends its probes on this connection.
-    while let Ok(datagram) = link.connection.read_datagram().await {
-        shared.liveness.receive(&datagram);
-    }
-}
-
-/// Establishes a connection and performs the hello exchange.
-async fn connect(shared: &Shared, peer: &Peer) -> Result<Link, Error> {
-    let address = peer.address;
-    if address == shared.advertised {
-        let reason = "it is the address of this node itself".to_owned();
-        return Err(Error::Unreachable { address, reason });
-    }
-    let unreachable = |reason: String| Error::Unreachable { address, reason };
-    let connecting =
-        shared.endpoint.connect_with(shared.certificates.client(), address, &shared.name);
-    let mut connecting = connecting.map_err(|e| unreachable(e.to_string()))?;
-    // QUIC's own idle timeout is too long. A handshake error is reported again below.
-    let limit = shared.config.idle_timeout;
-    if tokio::time::timeout(limit, connecting.handshake_data()).await.is_err() {
-        // Let the attempt time out. If closed now, it would answer each retry from a late peer with
-        // a close, which triggers another retry.
-        tokio::spawn(tokio::time::timeout(quic_timeouts(&shared.config).1, connecting));
-        return Err(unreachable(format!("no answer within {} ms", limit.as_millis())));
-    }
-    let connection = connecting.await.map_err(|e| close::dial_error(&e, address))?;
-    match exchange_hello(shared, &connection, address, peer.id).await {
-        Ok((remote, version, capabilities)) => {
-            let (pacer, datagram_capacity) =
-                (Mutex::default(), connection.datagram_send_buffer_space());
-            Ok(Link { connection, remote, version, capabilities, pacer, datagram_capacity })
-        }
-        Err(Error::Closed { reason }) => Err(unreachable(reason)),
-        Err(error) => {
-            if let Error::Refused { reason, .. } = &error {
-                connection.close(REFUSED, close::truncate(reason));
-            }
-            Err(error)
-        }
-    }
-}
-
-async fn exchange_hello(
-    shared: &Shared,
-    connection: &quinn::Connection,
-    address: SocketAddr,
-    expected: Option<NodeId>,
-) -> Result<(Remote, u16, Capabilities), Error> {
-    let (stream, recv) =
-        connection.open_bi().await.map_err(|e| close::connection_error(&e, address))?;
-    let mut sender = FrameSender::new(stream, address, Class::Control, hello::SIZE_MAX);
-    let mut receiver = FrameReceiver::new(recv, address, Class::Control, hello::SIZE_MAX);
-    let sent = shared.capabilities.borrow().clone();
-    sender.send(hello::hello(&shared.identity, &sent, shared.advertised, expected)).await?;
-    sender.finish();
-    let reply = receiver.receive().await?.ok_or(Error::Malformed { what: "hello answer" })?;
-    let refused = |reason| Error::Refused { address, reason };
-    let (remote, version, caps) = hello::parse_welcome(&reply, &sent, expected).map_err(refused)?;
-    // Read the capabilities again: they may have changed during the exchange.
-    let current = shared.capabilities.borrow().clone();
-    match Capabilities::conflict((&shared.identity.name, &current), (&remote.name, &caps)) {
-        Some(reason) => Err(refused(reason)),
-        None => Ok((remote, version, caps)),
     }
 }

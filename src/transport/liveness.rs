@@ -1,40 +1,49 @@
-//! Detects silent peers and closes their connections, without probing every idle link.
+//! Detects silent peers, without probing every idle link.
 //!
 //! ```text
 //! each node probes the next two nodes by id ──no answer──► probes all its peers once
-//!                                                      └─► alarm to all ──► each probes the named peer itself
-//! probe, alarm:   node ids, 8 bytes each | 0x80          a datagram; a probe names no node
+//!                                                      └─► alarm to all ──► each probes that peer
+//! probe: flags u8 | 0x80          alarm: node ids, 8 bytes each | 0x80          both are datagrams
 //! ```
 //!
 //! Any outgoing traffic counts as a probe. The more other links there are, the less often each is
-//! probed. 0.2.0 peers negotiate a short idle timeout and are left to QUIC. An alarm never closes a
-//! connection; only the peer's silence on it does (`silence.rs`).
+//! probed. 0.2.0 peers negotiate a short idle timeout and are left to QUIC. An alarm never suspends
+//! a connection; only the peer's silence on it does (`monitor.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 use parking_lot::Mutex;
-use quinn::{Connection, ConnectionError, FrameStats};
-use tokio::sync::watch;
+use quinn::{Connection, ConnectionError};
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use super::close::SILENT;
-use super::silence::{Sample, SilenceDetector, Verdict};
+use super::health::Health;
+use super::load::Load;
+use super::monitor::{Change, Dialler, Monitor, PROBE_TAG, Round};
 use super::{Config, DATAGRAM_MAX};
 use crate::ids::NodeId;
 
-/// The last byte of a probe or an alarm. Other datagrams end with their class.
-const PROBE_TAG: u8 = 0x80;
 /// Number of successors by id that each node probes frequently.
 const MONITORED_PEERS: usize = 2;
 /// QUIC's own keep-alive interval, as a multiple of `keep_alive`.
 const KEEP_ALIVE_FACTOR: u32 = 20;
+/// How long a connection may stay suspended, as a multiple of `idle_timeout`.
+const LINGER_FACTOR: u32 = 20;
+/// The average time between two probes of any of a node's suspended connections, at least.
+const RETRY_SPACING: Duration = Duration::from_millis(20);
+
+/// Returns how long a connection may stay suspended.
+pub(super) const fn linger(config: &Config) -> Duration {
+    config.idle_timeout.saturating_mul(LINGER_FACTOR)
+}
 
 /// Returns QUIC's keep-alive interval and idle timeout, the fallback for unmonitored connections.
-pub(super) fn quic_timeouts(config: &Config) -> (Duration, Duration) {
+pub(super) const fn quic_timeouts(config: &Config) -> (Duration, Duration) {
     let keep_alive = config.keep_alive.saturating_mul(KEEP_ALIVE_FACTOR);
-    (keep_alive, keep_alive.saturating_add(config.idle_timeout.saturating_mul(2)))
+    (keep_alive, keep_alive.saturating_add(linger(config)))
 }
 
 /// Returns the interval between calls of [`Liveness::check`].
@@ -42,49 +51,10 @@ pub(super) fn check_interval(config: &Config) -> Duration {
     (config.idle_timeout / 15).min(config.keep_alive).max(Duration::from_millis(1))
 }
 
-/// The side that dialled a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Dialler {
-    Local,
-    Peer,
-}
-
-#[derive(Debug)]
-struct ConnectionMonitor {
-    connection: Connection,
-    dialler: Dialler,
-    silence: SilenceDetector,
-}
-
-impl ConnectionMonitor {
-    fn send(&self, datagram: Bytes) {
-        // A closed connection is removed by the next check.
-        let _ended = self.connection.send_datagram(datagram);
-    }
-
-    fn probe(&mut self, now: Instant) {
-        self.send(Bytes::from_static(&[PROBE_TAG]));
-        self.silence.on_probe_sent(now);
-    }
-}
-
-fn sample(connection: &Connection) -> Sample {
-    let ack_eliciting = |frames: &FrameStats| {
-        let credit = frames.max_data + frames.max_stream_data + frames.max_streams_bidi;
-        let ends = frames.reset_stream + frames.stop_sending;
-        // QUIC's own loss probes may contain only these frames.
-        let probes = frames.ping + frames.immediate_ack;
-        frames.stream + frames.datagram + probes + credit + ends
-    };
-    let stats = connection.stats();
-    let received = ack_eliciting(&stats.frame_rx) + stats.frame_rx.acks;
-    Sample { received, sent: ack_eliciting(&stats.frame_tx), round_trip: stats.path.rtt }
-}
-
 #[derive(Debug, Default)]
 struct State {
     /// The connections of each peer, outgoing ones first.
-    peers: BTreeMap<NodeId, Vec<ConnectionMonitor>>,
+    peers: BTreeMap<NodeId, Vec<Monitor>>,
     /// The last time that all peers were probed.
     last_sweep: Option<Instant>,
 }
@@ -95,7 +65,8 @@ struct CheckOutcome {
     suspects: BTreeSet<NodeId>,
     /// Whether a peer has gone silent, which suggests that others may have too.
     any_silent: bool,
-    any_closed: bool,
+    any_down: bool,
+    any_resumed: bool,
 }
 
 /// Monitors all connections of a transport.
@@ -105,11 +76,15 @@ pub(super) struct Liveness {
     config: Config,
     state: Mutex<State>,
     linked: watch::Sender<BTreeSet<NodeId>>,
+    pub(super) load: Mutex<Load>,
+    /// Notified when a link is established or resumed.
+    pub(super) link_up: Notify,
 }
 
 impl Liveness {
     pub(super) fn new(local_id: NodeId, config: Config) -> Self {
-        Self { local_id, config, state: Mutex::default(), linked: watch::Sender::default() }
+        let (state, linked, load, link_up) = Default::default();
+        Self { local_id, config, state, linked, load, link_up }
     }
 
     /// Watches the set of monitored peers that are connected in both directions.
@@ -118,46 +93,97 @@ impl Liveness {
     }
 
     /// Starts monitoring an established connection.
-    pub(super) fn add(&self, peer: NodeId, connection: &Connection, dialler: Dialler) {
+    pub(super) fn add(
+        &self,
+        peer: NodeId,
+        connection: &Connection,
+        health: &Arc<Health>,
+        dialler: Dialler,
+    ) {
         let (now, mut state) = (Instant::now(), self.state.lock());
         let monitors = state.peers.entry(peer).or_default();
         // A peer that reconnects may have abandoned its other connections.
         monitors.iter_mut().for_each(|other| other.probe(now));
-        let silence = SilenceDetector::new(self.config.idle_timeout, sample(connection), now);
-        let index = if dialler == Dialler::Local { 0 } else { monitors.len() };
-        monitors
-            .insert(index, ConnectionMonitor { connection: connection.clone(), dialler, silence });
+        let monitor =
+            Monitor::new(connection.clone(), Arc::clone(health), dialler, self.config.idle_timeout);
+        monitors.insert(if dialler == Dialler::Local { 0 } else { monitors.len() }, monitor);
         if is_linked(monitors) {
             self.linked.send_if_modified(|linked| linked.insert(peer));
         }
     }
 
-    /// Handles a probe or an alarm. Returns `false` for any other datagram.
-    pub(super) fn receive(&self, datagram: &[u8]) -> bool {
-        let Some((&PROBE_TAG, ids)) = datagram.split_last() else { return false };
-        let (ids, _) = ids.as_chunks::<8>();
-        let ids = ids.iter().map(|id| NodeId::from_random(u64::from_be_bytes(*id)));
-        self.state.lock().suspect(ids, Instant::now());
+    /// Handles a probe or an alarm from `peer`. Returns `false` for any other datagram.
+    pub(super) fn receive(&self, peer: NodeId, datagram: &[u8]) -> bool {
+        let Some((&PROBE_TAG, body)) = datagram.split_last() else { return false };
+        let (now, mut state) = (Instant::now(), self.state.lock());
+        // Release 0.3.0 sends no flags, and ignores them.
+        let (ids, rest) = body.as_chunks::<8>();
+        if let [flags] = rest {
+            state.peers.get_mut(&peer).into_iter().flatten().for_each(|it| it.receive(*flags, now));
+        }
+        state.suspect(ids.iter().map(|id| NodeId::from_random(u64::from_be_bytes(*id))), now);
         true
     }
 
     /// Checks all connections. `before` is the time of the previous check.
     pub(super) fn check(&self, before: Instant, now: Instant) {
-        let interval = check_interval(&self.config);
-        let stall = now.saturating_duration_since(before).saturating_sub(interval * 2);
+        let (load, mut state) = (*self.load.lock(), self.state.lock());
+        let was_stalled = now.saturating_duration_since(before) > self.config.idle_timeout;
+        if was_stalled {
+            state.peers.values_mut().flatten().for_each(|it| it.resumed_at = Some(now));
+        }
+        let suspended = state.peers.values().filter(|monitors| !monitors.iter().any(is_up)).count();
+        let spacing = RETRY_SPACING.saturating_mul(u32::try_from(suspended).unwrap_or(u32::MAX));
+        let retry_period = spacing.max(self.config.keep_alive / 2).saturating_mul(load.slowdown());
+        let round = Round { before, now, load, linger: linger(&self.config), retry_period };
+        let was_cut_off = state
+            .peers
+            .values()
+            .flatten()
+            .all(|it| it.silence.is_suspect || it.dialler == Dialler::Peer);
+        let outcome = self.check_peers(&mut state, &round);
+        let is_heard = |it: &Monitor| it.dialler == Dialler::Local && !it.silence.is_waiting();
+        if was_stalled || was_cut_off && state.peers.values().flatten().any(is_heard) {
+            self.load.lock().record_outage(now);
+        }
+        state.suspect(outcome.suspects.iter().copied(), now);
+        // A late node keeps its suspicions to itself. Each alarm costs every node a probe.
+        if load.slowdown() == 1 {
+            state.alarm(&outcome.suspects);
+            let is_due =
+                |at: Instant| now.saturating_duration_since(at) >= self.config.idle_timeout;
+            if outcome.any_silent && state.last_sweep.is_none_or(is_due) {
+                // Probe all peers: the nodes that monitor other failed peers may have failed too.
+                state.last_sweep = Some(now);
+                let firsts = state.peers.values_mut().filter_map(|monitors| monitors.first_mut());
+                firsts.filter(|it| !it.silence.is_waiting()).for_each(|it| it.probe(now));
+            }
+        }
+        if outcome.any_down || outcome.any_resumed {
+            let linked = state.peers.iter().filter(|(_, monitors)| is_linked(monitors));
+            self.linked.send_replace(linked.map(|(peer, _)| *peer).collect());
+        }
+        if outcome.any_resumed {
+            self.link_up.notify_waiters();
+        }
+    }
+
+    fn check_peers(&self, state: &mut State, round: &Round) -> CheckOutcome {
+        let (interval, mut outcome) = (check_interval(&self.config), CheckOutcome::default());
+        let stall = round.now.saturating_duration_since(round.before).saturating_sub(interval * 2);
         // Allow for timer jitter, which would otherwise postpone a probe by a whole check.
         let fast_period = self.config.keep_alive.saturating_sub(interval / 2);
-        let (mut state, mut outcome) = (self.state.lock(), CheckOutcome::default());
-        let successors =
-            state.peers.range(self.local_id..).chain(state.peers.range(..self.local_id));
-        let probed: Vec<NodeId> = successors.map(|(peer, _)| *peer).take(MONITORED_PEERS).collect();
+        let fast_period = fast_period.saturating_mul(round.load.slowdown());
+        let ring = state.peers.range(self.local_id..).chain(state.peers.range(..self.local_id));
+        let mut ring = ring.filter(|(_, monitors)| monitors.iter().any(is_up)).map(|(id, _)| *id);
+        let probed: Vec<NodeId> = ring.by_ref().take(MONITORED_PEERS).collect();
         // All other links together get about as many probes as the successors.
-        let slow_period = fast_period.saturating_mul(
-            u32::try_from(state.peers.len() / MONITORED_PEERS).unwrap_or(KEEP_ALIVE_FACTOR),
-        );
+        let factor = u32::try_from(ring.count() / MONITORED_PEERS + 1).unwrap_or(KEEP_ALIVE_FACTOR);
+        let slow_period = fast_period.saturating_mul(factor);
         state.peers.retain(|peer, monitors| {
             let is_probed = probed.contains(peer);
             let mut period = Some(if is_probed { fast_period } else { slow_period });
+            let mut is_back = false;
             monitors.retain_mut(|monitor| {
                 monitor.silence.discount_stall(stall);
                 if let Some(reason) = monitor.connection.close_reason() {
@@ -165,78 +191,54 @@ impl Liveness {
                     if is_probed && reason != ConnectionError::LocallyClosed {
                         outcome.suspects.insert(*peer);
                     }
-                    outcome.any_closed = true;
+                    outcome.any_down = true;
                     return false;
                 }
-                outcome.check(*peer, monitor, period.take(), (before, now))
+                match monitor.check(round, period.take_if(|_| is_up(monitor))) {
+                    None => {}
+                    Some(Change::Suspected) => {
+                        outcome.suspects.insert(*peer);
+                        outcome.any_silent = true;
+                    }
+                    Some(Change::Suspended) => {
+                        tracing::debug!(%peer, "suspending the connection of a silent peer");
+                        outcome.any_down = true;
+                    }
+                    Some(Change::Resumed) => is_back = true,
+                }
+                true
             });
+            if is_back {
+                outcome.any_resumed = true;
+                monitors.iter_mut().filter(|it| !is_up(it)).for_each(|it| it.probe(round.now));
+            }
             !monitors.is_empty()
         });
-        if !outcome.suspects.is_empty() {
-            state.suspect(outcome.suspects.iter().copied(), now);
-            state.alarm(&outcome.suspects);
-        }
-        let is_due = |at: Instant| now.saturating_duration_since(at) >= self.config.idle_timeout;
-        if outcome.any_silent && state.last_sweep.is_none_or(is_due) {
-            // Probe all peers: the nodes that monitor other failed peers may have failed too.
-            state.last_sweep = Some(now);
-            state
-                .peers
-                .values_mut()
-                .filter_map(|monitors| monitors.first_mut())
-                .for_each(|it| it.probe(now));
-        }
-        if outcome.any_closed {
-            let linked = state.peers.iter().filter(|(_, monitors)| is_linked(monitors));
-            self.linked.send_replace(linked.map(|(peer, _)| *peer).collect());
-        }
+        outcome
     }
 }
 
-fn is_linked(monitors: &[ConnectionMonitor]) -> bool {
-    [Dialler::Local, Dialler::Peer].iter().all(|side| monitors.iter().any(|it| it.dialler == *side))
+fn is_up(monitor: &Monitor) -> bool {
+    !monitor.health.is_suspended()
 }
 
-impl CheckOutcome {
-    /// Checks one connection and probes it once per `period`. Returns `false` if it is dead.
-    fn check(
-        &mut self,
-        peer: NodeId,
-        monitor: &mut ConnectionMonitor,
-        period: Option<Duration>,
-        (before, now): (Instant, Instant),
-    ) -> bool {
-        match monitor.silence.check(sample(&monitor.connection), before, now) {
-            Verdict::Wait => {}
-            Verdict::Suspect => {
-                self.suspects.insert(peer);
-                self.any_silent = true;
-            }
-            Verdict::Dead => {
-                tracing::debug!(%peer, "closing the connection of a silent peer");
-                monitor.connection.close(SILENT, b"");
-                self.any_closed = true;
-                return false;
-            }
-        }
-        if monitor.silence.needs_probe(period, now) {
-            monitor.probe(now);
-        }
-        true
-    }
+fn is_linked(monitors: &[Monitor]) -> bool {
+    let has = |side| monitors.iter().any(|it| it.dialler == side && is_up(it));
+    has(Dialler::Local) && has(Dialler::Peer)
 }
 
 impl State {
     fn suspect(&mut self, peers: impl Iterator<Item = NodeId>, now: Instant) {
         for peer in peers {
             for monitor in self.peers.get_mut(&peer).into_iter().flatten() {
-                monitor.silence.suspect(now);
-                monitor.probe(now);
+                if monitor.silence.suspect(now) {
+                    monitor.probe(now);
+                }
             }
         }
     }
 
-    /// Sends the ids of `suspects` to all other peers.
+    /// Sends the ids of `suspects` to all peers that are not suspect themselves.
     fn alarm(&self, suspects: &BTreeSet<NodeId>) {
         let ids: Vec<NodeId> = suspects.iter().copied().collect();
         for chunk in ids.chunks(DATAGRAM_MAX / 8) {
@@ -244,10 +246,8 @@ impl State {
             chunk.iter().for_each(|id| alarm.put_u64(id.as_u64()));
             alarm.put_u8(PROBE_TAG);
             let alarm = alarm.freeze();
-            let others = self.peers.iter().filter(|(peer, _)| !suspects.contains(peer));
-            others
-                .filter_map(|(_, monitors)| monitors.first())
-                .for_each(|it| it.send(alarm.clone()));
+            let firsts = self.peers.values().filter_map(|monitors| monitors.first());
+            firsts.filter(|it| !it.silence.is_suspect).for_each(|it| it.send(alarm.clone()));
         }
     }
 }

@@ -6,7 +6,7 @@
 //!   └───────────────────────────────┴──────── anything arrives ───────────┘
 //! ```
 //!
-//! `liveness.rs` samples the connections and acts on the verdicts. A connection is declared dead
+//! `monitor.rs` samples the connection and acts on the verdicts. A connection is declared dead
 //! only after `idle_timeout` of silence, and only if something was sent on it.
 
 use std::time::Duration;
@@ -23,6 +23,8 @@ pub(super) struct Sample {
     pub(super) received: u64,
     /// Frames sent that the peer must acknowledge.
     pub(super) sent: u64,
+    /// Acknowledgements received.
+    pub(super) acks: u64,
     pub(super) round_trip: Duration,
 }
 
@@ -39,13 +41,17 @@ pub(super) enum Verdict {
 #[derive(Debug)]
 pub(super) struct SilenceDetector {
     idle_timeout: Duration,
+    /// The factor by which all timeouts are stretched.
+    pub(super) slowdown: u32,
     last_sample: Sample,
     /// Time of the last check that found newly received frames.
-    last_received: Instant,
+    pub(super) last_received: Instant,
+    pub(super) last_probe: Instant,
+    last_alarm: Option<Instant>,
     last_sent: Instant,
     /// Start of the current wait for a response, if any.
     waiting_since: Option<Instant>,
-    is_suspect: bool,
+    pub(super) is_suspect: bool,
 }
 
 impl SilenceDetector {
@@ -54,6 +60,9 @@ impl SilenceDetector {
             idle_timeout,
             last_sample,
             last_received: now,
+            last_probe: now,
+            last_alarm: None,
+            slowdown: 1,
             last_sent: now,
             waiting_since: None,
             is_suspect: false,
@@ -61,7 +70,20 @@ impl SilenceDetector {
     }
 
     fn suspect_after(&self) -> Duration {
-        self.idle_timeout / 3
+        self.timeout() / 3
+    }
+
+    const fn timeout(&self) -> Duration {
+        self.idle_timeout.saturating_mul(self.slowdown)
+    }
+
+    pub(super) const fn is_waiting(&self) -> bool {
+        self.waiting_since.is_some()
+    }
+
+    /// Returns the time since anything was sent.
+    pub(super) fn idle_for(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.last_sent)
     }
 
     /// Evaluates the counters sampled at `now`. `before` is the time of the previous check.
@@ -81,7 +103,7 @@ impl SilenceDetector {
         }
         let Some(since) = self.waiting_since else { return Verdict::Wait };
         let waited = now.saturating_duration_since(since);
-        if waited >= self.idle_timeout.max(sample.round_trip.saturating_mul(TIMEOUT_ROUND_TRIPS)) {
+        if waited >= self.timeout().max(sample.round_trip.saturating_mul(TIMEOUT_ROUND_TRIPS)) {
             return Verdict::Dead;
         }
         let is_late = waited >= self.suspect_after().max(sample.round_trip.saturating_mul(2));
@@ -95,19 +117,26 @@ impl SilenceDetector {
     pub(super) fn needs_probe(&self, period: Option<Duration>, now: Instant) -> bool {
         let retry = self.waiting_since.map(|_| self.suspect_after() / 2);
         let interval = period.into_iter().chain(retry).min();
-        interval.is_some_and(|interval| now.saturating_duration_since(self.last_sent) >= interval)
+        interval.is_some_and(|interval| self.idle_for(now) >= interval)
     }
 
     pub(super) fn on_probe_sent(&mut self, now: Instant) {
-        self.last_sent = now;
+        (self.last_sent, self.last_probe) = (now, now);
         self.waiting_since.get_or_insert(now);
     }
 
     /// Marks the peer as suspect, counting the time that another connection has already waited.
-    pub(super) fn suspect(&mut self, now: Instant) {
+    /// Returns `false` if that is no news, as when many nodes raise the same alarm.
+    pub(super) fn suspect(&mut self, now: Instant) -> bool {
+        let is_recent = |at| now.saturating_duration_since(at) < self.suspect_after();
+        if self.is_suspect || self.last_alarm.is_some_and(is_recent) {
+            return false;
+        }
+        self.last_alarm = Some(now);
         let since = now.checked_sub(self.suspect_after()).unwrap_or(now).max(self.last_received);
         self.waiting_since = Some(self.waiting_since.map_or(since, |start| start.min(since)));
         self.is_suspect = true;
+        true
     }
 
     /// Discounts a stall of this process, which must not count as the peer's silence.

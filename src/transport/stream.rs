@@ -2,13 +2,12 @@
 //!
 //! Every stream except the hello stream begins with a header.
 
-use std::net::SocketAddr;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::calls::HEADER_LEN;
 use super::frame::{FrameReceiver, FrameSender};
+use super::health::Breaker;
 use super::{Config, Error, Purpose};
 use crate::codec;
 
@@ -41,13 +40,13 @@ impl StreamHeader {
         config: &Config,
         stream: quinn::SendStream,
         mut receiver: FrameReceiver,
-        address: SocketAddr,
+        breaker: Breaker,
     ) -> (FrameSender, FrameReceiver) {
         let class = self.purpose.class;
         let limit = self.limit(config);
         prioritize(&stream, self);
         receiver.set_class(class, limit);
-        (FrameSender::new(stream, address, class, limit), receiver)
+        (FrameSender::new(stream, breaker, class, limit), receiver)
     }
 }
 

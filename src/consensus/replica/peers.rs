@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::ids::NodeId;
+use crate::transport::RoundTrips;
 
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of samples whose minimum is the round-trip time.
@@ -36,6 +37,7 @@ struct PeerPath {
     round_trip: Duration,
     /// The link's minimum round-trip time, which load does not affect.
     distance: Duration,
+    is_measured: bool,
     /// Consecutive sampling rounds without a link.
     missed: u32,
 }
@@ -73,17 +75,18 @@ impl Peers {
     }
 
     /// Records each link's minimum and smoothed round-trip time.
-    pub(crate) fn sample(&self, links: Vec<(NodeId, Duration, Duration)>) {
+    pub(crate) fn sample(&self, links: Vec<(NodeId, RoundTrips)>) {
         let mut paths = self.paths.lock();
         paths.retain(|_, path| {
             path.missed = path.missed.saturating_add(1);
             path.missed < MISSED_MAX
         });
-        for (node, shortest, smoothed) in links {
+        for (node, RoundTrips { shortest, smoothed, is_loaded }) in links {
             let fresh = PeerPath {
                 samples: VecDeque::new(),
                 round_trip: Duration::ZERO,
                 distance: Duration::ZERO,
+                is_measured: false,
                 missed: 0,
             };
             let path = paths.entry(node).or_insert(fresh);
@@ -91,14 +94,22 @@ impl Peers {
             if path.samples.len() == WINDOW_LEN {
                 path.samples.pop_front();
             }
-            path.samples.push_back(smoothed);
+            // Under load, only the shortest round trip says something about the distance.
+            path.samples.push_back(if is_loaded {
+                shortest.max(path.round_trip)
+            } else {
+                smoothed
+            });
             let measured = match path.samples.len() {
                 // The handshake inflates a link's first sample.
                 0 | 1 => continue,
                 WINDOW_LEN => path.samples.iter().copied().min().unwrap_or(shortest),
+                // A young link may not have had one prompt answer yet.
+                _ if is_loaded && shortest > REGION_RTT_MAX => continue,
                 _ => shortest,
             };
             path.round_trip = with_hysteresis(path.round_trip, measured);
+            path.is_measured = true;
             path.distance = with_hysteresis(path.distance, shortest);
         }
     }
@@ -134,7 +145,7 @@ impl Peers {
         self.paths
             .lock()
             .get(&node)
-            .is_some_and(|it| it.samples.len() > 1 && it.distance <= REGION_RTT_MAX)
+            .is_some_and(|it| it.is_measured && it.distance <= REGION_RTT_MAX)
     }
 }
 
@@ -146,8 +157,11 @@ mod tests {
     fn a_round_trip_follows_the_distance_and_not_a_burst() {
         let (peers, node, millis) =
             (Peers::default(), NodeId::from_random(1), Duration::from_millis);
+        let is_loaded = std::cell::Cell::new(false);
         let sample = |count, smoothed| {
-            (0..count).for_each(|_| peers.sample(vec![(node, millis(10), millis(smoothed))]));
+            let (shortest, smoothed) = (millis(10), millis(smoothed));
+            let times = RoundTrips { shortest, smoothed, is_loaded: is_loaded.get() };
+            (0..count).for_each(|_| peers.sample(vec![(node, times)]));
             peers.round_trip(node)
         };
         assert_eq!(sample(2, 300), millis(10));
@@ -156,6 +170,8 @@ mod tests {
         assert_eq!(sample(1, 80), millis(80));
         assert!(peers.is_close(node), "a slow machine is not in another region");
         assert_eq!(sample(1, 10), millis(10));
+        is_loaded.set(true);
+        assert_eq!(sample(WINDOW_LEN * 3, 300), millis(10), "load is no distance");
         (0..MISSED_MAX).for_each(|_| peers.sample(Vec::new()));
         assert!(!peers.is_close(node));
     }

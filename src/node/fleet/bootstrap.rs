@@ -105,6 +105,8 @@ pub(super) fn are_seeds_settled(table: &SeedTable, others: &[Candidate], is_flee
         all.keys().all(|it| table.contacts.contains_key(it))
     };
     table.resolved.as_ref().is_some_and(is_listed)
+        // On a busy node, a first dial can wait long for its turn.
+        && table.contacts.values().all(|contact| contact.last_dial.is_some())
         && table.contacts.values().all(|contact| is_settled(&contact.outcome, contact.since))
         && table.unresolved.values().all(|(_, since)| since.elapsed() >= SEED_TIMEOUT)
 }

@@ -59,7 +59,7 @@ pub(super) struct Contact {
     pub(super) has_answered: bool,
     /// When the node started answering dials without being alive in gossip.
     pub(super) no_gossip_since: Option<Instant>,
-    last_dial: Option<Instant>,
+    pub(super) last_dial: Option<Instant>,
 }
 
 /// The results of resolving and dialling the seeds.
@@ -275,7 +275,7 @@ mod tests {
                 since: Instant::now(),
                 has_answered: false,
                 no_gossip_since: None,
-                last_dial: None,
+                last_dial: Some(Instant::now()),
             };
             let (contacts, resolved) =
                 ([(address, contact)].into(), Some([(address, origin)].into()));

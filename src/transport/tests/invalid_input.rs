@@ -85,7 +85,7 @@ async fn nonsense_after_a_good_hello_ends_the_link_and_nothing_else() {
     for nonsense in [&b"\xff\xff\xff\xff and more"[..], b"\x00\x00\x00\x03abc", b"\x00\x00\x00\x00"]
     {
         within_timeout(ping(&one, &PEER_TWO)).await.unwrap();
-        let link = one.0.0.links.open_links().pop().unwrap();
+        let link = one.0.0.links.up_links().pop().unwrap();
         let (mut stream, _answers) = link.connection.open_bi().await.unwrap();
         stream.write_all(nonsense).await.unwrap();
         let error = within_timeout(link.connection.closed()).await;
@@ -124,7 +124,7 @@ async fn a_claimed_length_allocates_nothing() {
     let (sender, _receiver, _) =
         within_timeout(one.open(&PEER_TWO, purpose(Class::Append))).await.unwrap();
     drop(sender);
-    let link = one.0.0.links.open_links().pop().unwrap();
+    let link = one.0.0.links.up_links().pop().unwrap();
     let (mut stream, _answers) = link.connection.open_bi().await.unwrap();
     stream.write_all(&0x7fff_ffff_u32.to_be_bytes()).await.unwrap();
     within_timeout(link.connection.closed()).await;

@@ -113,3 +113,47 @@ async fn a_cut_between_two_idle_nodes_shows_when_the_link_is_used_or_probed() {
     assert!(start.elapsed() <= Duration::from_millis(1_700), "{:?}", start.elapsed());
     assert!(wait_for_disconnect(&nodes[1..2], &[8]).await <= Duration::from_secs(5));
 }
+
+/// Returns the number of bytes that each link of `nodes` has sent.
+fn sent_bytes(nodes: &[Transport]) -> Vec<u64> {
+    nodes.iter().flat_map(Transport::links).map(|link| link.sent_bytes).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn connections_outlast_a_cut_of_the_whole_fleet() {
+    let network = MemoryNetwork::new(1);
+    let nodes = fleet(&network).await;
+    let (before, all) = (sent_bytes(&nodes), Vec::from_iter(1..=NODES));
+    all.iter().for_each(|number| network.isolate(address(*number)));
+    wait_for_disconnect(&nodes, &all).await;
+    sleep(Duration::from_secs(15)).await;
+    network.heal();
+    // Nothing dials here, so only the old connections can come back.
+    for node in &nodes {
+        let mut linked = node.linked();
+        within_timeout(linked.wait_for(|linked| linked.len() == all.len() - 1)).await.unwrap();
+    }
+    assert!(sent_bytes(&nodes).iter().zip(before).all(|(after, before)| *after > before));
+    within_timeout(ping(&nodes[0], &PEER_TWO)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn both_ends_notice_a_cut_in_one_direction() {
+    let network = MemoryNetwork::new(1);
+    let nodes = fleet(&network).await;
+    network.cut(address(1), address(2));
+    wait_for_disconnect(&nodes[1..2], &[1]).await;
+    sleep(Duration::from_secs(3)).await;
+    assert!(nodes[0].links().iter().all(|link| link.remote.id != id(2)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handshake_that_ends_late_is_used() {
+    let network = MemoryNetwork::new(1);
+    network.set_default(Link { delay: Duration::from_millis(500), ..Link::default() });
+    let (one, _incoming) = NodeSpec::default().start(&network, 1).await;
+    let _two = NodeSpec::default().start(&network, 2).await;
+    assert!(matches!(one.reach(address(2)).await, Err(Error::Unreachable { .. })));
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(one.links().len(), 1);
+}

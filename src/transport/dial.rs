@@ -1,0 +1,289 @@
+//! Dials peers, at a pace that a busy fleet can bear.
+//!
+//! At most one dial runs per node and address. All waiting callers get its outcome, and none can
+//! cancel it. A handshake that ends after they have given up is still used.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::close::{self, REFUSED};
+use super::frame::{FrameReceiver, FrameSender};
+use super::health::{Breaker, Health};
+use super::links::{DialOutcome, Entry, Link};
+use super::monitor::Dialler;
+use super::notice::Kind;
+use super::{Capabilities, Class, Config, Error, Peer, Remote, Shared, hello};
+use crate::ids::NodeId;
+
+/// How long an unanswered dial holds its slot, since its peer may be dead.
+const SLOT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The shorter timeout for a peer whose last dial has failed.
+const RETRY_SLOT_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long a handshake may take once the peer has answered, as a multiple of `handshake_timeout`.
+const LATE_FACTOR: u32 = 4;
+
+/// Limits the number of concurrent dials.
+#[derive(Debug)]
+pub(super) struct DialSlots {
+    /// For the mesh of messages and gossip. Votes and log traffic must not wait behind those.
+    mesh: Arc<Semaphore>,
+    mesh_max: u16,
+    /// Held by the dial that is next in line for `mesh`.
+    next: tokio::sync::Mutex<()>,
+    /// For peers with a suspended link: one slot for the mesh, and one for all other traffic.
+    mesh_redial: Arc<Semaphore>,
+    redial: Arc<Semaphore>,
+}
+
+/// A permit, and how long an unanswered dial may hold it.
+type Slot = (OwnedSemaphorePermit, Duration);
+
+impl DialSlots {
+    pub(super) fn new(config: &Config) -> Self {
+        // In a large start, each node must finish this many handshakes within `handshake_timeout`.
+        let mesh_max = u16::try_from(config.handshakes_max / 16).unwrap_or(u16::MAX).max(1);
+        let [mesh, mesh_redial, redial] =
+            [mesh_max.into(), 1, 1].map(|count| Arc::new(Semaphore::new(count)));
+        Self { mesh, mesh_max, next: tokio::sync::Mutex::default(), mesh_redial, redial }
+    }
+}
+
+/// Returns the link to `peer` for traffic of `class`, dialling if there is none.
+pub(super) async fn link(
+    shared: &Arc<Shared>,
+    peer: &Peer,
+    class: Class,
+) -> Result<Arc<Link>, Error> {
+    if let Some(link) = shared.links.get(peer) {
+        return Ok(link);
+    }
+    tokio::select! {
+        biased;
+        link = link_up(shared, peer) => Ok(link),
+        outcome = Box::pin(dial_in_turn(shared, peer, class)) => outcome,
+    }
+}
+
+/// Waits until a link to `peer` is up.
+async fn link_up(shared: &Shared, peer: &Peer) -> Arc<Link> {
+    loop {
+        let notified = shared.liveness.link_up.notified();
+        if let Some(link) = shared.links.get(peer) {
+            return link;
+        }
+        notified.await;
+    }
+}
+
+async fn dial_in_turn(shared: &Arc<Shared>, peer: &Peer, class: Class) -> Result<Arc<Link>, Error> {
+    let (slots, is_mesh) = (&shared.dial_slots, matches!(class, Class::Publish | Class::Gossip));
+    if let Some(link) = shared.links.suspended(peer) {
+        link.health.is_awaited.fetch_or(!is_mesh, Ordering::Relaxed);
+        // The connection will probably resume, which needs no handshake. But it cannot after a NAT
+        // has changed this node's address, so such peers are dialled too, one at a time.
+        let limit = shared.stretched(shared.config.idle_timeout);
+        let redial = async {
+            let slot = Arc::clone(if is_mesh { &slots.mesh_redial } else { &slots.redial });
+            let slot = slot.acquire_owned().await.ok().map(|permit| (permit, limit));
+            // Other connections are resuming, or a handshake would only make this node later.
+            if shared.load().is_recovering() || shared.load().slowdown() > 1 {
+                drop(slot);
+                return std::future::pending().await;
+            }
+            join_dial(shared, peer, slot).await
+        };
+        tokio::select! {
+            biased;
+            _ = link.connection.closed() => {}
+            outcome = timeout(limit, redial) => {
+                return outcome.unwrap_or_else(|_| Err(no_answer(peer, limit)));
+            }
+        }
+    }
+    // Gossip dials few peers in a round, and must find a new process before that bootstraps.
+    let has_failed = shared.links.has_failed(peer);
+    if !is_mesh || class == Class::Gossip && (has_failed || shared.load().slowdown() == 1) {
+        return join_dial(shared, peer, None).await;
+    }
+    let turn = slots.next.lock().await;
+    // On a busy node, more concurrent handshakes would finish no sooner, and delay heartbeats.
+    let permits = match shared.load() {
+        load if load.slowdown() > 1 => slots.mesh_max,
+        load if load.is_busy() => slots.mesh_max.div_ceil(2),
+        _ => 1,
+    };
+    let permit = Arc::clone(&slots.mesh).acquire_many_owned(permits.into()).await.ok();
+    drop(turn);
+    let limit = if has_failed { RETRY_SLOT_TIMEOUT } else { SLOT_TIMEOUT };
+    join_dial(shared, peer, permit.map(|permit| (permit, shared.stretched(limit)))).await
+}
+
+/// Waits for the dial to `peer` that is in progress, or starts one.
+async fn join_dial(
+    shared: &Arc<Shared>,
+    peer: &Peer,
+    slot: Option<Slot>,
+) -> Result<Arc<Link>, Error> {
+    let mut outcome = match shared.links.entry(peer, shared.identity.node) {
+        Entry::Up(link) => return Ok(link),
+        Entry::Dialling(outcome) => {
+            drop(slot);
+            outcome
+        }
+        Entry::Vacant(outcome_tx, start) => {
+            let outcome = outcome_tx.subscribe();
+            tokio::spawn(dial(Arc::clone(shared), *peer, start, slot, outcome_tx));
+            outcome
+        }
+    };
+    let result = outcome.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+    let link = result.unwrap_or_else(|| Err(Error::closed("this node is stopping")))?;
+    if link.matches(peer) {
+        return Ok(link);
+    }
+    // This caller shared a dial that accepted any node, and it reached a different one.
+    let reason = format!("another node was expected, node {} is here", link.remote.id);
+    Err(Error::Refused { address: peer.address, reason })
+}
+
+fn no_answer(peer: &Peer, limit: Duration) -> Error {
+    let reason = format!("no answer within {} ms", limit.as_millis());
+    Error::Unreachable { address: peer.address, reason }
+}
+
+/// Dials at `start` and wakes all waiters, then reads probes until the link closes.
+async fn dial(
+    shared: Arc<Shared>,
+    peer: Peer,
+    start: Instant,
+    mut slot: Option<Slot>,
+    outcome_tx: watch::Sender<DialOutcome>,
+) {
+    if start > Instant::now() {
+        // The backoff paces this dial, and must not hold up others.
+        slot = None;
+        sleep_until(start).await;
+    }
+    let is_answered = AtomicBool::new(false);
+    let mut attempt = pin!(connect(&shared, &peer, &is_answered));
+    let (result, is_late) = tokio::select! {
+        biased;
+        result = &mut attempt => (result, false),
+        limit = deadline(&shared, slot, &is_answered) => (Err(no_answer(&peer, limit)), true),
+    };
+    if let Err(Error::Refused { reason, .. }) = &result {
+        shared.warnings.warn(peer.address, Kind::Dial, reason);
+    }
+    let mut dialled = result.as_ref().ok().cloned();
+    outcome_tx.send_replace(Some(shared.links.finish_dial(&peer, result)));
+    if is_late && let Ok(link) = attempt.await {
+        dialled = Some(Arc::clone(&link));
+        shared.links.insert(peer.address, link);
+    }
+    let Some(link) = dialled.filter(|link| link.is_up()) else { return };
+    shared.liveness.link_up.notify_waiters();
+    if link.version >= hello::CAPABILITIES_SINCE {
+        shared.liveness.add(link.remote.id, &link.connection, &link.health, Dialler::Local);
+        while let Ok(datagram) = link.connection.read_datagram().await {
+            shared.liveness.receive(link.remote.id, &datagram);
+        }
+    }
+}
+
+/// Waits for as long as callers wait for a dial, and returns that time. Frees `slot` on the way.
+async fn deadline(shared: &Shared, mut slot: Option<Slot>, is_answered: &AtomicBool) -> Duration {
+    let (start, limit) = (Instant::now(), shared.stretched(shared.config.handshake_timeout));
+    // Not stretched: QUIC repeats its first packet ever more rarely, and the next dial starts afresh.
+    let answer_limit = shared.config.idle_timeout.min(limit);
+    if let Some(slot_limit) = slot.as_ref().map(|(_, limit)| *limit) {
+        sleep_until(start + slot_limit.min(answer_limit)).await;
+        drop(slot.take_if(|_| !is_answered.load(Ordering::Relaxed)));
+    }
+    sleep_until(start + answer_limit).await;
+    if !is_answered.load(Ordering::Relaxed) {
+        return answer_limit;
+    }
+    sleep_until(start + limit).await;
+    limit
+}
+
+/// Establishes a connection and performs the hello exchange.
+async fn connect(
+    shared: &Shared,
+    peer: &Peer,
+    is_answered: &AtomicBool,
+) -> Result<Arc<Link>, Error> {
+    let address = peer.address;
+    let unreachable = |reason: String| Error::Unreachable { address, reason };
+    if address == shared.advertised {
+        return Err(unreachable("it is the address of this node itself".to_owned()));
+    }
+    let connecting =
+        shared.endpoint.connect_with(shared.certificates.client(), address, &shared.name);
+    let mut connecting = connecting.map_err(|e| unreachable(e.to_string()))?;
+    let limit = shared.config.handshake_timeout.saturating_mul(shared.load().slowdown().min(2));
+    // A handshake error is reported again below.
+    tokio::select! {
+        biased;
+        _ = link_up(shared, peer) => return Err(unreachable("another link is up".to_owned())),
+        answer = timeout(limit, connecting.handshake_data()) => if answer.is_err() {
+            return Err(no_answer(peer, limit));
+        },
+    }
+    is_answered.store(true, Ordering::Relaxed);
+    let finish = async {
+        let connection = connecting.await.map_err(|e| close::dial_error(&e, address))?;
+        let health = Arc::new(Health::default());
+        match exchange_hello(shared, &connection, health.breaker(address), peer.id).await {
+            Ok((remote, version, capabilities)) => Ok(Arc::new(Link {
+                datagram_capacity: connection.datagram_send_buffer_space(),
+                pacer: Mutex::default(),
+                connection,
+                health,
+                remote,
+                version,
+                capabilities,
+            })),
+            Err(Error::Closed { reason }) => Err(unreachable(reason)),
+            Err(error) => {
+                if let Error::Refused { reason, .. } = &error {
+                    connection.close(REFUSED, close::truncate(reason));
+                }
+                Err(error)
+            }
+        }
+    };
+    let limit = limit.saturating_mul(LATE_FACTOR);
+    timeout(limit, finish).await.unwrap_or_else(|_| Err(no_answer(peer, limit)))
+}
+
+async fn exchange_hello(
+    shared: &Shared,
+    connection: &quinn::Connection,
+    breaker: Breaker,
+    expected: Option<NodeId>,
+) -> Result<(Remote, u16, Capabilities), Error> {
+    let address = breaker.address;
+    let (stream, recv) =
+        connection.open_bi().await.map_err(|e| close::connection_error(&e, address))?;
+    let mut sender = FrameSender::new(stream, breaker.clone(), Class::Control, hello::SIZE_MAX);
+    let mut receiver = FrameReceiver::new(recv, breaker, Class::Control, hello::SIZE_MAX);
+    let sent = shared.capabilities.borrow().clone();
+    sender.send(hello::hello(&shared.identity, &sent, shared.advertised, expected)).await?;
+    sender.finish();
+    let reply = receiver.receive().await?.ok_or(Error::Malformed { what: "hello answer" })?;
+    let refused = |reason| Error::Refused { address, reason };
+    let (remote, version, caps) = hello::parse_welcome(&reply, &sent, expected).map_err(refused)?;
+    // Read the capabilities again: they may have changed during the exchange.
+    let current = shared.capabilities.borrow().clone();
+    match Capabilities::conflict((&shared.identity.name, &current), (&remote.name, &caps)) {
+        Some(reason) => Err(refused(reason)),
+        None => Ok((remote, version, caps)),
+    }
+}

@@ -1,0 +1,89 @@
+//! Measures how late this process runs, so that it can distrust its own timeouts.
+//!
+//! A node that lacks processor time reads replies late, and would blame its peers for that. So it
+//! stretches its timeouts and does less periodic work. The idea is that of Lifeguard (Dadgar,
+//! Phillips and Currey, 2018).
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Timeouts grow by their own length for each multiple of this that timers are late on average.
+const LAG_STEP: Duration = Duration::from_millis(25);
+/// Caps one sample, so that a single stall does not count as load. It limits the slowdown to 8.
+const SAMPLE_MAX: Duration = Duration::from_millis(190);
+/// The average spans about this many samples.
+const SMOOTHING: u32 = 8;
+/// A timer that is this late marks the process as busy, for [`BUSY_PERIOD`].
+const BUSY_LAG: Duration = Duration::from_millis(10);
+const BUSY_PERIOD: Duration = Duration::from_secs(1);
+/// How long peers may need to come back after this node was stalled or cut off.
+const RECOVERY_PERIOD: Duration = Duration::from_secs(8);
+const GRACE_FACTOR_MAX: u32 = 4;
+
+/// A snapshot of how well this process keeps up.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Load {
+    lag: Duration,
+    last_late: Option<Instant>,
+    last_outage: Option<Instant>,
+}
+
+impl Load {
+    /// Records that a timer fired `lag` after its deadline.
+    pub(super) fn record_lag(&mut self, lag: Duration, now: Instant) {
+        self.lag = (self.lag * (SMOOTHING - 1) + lag.min(SAMPLE_MAX)) / SMOOTHING;
+        if lag > BUSY_LAG {
+            self.last_late = Some(now);
+        }
+    }
+
+    /// Records the end of a time in which this node heard no peer.
+    pub(super) const fn record_outage(&mut self, now: Instant) {
+        self.last_outage = Some(now);
+    }
+
+    /// Returns the factor by which to stretch timeouts and intervals. It is 1 for a healthy node.
+    pub(crate) fn slowdown(&self) -> u32 {
+        1 + u32::try_from(self.lag.as_micros() / LAG_STEP.as_micros()).unwrap_or(0)
+    }
+
+    /// Returns the factor by which a leader waits longer before it gives a node up.
+    pub(crate) fn grace_factor(&self) -> u32 {
+        // After an outage, the other nodes first have to find this one again.
+        if self.is_recovering() { GRACE_FACTOR_MAX } else { self.slowdown().min(GRACE_FACTOR_MAX) }
+    }
+
+    /// Returns `true` if a timer was late a moment ago, even if the average is fine.
+    pub(super) fn is_busy(&self) -> bool {
+        self.last_late.is_some_and(|at| at.elapsed() < BUSY_PERIOD)
+    }
+
+    /// Returns `true` if timers are late enough to distort round-trip times.
+    pub(super) fn distorts_round_trips(&self) -> bool {
+        self.lag > BUSY_LAG
+    }
+
+    /// Returns `true` if this node has just come back from a stall or a cut.
+    pub(super) fn is_recovering(&self) -> bool {
+        self.last_outage.is_some_and(|at| at.elapsed() < RECOVERY_PERIOD)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lasting_lag_slows_a_node_down_and_one_stall_does_not() {
+        let mut load = Load::default();
+        let mut slowdown_after = |count, millis| {
+            (0..count).for_each(|_| load.record_lag(Duration::from_millis(millis), Instant::now()));
+            load.slowdown()
+        };
+        assert_eq!(slowdown_after(1, 60_000), 1);
+        assert_eq!(slowdown_after(50, 60), 3);
+        assert_eq!(slowdown_after(50, 5_000), 8);
+        assert_eq!(slowdown_after(20, 1), 1);
+    }
+}

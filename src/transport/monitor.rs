@@ -1,0 +1,230 @@
+//! Probes one connection, and suspends, resumes or closes it.
+//!
+//! ```text
+//! up ──silent for idle_timeout──► suspended ──silent for 20 times that──► closed
+//!  ▲────────── anything arrives ──────┘
+//! ```
+//!
+//! A connection is closed earlier if a new one would recover sooner.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quinn::{Connection, FrameStats};
+use tokio::time::Instant;
+
+use super::close::{SILENT, STALLED};
+use super::health::Health;
+use super::load::Load;
+use super::silence::{Sample, SilenceDetector, Verdict};
+
+/// The last byte of a probe or an alarm. Other datagrams end with their class.
+pub(super) const PROBE_TAG: u8 = 0x80;
+/// Flag of a probe: its sender lacks processor time.
+const LOADED: u8 = 1;
+/// Flag of a probe: its sender has suspended the connection.
+const SUSPENDED: u8 = 2;
+/// Interval between [`LOADED`] probes on a connection that is in use.
+const LOAD_REPORT_INTERVAL: Duration = Duration::from_secs(8);
+/// Number of acknowledgements after which the smoothed round-trip time has forgotten a load.
+const SETTLE_ACKS: u64 = 32;
+
+/// The side that dialled a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dialler {
+    Local,
+    Peer,
+}
+
+/// The inputs of one round of checks.
+pub(super) struct Round {
+    /// The time of the previous round.
+    pub(super) before: Instant,
+    pub(super) now: Instant,
+    pub(super) load: Load,
+    /// How long a connection may stay suspended.
+    pub(super) linger: Duration,
+    /// Interval between probes of a suspended connection.
+    pub(super) retry_period: Duration,
+}
+
+/// A change in the state of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    Suspected,
+    Suspended,
+    Resumed,
+}
+
+#[derive(Debug)]
+pub(super) struct Monitor {
+    pub(super) connection: Connection,
+    pub(super) dialler: Dialler,
+    pub(super) health: Arc<Health>,
+    pub(super) silence: SilenceDetector,
+    idle_timeout: Duration,
+    /// Free space of the datagram send buffer when it is empty.
+    datagram_capacity: usize,
+    suspended_at: Option<Instant>,
+    /// The end of the last suspension, or of the last stall of this process.
+    pub(super) resumed_at: Option<Instant>,
+    /// The first and the last of the latest run of [`SUSPENDED`] probes from the peer.
+    unheard: Option<(Instant, Instant)>,
+    /// The last [`LOADED`] probe to the peer, and the last one from it.
+    load_sent_at: Option<Instant>,
+    load_received_at: Option<Instant>,
+    /// The count of acknowledgements from which on the round-trip time is free of load.
+    settled_acks: u64,
+}
+
+fn sample(connection: &Connection) -> Sample {
+    let ack_eliciting = |frames: &FrameStats| {
+        let credit = frames.max_data + frames.max_stream_data + frames.max_streams_bidi;
+        let ends = frames.reset_stream + frames.stop_sending;
+        // QUIC's own loss probes may contain only these frames.
+        let probes = frames.ping + frames.immediate_ack;
+        frames.stream + frames.datagram + probes + credit + ends
+    };
+    let stats = connection.stats();
+    Sample {
+        received: ack_eliciting(&stats.frame_rx) + stats.frame_rx.acks,
+        sent: ack_eliciting(&stats.frame_tx),
+        acks: stats.frame_rx.acks,
+        round_trip: stats.path.rtt,
+    }
+}
+
+impl Monitor {
+    pub(super) fn new(
+        connection: Connection,
+        health: Arc<Health>,
+        dialler: Dialler,
+        idle_timeout: Duration,
+    ) -> Self {
+        Self {
+            silence: SilenceDetector::new(idle_timeout, sample(&connection), Instant::now()),
+            datagram_capacity: connection.datagram_send_buffer_space(),
+            connection,
+            dialler,
+            health,
+            idle_timeout,
+            suspended_at: None,
+            resumed_at: None,
+            unheard: None,
+            load_sent_at: None,
+            load_received_at: None,
+            settled_acks: 0,
+        }
+    }
+
+    pub(super) fn send(&self, datagram: Bytes) {
+        // A closed connection is removed by the next check.
+        let _ended = self.connection.send_datagram(datagram);
+    }
+
+    pub(super) fn probe(&mut self, now: Instant) {
+        self.probe_with(if self.suspended_at.is_some() { SUSPENDED } else { 0 }, now);
+    }
+
+    fn probe_with(&mut self, flags: u8, now: Instant) {
+        self.send(Bytes::copy_from_slice(&[flags, PROBE_TAG]));
+        self.silence.on_probe_sent(now);
+    }
+
+    /// Records the flags of a probe from the peer.
+    pub(super) fn receive(&mut self, flags: u8, now: Instant) {
+        if flags & LOADED != 0 {
+            self.load_received_at = Some(now);
+        }
+        if flags & SUSPENDED != 0 {
+            let run = self.unheard.filter(|(_, last)| now - *last < self.idle_timeout);
+            self.unheard = Some((run.map_or(now, |(first, _)| first), now));
+        }
+    }
+
+    /// Checks the connection. While it is up, probes it once per `period`.
+    pub(super) fn check(&mut self, round: &Round, period: Option<Duration>) -> Option<Change> {
+        let (sample, now) = (sample(&self.connection), round.now);
+        self.silence.slowdown = round.load.slowdown();
+        let verdict = self.silence.check(sample, round.before, now);
+        let change = match (self.suspended_at, verdict) {
+            (Some(_), _) if !self.silence.is_waiting() => {
+                (self.suspended_at, self.resumed_at) = (None, Some(now));
+                self.health.resume();
+                Some(Change::Resumed)
+            }
+            (None, Verdict::Dead) => {
+                self.suspended_at = Some(now);
+                self.health.suspend();
+                Some(Change::Suspended)
+            }
+            (None, Verdict::Suspect) => Some(Change::Suspected),
+            (Some(_), _) | (None, Verdict::Wait) => None,
+        };
+        self.close_if_hopeless(round, sample.round_trip);
+        self.track_load(round, sample.acks);
+        let is_due = match self.suspended_at {
+            // One probe and its acknowledgement resume both ends.
+            Some(_) => {
+                let idle = self.silence.idle_for(now);
+                self.dialler == Dialler::Local && idle >= round.retry_period
+                    || idle >= self.idle_timeout / 6
+                        && self.health.is_awaited.load(Ordering::Relaxed)
+            }
+            None => self.silence.needs_probe(period, now),
+        };
+        if is_due {
+            self.probe(now);
+        }
+        change
+    }
+
+    fn close_if_hopeless(&mut self, round: &Round, round_trip: Duration) {
+        let age = |at: Instant| round.now.saturating_duration_since(at);
+        if self.suspended_at.is_some_and(|at| age(at) > round.linger) {
+            return self.connection.close(SILENT, b"");
+        }
+        // A late node cannot trust the signs below, and cannot afford handshakes.
+        if round.load.slowdown() > 1 {
+            self.unheard = None;
+            return;
+        }
+        // A full congestion window holds back the probes, and QUIC's own back off without limit.
+        let is_blocked = self.suspended_at.is_some()
+            && self.silence.last_probe < round.before
+            && self.connection.datagram_send_buffer_space() < self.datagram_capacity;
+        // The peer's probes arrive, but nothing gets back to it.
+        let is_one_way = self.unheard.is_some_and(|(first, last)| last - first > self.idle_timeout);
+        // QUIC has taken the outage for the round-trip time, and paces its packets by that.
+        let is_sluggish = round_trip > self.idle_timeout
+            && self.resumed_at.is_some_and(|at| age(at) < self.idle_timeout);
+        if is_blocked || is_one_way || is_sluggish {
+            tracing::debug!(is_blocked, is_one_way, is_sluggish, "giving up a connection");
+            self.connection.close(if is_sluggish { STALLED } else { SILENT }, b"");
+        }
+    }
+
+    /// Reports this node's load to the peer, and marks a round-trip time that load has inflated.
+    fn track_load(&mut self, round: &Round, acks: u64) {
+        let is_within = |at: Option<Instant>, limit| at.is_some_and(|at| round.now - at < limit);
+        let is_loaded = round.load.distorts_round_trips();
+        if is_loaded
+            || is_within(self.load_received_at, LOAD_REPORT_INTERVAL * 2)
+            || is_within(self.resumed_at, self.idle_timeout)
+        {
+            self.settled_acks = acks + SETTLE_ACKS;
+        }
+        self.health.is_loaded.store(acks < self.settled_acks, Ordering::Relaxed);
+        // The dialler measures, and only while it sends.
+        if is_loaded
+            && self.dialler == Dialler::Peer
+            && self.silence.last_received == round.now
+            && !is_within(self.load_sent_at, LOAD_REPORT_INTERVAL)
+        {
+            self.load_sent_at = Some(round.now);
+            self.probe_with(LOADED, round.now);
+        }
+    }
+}
