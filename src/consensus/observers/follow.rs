@@ -172,7 +172,7 @@ async fn try_sources(
             return None;
         }
     }
-    tokio::time::sleep(RETRY_DELAY).await;
+    tokio::time::sleep(shared.replica.stretched(RETRY_DELAY)).await;
     None
 }
 
@@ -292,7 +292,8 @@ impl SourceStream<'_> {
                     // Within a large frame, one lost datagram stalls the stream until its
                     // retransmission has passed the link's queue.
                     let is_large = self.receiver.awaited() > LARGE_FRAME_BYTES;
-                    if last_data.elapsed() > if is_large { stale_after } else { silence_max } {
+                    let limit = if is_large { stale_after } else { silence_max };
+                    if last_data.elapsed() > self.shared.replica.stretched(limit) {
                         return FollowEnd::Closed(format!("silent for {:?}", last_data.elapsed()));
                     }
                     if let Some(reason) = self.reason_to_leave(last_data.elapsed()) {

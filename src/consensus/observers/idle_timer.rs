@@ -26,7 +26,11 @@ pub(crate) async fn run(shared: Arc<Observers>) {
         let is_missed =
             (is_leader || shared.replica.votes()) && shared.freshness().0 > period * 3 / 2;
         let raft = shared.replica.raft();
-        raft.runtime_config().tick(is_missed || !shared.has_live_leader());
+        // A late follower may only have heartbeats waiting in its socket, so it delays its election.
+        let timeout = shared.replica.timing().election_max;
+        let is_patient =
+            !is_leader && shared.contact.silence() + timeout < shared.replica.stretched(timeout);
+        raft.runtime_config().tick(!is_patient && (is_missed || !shared.has_live_leader()));
         if is_leader {
             // `tasks::failed` reports a stopped engine.
             let _stopped = raft.trigger().heartbeat().await;

@@ -15,6 +15,9 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
 
 use super::append_stream::{AppendResult, AppendStream, unreachable};
 use super::links::Links;
@@ -26,6 +29,9 @@ use super::wire::{Answer, Call, SnapshotDone, SnapshotHeader};
 use crate::codec;
 use crate::ids::{NodeId, Placement};
 use crate::transport::{Class, Peer};
+
+/// How late a heartbeat may be acknowledged, in heartbeat intervals.
+const LATE_HEARTBEATS_MAX: u32 = 10;
 
 type RpcError = RPCError<Types>;
 
@@ -50,12 +56,14 @@ pub(crate) struct Client {
     target: NodeId,
     placement: Placement,
     kind: ClientKind,
+    /// When a heartbeat was last acknowledged after the engine had stopped waiting for it.
+    late_ack: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Network {
     fn client(&self, target: NodeId, node: &Placement, kind: ClientKind) -> Client {
         let (links, state) = (Arc::clone(&self.links), Arc::clone(&self.state));
-        Client { links, state, target, placement: node.clone(), kind }
+        Client { links, state, target, placement: node.clone(), kind, late_ack: Arc::default() }
     }
 }
 
@@ -84,6 +92,29 @@ impl Client {
         let answer = self.links.call(&self.peer(), call, deadline).await;
         answer.map_err(|error| unreachable(&error))
     }
+
+    /// Sends a heartbeat. If its reply is late, the late acknowledgement of an earlier one counts.
+    ///
+    /// The engine waits for only one `interval`, so it would take busy followers for a lost quorum.
+    /// Commits, leases and reads do not depend on this reply.
+    async fn heartbeat(&self, call: Call, interval: Duration) -> Result<Answer, RpcError> {
+        let (links, late_ack) = (Arc::clone(&self.links), Arc::clone(&self.late_ack));
+        let (peer, (reply_tx, mut reply)) = (self.peer(), oneshot::channel());
+        tokio::spawn(async move {
+            let answer = links.call(&peer, &call, interval * LATE_HEARTBEATS_MAX).await;
+            let unread = reply_tx.send(answer);
+            let is_late = matches!(unread, Err(Ok(Answer::Append(AppendEntriesResponse::Success))));
+            *late_ack.lock() = is_late.then(Instant::now);
+        });
+        let has_late_ack =
+            || self.late_ack.lock().take().is_some_and(|at| at.elapsed() < interval * 4);
+        let answer = match timeout(interval * 3 / 4, &mut reply).await {
+            Ok(answer) => answer,
+            Err(_) if has_late_ack() => return Ok(Answer::Append(AppendEntriesResponse::Success)),
+            Err(_) => reply.await,
+        };
+        answer.map_err(|_| unexpected())?.map_err(|error| unreachable(&error))
+    }
 }
 
 impl RaftNetworkV2<Types> for Client {
@@ -95,8 +126,12 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RpcError> {
         self.links.record_sent_commit(&rpc);
-        let Answer::Append(response) = self.call(&Call::Append(rpc), option.hard_ttl()).await?
-        else {
+        let answer = if self.kind == ClientKind::Heartbeat && rpc.entries.is_empty() {
+            self.heartbeat(Call::Append(rpc), option.hard_ttl()).await?
+        } else {
+            self.call(&Call::Append(rpc), option.hard_ttl()).await?
+        };
+        let Answer::Append(response) = answer else {
             return Err(unexpected());
         };
         Ok(response)
@@ -204,7 +239,7 @@ impl Client {
             count = count.saturating_add(1);
         }
         sender.finish();
-        let answer = tokio::time::timeout(idle, receiver.receive()).await;
+        let answer = timeout(idle, receiver.receive()).await;
         let answer = answer.map_err(|_| failure("no answer to a snapshot"))?;
         let answer = answer.map_err(|error| failed(&error))?;
         let answer = answer.ok_or_else(|| failure("a snapshot was not taken"))?;

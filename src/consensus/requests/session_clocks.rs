@@ -43,13 +43,16 @@ impl SessionClocks {
     }
 
     /// Returns the sessions that have timed out, and starts the clocks of new ones.
-    pub(crate) fn timed_out(&self, replica: &Replica) -> Vec<SessionId> {
+    pub(crate) fn timed_out(&self, replica: &Replica, has_quorum: bool) -> Vec<SessionId> {
         let now = Instant::now();
         let open = replica.state.open_sessions();
         let mut inner = self.0.lock();
         // A new or stalled leader cannot know which sessions were silent, so restart all clocks.
         let is_fresh = inner.last_check.is_none_or(|at| now.duration_since(at) > STALL_THRESHOLD);
-        inner.last_check = Some(now);
+        if let Some(before) = inner.last_check.replace(now).filter(|_| !has_quorum) {
+            // This leader may be the one that is cut off, so the time does not count.
+            inner.last_seen.values_mut().for_each(|at| *at = now.min(*at + (now - before)));
+        }
         if is_fresh {
             inner.last_seen.clear();
         }
@@ -63,6 +66,7 @@ impl SessionClocks {
         let setting = replica.timing().session_timeout;
         let longer = inner.timeout.filter(|(longer, at)| *longer > setting && now - *at < *longer);
         let (timeout, _) = *inner.timeout.insert(longer.unwrap_or((setting, now)));
+        let timeout = timeout.saturating_mul(replica.links.transport.load().grace_factor());
         let is_silent = |seen_at: &Instant| now.duration_since(*seen_at) > timeout;
         inner
             .last_seen

@@ -75,9 +75,10 @@ pub(crate) async fn run(shared: Arc<Requests>) {
             shared.session_clocks.step_down();
             continue;
         }
-        let silent = shared.session_clocks.timed_out(&shared.replica);
+        let has_quorum = shared.observers.has_live_leader();
+        let silent = shared.session_clocks.timed_out(&shared.replica, has_quorum);
         // Without a quorum, no expiry can commit.
-        if !shared.observers.has_live_leader() {
+        if !has_quorum {
             continue;
         }
         for session in silent {

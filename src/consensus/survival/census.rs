@@ -27,6 +27,9 @@ const MEMBER_INTERVAL: Duration = Duration::from_millis(500);
 const OUTSIDER_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause for each node that a round has asked. It bounds the rate of probes in a large fleet.
 const PAUSE_PER_PROBE: Duration = Duration::from_millis(20);
+/// Time without a leader before the first round, for each living node. All nodes probe all others,
+/// which in a large fleet would keep the voters from electing one.
+const DELAY_PER_NODE: Duration = Duration::from_millis(80);
 
 /// Discovery results from the seeds and from gossip.
 #[derive(Clone, Debug, Default)]
@@ -118,7 +121,7 @@ pub(crate) async fn run(shared: Arc<Survival>) {
             Verdict::Serve | Verdict::Wait(_) | Verdict::Bootstrap => {}
         }
         let count = u32::try_from(targets.len()).unwrap_or(u32::MAX);
-        tokio::time::sleep(PAUSE_PER_PROBE.saturating_mul(count)).await;
+        tokio::time::sleep(shared.replica.stretched(PAUSE_PER_PROBE.saturating_mul(count))).await;
     }
 }
 
@@ -138,7 +141,9 @@ fn targets(shared: &Survival) -> Option<Vec<Candidate>> {
     }
     if replica.has_entries() {
         // Give an ordinary election time to finish first.
-        return (leaderless >= MEMBER_INTERVAL).then(living);
+        let count = u32::try_from(shared.living.lock().len()).unwrap_or(u32::MAX);
+        let delay = DELAY_PER_NODE.saturating_mul(count).max(MEMBER_INTERVAL);
+        return (leaderless >= replica.stretched(delay)).then(living);
     }
     let is_remembered = replica.state.awaited_snapshot().is_some()
         || !shared.machine_records().is_empty()

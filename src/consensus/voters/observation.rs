@@ -142,6 +142,9 @@ fn with_limits(shared: &Voters, mut view: View) -> View {
     {
         view.target = 5;
     }
+    // A late leader must not blame its voters, and replacing one is more work.
+    let factor = replica.links.transport.load().grace_factor();
+    view.replace_after = view.replace_after.saturating_mul(factor);
     view
 }
 
