@@ -6,7 +6,7 @@ import sys
 import time
 import traceback
 
-NAMES = ["throughput", "cost", "memory", "packets", "calls", "durable", "scripts", "leaderboard", "limits", "streams", "rdb", "jobs", "voters", "distance", "eviction", "game", "fleet"]
+NAMES = ["throughput", "cost", "memory", "packets", "calls", "durable", "scripts", "leaderboard", "limits", "streams", "rdb", "jobs", "voters", "distance", "eviction", "game", "fleet", "outages"]
 # These run only when they are named.
 OPTIONAL = ["hiqlite"]
 
@@ -24,7 +24,7 @@ parser.add_argument("--scale", type=float, default=1, help="the share of the ful
 parser.add_argument("--rounds", type=int, default=3, help="how often the sides take turns")
 parser.add_argument("--etcd", default="etcd", metavar="PROGRAM", help="for durable")
 parser.add_argument("--server", action="append", metavar="PROGRAM", help="a Redis or Valkey for rdb; can be repeated")
-parser.add_argument("--nodes", type=sizes, metavar="3,10,30", help="the sizes for fleet")
+parser.add_argument("--nodes", type=sizes, metavar="3,10,30", help="the sizes for fleet and outages")
 parser.add_argument("--slow", type=int, default=1, metavar="N", help="for fleet: run the clocks of the nodes N times slower, so that more nodes fit the machine")
 parser.add_argument("--calls", action="store_true", help="for game: list the presence and driver calls of one join and one creation")
 options = parser.parse_intermixed_args()

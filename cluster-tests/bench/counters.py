@@ -17,18 +17,18 @@ TAIL = 0.2
 
 
 @contextmanager
-def own_network() -> Iterator[None]:
-    """Moves this process to a new network namespace, if it has the right. Servers that it starts there inherit it."""
+def own_network() -> Iterator[bool]:
+    """Moves this process and its later servers to a new network namespace. Yields whether it had the right."""
     libc = ctypes.CDLL(None, use_errno=True)
     with open("/proc/self/ns/net") as home:
         if libc.unshare(CLONE_NEWNET):
             print("no network namespace could be made: packets and bytes are those of the whole machine", flush=True)
-            yield
+            yield False
             return
         try:
             with socket.socket() as one:
                 fcntl.ioctl(one, SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", IFF_UP))
-            yield
+            yield True
         finally:
             if libc.setns(home.fileno(), CLONE_NEWNET):
                 raise OSError(ctypes.get_errno(), "cannot return to the first network namespace")

@@ -20,7 +20,7 @@ use crate::harness::process::exec_suite;
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "In Python: throughput, cost, memory, packets, calls, durable, scripts, leaderboard, limits, \
-    streams, rdb, jobs, voters, distance, eviction, game, fleet, hiqlite. \
+    streams, rdb, jobs, voters, distance, eviction, game, fleet, outages, hiqlite. \
     `bench compare` runs several, and `bench compare --help` lists their options."
 )]
 pub enum Bench {

@@ -1,0 +1,95 @@
+"""A large fleet starts at once, loses its network for 3 s, and stands still for 10 s.
+
+It must then serve at every node, with all its sessions.
+"""
+
+import shutil
+import signal
+import socket
+import subprocess
+import time
+from argparse import Namespace
+
+from counters import at_rest, own_network
+from figures import same, table
+from fleet import form, status
+from servers import Fleet, free_ports, until
+
+SIZE = 100
+# Seconds after which a fleet that has not recovered fails the run.
+DEADLINE = 120
+
+
+def cut(_nodes: Fleet) -> None:
+    rules = "table ip cut { chain all { type filter hook input priority 0; ip protocol udp drop; }; }"
+    subprocess.run(["nft", rules], check=True)
+    time.sleep(3)
+    subprocess.run(["nft", "delete table ip cut"], check=True)
+
+
+def stall(nodes: Fleet) -> None:
+    for node in nodes:
+        node.send_signal(signal.SIGSTOP)
+    time.sleep(10)
+    for node in nodes:
+        node.send_signal(signal.SIGCONT)
+
+
+def sessions(nodes: Fleet) -> set[str]:
+    return {member["session"] for member in status(nodes[0])["members"]}
+
+
+def await_writes(nodes: Fleet) -> None:
+    """Waits until a write has succeeded at each node."""
+    pending = [socket.create_connection(("127.0.0.1", node.port), DEADLINE) for node in nodes]
+
+    def all_written() -> bool:
+        for connection in pending:
+            connection.sendall(b"SET key value\r\n")
+        for connection in [one for one in pending if one.recv(4096) == b"+OK\r\n"]:
+            pending.remove(connection)
+            connection.close()
+        return not pending
+
+    until("a write at each node", all_written, DEADLINE, pause=0.2)
+
+
+def await_mesh(nodes: Fleet) -> None:
+    """Waits until each node can send messages to all others."""
+    for node in nodes:
+
+        def is_linked(node: subprocess.Popen = node) -> bool:
+            return sum(stream["up"] for stream in status(node)["lanes"]) == len(nodes) - 1
+
+        until("all peer streams", is_linked, DEADLINE, pause=0.5)
+
+
+def one_size(count: int) -> dict[str, float]:
+    ports = free_ports(count, socket.SOCK_DGRAM)
+    with Fleet(ports[:3], 3) as nodes:
+        start = time.monotonic()
+        figures = {"seconds to form": form(nodes, ports)}
+        await_mesh(nodes)
+        figures["seconds until all are linked"] = time.monotonic() - start
+        for outage in (cut, stall):
+            name = outage.__name__
+            figures[f"before the {name}: cores in use"] = at_rest(nodes, 10).micros / 1e6
+            before = sessions(nodes)
+            outage(nodes)
+            start = time.monotonic()
+            await_writes(nodes)
+            figures[f"{name}: seconds until all write"] = time.monotonic() - start
+            await_mesh(nodes)
+            figures[f"{name}: seconds until all are linked"] = time.monotonic() - start
+            same(f"sessions that the {name} has ended, at {figures}", before - sessions(nodes), set())
+        figures["afterwards: cores in use"] = at_rest(nodes, 10).micros / 1e6
+        same("sessions that have ended late", before - sessions(nodes), set())
+        return figures
+
+
+def run(size: int, options: Namespace) -> None:
+    with own_network() as is_private:
+        if is_private and shutil.which("nft"):
+            table({f"{count} nodes": one_size(count) for count in options.nodes or [max(size, 3)]})
+        else:
+            print("left out: outages, because a cut needs a network namespace and nft")
