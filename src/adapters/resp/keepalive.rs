@@ -50,11 +50,15 @@ mod tests {
         let socket = SockRef::from(&client);
         enable(&client, 0).unwrap();
         assert!(!socket.keepalive().unwrap());
-        for (seconds, interval) in [(300, 100), (1, 1)] {
-            enable(&client, seconds).unwrap();
+        for times in [[300, 100], [1, 1]] {
+            enable(&client, times[0]).unwrap();
             assert!(socket.keepalive().unwrap());
-            assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(seconds));
-            assert_eq!(socket.tcp_keepalive_interval().unwrap(), Duration::from_secs(interval));
+            // Windows cannot read these back.
+            #[cfg(unix)]
+            assert_eq!(
+                [socket.tcp_keepalive_time().unwrap(), socket.tcp_keepalive_interval().unwrap()],
+                times.map(Duration::from_secs)
+            );
             assert_eq!(socket.tcp_keepalive_retries().unwrap(), 3);
         }
     }

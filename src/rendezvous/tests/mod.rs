@@ -254,10 +254,10 @@ async fn the_last_process_leaves_the_state_to_the_next_which_loads_it_once() {
     let bound = node.bound().command(command("SET bound 1")).await;
     assert_eq!(bound.unwrap(), Reply::Ok);
     node.leave().await;
-    let state = cluster_dir(&folder).path().join("state");
     #[cfg(unix)]
     {
         use std::os::unix::fs::PermissionsExt;
+        let state = cluster_dir(&folder).path().join("state");
         let mode = std::fs::metadata(&state).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "this user alone reads it");
     }
