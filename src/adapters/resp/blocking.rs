@@ -193,7 +193,9 @@ impl Driver {
     /// Waits while CLIENT PAUSE blocks the command. Earlier commands are flushed first.
     pub(super) async fn await_pause(&mut self, route: Route) -> Result<(), CloseReason> {
         let writes = match route {
-            Route::Keyspace(spec) => spec.has("write") || matches!(spec.name, "eval" | "evalsha"),
+            Route::Keyspace(spec) => {
+                spec.has("write") || matches!(spec.name, "eval" | "evalsha" | "fcall")
+            }
             Route::Port(row) => match row.name {
                 // Otherwise no client could end the pause.
                 "client|pause" | "client|unpause" => return Ok(()),
