@@ -362,7 +362,7 @@ mod tests {
             let text = std::fs::read_to_string(sources.join(file)).unwrap();
             let planted = plant(file, text.clone(), &list).unwrap();
             assert!(planted != text, "{file}");
-            assert!(!text.contains("crate::sim::mutants::"), "{file} holds a mutant itself");
+            assert!(!text.contains("crate::mutants::"), "{file} holds a mutant itself");
         }
     }
 
