@@ -60,7 +60,12 @@ fn file_error(path: &Path, error: &dyn std::fmt::Display) -> Failure {
 fn download(connection: &Connection, format: Format, temp_path: &Path) -> Result<u64, Failure> {
     let request = if format == Format::Quorate { Request::Backup } else { Request::Rdb };
     let mut body = connection.request(request)?;
-    let mut file = File::create(temp_path).map_err(|error| file_error(temp_path, &error))?;
+    let mut options = File::options();
+    options.write(true).create(true).truncate(true);
+    // A backup has all the data that a password protects.
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let mut file = options.open(temp_path).map_err(|error| file_error(temp_path, &error))?;
     let written = if format == Format::Valkey {
         let reader =
             FileReader::new(BufReader::new(body)).map_err(|error| file_error(temp_path, &error))?;

@@ -75,6 +75,7 @@ impl Restore {
 
 fn read_config(path: &Path) -> Result<Config, Failure> {
     let invalid = |reason: &dyn Display| Failure::Usage(format!("{}: {reason}", path.display()));
-    let text = std::fs::read_to_string(path).map_err(|error| invalid(&error))?;
+    let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
+    let text = crate::codec::text::decode(&bytes).map_err(|error| invalid(&error))?;
     Ok(Ports::read(&text).map_err(|error| invalid(&error))?.0)
 }
