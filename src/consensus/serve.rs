@@ -127,12 +127,10 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
             reform::handle_announcement(shared, formation, node, placement)
         }
         // The calls above work across formations. Those below require the same formation.
-        _ if !shared.replica.links.is_formation(formation) => Answer::Refused {
-            reason: format!(
-                "another formation: {formation}, here {}",
-                shared.replica.links.formation()
-            ),
-        },
+        _ if !shared.replica.links.is_formation(formation) => {
+            let local = shared.replica.links.formation();
+            Answer::Refused { reason: format!("another formation: {formation}, here {local}") }
+        }
         Call::Vote(_) | Call::PreVote(_) | Call::Append(_) | Call::TransferLeader(_) => {
             answer_raft(shared, call).await
         }

@@ -107,10 +107,9 @@ impl Node {
 
     pub(crate) async fn from_parts(
         config: Config,
-        parts: Parts,
+        Parts { socket, clock, rng_seed, locks, disk, witness }: Parts,
         machine: Option<Arc<dyn Machine>>,
     ) -> Result<Self, StartError> {
-        let Parts { socket, clock, rng_seed, locks, disk, witness } = parts;
         let (mut rng, wall) = (StdRng::from_seed(rng_seed), clock.clone());
         let mut next_seed = || draw_seed(&mut rng);
         let new_id = NodeId::from_random(u64::from_le_bytes(first_eight(next_seed())));

@@ -108,8 +108,7 @@ async fn run_phases(args: &TrafficArgs, group: &mut Group) -> Outcome {
     };
     let others = silent(&[SLOTS.1]);
     idle.print("nobody publishes", &silent(&[]));
-    before
-        .print("every message on a channel of its own, which nobody can have pruned", &silent(&[]));
+    before.print("every message on a new channel, so none is pruned", &silent(&[]));
     settling.print("the first second of one channel with a listener on n2", &others);
     after.print("one channel with a listener on n2, from then on", &others);
     after.print("the same, to the node with the listener", &[SLOTS.1]);

@@ -86,23 +86,16 @@ fn build_view(
         let last = metrics.last_log_index.unwrap_or(0);
         node.is_caught_up =
             matched.is_some_and(|id| last.saturating_sub(id.index()) <= PROMOTION_LAG_MAX);
-        let has_lasted =
-            |since: &mut BTreeMap<NodeId, Instant>, condition: bool, limit: Duration| {
-                if !condition {
-                    since.remove(id);
-                    return false;
-                }
-                now.duration_since(*since.entry(*id).or_insert(now)) > limit
-            };
         let is_learner = learners.contains(id);
         node.is_slow = has_lasted(
             &mut timers.lagging_since,
+            *id,
             is_learner && !node.is_caught_up,
             CATCH_UP_TIMEOUT,
         );
         let lacks_session = is_learner && node.session.is_none();
         node.is_abandoned =
-            has_lasted(&mut timers.sessionless_since, lacks_session, SESSIONLESS_TIMEOUT);
+            has_lasted(&mut timers.sessionless_since, *id, lacks_session, SESSIONLESS_TIMEOUT);
         let first_seen = node.session.and_then(|session| timers.sessions.get(&session));
         let settled_after = replica.voting().replace_after;
         node.is_settled = first_seen.is_some_and(|at| now.duration_since(*at) >= settled_after);
@@ -130,6 +123,19 @@ fn build_view(
     };
     view.count_drains_as_leaves();
     Some(with_limits(shared, view))
+}
+
+/// Returns `true` if `condition` has held for `node` for longer than `limit`.
+fn has_lasted(
+    since: &mut BTreeMap<NodeId, Instant>,
+    node: NodeId,
+    condition: bool,
+    limit: Duration,
+) -> bool {
+    if !condition {
+        since.remove(&node);
+    }
+    condition && since.entry(node).or_insert_with(Instant::now).elapsed() > limit
 }
 
 /// Adapts the voter target and the replacement timeout to the available nodes.
