@@ -32,8 +32,8 @@
 //! In the repository, `docs/rust.md` is the guide, `config/node.toml` explains each key of
 //! [`Config`], and `examples/four-in-a-row` is a whole game.
 
-// The reference shows what a game needs. Hidden modules stay public for older programs. Clippy
-// still checks the docs of those marked by `cfg_attr`.
+// The API docs show only what a game needs. Hidden modules stay public for compatibility, and
+// `cfg_attr` lets Clippy still check their docs.
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod adapters;
 #[cfg(feature = "admin")]

@@ -1,7 +1,7 @@
 //! The HTTP port and the Redis port of an embedded node, shared by the processes of a machine.
 //!
 //! The first process to bind an address serves it. The others retry, and one takes over when that
-//! process exits. A port held by a program outside the cluster is logged.
+//! process exits. A warning is logged if a program outside the cluster holds the port.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -80,8 +80,7 @@ impl Ports {
         Ok((config, Self { http, resp, http_access, resp_access }))
     }
 
-    /// Serves the status page, health checks and metrics at `address`. Keeps other `[http]`
-    /// settings.
+    /// Enables the HTTP port at `address`, keeping the other `[http]` settings.
     #[must_use]
     pub fn http(mut self, address: SocketAddr) -> Self {
         let config = self.http.get_or_insert_default();
@@ -101,16 +100,15 @@ impl Ports {
     /// Validates the password and TLS files without starting a node.
     ///
     /// # Errors
-    /// Fails if a file is unusable, or if other machines could reach the Redis port without a
-    /// password.
+    /// Fails if a file is unusable, or if the Redis port is remotely reachable without a password.
     pub fn check(&self) -> Result<(), PortError> {
         self.http.iter().try_for_each(http::Config::check)?;
         self.http.iter().try_for_each(|config| self.http_access.check(config))?;
         Ok(self.resp.iter().try_for_each(|config| self.resp_access.check(config))?)
     }
 
-    /// Opens the ports until `node` leaves or stops. An address in use is not an error: the node
-    /// waits for it, and logs a warning if no cluster member holds it.
+    /// Opens the ports and serves them until `node` leaves or stops. If an address is in use, the
+    /// node waits for it, and logs a warning if no cluster member holds it.
     ///
     /// # Errors
     /// Fails like [`Ports::check`], or if an address is not local or permission is denied. No port
@@ -156,8 +154,7 @@ pub struct PrivateRedis {
 }
 
 impl PrivateRedis {
-    /// Binds a free port. Clients can connect at once, but get no reply until
-    /// [`PrivateRedis::serve`] runs.
+    /// Binds a free port. Connections queue until [`PrivateRedis::serve`] runs.
     ///
     /// # Errors
     /// Fails if the OS cannot provide a port or random bytes.
@@ -203,7 +200,6 @@ enum Port {
     Resp(resp::Table),
 }
 
-/// A port on which this process is listening.
 enum Server {
     Http(http::Server),
     Resp(resp::Server),

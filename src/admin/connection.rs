@@ -47,7 +47,6 @@ impl Connection {
         Ok(Self::Fleet(Box::new(FleetConnection::open(&target, preference)?)))
     }
 
-    /// Sends `request` and returns the response body.
     pub(super) fn request(&self, request: Request) -> Result<Box<dyn Read + '_>, Failure> {
         Ok(match self {
             Self::Http(base, credentials) => Box::new(http::request(base, credentials, request)?),
@@ -55,7 +54,6 @@ impl Connection {
         })
     }
 
-    /// Sends `request` and parses the response as JSON.
     pub(super) fn json(&self, request: Request) -> Result<Value, Failure> {
         let mut bytes = Vec::new();
         let read = self.request(request)?.take(STATUS_BYTES_MAX).read_to_end(&mut bytes);

@@ -7,7 +7,6 @@ use super::target::{self, Environment, Target};
 use super::{Failure, answer, runtime};
 use crate::rendezvous::{OWN_ADDRESS, Verdict, examine};
 
-/// Writes one line for each check.
 pub(super) fn doctor(arguments: &Doctor) -> Result<(), Failure> {
     let url = arguments.url.as_deref().or(arguments.flag.as_deref());
     let Target { url, is_fleet, .. } =

@@ -30,14 +30,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a read-only command waits for a ready node after an unready node has replied.
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Size limit of a status response.
 pub(super) const STATUS_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const REASON_BYTES_MAX: u64 = 4_096;
-/// Maximum number of addresses to dial.
 const ADDRESSES_MAX: usize = 1_024;
 const REPORTED_FAILURES_MAX: usize = 3;
 
-/// The rule for choosing the node that serves a command.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum NodePreference<'a> {
     /// The node with this name or id.
@@ -54,7 +51,6 @@ struct StatusError {
     is_alive: bool,
 }
 
-/// A link to one node of a cluster.
 pub(super) struct FleetConnection {
     pub(super) node: Remote,
     client: Client,
@@ -68,7 +64,6 @@ struct Client {
 }
 
 impl FleetConnection {
-    /// Dials the cluster and chooses a node.
     pub(super) fn open(target: &Target, preference: NodePreference<'_>) -> Result<Self, Failure> {
         let runtime = super::runtime()?;
         let (client, node) = runtime.block_on(async {
@@ -96,7 +91,6 @@ impl FleetConnection {
         Ok(Self { node, client, runtime })
     }
 
-    /// Sends `request` and returns the response body.
     pub(super) fn request(&self, request: Request) -> Result<impl Read + use<'_>, Failure> {
         let stream = self.runtime.block_on(self.client.request(&self.node, request));
         let stream = stream.map_err(|reason| Failure::Fatal(plain(&reason)))?;

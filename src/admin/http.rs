@@ -24,7 +24,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES_MAX: u64 = 64 * 1024;
 
-/// What a command trusts, and how it identifies itself.
+/// The TLS settings and login for an HTTP port.
 #[derive(Default)]
 pub(super) struct Credentials {
     tls: Option<TlsClient>,
@@ -33,7 +33,6 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    /// Reads the files that the flags name, for the port at `base`.
     pub(super) fn read(base: &str, flags: &HttpAccess) -> Result<Self, Failure> {
         let mut credentials = Self::default();
         let trusted = flags.tls_ca_cert_file.as_deref();
@@ -65,7 +64,6 @@ pub fn ask(url: &str, header: Option<(&str, &str)>) -> Result<String, Failure> {
     read_text(url, &mut send_checked(url, &Credentials::default(), header, Some(TIMEOUT))?)
 }
 
-/// Sends `request` to the HTTP port at `base` and returns the response body.
 pub(super) fn request(
     base: &str,
     credentials: &Credentials,
@@ -116,7 +114,7 @@ fn send(
     }
 }
 
-/// Like [`send`], but answers a refusal with the node's token, and fails unless the status is 200.
+/// Like [`send`], but retries a 401 with the node's token, and fails unless the status is 200.
 fn send_checked(
     url: &str,
     credentials: &Credentials,

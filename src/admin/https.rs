@@ -1,6 +1,6 @@
 //! Lets `ureq` speak HTTPS through the TLS client of `transport`.
 //!
-//! `ureq` may change these traits in a minor release, so Cargo.toml names one.
+//! `ureq` may change these traits in a minor release, so Cargo.toml pins its minor version.
 
 use std::fmt;
 use std::io::{Read, Write};

@@ -98,8 +98,7 @@ pub fn main(words: Vec<String>) -> u8 {
     match arguments::Arguments::try_parse_from(["quorate".to_owned()].into_iter().chain(words)) {
         Ok(arguments) => arguments.command.run().map_or_else(|failure| failure.report(), |()| 0),
         Err(error) => {
-            // clap reports `--help` and `--version` as errors too. If printing fails, the exit code
-            // is enough.
+            // Also covers `--help` and `--version`. If printing fails, the exit code is enough.
             drop(error.print());
             if error.use_stderr() { 2 } else { 0 }
         }

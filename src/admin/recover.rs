@@ -9,7 +9,6 @@ use super::target::Environment;
 use super::{Failure, plain};
 use crate::node::operator::Request;
 
-/// Runs `quorate recover` and returns its output.
 pub(super) fn recover(arguments: &Recover) -> Result<String, Failure> {
     execute(&Connection::open(&arguments.choice, NodePreference::Newest, &Environment::read())?)
 }

@@ -19,7 +19,6 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// ANSI sequence that moves the cursor to the top left and clears the screen.
 const CLEAR_SCREEN: &str = "\u{1b}[H\u{1b}[J";
 
-/// Runs `quorate status` and returns its output.
 pub(super) fn status(arguments: &Status) -> Result<String, Failure> {
     let response = connect(arguments)?.json(Request::Status)?;
     Ok(if arguments.json { format!("{response:#}\n") } else { format_table(&response) })
@@ -49,7 +48,6 @@ fn connect(arguments: &Status) -> Result<Connection, Failure> {
     Connection::open(&arguments.choice, NodePreference::Any, &Environment::read())
 }
 
-/// Formats a status as one line per property of the node, followed by a table of members.
 fn format_table(response: &Value) -> String {
     let field = |pointer: &str| format_value(response.pointer(pointer));
     let mut text = String::new();

@@ -12,11 +12,9 @@ use crate::rendezvous::lookup::{LocalCluster, SecretInfo, running_clusters};
 /// A command's inputs other than its flags.
 #[derive(Clone, Debug)]
 pub(super) struct Environment {
-    /// The value of `QUORATE_URL`.
     pub(super) url: Option<String>,
-    /// The rendezvous folder of this machine.
     pub(super) folder: PathBuf,
-    /// The HTTP port that the program opens by default.
+    /// The URL of the `quorate` program's default HTTP port.
     pub(super) http: String,
 }
 
@@ -29,10 +27,8 @@ impl Environment {
     }
 }
 
-/// A cluster that can be dialled.
 #[derive(Debug)]
 pub(super) struct Target {
-    /// The cluster's secret, name and seeds.
     pub(super) url: Url,
     /// Addresses of the cluster's processes on this machine.
     pub(super) local_addresses: Vec<String>,
@@ -40,7 +36,6 @@ pub(super) struct Target {
     pub(super) is_fleet: bool,
 }
 
-/// Finds the cluster selected by `--url` and `--cluster`.
 pub(super) fn find(
     url: Option<&str>,
     name: Option<&Label>,

@@ -1,6 +1,7 @@
-//! Reads the token that a node keeps for the user who runs it (`adapters/http/token.rs`).
+//! Reads the HTTP token that a node stores for its local user (`adapters/http/token.rs`).
 //!
-//! The server names the file and is not trusted. Invariant: a token goes only to its own port.
+//! The file's path comes from an untrusted server, so a token is sent only to the address recorded
+//! with it.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
@@ -10,7 +11,7 @@ use crate::adapters::http::token::LABEL;
 
 const FILE_BYTES_MAX: u64 = 256;
 
-/// Returns the URL to ask again and the token, if `path` has the token of the port at `url`.
+/// Returns the URL to retry and the token in `path`, if that token belongs to the server at `url`.
 pub(super) fn read(path: &str, url: &str) -> Option<(String, String)> {
     let metadata = std::fs::metadata(path).ok()?;
     if !metadata.is_file() || !(1..=FILE_BYTES_MAX).contains(&metadata.len()) {
@@ -23,7 +24,7 @@ pub(super) fn read(path: &str, url: &str) -> Option<(String, String)> {
     let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
     let mut addresses = (uri.host()?.trim_matches(['[', ']']), port).to_socket_addrs().ok()?;
     let address = addresses.find(|address| reaches(*address, bound))?;
-    // Another program may listen at the name's other addresses, and only TLS would notice.
+    // Without TLS, pin the address: another program may listen on the host's other addresses.
     let url = if is_https {
         url.to_owned()
     } else {

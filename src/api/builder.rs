@@ -1,7 +1,6 @@
 //! Starts a node inside a program.
 //!
-//! Invariant: a setting that cannot take effect is an error, and a failed start leaves no node
-//! running.
+//! Invariants: a setting that cannot take effect is an error; a failed start stops its node.
 
 use std::fmt::Display;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -164,8 +163,8 @@ impl Builder {
 
     /// Starts the cluster from a backup or an RDB file, which replaces its stored state.
     ///
-    /// The start fails while the cluster is running. Use this for one start of one process, and
-    /// start the others as usual.
+    /// Starting fails if the cluster is running. Set this once, on a single process, and start the
+    /// others as usual.
     pub fn restore(mut self, path: impl Into<PathBuf>) -> Self {
         self.restore = Some(path.into());
         self

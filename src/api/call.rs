@@ -12,7 +12,6 @@ use crate::command::{Command, Operation, Reply, Request, ScriptCommand};
 use crate::consensus::Receipt;
 use crate::node::{Consistency, Node};
 
-/// Converts a reply into the call's result.
 pub(super) type ReplyDecoder<T> = Box<dyn FnOnce(Reply) -> Result<T> + Send>;
 
 /// A [`Db`](super::Db) call that resolves to a `T`. It does nothing until it is awaited, added to a

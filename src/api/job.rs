@@ -32,7 +32,6 @@ impl Job {
         self.consistency == Consistency::Local && !self.request.is_write()
     }
 
-    /// Returns `true` if the job can share an [`execute`] call with others.
     pub(super) fn can_be_batched(&self, node: &Node) -> bool {
         let publishes_directly = match &self.request {
             Request::One(operation) => message_of(operation).is_some(),

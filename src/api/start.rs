@@ -1,4 +1,4 @@
-//! The one way in which the program, the builder and the Node.js addon start a node.
+//! Node startup, shared by the `quorate` program, the builder and the Node.js addon.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -10,7 +10,6 @@ use crate::node::config::{self, File, Url};
 use crate::node::{Config, Node};
 use crate::{codec, rendezvous};
 
-/// Size limit of a configuration file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Reads a configuration file in UTF-8 or UTF-16.
@@ -28,7 +27,7 @@ pub fn read_config_file(path: &Path) -> io::Result<String> {
     codec::text::decode(&bytes).map_err(io::Error::other)
 }
 
-/// The caller's choice for a node that is given no URL.
+/// Where a node looks for its cluster if the caller passes no URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Preference {

@@ -21,7 +21,6 @@ use crate::node::Node;
 const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes charged per call in addition to its encoded size.
 const CALL_OVERHEAD: usize = 512;
-/// Maximum number of calls per batch.
 const BATCH_MAX: usize = 4096;
 
 /// A handle for synchronous loops, which send calls and collect the results in a later tick.
@@ -57,12 +56,11 @@ pub struct TickHandle {
     _owner: Option<OwnedRuntime>,
 }
 
-/// The runtime of a handle that owns its node.
 #[derive(Debug)]
 struct OwnedRuntime(Option<(Runtime, Node, JoinHandle<()>)>);
 
-/// The result of a call in flight. Dropping it does not cancel the call; an error is then logged as
-/// a warning.
+/// The result of a call in flight. Dropping it does not cancel the call. An error that is never
+/// read is logged as a warning.
 #[derive(Debug)]
 pub struct Pending<T>(Option<oneshot::Receiver<Result<T>>>);
 
@@ -113,8 +111,7 @@ impl TickHandle {
             Ok((permit, (job, decode))) => {
                 let on_reply =
                     Box::new(|reply: Result<Reply>| deliver(result_tx, reply.and_then(decode)));
-                // The permit guarantees room, so this fails only if the runtime has stopped.
-                // `Pending` reports that.
+                // The permit guarantees room. `Pending` reports a stopped runtime.
                 let _ended = self.queue.try_send(QueuedCall { job, on_reply, permit });
             }
             Err(error) => deliver(result_tx, Err(error)),
@@ -133,8 +130,7 @@ impl TickHandle {
         Pending(Some(result))
     }
 
-    /// Blocks the thread until a call or other async work is done. It does not wait for calls that
-    /// were sent before.
+    /// Blocks until `work` is done. Does not wait for calls queued by [`TickHandle::send`].
     ///
     /// # Panics
     /// Panics if called from an async context.
@@ -166,7 +162,7 @@ impl Drop for OwnedRuntime {
                 node.leave().await;
             });
         };
-        // On a thread of its own, because async code must neither block on a runtime nor drop one.
+        // Use another thread: an async caller may neither block on a runtime nor drop one.
         std::thread::scope(|scope| drop(scope.spawn(leave)));
     }
 }

@@ -1,6 +1,6 @@
 //! Parses a Redis URL into an address and credentials.
 //!
-//! Invariant: a password is never shown.
+//! Invariant: the password never appears in logs or errors.
 
 use std::{fmt, io};
 
@@ -10,7 +10,6 @@ use super::error::Error;
 use crate::node::config::{BridgeConfig, Password};
 use crate::transport::tls_client::TlsClient;
 
-/// The address, credentials and TLS settings of a Redis server.
 #[derive(Debug)]
 pub(super) struct Address {
     pub(super) host: String,
@@ -21,7 +20,7 @@ pub(super) struct Address {
 }
 
 impl Address {
-    /// Reads the URL and the files of a configuration. None if it has no URL.
+    /// Parses the configured URL and loads its files. Returns `None` if no URL is set.
     pub(super) fn read(config: &BridgeConfig) -> Result<Option<Self>, Error> {
         let Some(url) = &config.url else { return Ok(None) };
         let (scheme, rest) = url.trim().split_once("://").ok_or(Error::Url("it has no scheme"))?;

@@ -38,7 +38,7 @@ pub enum Error {
         /// The decoding error.
         source: rdb::Error,
     },
-    /// The cluster has keys of its own.
+    /// The cluster already has keys, which following Redis would delete.
     #[error(
         "the cluster has {keys} keys, which following would remove; follow with an empty cluster"
     )]
@@ -46,7 +46,7 @@ pub enum Error {
         /// The number of keys.
         keys: usize,
     },
-    /// The Redis has keys of its own.
+    /// Redis already has keys, which writing back would delete.
     #[error(
         "the Redis has keys, which writing back would remove; empty it, then run `quorate follow --write-back`"
     )]

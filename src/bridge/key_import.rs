@@ -1,7 +1,6 @@
 //! Turns a key of Redis' snapshot into commands.
 //!
-//! Splits a large collection so that it fits the log. Invariant: the commands, applied in order,
-//! give the value and its deadlines.
+//! A large collection is split into several commands, so that each fits in a log entry.
 
 use bytes::Bytes;
 
@@ -10,7 +9,6 @@ use crate::command::expire::Expiry;
 use crate::command::{Command, Error, KeyCommand, Operation};
 use crate::rdb::{self, FileEntry, Stream, StreamEntry, StreamId, Value};
 
-/// Maximum number of elements per command.
 const CHUNK_LEN_MAX: usize = 4096;
 /// Maximum size per command, unless a single element is larger.
 const CHUNK_BYTES_MAX: usize = 256 * 1024;
@@ -68,7 +66,6 @@ fn chunk<T>(all: Vec<T>, size: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     parts
 }
 
-/// Returns the commands that append `part` to the collection at `key`.
 fn append_commands(key: &Bytes, part: Value) -> Vec<Vec<Bytes>> {
     let words = |name: &'static str, rest| [vec![name.into(), key.clone()], rest].concat();
     match part {

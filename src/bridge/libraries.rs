@@ -32,7 +32,7 @@ impl SentLibraries {
         Self(libraries.iter().map(|library| library.name.clone()).collect())
     }
 
-    /// Sends Redis the libraries changed since `before`, or all. Returns a report of any rejection.
+    /// Sends the libraries changed since `before` (all if `None`). Returns any rejection by Redis.
     pub(super) async fn update(
         &mut self,
         link: &mut Link,

@@ -23,13 +23,11 @@ pub(super) const CLIENT_NAME: &str = "quorate-bridge";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for writes and expected replies. Source: Redis 7.2, `repl-timeout`.
 pub(super) const IO_TIMEOUT: Duration = Duration::from_secs(60);
-/// Delay before reconnecting or retrying.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for T {}
 
-/// Commands that are sent together.
 #[derive(Debug, Default)]
 pub(super) struct Pipeline {
     pub(super) bytes: BytesMut,
@@ -55,13 +53,11 @@ impl Pipeline {
     }
 }
 
-/// A connection that is logged in.
 pub(super) struct Link {
     socket: Box<dyn Socket>,
     pub(super) buffer: BytesMut,
 }
 
-/// Runs `work`, and fails with an I/O timeout after `limit`.
 pub(super) async fn with_timeout<T>(
     limit: Duration,
     work: impl Future<Output = Result<T, Error>>,
@@ -189,7 +185,6 @@ impl Link {
     }
 }
 
-/// Returns the value of a field in the text of `INFO`.
 pub(super) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }

@@ -1,8 +1,8 @@
 //! Forwards published messages in both directions.
 //!
-//! The bridge also receives its own messages, and recognises them by channel and payload.
-//! Subscribers cannot tell equal messages apart, so it does not matter which one is skipped.
-//! Invariant: a message crosses at most once.
+//! The relay gets an echo of each message that it publishes, and skips it by matching channel and
+//! payload. Identical messages are interchangeable, so it does not matter which copy is skipped.
+//! Invariant: each message is forwarded at most once.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -25,7 +25,6 @@ use crate::command::bridge::Primary;
 use crate::pubsub::{Delivery, Kind, Message, Subscriber};
 use crate::resp::Value;
 
-/// Maximum size of one batch of messages to Redis.
 const BATCH_BYTES_MAX: u64 = 256 * 1024;
 /// Maximum number of messages awaiting their echo. Beyond it, the relay reconnects.
 const ECHOES_MAX: usize = 1024 * 1024;
@@ -48,7 +47,7 @@ impl MessageRelay {
         Self { flushes, _tasks: tasks }
     }
 
-    /// Waits until the relay is connected and has forwarded all that Redis has published so far.
+    /// Waits until the relay is connected and has forwarded all messages published in Redis so far.
     pub(super) async fn flush(&self) {
         loop {
             let (done, flushed) = oneshot::channel();
@@ -152,8 +151,8 @@ impl Forwarder<'_> {
     fn publish(&self, channel: &[u8], payload: &[u8]) -> Result<(), Error> {
         let node = &self.shared.node;
         if is_notification(channel) {
-            // Each side emits its own keyspace events. Only expiry is forwarded, because a replica
-            // cannot tell it from a deletion.
+            // Each side emits its own keyspace events. Forward only expiry events, because the
+            // replication stream reports an expiry as a plain deletion.
             let is_expiry = channel.ends_with(b"__:expired")
                 || (channel.starts_with(b"__keyspace@") && payload == b"expired");
             if !is_expiry || self.shared.mark().is_none_or(|mark| mark.primary != Primary::Redis) {
@@ -190,7 +189,7 @@ impl Forwarder<'_> {
                     pipeline.push(&[b"PUBLISH", &channel, &payload]);
                 }
             }
-            // A Redis with a `timeout` closes a connection that was idle.
+            // Redis closes idle connections if its `timeout` is set.
             if link.discard().is_err() {
                 link = self.shared.connect().await?;
             }

@@ -1,5 +1,4 @@
-//! A bridge to a running Redis, over which a deployment migrates to the cluster and back without
-//! downtime.
+//! A bridge to a running Redis, for migrating to the cluster and back without downtime.
 //!
 //! Invariant: at most one side accepts writes at any time, and the other is its copy.
 //!

@@ -29,7 +29,6 @@ pub(crate) struct RawCommand {
     pub(crate) words: Vec<Bytes>,
 }
 
-/// The connection to Redis.
 struct Upstream {
     link: Link,
     /// The connection's `CLIENT ID`.
@@ -72,12 +71,11 @@ impl Proxy {
         pass
     }
 
-    /// Records that the client has started watching keys.
     pub(crate) fn begin_watch(&mut self, pass: &RoutePermit) {
         self.watch_generation = Some(pass.generation());
     }
 
-    /// Returns `true` if the active side has seen all changes since [`Proxy::begin_watch`].
+    /// Returns `true` if no switchover or reconnect has happened since [`Proxy::begin_watch`].
     pub(crate) fn is_watching(&self, pass: &RoutePermit) -> bool {
         self.watch_generation == Some(pass.generation())
     }
@@ -91,8 +89,7 @@ impl Proxy {
         self.exchange(first.database, &pipeline).await
     }
 
-    /// Runs a transaction. Returns the commands' replies, or `Err` with the reply to a failed
-    /// `EXEC`.
+    /// Runs a transaction and returns each reply. `Err` holds the reply to a failed `EXEC`.
     pub(crate) async fn transact(
         &mut self,
         commands: &[RawCommand],

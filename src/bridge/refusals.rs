@@ -1,6 +1,6 @@
 //! Tracks, reports and schedules retries of the keys that Redis rejected during write-back.
 //!
-//! Invariant: there is a report as long as Redis may differ from the last round.
+//! Invariant: `report` returns `Some` whenever Redis may differ from the last state sent to it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,12 +14,10 @@ pub(super) const KEYS_MAX: usize = 10_000;
 const LOGGED_MAX: usize = 100;
 /// Maximum number of bytes of a key to quote in a report.
 const EXCERPT_MAX: usize = 128;
-/// Interval between retries of rejected keys.
 const KEY_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before a full copy, when the missing keys are unknown.
 const FULL_COPY_DELAY: Duration = Duration::from_secs(60);
 
-/// A key with the number of its database.
 pub(super) type DatabaseKey = (u8, Bytes);
 
 #[derive(Debug, Default)]
@@ -68,7 +66,6 @@ impl Refusals {
         }
     }
 
-    /// Returns `true` if a full copy is due.
     pub(super) fn wants_copy(&self, is_urgent: bool) -> bool {
         self.gap.as_ref().is_some_and(|(since, _)| is_urgent || since.elapsed() >= FULL_COPY_DELAY)
     }

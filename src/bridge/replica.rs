@@ -1,7 +1,7 @@
 //! The cluster as a replica of Redis: `PSYNC`, the snapshot, and the stream of commands after it.
 //!
-//! Resumes the replication link after a break. Invariant: the mark has an offset only while the
-//! cluster has everything that Redis had at that offset, except for keys counted as refused.
+//! Resumes replication after a disconnect. Invariant: if the mark has an offset, the cluster holds
+//! all of Redis' data as of that offset, except for keys counted as refused.
 
 use std::convert::Infallible;
 use std::io;
@@ -45,8 +45,8 @@ pub(super) async fn follow(shared: &Shared, steps: &Mutex<StepWriter>) -> Error 
 async fn replicate(shared: &Shared, steps: &Mutex<StepWriter>) -> Result<Infallible, Error> {
     let mut link = shared.connect().await?;
     link.request(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?;
-    // Valkey 9 sends fields that expire only to a replica of its own version. Redis does not know
-    // the option.
+    // Valkey 9 sends expiring fields only if the replica reports version 9. Redis rejects the
+    // option, so the reply is ignored.
     link.send(&Pipeline::of(&[b"REPLCONF", b"version", b"9.0.0"])).await?;
     link.line().await?;
     let saved = steps.lock().await.mark.place.clone();
@@ -163,7 +163,7 @@ impl Stream<'_> {
         }
     }
 
-    /// Batches a command of `length` stream bytes. Splits a transaction only if it exceeds a step.
+    /// Batches a command of `length` stream bytes. Only oversized transactions span several steps.
     async fn push(&mut self, words: &[Bytes], length: usize) -> Result<(), Error> {
         let is_full =
             self.batch.operations.len() >= OPERATIONS_MAX || self.batch.bytes > BYTES_MAX / 4;
@@ -180,7 +180,7 @@ impl Stream<'_> {
             (b"multi", _) => self.is_in_multi = true,
             (b"exec", _) => self.is_in_multi = false,
             (b"select", [number]) => {
-                // The cluster refuses each command in a database that it lacks.
+                // An out-of-range number makes the cluster reject the commands that follow.
                 self.position.database = String::from_utf8_lossy(number).parse().unwrap_or(u8::MAX);
             }
             (b"spublish", [channel, payload]) => {

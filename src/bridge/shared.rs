@@ -13,7 +13,6 @@ use super::switch::Switch;
 use crate::command::bridge::BridgeMark;
 use crate::node::Node;
 
-/// The current activity of a bridge, as shown in its status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Activity {
     Starting,
@@ -45,7 +44,6 @@ impl Shared {
         self.node.consensus().with_state(|state| state.bridge().cloned())
     }
 
-    /// Fails if another node has become the bridge.
     pub(super) fn check_ownership(&self) -> Result<(), Error> {
         let other = self.mark().map(|mark| mark.node).filter(|node| *node != self.node.id());
         other.map_or(Ok(()), |node| Err(Error::OtherBridge { node }))
@@ -55,7 +53,6 @@ impl Shared {
         self.node.sizes().iter().map(|size| size.keys).sum()
     }
 
-    /// Sets the current activity, and logs it if it changed.
     pub(super) fn set_activity(&self, activity: &Activity) {
         let before = std::mem::replace(&mut *self.activity.lock(), activity.clone());
         if before == *activity {

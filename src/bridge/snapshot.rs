@@ -21,10 +21,8 @@ use crate::rdb::{FileReader, LeftOut};
 /// The operations of one step, or the reason for skipping some data.
 type Batch = Result<Vec<Operation>, String>;
 
-/// The way in which the end of a snapshot is marked.
 #[derive(Debug)]
 pub(super) enum Framing {
-    /// A length in bytes.
     Length(usize),
     /// A closing delimiter. Redis sends nothing after it until the replica acknowledges.
     Delimiter(String),
@@ -40,8 +38,7 @@ impl Framing {
     }
 }
 
-/// Writes the keys of the snapshot over those that the cluster had `before`, and then removes the
-/// others.
+/// Loads Redis' snapshot into the cluster, then deletes the keys of `before` that it lacks.
 pub(super) async fn load(
     link: &mut Link,
     framing: Framing,
@@ -150,7 +147,6 @@ fn decode(
     Ok(())
 }
 
-/// A blocking reader over a channel of byte chunks.
 struct ChannelReader {
     pieces: mpsc::Receiver<Bytes>,
     piece: Bytes,

@@ -76,7 +76,7 @@ pub(super) async fn run(
     let mut stage = match stages.initial_stage(primary).await {
         Ok(stage) => stage,
         Err(error) => {
-            // No write of a client may land in a cluster that was meant to follow.
+            // Route clients to Redis, so that no write lands in a cluster meant to be a replica.
             paused.open_to_redis();
             return Err(error);
         }
@@ -285,7 +285,7 @@ impl Stages {
         } else {
             &Activity::Promoted
         });
-        // Nothing may be awaited from here on: the replica must be dropped before it gets the lock.
+        // No more awaits: the replication future must be dropped before it can take `steps` again.
         Ok(redis.map(Box::new))
     }
 

@@ -1,7 +1,7 @@
 //! Writes the steps of a bridge to the log, with retries.
 //!
-//! Invariant: Redis' commands and the offset after them are one log entry, which takes effect once,
-//! whatever happens to the leader or to this node.
+//! A step is one log entry that holds a batch of Redis' commands and the offset after them. It is
+//! applied exactly once, even across retries and leader changes.
 
 use std::fmt;
 
@@ -19,7 +19,6 @@ pub(super) const BYTES_MAX: usize = 512 * 1024;
 /// Maximum number of rejections logged per full resync.
 const LOGGED_MAX: u64 = 100;
 
-/// Commits this node's bridge steps to the log.
 #[derive(Debug)]
 pub(super) struct StepWriter {
     node: Node,
@@ -40,7 +39,6 @@ impl StepWriter {
         Self { node, mark: last.map_or(first, next), hit_oom: false }
     }
 
-    /// Makes `primary` the side that takes writes.
     pub(super) async fn set_primary(&mut self, primary: Primary) -> Result<(), Error> {
         if self.mark.primary != primary {
             (self.mark.primary, self.mark.place, self.mark.refused) = (primary, None, 0);
@@ -48,7 +46,6 @@ impl StepWriter {
         self.commit(Vec::new()).await
     }
 
-    /// Counts and logs a key or command from Redis that the cluster rejected.
     pub(super) fn record_refusal(&mut self, why: &dyn fmt::Display) {
         self.mark.refused = self.mark.refused.saturating_add(1);
         if self.mark.refused <= LOGGED_MAX {
@@ -73,8 +70,7 @@ impl StepWriter {
                     }
                     return self.advance();
                 }
-                // The feature level cannot rise. The step goes on without the commands that need
-                // it.
+                // The feature level could not be raised. Retry without the commands that need it.
                 Ok(Reply::Error(error)) if !operations.iter().all(fits) => {
                     operations
                         .iter()

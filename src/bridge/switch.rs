@@ -13,7 +13,6 @@ struct Side {
     generation: u64,
 }
 
-/// The switch between Redis and the cluster.
 #[derive(Debug)]
 pub(super) struct Switch {
     side: Arc<RwLock<Side>>,
@@ -32,7 +31,6 @@ pub(crate) struct RoutePermit {
 pub(super) struct PauseGuard(OwnedRwLockWriteGuard<Side>);
 
 impl Switch {
-    /// Creates a paused switch.
     pub(super) fn new() -> (Self, PauseGuard) {
         let side = Arc::<RwLock<Side>>::default();
         let guard = Arc::clone(&side).try_write_owned().expect("the lock is new");

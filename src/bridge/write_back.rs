@@ -1,8 +1,8 @@
 //! Writes the cluster's keys back to a Redis, in rounds.
 //!
-//! A round sends the whole of each key that has changed since the previous round. After a failed
+//! Each round sends the full value of every key changed since the previous round. After a failed
 //! round, Redis' content is unknown: the next round overwrites all keys, and only then removes
-//! those that the cluster lacks. Invariants: Redis is never emptied; a refused key affects no other
+//! those that the cluster lacks. Invariants: Redis is never flushed; a refused key affects no other
 //! key.
 
 use std::collections::BTreeSet;
@@ -48,8 +48,8 @@ struct ServerInfo {
     evicted: Option<u64>,
 }
 
-/// The keys that the cluster had refused before a forced promotion. Redis has their only copy, so
-/// they are never removed.
+/// Keys that the cluster rejected before a forced promotion. Redis has the only copy, so they must
+/// not be removed as stale.
 #[derive(Default)]
 enum ProtectedKeys {
     #[default]
@@ -298,14 +298,13 @@ struct Sender<'a> {
     shared: &'a Shared,
     link: &'a mut Link,
     selected: Option<u8>,
-    /// For large keys. Redis closes a connection whose request exceeds `proto-max-bulk-len` or
-    /// `client-query-buffer-limit`.
+    /// A separate connection for large keys, because Redis disconnects a client whose request
+    /// exceeds `proto-max-bulk-len` or `client-query-buffer-limit`.
     large_key_link: Option<Link>,
 }
 
 impl Sender<'_> {
-    /// Waits for the reply, because keys sent after a failed `SELECT` would go to the wrong
-    /// database.
+    /// Not pipelined, because keys sent after a failed `SELECT` would go to the wrong database.
     async fn select(&mut self, database: u8) -> Result<(), Error> {
         if self.selected != Some(database) {
             select(self.link, database).await?;

@@ -16,7 +16,6 @@ use super::settings::Settings;
 use super::signals::Signals;
 use super::{Failure, file_limit};
 
-/// Runs a cluster until a signal ends it.
 pub(crate) fn dev(flags: &Dev) -> Result<(), Failure> {
     let configs = settings(flags, &new_secret()?, &free_addresses(flags.nodes)?)?;
     file_limit::raise(configs.iter().map(|config| config.resp.files_needed()).sum());
@@ -55,7 +54,6 @@ async fn run_until_failure(nodes: &[RunningNode]) -> Failure {
     Failure::Fatal(stops.await.0)
 }
 
-/// Returns the lines that tell a newcomer what to try.
 fn welcome(nodes: &[RunningNode]) -> Option<String> {
     let (first, page) = nodes.first()?.addresses()?;
     let (first, last) = (first.port(), nodes.last()?.addresses()?.0.port());

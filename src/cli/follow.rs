@@ -7,7 +7,6 @@ use quorate::admin::{http, plain};
 use super::arguments::Follow;
 use super::{Failure, serve, settings};
 
-/// Runs a node with a bridge until a signal asks it to leave.
 pub(crate) fn run(flags: &Follow) -> Result<(), Failure> {
     let (mut settings, discovery) = settings::load(&flags.serve)?;
     settings.bridge.url.clone_from(&flags.url);

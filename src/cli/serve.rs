@@ -20,12 +20,10 @@ use super::settings::Settings;
 use super::signals::{Hangups, Signals};
 use super::{Failure, file_limit, settings};
 
-/// Runs one node until a signal asks it to leave.
 pub(crate) fn serve(flags: &Serve) -> Result<(), Failure> {
     run(settings::load(flags)?, flags)
 }
 
-/// Like [`serve`], but with settings that are already loaded.
 pub(crate) fn run(
     (settings, discovery): (Settings, Discovery),
     flags: &Serve,
@@ -58,7 +56,6 @@ pub(crate) fn run(
     })
 }
 
-/// Reloads the certificate files on each SIGHUP.
 async fn reload(node: &Node, hangups: Option<Hangups>) -> Infallible {
     let Some(mut hangups) = hangups else { return std::future::pending().await };
     let reload = || {
@@ -71,9 +68,8 @@ async fn reload(node: &Node, hangups: Option<Hangups>) -> Infallible {
 
 /// Creates the runtime with `threads` workers, or one per CPU.
 ///
-/// Passing work between threads costs a wakeup, which is more than the work itself. Still, there is
-/// always at least one worker: a current-thread runtime runs long work inline, so an endless script
-/// would block every client.
+/// Never uses a current-thread runtime, although that would save cross-thread wakeups: it runs long
+/// work inline, so an endless script would block every client.
 pub(crate) fn runtime(threads: Option<u16>) -> Result<Runtime, Failure> {
     let mut builder = Builder::new_multi_thread();
     if let Some(threads) = threads {
@@ -87,7 +83,6 @@ pub(crate) fn second_signal_error() -> Failure {
     Failure::Fatal("a second signal ended the node before it had left its cluster".to_owned())
 }
 
-/// A node and its listeners.
 pub(crate) struct RunningNode {
     pub(crate) node: Node,
     bridge: Option<Bridge>,
@@ -96,7 +91,6 @@ pub(crate) struct RunningNode {
 }
 
 impl RunningNode {
-    /// Starts the node, then opens its ports.
     pub(crate) async fn start(
         settings: Settings,
         discovery: Discovery,
@@ -171,12 +165,10 @@ impl RunningNode {
         super::answer(&format!("ready node={id} cluster={cluster} resp={resp} http={http}\n"))
     }
 
-    /// Returns the addresses of the Redis and HTTP ports, if both are open.
     pub(crate) fn addresses(&self) -> Option<(SocketAddr, SocketAddr)> {
         Some((self.resp.as_ref()?.address(), self.http.as_ref()?.address()))
     }
 
-    /// Hands over the node's roles, closes the ports and leaves the cluster.
     pub(crate) async fn leave(self) {
         // Keep serving clients until other nodes have taken over this node's roles.
         self.node.hand_over().await;

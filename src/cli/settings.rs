@@ -11,7 +11,6 @@ use quorate::start::{Discovery, Preference, read_config_file};
 use super::Failure;
 use super::arguments::Serve;
 
-/// The settings of a node and its listeners.
 pub(crate) type Settings = File<resp::Table, http::Table>;
 
 #[cfg(test)]

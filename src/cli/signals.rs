@@ -89,7 +89,6 @@ impl Hangups {
         })
     }
 
-    /// Calls `action` at each signal.
     #[cfg_attr(windows, expect(unused_variables, reason = "no signal arrives"))]
     pub(crate) async fn for_each(&mut self, action: impl Fn()) -> Infallible {
         #[cfg(unix)]

@@ -107,7 +107,6 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Returns the requests of a batch, or an empty slice for other actions.
     pub(crate) fn requests(&self) -> &[Request] {
         match &self.action {
             Action::Batch { requests, .. } => requests,
@@ -164,8 +163,8 @@ pub enum Action {
         /// Unix time minus the replicated clock.
         offset: UnixOffset,
     },
-    /// Raises the feature level, or adopts a configuration common to all members. Leader only.
+    /// Raises the feature level, or adopts settings that all members share. Written by the leader.
     Agree(Box<Agreement>),
-    /// Evicts the keys that the policy still allows. Written by the leader, from level 3 on.
+    /// Evicts those victims that are still eligible. Written by the leader, from level 3 on.
     Evict(Vec<Victim>),
 }

@@ -68,7 +68,6 @@ impl Function {
         self.flags & 1 != 0
     }
 
-    /// Returns `true` if the function has the `allow-oom` flag.
     pub(crate) const fn allows_oom(&self) -> bool {
         self.flags & 2 != 0
     }

@@ -1,6 +1,7 @@
-//! Matches patterns against the keys at which a command creates bindable state.
+//! Matches key patterns against the keys that a command writes, to choose its binding.
 //!
-//! A command that creates nothing bindable matches no pattern.
+//! Bindable state is data that can be tied to the lifetime of a session or a client. A command that
+//! creates none matches no pattern.
 
 use bytes::Bytes;
 
@@ -74,7 +75,6 @@ fn bindable_keys(command: &Command) -> (Option<&Bytes>, &[(Bytes, Bytes)]) {
         Command::List(ListCommand::Blocking(BlockingCommand::ReadGroup { read, .. })) => {
             read.keys.first()
         }
-        // No other command creates bindable state.
         Command::String(_)
         | Command::Counter(_)
         | Command::Hash(_)

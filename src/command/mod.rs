@@ -2,7 +2,7 @@
 //!
 //! Defines the commands, their parsers, their replies and the log entries. Pure: no clock, socket
 //! or state. `command/hashes/hash.rs` defines HSET, and `keyspace/hashes/hash.rs` applies it.
-//! Invariant: any request becomes a [`Command`] or an [`Error`] with Redis' text.
+//! Invariant: parsing never panics; invalid input yields an [`Error`] with the same text as Redis.
 
 pub mod blocking;
 pub mod entry;
@@ -137,8 +137,8 @@ impl From<BoundCommand> for Command {
 }
 
 impl Command {
-    /// Returns `true` for writes that return stream entries without removing them, and so can
-    /// return the same entries repeatedly.
+    /// Returns `true` for `XREADGROUP`, `XCLAIM` and `XAUTOCLAIM`. These writes return entries
+    /// without removing them, so they can return the same entries many times.
     #[must_use]
     pub const fn gives_entries(&self) -> bool {
         use self::streams::stream_group::GroupCommand;

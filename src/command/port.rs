@@ -1,5 +1,4 @@
-//! Table rows of the commands that the Redis port answers itself: connection, server, pub/sub and
-//! transactions.
+//! Table rows of the commands that the Redis port answers itself.
 //!
 //! `adapters/resp` implements them. The row `config|get` is a subcommand of the row `config`.
 //! Source of arity and flags: Redis 7.2, `COMMAND INFO`.

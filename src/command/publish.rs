@@ -1,5 +1,4 @@
-//! Messages that belong to a log entry: `PUBLISH` and `SPUBLISH` in a script, or in a transaction
-//! that writes.
+//! Messages published through the log, by a script or by a transaction that writes.
 //!
 //! Other messages never enter the log. Invariant: these commands are created only at level 3 or
 //! above, so publishing does not raise the level.

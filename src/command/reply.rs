@@ -37,7 +37,7 @@ pub enum Reply {
     Pairs(Vec<Self>),
     /// The command was refused.
     Error(Error),
-    /// The command waits for an element; the real reply comes when the wait is served or cancelled.
+    /// The command is blocked; the real reply follows when the wait is served or cancelled.
     Blocked(WaitId),
     /// A score, never NaN: a double in RESP3, its text in RESP2.
     Double(f64),
@@ -170,7 +170,7 @@ pub enum Error {
     /// The increment for a hash field is NaN or infinite.
     #[error("ERR value is NaN or Infinity")]
     ValueNotFinite,
-    /// A time to live that is not positive or too large; the command's name is lower case.
+    /// A time to live that is not positive or too large. Holds the lowercase command name.
     #[error("ERR invalid expire time in '{0}' command")]
     InvalidExpire(String),
     /// A source key that does not exist.

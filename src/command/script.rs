@@ -108,7 +108,7 @@ pub enum ScriptCommand {
     },
     /// Libraries of functions.
     Function(FunctionCommand),
-    /// The answers for a script that calls `PUBSUB`.
+    /// Supplies the subscriber data for a script that calls `PUBSUB`.
     Subscribers(SubscribersCommand),
 }
 
@@ -133,7 +133,7 @@ pub struct Run {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Ran {
     /// The revision that the script ran on; its effects are valid only for that state. `None` if
-    /// the script has no effect on any state.
+    /// the outcome has no effects and is valid at any revision.
     pub revision: Option<u64>,
     /// The script's writes, in order.
     pub writes: Vec<Write>,
@@ -179,7 +179,6 @@ impl Ran {
         Self { revision: Some(revision), writes, calls: 0, kept: None, reply }
     }
 
-    /// Converts the outcome into the command to log.
     pub(crate) fn into_logged(self) -> ScriptCommand {
         match self.writes.as_slice() {
             [Write { command: Written(Command::Script(command)), .. }] => command.clone(),
@@ -341,7 +340,6 @@ fn run(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     parse_run(name, body, arguments)
 }
 
-/// Parses the keys and arguments of a script or function call.
 pub(super) fn parse_run(
     name: ScriptName,
     body: Option<Bytes>,

@@ -1,7 +1,7 @@
-//! Notes that the caller's node attaches to a script, and the trace that it gets for `MONITOR`.
+//! Metadata attached to a script call, and the trace of the script's commands for `MONITOR`.
 //!
-//! A note travels as a last pattern in [`Run::bindings`] that binds nothing, and a trace as a bulk
-//! reply. Invariant: a node of an older release can lead or apply either without knowing of them.
+//! Each note is appended to [`Run::bindings`] as a dummy pattern, and a trace is encoded in a bulk
+//! reply. Reusing these types keeps the format compatible with nodes of older releases.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -16,11 +16,10 @@ const TRACE: &[u8] = b"\0quorate.trace";
 
 /// Estimated overhead of each traced word, in bytes.
 const WORD_COST: usize = 8;
-/// Longer words are cut.
+/// Traced arguments are truncated to this length.
 const WORD_BYTES_MAX: usize = 1000;
 
 impl Request {
-    /// Returns the operations, whether or not they form a transaction.
     pub(crate) fn as_slice(&self) -> &[Operation] {
         match self {
             Self::One(operation) => std::slice::from_ref(operation),
@@ -28,7 +27,6 @@ impl Request {
         }
     }
 
-    /// Like [`Request::as_slice`], but mutable.
     pub(crate) fn as_mut_slice(&mut self) -> &mut [Operation] {
         match self {
             Self::One(operation) => std::slice::from_mut(operation),
@@ -36,7 +34,7 @@ impl Request {
         }
     }
 
-    /// Names the caching client that sends this request. Returns `false` if it runs no script.
+    /// Tags the first script with the tracking client's ID. Returns `false` if there is no script.
     pub(crate) fn set_script_writer(&mut self, id: u64) -> bool {
         self.as_mut_slice().iter_mut().any(|operation| {
             let Command::Script(ScriptCommand::Run(run)) = &mut operation.command else {
@@ -47,7 +45,6 @@ impl Request {
         })
     }
 
-    /// Returns the id given to [`Request::set_script_writer`].
     pub(crate) fn script_writer(&self) -> Option<u64> {
         self.as_slice().iter().find_map(|operation| {
             let Command::Script(ScriptCommand::Run(run)) = &operation.command else { return None };

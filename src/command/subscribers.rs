@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! node ── Begin(answers), request, End ──► leader: runs the request's scripts
-//! node ◄── reply of Begin: open questions ── it has undone the request, if there are any
+//! node ◄── reply of Begin: open questions ── if there are any, the request was rolled back
 //! node asks all nodes, and sends the request again
 //! ```
 
@@ -17,7 +17,7 @@ use super::{Command, Reply, ScriptCommand};
 
 /// The maximum number of questions per request.
 pub const QUESTIONS_MAX: usize = 4_096;
-/// The maximum size of a request's questions, and separately of its answers.
+/// The size limit in bytes for a request's questions. Its answers have the same limit.
 pub const BYTES_MAX: usize = 1024 * 1024;
 
 /// A question about the subscribers of the whole cluster.

@@ -58,7 +58,6 @@ impl Rows {
         self.keyed(name, arity, flags, (1, 1, 1), summary, parse)
     }
 
-    /// Builds a row with explicit key positions.
     pub(super) const fn keyed(
         self,
         name: &'static str,

@@ -26,7 +26,6 @@ use crate::rdb::{self, FileReader, LeftOut};
 use crate::storage::{self, BackupFile, Encoder};
 use crate::time::{Timestamp, UnixOffset};
 
-/// Maximum number of encoded chunks buffered for the receiver.
 const BUFFERED_CHUNKS: usize = 2;
 
 /// An error from reading a backup file. Retrying does not help.
@@ -105,7 +104,6 @@ impl Backup {
         Ok(backup)
     }
 
-    /// Reads a backup, keeping its sessions and bound state.
     pub(crate) fn read_with_sessions(path: &Path, limits: Limits) -> Result<Self, BackupError> {
         let place = || path.display().to_string();
         let mut chunks = BackupFile::open(path)?;
@@ -137,7 +135,6 @@ impl Backup {
         Self { index, keyspace }
     }
 
-    /// Applies an entry that follows the backup.
     pub(crate) fn apply(&mut self, index: u64, entry: &Entry) {
         self.keyspace.apply(index, entry);
         self.index = index;
@@ -151,7 +148,6 @@ impl Backup {
         (self.index, self.keyspace)
     }
 
-    /// Encodes the backup as a stream of file chunks.
     pub(crate) fn to_chunks(&self) -> mpsc::Receiver<Bytes> {
         let last_log_id = Some(foreign_id(NodeId::from_random(0), self.index));
         encode(SnapshotMeta { last_log_id, ..SnapshotMeta::default() }, self.keyspace.snapshot())
@@ -272,7 +268,6 @@ impl Consensus {
         encode(state.snapshot_meta(), snapshot)
     }
 
-    /// Calls `read` with this node's applied state.
     pub(crate) fn with_state<R>(&self, read: impl FnOnce(&Keyspace) -> R) -> R {
         self.shared.replica.state.with(read)
     }
@@ -284,17 +279,16 @@ impl Consensus {
         state.record_position(&**recorder);
     }
 
-    /// Returns the history whose entries this node applies.
     pub(crate) fn watch_history(&self) -> watch::Receiver<History> {
         self.shared.replica.links.watch_history()
     }
 
-    /// Returns a copy on this machine that is ahead of this node's log.
+    /// Returns a copy of the state on this machine that is newer than this node's log.
     pub(crate) async fn newer_copy(&self) -> Option<Record> {
         self.shared.newer_copy().await
     }
 
-    /// Records the entries that this stopped node has not applied, since another node may have
+    /// Passes this stopped node's unapplied entries to the recorder, since another node may have
     /// acknowledged them. They stay unapplied, so no local caller treats them as committed.
     pub(crate) fn record_unapplied(&self) {
         let replica = &self.shared.replica;
@@ -335,7 +329,6 @@ impl Consensus {
     }
 }
 
-/// Encodes a backup on a blocking thread.
 fn encode(meta: SnapshotMeta, snapshot: Snapshot) -> mpsc::Receiver<Bytes> {
     let (outbox, chunks) = mpsc::channel(BUFFERED_CHUNKS);
     let _writing = tokio::task::spawn_blocking(move || {

@@ -12,7 +12,6 @@ use crate::command::eviction::{EvictionPolicy, UsedKey};
 use crate::keyspace::Keyspace;
 
 impl Consensus {
-    /// Returns the trackers of local clients that use client-side caching.
     pub(crate) fn trackers(&self) -> &Arc<Trackers> {
         &self.shared.replica.state.trackers
     }

@@ -52,8 +52,8 @@ impl Consensus {
         Instant::now() + self.shared.replica.config.request_timeout
     }
 
-    /// Submits a blocking command. Popped elements are held until its [`Consensus::receipt`] is
-    /// confirmed.
+    /// Submits a blocking command. Popped elements stay reserved until the caller confirms the
+    /// [`Consensus::receipt`].
     ///
     /// # Errors
     /// As [`Consensus::submit`]. The wait ends, and popped elements return to their list.

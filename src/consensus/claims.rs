@@ -12,7 +12,6 @@ use crate::ids::SessionId;
 use crate::keyspace::{Claims, Session};
 
 impl Consensus {
-    /// Calls `read` with the claims and sessions of the applied state.
     pub(crate) fn with_claims<R>(
         &self,
         read: impl FnOnce(&Claims, &BTreeMap<SessionId, Session>) -> R,

@@ -58,7 +58,6 @@ impl Timing {
         Self { heartbeat, election_min, election_max, session_timeout }
     }
 
-    /// Returns `true` if the timeouts that the engine uses are equal in both.
     pub(crate) fn same_for_engine(&self, other: &Self) -> bool {
         *other == Self { session_timeout: other.session_timeout, ..*self }
     }
@@ -75,7 +74,6 @@ pub(super) fn min_heartbeat(round_trip: Duration) -> Duration {
     steps.find(|step| *step >= round_trip * 4 / 3).unwrap_or(Duration::from_secs(1))
 }
 
-/// Builds the shared settings from their parts.
 pub(super) fn settings(timing: &Timing, voting: &Voting, value_max: u64) -> Settings {
     let key_max = Settings::default().get(Setting::KeyMax).min(value_max);
     Settings::default().with([
@@ -100,7 +98,7 @@ pub struct Voting {
 }
 
 impl Voting {
-    /// The `replace_after` that a file calls `"auto"`. Earlier releases read this value alike.
+    /// The value that `"auto"` parses to. Earlier releases treat it as a plain duration.
     pub(crate) const REPLACE_AUTO: Duration = Duration::from_secs(10);
 
     pub(crate) fn from_settings(settings: &Settings) -> Self {
@@ -144,9 +142,9 @@ pub struct Config {
     /// Maximum number of AppendEntries in flight to one follower. Default 8. Unbounded pipelining
     /// halved the measured throughput.
     pub appends_in_flight_max: usize,
-    /// Log size that triggers a snapshot. Default 64MiB. Counts bytes on disk; without a disk, a
-    /// third of this size in memory suffices. A quarter is kept for lagging followers. A lower
-    /// value saves memory but takes more snapshots.
+    /// Size of the log on disk that triggers a snapshot. Default 64MiB. An in-memory log triggers
+    /// one at a third of this size. A quarter is kept for lagging followers. A lower value saves
+    /// memory but takes more snapshots.
     pub snapshot_log_bytes: ByteSize,
     /// How long a snapshot transfer may make no progress before it fails. Default 10s.
     #[serde(with = "duration_text")]
@@ -154,13 +152,13 @@ pub struct Config {
     /// Maximum number of observers that this node relays the log to. Default 16. A higher value
     /// shortens relay chains but uses more of this node's bandwidth.
     pub followers_max: usize,
-    /// Maximum number of observers on a leader that is not the only voter. Default 2. A higher
-    /// value makes writes cost the leader more. A lower one may refuse an observer that has no
-    /// other source.
+    /// Maximum number of observers that the leader relays to, unless it is the only voter.
+    /// Default 2. A higher value adds load on the leader. A lower one may refuse an observer that
+    /// has no other source.
     pub followers_of_leader_max: usize,
-    /// Batching window for relayed entries, used once 16 frames in total were sent within it.
-    /// Default 2ms. A higher value sends fewer, larger frames, but delays replies to writes on
-    /// observers.
+    /// Batching window for relayed entries. Default 2ms. Batching starts once this node sends 16
+    /// frames within one window. A higher value sends fewer, larger frames, but delays replies to
+    /// writes on observers.
     #[serde(with = "duration_text")]
     pub relay_pause: Duration,
     /// Size of the cache of encoded frames that all observers share. Default 8 MiB. Observers that

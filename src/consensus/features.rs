@@ -28,7 +28,6 @@ impl Consensus {
         self.shared.requests.features.outlook()
     }
 
-    /// Returns the reason why this node cannot apply the log, if any.
     pub(crate) fn stuck_reason(&self) -> Option<String> {
         self.shared.replica.stuck_reason()
     }

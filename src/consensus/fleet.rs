@@ -40,7 +40,7 @@ impl Consensus {
         *self.shared.census.discovery.lock() = discovery;
     }
 
-    /// Returns the highest index that this node or its machine remembers, or zero.
+    /// Returns the highest log index recorded on this machine, or zero if no state is known.
     pub(crate) fn remembered_index(&self) -> u64 {
         let records = self.shared.machine_records();
         let index = records.iter().map(|it| it.position.index.max(1)).max();
@@ -91,7 +91,6 @@ impl Consensus {
         self.shared.replica.links.history()
     }
 
-    /// Ends the provisional status of this node's cluster.
     pub(crate) fn establish(&self) {
         self.shared.learn_history(&History { origin: Origin::Established, ..self.history() });
     }
@@ -107,18 +106,16 @@ impl Consensus {
         is_alone
     }
 
-    /// Takes the warning that this node has continued with a state that may be old.
+    /// Takes the pending warning that this node resumed from a possibly stale state.
     pub(crate) fn take_warning(&self) -> Option<String> {
         self.shared.census.warning.lock().take()
     }
 
-    /// Describes what a node without a cluster waits for.
     pub(crate) fn wait_reason(&self) -> Option<String> {
         let wait = self.shared.census.wait().filter(|_| !self.shared.replica.is_member());
         wait.map(|wait| wait.to_string()).or_else(|| self.outranked_reason())
     }
 
-    /// Describes the copy that outranks this node's cluster, if there is one.
     pub(super) fn outranked_reason(&self) -> Option<String> {
         let wait = self.shared.census.wait().filter(|it| matches!(it, Wait::Outranked(_)));
         wait.map(|wait| wait.to_string())

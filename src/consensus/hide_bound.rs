@@ -1,7 +1,7 @@
 //! Hides this node's bound state while the embedding program hangs.
 //!
 //! Ending the session removes that state on all nodes, whichever release they run.
-//! `session/lost_bindings.rs` keeps a copy meanwhile. An empty session is never replaced.
+//! `session/lost_bindings.rs` keeps a copy meanwhile. A session with nothing bound stays open.
 
 use super::Consensus;
 

@@ -47,7 +47,6 @@ impl Consensus {
         self.shared.replica.state.read(at, requests, seen)
     }
 
-    /// Returns this node's counts of hits, misses and expired keys.
     pub(crate) fn key_stats(&self) -> KeyStats {
         *self.shared.replica.state.tally.lock()
     }
@@ -88,8 +87,8 @@ impl Consensus {
         self.shared.replica.state.with(|keyspace| keyspace.fix_last_ids(operation));
     }
 
-    /// Returns the Unix time that absolute deadlines follow: this machine's wall clock, or that of
-    /// most voters if the two are far apart.
+    /// Returns the Unix time used for absolute deadlines. This is the local wall clock, unless it
+    /// is far from the clocks of most voters.
     pub async fn unix_time(&self) -> Timestamp {
         // On the leader, log a recent clock change first, so that deadlines which the client
         // derives from the reply use the same clock.

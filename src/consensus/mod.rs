@@ -4,8 +4,8 @@
 //! an entry that this node has applied. No other module uses `openraft`.
 //!
 //! ```text
-//!   submit ─► writer ─► way ─► feed ─► openraft ─► machine ─► state ─► pending ─► caller
-//!              (this node)  (leader)   (all)       (each node applies; the asking one answers)
+//!   submit ─► writer ─► propose ─► openraft ─► machine ─► state ─► pending ─► caller
+//!    (this node)        (leader)   (all)       (every node applies; this one replies)
 //!   confirm ─► reads ─► read index at the leader ─► applied here ─► caller reads state
 //! ```
 
@@ -110,8 +110,7 @@ use crate::keyspace::Limits;
 use crate::time::{Clock, Timestamp};
 use crate::transport::{Inbound, Transport};
 
-/// How long all members must support a feature level before an upgraded cluster rises to it by
-/// itself.
+/// Delay before the cluster automatically moves to a feature level that all members support.
 pub(crate) const LEVEL_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The inputs of [`Consensus::start`].
@@ -135,7 +134,7 @@ pub struct Parts {
     pub submission_max: usize,
     /// The wall clock.
     pub clock: Clock,
-    /// Fresh random bytes.
+    /// Seed for the random number generator.
     pub rng_seed: [u8; 32],
     /// The lock files that show which processes on this host are alive.
     pub host: Host,
@@ -294,7 +293,7 @@ impl Consensus {
         formation::form_alone(&self.shared).await
     }
 
-    /// Tries to join the cluster of `others`, or to bootstrap one with the nodes in `expect`.
+    /// Tries to join the cluster of `others`, or to bootstrap one once `expect` is met.
     ///
     /// Call this every few hundred milliseconds. A node that is already in a cluster only checks
     /// whether it must yield to another.
@@ -390,21 +389,20 @@ impl Consensus {
         leave::hand_over(&self.shared.voters).await;
     }
 
-    /// Sets the nodes that drain. They vote only while no other node can.
+    /// Sets the draining nodes, which are chosen as voters only as a last resort.
     pub(crate) fn set_draining(&self, nodes: &[NodeId]) {
         self.shared.voters.tracker.set_draining(nodes);
     }
 
     /// Waits until the other nodes on this host have exited, or until `timeout` elapses.
     ///
-    /// They must also have lost their votes and sessions, and this node must have a leader. It then
-    /// has every write that they acknowledged, and can safely be the last to stop.
+    /// Also waits until they have lost their votes and sessions, and this node has a leader. This
+    /// node then has every write that they acknowledged, and can safely stop last.
     pub async fn outlast(&self, timeout: Duration) {
         leave::wait_until_last(&self.shared.voters, timeout).await;
     }
 
-    /// Hands over if necessary, then ends the session. Returns in bounded time even if no node
-    /// replies.
+    /// Hands over if needed, then ends the session. Returns even if no other node replies.
     pub async fn leave(&self) {
         leave::leave(&self.shared.voters).await;
     }

@@ -31,7 +31,6 @@ const CALLS_MAX: usize = 256;
 /// Maximum number of AppendEntries per stream that await the engine's reply.
 const APPENDS_MAX: usize = 64;
 
-/// Serves one stream that a peer has opened, until it ends.
 pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
     let formation = inbound.purpose.formation;
     if inbound.is_calls {
@@ -178,8 +177,8 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
             Answer::Refused { reason: "back for too short a time to vote".to_owned() }
         }
         Call::Vote(mut request) => {
-            // A transfer bypasses the lease promise. Honour it only for a later term, since a
-            // leader can only have requested an election after its own term.
+            // A leadership transfer bypasses the lease promise. Ignore the flag unless the term is
+            // newer than ours, so that a stale transfer cannot break the current lease.
             let term = shared.replica.log.vote().map_or(0, |vote| vote.leader_id.term);
             request.leadership_transfer &= request.vote.leader_id.term > term;
             match shared.replica.raft().vote(request).await {
@@ -240,7 +239,7 @@ async fn serve_append(
     inbound: Inbound,
 ) -> Result<(), crate::transport::Error> {
     let Inbound { mut sender, receiver, .. } = inbound;
-    // One item per request in flight: its vote, if the leader has delegated the commit.
+    // Holds one item per request in flight: `Some(vote)` if this node may commit it on its own.
     let (commit, mut commits) = mpsc::channel(APPENDS_MAX);
     let reading = (Arc::clone(shared), receiver, commit);
     let requests = futures_util::stream::unfold(reading, |(shared, mut receiver, commit)| async {

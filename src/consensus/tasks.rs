@@ -23,7 +23,6 @@ use super::survival::shared::Survival;
 use super::survival::{census, deaths, proof, recovery, retiming};
 use super::voters::manager;
 
-/// The receiving ends of the tasks' work queues.
 pub(super) struct Inboxes {
     pub(super) submissions: mpsc::Receiver<Submission>,
     pub(super) reads: mpsc::Receiver<PendingRead>,
@@ -86,7 +85,6 @@ pub(super) fn start(
     tasks
 }
 
-/// Waits until the engine or a task fails, and returns the cause.
 pub(super) async fn failed(
     shared: &Survival,
     ended: &watch::Sender<Option<&'static str>>,
@@ -130,7 +128,6 @@ pub(super) async fn failed(
     }
 }
 
-/// Returns the disk's error if it has failed, and `error` otherwise.
 fn root_cause(shared: &Survival, error: Error) -> Error {
     disk_error(&shared.replica.log, &shared.replica.snapshots).unwrap_or(error)
 }

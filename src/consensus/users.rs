@@ -14,7 +14,7 @@ use super::replica::shared::Replica;
 use super::replica::state::KnownUsers;
 use super::replica::wire::{Answer, Call};
 
-/// How long a node may take to apply an entry that is committed.
+/// Timeout for a peer to apply a committed entry.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Consensus {
@@ -40,7 +40,6 @@ impl Consensus {
     }
 }
 
-/// Answers when this node has applied the entry at `index`.
 pub(super) async fn answer(replica: &Replica, index: u64) -> Answer {
     let mut applied = replica.state.applied();
     let reached = timeout(APPLY_TIMEOUT, applied.wait_for(|applied| *applied >= index));

@@ -142,7 +142,6 @@ fn is_at(file: &File, path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Returns `true` if `path` still refers to `file`.
 #[cfg(windows)]
 fn is_at(file: &File, path: &Path) -> io::Result<bool> {
     use io::ErrorKind::{NotFound, PermissionDenied};

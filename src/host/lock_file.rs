@@ -25,7 +25,6 @@ const DEAD_LINE: &str = "dead";
 /// Placeholder for systems that have no boot id.
 pub(super) const NO_BOOT_ID: &str = "unknown";
 
-/// The locked file of one node.
 #[derive(Debug)]
 pub(super) struct LockFile {
     node: NodeId,
@@ -185,8 +184,8 @@ pub(super) fn is_held(folder: &Path, node: NodeId) -> io::Result<bool> {
     }
 }
 
-/// Returns `true` if the file of `node` exists but lacks this boot id. A power cut may have emptied
-/// it.
+/// Returns `true` if the lock file of `node` exists but lacks the current boot id. That includes a
+/// file emptied by a power cut.
 pub(super) fn is_from_earlier_boot(folder: &Path, node: NodeId) -> bool {
     let (Ok(file), Ok(boot)) = (File::open(path_of(folder, node)), boot_id()) else {
         return false;

@@ -13,7 +13,6 @@ pub(super) const STALE_FILE_RETENTION: Duration = Duration::from_secs(24 * 60 * 
 
 static NEXT_FILE_NUMBER: AtomicU64 = AtomicU64::new(0);
 
-/// Creates an owner-only file with a unique name.
 pub(super) fn create_new(folder: &Path) -> io::Result<(PathBuf, File)> {
     let process = std::process::id();
     let mut options = OpenOptions::new();

@@ -17,7 +17,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 pub struct Watch(Option<imp::Events>);
 
 impl Watch {
-    /// Watches the lock files in `folder`.
     pub(super) fn new(folder: &Path) -> Self {
         let events = imp::Events::of(folder);
         if let Err(error) = &events {
@@ -26,7 +25,6 @@ impl Watch {
         Self(events.ok())
     }
 
-    /// Creates a watch that fires every [`POLL_INTERVAL`].
     pub(super) const fn polling() -> Self {
         Self(None)
     }

@@ -4,11 +4,11 @@
 //! with the highest epoch may continue; a rank never changes.
 //!
 //! Survivors that cannot prove that the other nodes have stopped start a *branch*, because those
-//! may continue too. Release 0.2.0 treats the numbers as random.
+//! nodes may continue too. Release 0.2.0 treats the fields below as opaque random numbers.
 //!
 //! ```text
-//! lineage            12 bits set | 36 bits: when it was founded, in eighths of a second | 16 random bits
-//! of a restore       bit 43 set | 35 bits: that date, inverted | 8 random bits
+//! lineage            12 bits set | 36 bits: founding time, in 1/8 s | 16 random bits
+//! restored lineage   bit 43 set | 35 bits: restore time, inverted | 8 random bits
 //! draw on a branch   12 bits set | 12 bits: depth | 8 bits: survivors | 16 bits drawn for the branch | 16 random bits
 //! ```
 
@@ -85,8 +85,7 @@ impl FormationId {
         Self { lineage: draw.max(1), epoch: 1, draw: draw.max(1) }
     }
 
-    /// Like [`Self::first`], but encodes `now` (Unix milliseconds) so the older cluster ranks
-    /// higher.
+    /// Like [`Self::first`], but encodes `now` (Unix ms) so that the older cluster ranks higher.
     pub(crate) fn founded(now: u64, draw: u64) -> Self {
         let lineage = TAG | ((now / 125) << 16 & !TAG) | draw & RANDOM_MASK;
         Self { lineage, epoch: 1, draw: untagged(draw) }

@@ -15,8 +15,8 @@ use crate::command::{
 /// Elements processed per step, which takes about 20 µs.
 const STEP_ELEMENTS: usize = 512;
 
-/// Maximum elements (over 1 GiB) in the replies to requests that are answered together. A pipeline
-/// or transaction could otherwise read a large collection a thousand times.
+/// Maximum total elements in the replies to one pipeline or transaction, which is over 1 GiB of
+/// replies. Without it, a client could exhaust memory by reading a large collection many times.
 pub const ELEMENTS_MAX: usize = 32 * 1024 * 1024;
 
 /// Returns the error reply for reads beyond [`ELEMENTS_MAX`].
@@ -81,7 +81,6 @@ impl LazyReply {
         Self { len, ..self }
     }
 
-    /// Runs to completion and returns the reply.
     pub(super) fn reply(mut self) -> Reply {
         loop {
             match self.advance(usize::MAX) {
@@ -151,7 +150,6 @@ impl Answer {
         }
     }
 
-    /// Combines the answers to the operations of a transaction.
     pub(super) fn transaction(answers: impl Iterator<Item = Self>) -> Self {
         let (mut replies, mut rest) = (Vec::new(), Vec::new());
         for answer in answers {
@@ -172,7 +170,6 @@ impl Answer {
 }
 
 impl Reader<'_> {
-    /// Answers a read-only command.
     pub(super) fn answer(&self, command: &Command) -> Answer {
         // These commands can touch an unbounded number of elements.
         let lazy = if let Command::Set(command) = command {

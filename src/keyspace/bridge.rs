@@ -9,7 +9,6 @@ use crate::command::bridge::{BridgeMark, Primary};
 use crate::command::script::ScriptName;
 use crate::command::{BoundCommand, Command, Error, ListCommand, Operation, Reply};
 
-/// The error for a write while the cluster is a replica.
 pub(super) const READ_ONLY: Error = Error::text(
     "READONLY the cluster follows a Redis; write to the node that follows, or run `quorate follow --promote`",
 );
@@ -51,7 +50,6 @@ impl Keyspace {
         Reply::Array(replies)
     }
 
-    /// Returns an error if this is a replica and `command` is a forbidden write.
     pub(super) fn replica_error(&self, command: &Command, effects: &Effects) -> Option<Error> {
         if !self.is_replica() || effects.is_bridged || !command.is_write() {
             return None;

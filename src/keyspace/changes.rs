@@ -11,13 +11,12 @@ use super::Keyspace;
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 const KEY_OVERHEAD: usize = 48;
 
-/// The keys that an entry has changed.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// Keys of any database, each with the position of the request in the entry that changed it.
-    /// Expiry, eviction and the end of an owner have none.
+    /// Changed keys of any database, each with the position of the request that changed it. The
+    /// position is `None` for expiry, eviction and the release of bound state.
     pub(crate) keys: Vec<(Option<usize>, Bytes)>,
-    /// Whether any key may have changed.
+    /// Set when all keys must be treated as changed, whatever `keys` holds.
     pub(crate) is_all: bool,
     /// The position of the current request in its entry.
     pub(super) request: Option<usize>,

@@ -15,8 +15,8 @@ use crate::command::{Command, Error, Level, Reply};
 pub(crate) struct SharedSettings {
     /// The settings that all nodes use.
     pub(crate) in_effect: Settings,
-    /// The last configuration common to all members. A value set by command lasts until the same
-    /// setting changes here.
+    /// The last configuration common to all members. A runtime override stays in effect until the
+    /// configured value of that setting changes.
     pub(crate) configured: Settings,
     pub(crate) capacity: Capacity,
 }

@@ -47,7 +47,6 @@ impl PartialEq for Stamp {
     }
 }
 
-/// A deleted item.
 #[derive(Clone, Debug)]
 pub(super) struct Tombstone {
     pub(super) item: Item,
@@ -63,7 +62,7 @@ pub(super) struct Edits {
     pub(super) known_from: u64,
     stamps: Arc<BTreeMap<Item, Stamp>>,
     deleted: Arc<VecDeque<Tombstone>>,
-    /// Finished claims. They are frequent, so they are kept apart to not evict other tombstones.
+    /// Finished claims. Stored separately, as they are frequent and would evict other tombstones.
     finished: Arc<VecDeque<Tombstone>>,
 }
 

@@ -46,8 +46,8 @@ impl Keyspace {
         }
     }
 
-    /// Drops the data shared with a fork, so that the fork can write without copying. The remainder
-    /// is unusable and may be slow to free.
+    /// Drops the data shared with a fork, so that the fork can write without copying. Afterwards
+    /// `self` is only fit to be dropped, which may be slow.
     pub fn unshare(&mut self) {
         self.databases.iter_mut().for_each(Database::unshare);
     }

@@ -51,7 +51,6 @@ impl Keyspace {
         self.messages
     }
 
-    /// Takes the messages of the last entry.
     pub(crate) fn take_published(&mut self) -> Vec<LoggedMessage> {
         self.notifications.take_published()
     }

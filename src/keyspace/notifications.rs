@@ -146,7 +146,6 @@ pub struct Notification {
     pub what: What,
 }
 
-/// Declares the events with their letters and their names.
 macro_rules! events {
     ($($(#[$doc:meta])* $what:ident $letter:literal $name:literal,)*) => {
         /// The kinds of keyspace events, each documented with its Redis name.
@@ -160,7 +159,6 @@ macro_rules! events {
                 match self { $(Self::$what => $name,)* }
             }
 
-            /// Returns the flag that enables this event.
             const fn bit(self) -> u16 {
                 match self { $(Self::$what => const { bit($letter) },)* }
             }
@@ -333,7 +331,6 @@ impl Notifications {
         self.flags.0 & what.bit() != 0
     }
 
-    /// Records an event if it is enabled.
     #[inline]
     pub(super) fn emit(&mut self, database: u8, key: &Bytes, what: What) {
         self.stats.expired += u64::from(what == What::Expired);

@@ -20,7 +20,7 @@ use super::{KeyStats, Keyspace, Notification, What};
 use crate::command::{Command, Operation, Reply, Request};
 use crate::time::Timestamp;
 
-/// Observations that a read reports in addition to its reply.
+/// Side results of a read: the keys it missed, and whether it must be retried.
 #[derive(Debug, Default)]
 pub struct Seen {
     /// The keys that were not found. `None` disables their collection.
@@ -51,7 +51,7 @@ impl Keyspace {
         Reader { keyspace: self, database, at, context }.answer(&operation.command)
     }
 
-    /// Answers a read-only request from one state. Appends keys that are not found to `misses`.
+    /// Answers a read-only request atomically. Appends keys that are not found to `misses`.
     pub fn read_request(
         &self,
         at: Timestamp,
@@ -121,7 +121,8 @@ impl Keyspace {
         }
     }
 
-    /// Returns a hash that can be read without the state's lock, unless it or a field can expire.
+    /// Returns a hash to read outside the state's lock, or `None` if it or any field has a
+    /// deadline.
     pub(crate) fn persistent_hash(&self, database: u8, key: &[u8]) -> Option<Arc<Hash>> {
         let record = self.databases.get(usize::from(database))?.get(key)?;
         let hash = Hash::shared(&record.value)?;

@@ -96,7 +96,6 @@ impl Session {
             .map_or(SerialStatus::Stale, |(_, replies)| SerialStatus::Repeat(Arc::clone(replies)))
     }
 
-    /// Marks `serial` as applied and caches its replies.
     pub(crate) fn cache_replies(&mut self, serial: u64, replies: Arc<[Reply]>) {
         self.last_serial = serial;
         self.replies.push_back((serial, replies));
@@ -112,7 +111,6 @@ impl Session {
         }
     }
 
-    /// Returns the cached served waits, oldest first.
     pub(crate) fn cached_served(&self) -> impl Iterator<Item = &ServedWait> {
         self.served.iter()
     }
@@ -123,7 +121,6 @@ impl Session {
         self.served.iter().find(|served| served.wait == wait).map(|served| &served.reply)
     }
 
-    /// Returns the cached replies, oldest first.
     pub(crate) fn cached_replies(&self) -> impl Iterator<Item = &(u64, Arc<[Reply]>)> {
         self.replies.iter()
     }
@@ -132,7 +129,6 @@ impl Session {
         self.last_serial = last;
     }
 
-    /// Restores cached replies from a snapshot.
     pub(crate) fn restore_replies(&mut self, serial: u64, replies: Arc<[Reply]>) {
         self.replies.push_back((serial, replies));
     }

@@ -13,12 +13,10 @@ pub(crate) struct KeyStats {
     pub(crate) hits: u64,
     /// Lookups by reads that did not find the key.
     pub(crate) misses: u64,
-    /// Keys removed by expiry.
     pub(crate) expired: u64,
 }
 
 impl KeyStats {
-    /// Returns the counts for a single lookup.
     pub(super) const fn lookup(is_hit: bool) -> Self {
         Self { hits: is_hit as u64, misses: !is_hit as u64, expired: 0 }
     }

@@ -21,7 +21,6 @@ const FILES_MAX: usize = 1024;
 
 static UNCHANGED_DEFAULT: LazyLock<Arc<User>> = LazyLock::new(|| Arc::new(User::unrestricted()));
 
-/// All users of a cluster.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Users {
     /// Contains `default` only after it has been modified.
@@ -125,7 +124,6 @@ impl Guard {
         self.restricted.as_ref().map(|(_, user)| user)
     }
 
-    /// Returns an error if the script's user may not make this call.
     pub(super) fn permission_error(&self, spec: &'static Spec, args: &[Bytes]) -> Option<Error> {
         let (caller, user) = self.restricted.as_ref()?;
         let denial = user.check(spec, args).err()?;
@@ -140,7 +138,8 @@ impl Keyspace {
     }
 
     pub(super) fn change_users(&mut self, change: &UsersChange) -> Result<Reply, Error> {
-        // Not a counter: a node that joins another cluster must not find matching versions there.
+        // Random, not a counter, so that a node that joins another cluster finds no matching
+        // version.
         let version = Random::new(self.revision ^ self.now.as_millis().rotate_left(32)).bits() | 1;
         let mut users = Users::clone(&self.users);
         let reply = users.change(change, version)?;

@@ -26,7 +26,7 @@ const SYN_ACK: u8 = 1;
 const ACK: u8 = 2;
 /// Encoding of an empty delta: just the end-of-blocks marker.
 const NO_DELTA: u8 = 0;
-/// chitchat's size limit for digest plus delta, and the minimum to reserve for the delta.
+/// chitchat's size limit for digest plus delta, in bytes.
 const PAYLOAD_MAX: usize = 65_506;
 const DELTA_MIN: usize = 4 * 1_024;
 /// Size of a node's heartbeat and two versions in a digest.
@@ -56,7 +56,6 @@ impl DigestGuard {
         body.get(DIGEST_OFFSET..).filter(|_| body.get(KIND_OFFSET) == Some(&SYN))
     }
 
-    /// Records the digest of an outgoing SYN.
     pub(super) fn on_send(&self, message: &[u8]) {
         if let Some(digest) = self.syn_digest(message) {
             let mut local = self.local.lock();
@@ -83,7 +82,6 @@ impl DigestGuard {
     }
 }
 
-/// Returns `true` if `message` is a final ACK with an empty delta.
 pub(super) fn is_empty_ack(message: &[u8]) -> bool {
     message.get(KIND_OFFSET..) == Some(&[ACK, NO_DELTA])
 }

@@ -98,12 +98,11 @@ pub struct Member {
 /// The nodes that were ever seen alive and are not yet forgotten, this one included.
 pub type View = BTreeMap<NodeId, Member>;
 
-/// Key of the fact that a starting node sets last. A node is not listed until it has arrived.
+/// A starting node sets this fact last, and peers list the node only once they have received it.
 pub(super) const STATE: &str = "state";
 pub(super) const FORMATION: &str = "formation";
 pub(super) const ROLE: &str = "role";
-/// Marks a node without seeds. After a restart it bootstraps a new cluster unless a member dials
-/// it.
+/// Marks a node without seeds, which bootstraps anew after a restart unless a member dials it.
 pub(crate) const SEEDLESS: &str = "seedless";
 
 impl Facts {

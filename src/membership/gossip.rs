@@ -18,7 +18,6 @@ use super::Error;
 use super::digest::{DigestGuard, is_empty_ack};
 use super::rounds::Signals;
 
-/// Maximum number of incoming messages queued for chitchat.
 const INBOX_MAX: usize = 1_024;
 
 /// A callback that sends a gossip message to an advertised address, or drops it. Must not block.
@@ -42,7 +41,6 @@ impl fmt::Debug for Wire {
 /// A message and the advertised address of the node it came from.
 type Envelope = (SocketAddr, ChitchatMessage);
 
-/// The queue of incoming messages for chitchat.
 #[derive(Debug)]
 pub(super) struct Inbox {
     messages: mpsc::Sender<Envelope>,
@@ -50,7 +48,6 @@ pub(super) struct Inbox {
 }
 
 impl Inbox {
-    /// Decodes and queues a message, or drops it if the queue is full.
     pub(super) fn put(&self, from: SocketAddr, bytes: &[u8]) -> Result<(), Error> {
         let rewritten = self.digests.on_receive(bytes);
         let message = decode(&rewritten).ok_or(Error::Malformed { size: bytes.len() })?;

@@ -42,7 +42,6 @@ use crate::ids::{FormationId, Label, NodeId};
 const KEY_MAX: usize = 64;
 /// Maximum length of a fact's value in bytes.
 const VALUE_MAX: usize = 1_024;
-/// Maximum number of facts per node.
 const FACTS_MAX: usize = 64;
 /// Interval between resolutions of seed host names while this node is alone.
 const RESOLVE_INTERVAL_ALONE: Duration = Duration::from_secs(2);
@@ -177,7 +176,7 @@ impl Membership {
         self.signals.changed.notify_one();
     }
 
-    /// Makes quick rounds rarer, and timeouts longer, by `factor`.
+    /// Multiplies the quick-round interval and the heartbeat timeout by `factor`.
     pub(crate) fn set_slowdown(&self, factor: u32) {
         self.signals.slowdown.store(factor, std::sync::atomic::Ordering::Relaxed);
     }

@@ -77,8 +77,8 @@ impl PartnerSelector {
         partners
     }
 
-    /// Picks dead nodes to contact. Such a node may only be partitioned, or a new process at its
-    /// address must learn of this cluster before it bootstraps its own.
+    /// Picks dead addresses to contact. The node may be merely partitioned, or a new process there
+    /// may need to learn of this cluster before it bootstraps its own.
     fn dead_partners(&mut self, peers: &Candidates) -> BTreeSet<SocketAddr> {
         // The live nodes divide the most recent deaths among themselves by rank.
         let assigned = peers.rank.checked_rem(peers.dead.len()).and_then(|at| peers.dead.get(at));
@@ -101,7 +101,7 @@ pub(super) struct Signals {
     /// Notified when chitchat's state or the set of links changes.
     pub(super) changed: Notify,
     pub(super) linked: parking_lot::Mutex<BTreeSet<NodeId>>,
-    /// The factor by which this node slows down for lack of processor time.
+    /// The factor by which CPU overload stretches this node's intervals and timeouts.
     pub(super) slowdown: AtomicU32,
 }
 

@@ -15,7 +15,6 @@ use super::Error;
 
 /// Timeout for resolving one name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of addresses used per name.
 const ADDRESSES_MAX: usize = 1024;
 
 /// Replaces the system resolver in simulations. Maps `host:port` to addresses.
@@ -43,8 +42,8 @@ impl PartialEq for Resolver {
     }
 }
 
-/// Asks the system's resolver on a detached thread. A lookup cannot be cancelled, and a runtime
-/// waits for its own blocking threads when it shuts down.
+/// Calls the system resolver on a detached thread. A lookup cannot be cancelled, so with
+/// `spawn_blocking` it would delay the runtime's shutdown.
 async fn lookup_host(seed: &str) -> io::Result<std::vec::IntoIter<SocketAddr>> {
     let (seed, (done, result)) = (seed.to_owned(), oneshot::channel());
     std::thread::Builder::new().spawn(move || done.send(seed.to_socket_addrs()))?;
@@ -69,7 +68,6 @@ pub(crate) async fn resolve(
     if resolved.is_empty() { Err("the name has no address".to_owned()) } else { Ok(resolved) }
 }
 
-/// A node's seeds, split into IP addresses and host names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Seeds {
     pub(super) addresses: BTreeSet<SocketAddr>,
@@ -98,7 +96,6 @@ impl Seeds {
         Ok(parsed)
     }
 
-    /// Resolves the host names, logging and skipping failures.
     pub(super) async fn resolve(&self) -> BTreeSet<SocketAddr> {
         let mut resolved = BTreeSet::new();
         for name in &self.names {

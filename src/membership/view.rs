@@ -19,8 +19,8 @@ use tokio::time::Instant;
 use super::{Config, Facts, Member, SEEDLESS, View};
 use crate::ids::NodeId;
 
-/// Larger fleets gossip sparingly: each message lists all nodes, and each new partner costs two
-/// handshakes.
+/// Above this many nodes the fanout is reduced, because each message lists all nodes and each new
+/// partner costs two handshakes.
 pub(super) const SMALL_FLEET: usize = 16;
 
 /// One run of a node, from its start until it exits.
@@ -100,7 +100,7 @@ impl Instance {
         let is_alive = if was_alive { is_linked || last } else { last && (is_linked || before) };
         if is_alive != was_alive {
             self.status = if is_alive { Status::Alive } else { Status::Dead(now) };
-            // A longer timeout must not make these count again.
+            // Forget a dead node's heartbeats, or a later, longer timeout would revive it.
             self.beats = self.beats.map(|at| at.filter(|_| is_alive));
         }
         is_alive != was_alive

@@ -177,7 +177,6 @@ impl Node {
     }
 }
 
-/// Returns 32 random bytes from the OS.
 pub(crate) fn random() -> Result<[u8; 32], StartError> {
     let mut bytes = [0; 32];
     let result = rand::rngs::SysRng.try_fill_bytes(&mut bytes);
@@ -205,7 +204,6 @@ async fn start_gossip(
         .await?)
 }
 
-/// Builds the node's fleet state and its initial gossip facts.
 fn init_fleet(
     config: &Config,
     locks: &Place,
@@ -266,7 +264,6 @@ fn lock_location(config: &Config) -> Place {
 /// How long to wait for a killed predecessor process to release its locks.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Retries `attempt` for up to [`LOCK_TIMEOUT`] while its error satisfies `is_held`.
 async fn retry_while_held<T, E>(
     is_held: impl Fn(&E) -> bool,
     mut attempt: impl FnMut() -> Result<T, E>,
@@ -304,7 +301,6 @@ fn lock_node(
     }
 }
 
-/// Reads the backup named by `node.restore`, if any.
 async fn read_backup(config: &Config) -> Result<Option<Backup>, StartError> {
     let Some(path) = config.node.restore.clone() else {
         return Ok(None);
@@ -314,12 +310,10 @@ async fn read_backup(config: &Config) -> Result<Option<Backup>, StartError> {
     Ok(Some(read.map_err(|_| StartError::Consensus(consensus::Error::Stopped))??))
 }
 
-/// Returns the limits that affect command replies.
 const fn limits(config: &Config) -> Limits {
     Limits { value_max: config.cluster.value_max.as_u64() }
 }
 
-/// Opens the node's store and reloads its log.
 async fn open_store(disk: Option<Arc<dyn Disk>>, new_id: NodeId) -> Result<Store, StartError> {
     let Some(disk) = disk else {
         return Ok(Store::in_memory(new_id));
@@ -331,7 +325,6 @@ async fn open_store(disk: Option<Arc<dyn Disk>>, new_id: NodeId) -> Result<Store
     Ok(opened.map_err(|_| storage::Error::Ended)??)
 }
 
-/// Describes this node for the log and for gossip.
 fn describe_node(
     config: &Config,
     name: &str,
@@ -372,7 +365,6 @@ fn submission_max(config: &Config) -> usize {
     usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
-/// Dispatches each incoming stream to its module.
 async fn accept(node: Node, mut incoming: Incoming) {
     while let Some(inbound) = incoming.accept().await {
         tokio::spawn(serve(node.clone(), inbound));

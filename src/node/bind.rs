@@ -21,7 +21,7 @@ pub struct Bind {
     pub to: BindTo,
 }
 
-/// The owner whose end removes a bound write.
+/// The owner of a bound write. The write is removed when its owner ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BindTo {
@@ -69,8 +69,7 @@ impl Patterns {
         self.0.is_empty()
     }
 
-    /// Returns every pattern with its owner, in order. Used for scripts, whose keys are not known
-    /// yet.
+    /// Returns every pattern with its owner, in order. Scripts match their keys as they run.
     pub(crate) fn all(&self) -> impl Iterator<Item = (Bytes, BindTo)> {
         self.0.iter().map(|(pattern, to)| (Bytes::copy_from_slice(pattern), *to))
     }

@@ -21,7 +21,6 @@ const CONFIRM_INTERVAL: Duration = Duration::from_millis(250);
 const STALENESS_MAX: Duration = Duration::from_millis(1500);
 
 impl Node {
-    /// Registers a client that uses client-side caching.
     pub(crate) fn track(&self) -> Tracker {
         let (tracker, is_first) = self.consensus().trackers().open();
         if is_first {

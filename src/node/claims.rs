@@ -1,5 +1,4 @@
-//! The public API of claims: one owner for a name, and the state that the owner saves for its
-//! successor.
+//! The public API of claims: exclusive ownership of a name, with saved state for the next owner.
 //!
 //! `keyspace/claims.rs` decides who owns a name, and `local_claims.rs` tracks this process's
 //! claims. Invariant: a lost claim never returns.
@@ -75,7 +74,7 @@ pub struct Vacant {
 }
 
 impl Claim {
-    /// The default retention of an unowned name's saved state. See [`Node::claim_keeping`].
+    /// How long saved state outlives its last owner by default. See [`Node::claim_keeping`].
     pub const KEEP: Duration = Duration::from_secs(60 * 60);
 
     /// Returns the claimed name.
@@ -188,7 +187,7 @@ impl Node {
         self.claim_keeping(name, Claim::KEEP).await
     }
 
-    /// Like [`Node::claim`], but retains the saved state for `keep` once the name has no owner.
+    /// Like [`Node::claim`], but `keep` sets how long the saved state outlives its last owner.
     ///
     /// # Errors
     /// See [`Node::claim`].
@@ -277,8 +276,8 @@ impl Node {
         }
     }
 
-    /// Raises the cluster's epoch counter to this node's highest. Writes only after a split or
-    /// recovery.
+    /// Raises the cluster's epoch counter to the highest epoch that this node has seen. A no-op
+    /// except after a split or recovery.
     pub(super) async fn raise_epochs(&self) -> Result<(), ClaimError> {
         let above = self.0.local_claims.highest_epoch();
         if self.consensus().with_claims(|claims, _| claims.last_epoch()) < above {
@@ -288,8 +287,7 @@ impl Node {
     }
 
     async fn submit_claim(&self, command: ClaimCommand) -> Result<Reply, ClaimError> {
-        // Without the box, a caller's future nests deeper than the compiler's default recursion
-        // limit.
+        // Boxed, or a caller's future would exceed the compiler's default recursion limit.
         let reply = Box::pin(self.command(Command::Claim(command))).await?;
         if let Reply::Error(error) = reply { Err(ClaimError::Refused(error)) } else { Ok(reply) }
     }

@@ -1,7 +1,7 @@
 //! Queries from one Redis port to all others in the cluster, such as `CLIENT LIST`.
 //!
 //! ```text
-//! question: the words of a command, then the end of the stream          answer: what the node's ports say, then the end
+//! query: the command's arguments, then EOF      reply: the output of the node's ports, then EOF
 //! ```
 //!
 //! Queries use byte streams, which Redis clients cannot open. Replies are bounded in size and time,
@@ -31,7 +31,6 @@ const CONCURRENT_QUERIES_MAX: usize = 16;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A port that answers queries about its clients.
 pub(crate) trait ClientQueryHandler: Send + Sync {
     /// Returns complete lines, or an empty string for an unknown query.
     fn answer<'a>(&'a self, words: &'a [Bytes]) -> BoxFuture<'a, String>;
@@ -146,8 +145,7 @@ async fn accept(node: Node, mut listener: Listener) {
     {
         let node = node.clone();
         tokio::spawn(async move {
-            // Outlast the caller's timeout, so that it never mistakes a truncated reply for a
-            // complete one.
+            // Outlast the caller's timeout, so that a truncated reply never looks complete.
             let result = timeout(QUERY_TIMEOUT * 2, serve_query(&node, stream)).await;
             if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 tracing::warn!(%error, "another node did not get its answer about this node's clients");

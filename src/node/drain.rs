@@ -1,4 +1,4 @@
-//! Draining: a node gives its vote away long before it leaves, and keeps serving.
+//! Draining: a node gives up its vote ahead of leaving, and keeps serving.
 //!
 //! The node gossips that it drains, so every later leader knows. `consensus/voters` moves the
 //! votes. Invariant: a node that drains can still vote when no other node stays.
@@ -14,10 +14,9 @@ use crate::membership::{Facts, State};
 
 /// Gossip fact set by a draining node whose configuration allows it to vote.
 const DRAIN_FACT: &str = "drains";
-/// The only fact that 0.3.0 leaders understand. A draining node sets it to false while another
-/// stays.
+/// Gossip fact that says whether a node may vote. Leaders on 0.3.0 ignore [`DRAIN_FACT`], so a
+/// draining node also sets this to false while another node can take its vote.
 const VOTE_FACT: &str = "vote";
-/// How long [`Node::drain`] waits for the vote to move.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -29,9 +28,9 @@ pub(super) fn is_draining(facts: &Facts) -> bool {
 impl Node {
     /// Transfers this node's leadership and vote to nodes that stay, and keeps serving.
     ///
-    /// Call it when the process begins to shut down, and [`Node::leave`] when its work is done. A
-    /// kill in between then costs the cluster no voter. While all nodes drain, they vote as usual.
-    /// A drain cannot be undone.
+    /// Call this when the process begins to shut down, and [`Node::leave`] when its work is done.
+    /// If the process is killed in between, the cluster loses no voter. If all nodes are draining,
+    /// they vote as usual. A drain cannot be undone.
     ///
     /// Returns when this node has no vote, when no other node stays, or after 10 s.
     ///

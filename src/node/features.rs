@@ -26,7 +26,6 @@ impl Node {
         self.consensus().level()
     }
 
-    /// Returns the maximum key length in bytes.
     pub(crate) fn key_max(&self) -> usize {
         self.settings().count(Setting::KeyMax)
     }

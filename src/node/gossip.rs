@@ -12,7 +12,6 @@ use crate::transport::{Class, Inbound, Purpose, Transport};
 const PURPOSE: Purpose =
     Purpose { class: Class::Gossip, group: GroupId(0), formation: FormationId::NONE };
 
-/// Creates the sender for outgoing gossip.
 pub(super) fn wire(transport: &Transport) -> Wire {
     let queues = transport.send_queues(PURPOSE);
     Wire::new(move |to, message| {
@@ -38,7 +37,6 @@ pub(super) async fn report_links(node: Node) {
     }
 }
 
-/// Reads a peer's gossip stream, until it ends.
 pub(super) async fn serve(node: Node, inbound: Inbound) {
     let Inbound { remote, mut receiver, .. } = inbound;
     while let Ok(Some(message)) = receiver.receive().await {

@@ -1,7 +1,7 @@
 //! `OBJECT IDLETIME` for the whole cluster.
 //!
-//! A read is known only to its node, so all nodes are asked, in the way of `client_queries.rs`.
-//! Invariant: a node that does not answer is logged.
+//! Only the node that served a read knows of it, so all nodes are queried, as in
+//! `client_queries.rs`. Invariant: a node that does not answer is logged.
 
 use std::io;
 use std::sync::atomic::AtomicUsize;
@@ -26,7 +26,7 @@ const CONCURRENT_QUERIES_MAX: usize = 4;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Node {
-    /// Returns the seconds since any node used each key, given with its database.
+    /// Returns the seconds since any node last used each `(database, key)`, or `None` if missing.
     pub(crate) async fn idle_times(&self, keys: &[(u8, Bytes)]) -> Vec<Option<i64>> {
         if keys.is_empty() {
             return Vec::new();
@@ -71,7 +71,6 @@ impl Node {
     }
 }
 
-/// Answers the queries of other nodes until this one ends.
 pub(super) async fn run(node: Node) {
     let listener = match node.listen(SERVICE) {
         Ok(listener) => listener,

@@ -12,14 +12,13 @@ use super::Node;
 /// Preserves the state when a node leaves. Every method must complete in bounded time.
 #[async_trait]
 pub(crate) trait LeaveHook: fmt::Debug + Send + Sync {
-    /// Called while the node still serves and accepts joins; again if [`Node::hand_over`] precedes
-    /// [`Node::leave`]. Returns `true` if this is the last node.
+    /// Called while the node still serves and accepts joins. Runs twice if [`Node::hand_over`]
+    /// precedes [`Node::leave`]. Returns `true` if this is the last node.
     async fn before_leave(&self, node: &Node) -> bool;
 
     /// Called after the hand-over. `is_relieved` is `true` if other nodes have taken over.
     async fn before_stop(&self, is_relieved: bool);
 
-    /// Called after consensus has stopped.
     async fn after_stop(&self, node: &Node);
 }
 

@@ -107,7 +107,6 @@ impl Node {
     }
 }
 
-/// Returns the state that a node gossips before it joins a cluster.
 pub(super) fn initial_state(config: &Config) -> State {
     match BootstrapMode::from_config(config) {
         BootstrapMode::Counted(_) => {

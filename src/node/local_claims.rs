@@ -2,7 +2,7 @@
 //!
 //! Ends a claim that the state no longer has. Releases a name whose claim was dropped, or whose
 //! request had an unknown outcome. Invariant: this process runs one operation per name at a time,
-//! so a release cannot hit a later claim.
+//! so a delayed release cannot end a later claim.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,10 +16,8 @@ use tokio::time::{sleep, timeout, timeout_at};
 use super::{ClaimError, Error, Event, Node};
 use crate::command::{ClaimCommand, Command, Operation, Request};
 
-/// Maximum number of names released in one log entry.
 const RELEASE_BATCH_MAX: usize = 256;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How long a leaving node waits for its names to be released.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Claims taken over from one node within this window become one history entry.
 const MOVE_BATCH_WINDOW: Duration = Duration::from_millis(500);
@@ -67,7 +65,6 @@ impl LocalClaims {
         self.names.lock().end(name, epoch);
     }
 
-    /// Queues `name` for release if it is still held under `epoch`.
     pub(super) fn queue_release(&self, name: &Bytes, epoch: u64) {
         let mut names = self.names.lock();
         if names.end(name, epoch) {
@@ -86,7 +83,6 @@ impl LocalClaims {
         self.epoch_check.notify_one();
     }
 
-    /// Counts a claim taken over from the node `former`.
     pub(super) fn count_move(&self, former: u64, name: &Bytes) {
         let is_room = name.starts_with(super::overview::ROOM_PREFIX.as_bytes());
         self.moves.lock().entry((former, is_room)).or_insert_with(|| (0, name.clone())).0 += 1;
@@ -94,8 +90,7 @@ impl LocalClaims {
     }
 }
 
-/// Guards this process's only in-flight request for a name. If dropped unresolved, it releases the
-/// name.
+/// Guards this process's only in-flight request for a name. Releases it if dropped unresolved.
 pub(super) struct PendingClaim<'a> {
     node: &'a Node,
     name: &'a Bytes,
@@ -129,8 +124,7 @@ impl<'a> PendingClaim<'a> {
         self.release_on_drop = false;
     }
 
-    /// Records the grant. The returned channel closes when the claim ends, and may already be
-    /// closed.
+    /// Records the grant. The returned channel closes when the claim ends, possibly at once.
     pub(super) fn granted(mut self, epoch: u64) -> watch::Receiver<()> {
         self.node.0.local_claims.highest_epoch.fetch_max(epoch, Ordering::Relaxed);
         let (sender, receiver) = watch::channel(());
@@ -184,15 +178,14 @@ impl Node {
         }
     }
 
-    /// Returns `true` if the local state shows this node's session owning `name` under `epoch`.
     fn owns(&self, name: &[u8], epoch: u64) -> bool {
         let expected = self.consensus().session().map(|session| (session, epoch));
         expected.is_some()
             && self.consensus().with_claims(|claims, _| claims.owner(name)) == expected
     }
 
-    /// Drops local claims missing from the replicated state, and releases names held only there,
-    /// since a recovery can undo a release.
+    /// Drops local claims that the replicated state lacks. Also releases names that only the
+    /// replicated state shows as held, since a recovery can undo a release.
     fn reconcile_claims(&self) {
         let local = &self.0.local_claims;
         let mut names = local.names.lock();
@@ -264,7 +257,7 @@ async fn release_loop(node: &Node) {
 async fn raise_epochs(node: &Node) {
     loop {
         node.0.local_claims.epoch_check.notified().await;
-        // A cluster that refuses this has no claims yet. This node's next claim retries.
+        // A refusal means that the cluster does not support claims yet. The next claim retries.
         while let Err(ClaimError::Unanswered(_)) = node.raise_epochs().await {
             sleep(RETRY_DELAY).await;
         }

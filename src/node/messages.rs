@@ -1,6 +1,6 @@
 //! The node's API for messages, which delegates to pub/sub.
 //!
-//! Invariant: a subscription is made only after every other node publishes to this one.
+//! Invariant: subscriptions are made only once every other node has a stream to this one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,6 @@ use super::Node;
 use crate::consensus::{Consensus, Notifications, Progress};
 use crate::pubsub::{Draft, Error, Kind, Positions, PubSub, RequestError, Responder, Subscriber};
 
-/// Exposes the log's progress to pub/sub.
 #[derive(Debug)]
 pub(super) struct LogPositions(Progress, Arc<Notifications>);
 

@@ -123,9 +123,7 @@ struct Inner {
     is_notifying: Mutex<bool>,
     events: broadcast::Sender<Event>,
     meter: Meter,
-    /// The wall-clock time at which the node started.
     started: Timestamp,
-    /// Recent cluster events observed by this node.
     history: History,
     phase: watch::Sender<Phase>,
     failure: watch::Sender<Option<String>>,

@@ -28,7 +28,6 @@ impl Node {
         self.consensus().notifications().set_flags(own);
     }
 
-    /// Delivers a notification to this node's subscribers.
     pub(super) fn announce(&self, flags: Flags, notification: &Notification) {
         for (channel, payload) in messages(flags, notification) {
             self.0.pubsub.announce(&channel, payload);

@@ -34,7 +34,6 @@ const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// How long a caller may take to send its request, or to read more of the reply.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An operator's command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
     /// The status as JSON.
@@ -82,7 +81,6 @@ pub(crate) fn recovery_json(recovered: &Recovered) -> Value {
     })
 }
 
-/// Answers operators until the node leaves or stops.
 pub(super) fn start(node: &Node) {
     let listener = node.listen(SERVICE).expect("a new node has no services");
     tokio::spawn(accept(node.clone(), listener));

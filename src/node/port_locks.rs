@@ -1,4 +1,4 @@
-//! What the node's Redis ports ask of their clients, so that its HTTP port can ask for as much.
+//! Records the Redis ports' authentication requirements, so that the HTTP port can match them.
 
 use super::Node;
 use crate::command::users::{DEFAULT, PasswordHash};
@@ -12,7 +12,7 @@ pub(super) struct PortLocks {
 }
 
 impl Node {
-    /// Records the settings of a Redis port, even if another process serves its address for now.
+    /// Records a Redis port's credentials, even while another process is serving its address.
     pub(crate) fn add_port_lock(&self, password: Option<PasswordHash>, needs_certificate: bool) {
         let mut locks = self.0.ports.locks.lock();
         locks.password = password.or(locks.password);

@@ -10,10 +10,8 @@ use super::Node;
 use super::client_queries::QueryHandlers;
 use crate::membership::Facts;
 
-/// The gossip fact that holds the HTTP address; empty if there is none.
 const HTTP_FACT: &str = "http";
 
-/// The addresses at which this machine serves the node's ports.
 #[derive(Debug, Default)]
 pub(super) struct Addresses {
     http: Mutex<Option<SocketAddr>>,

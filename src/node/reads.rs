@@ -16,10 +16,9 @@ use crate::consensus::Consensus;
 use crate::keyspace::Seen;
 use crate::time::Timestamp;
 
-/// How long a local read waits for the log to decide on an overdue key.
+/// How long a local read waits for the log to expire or extend an overdue key.
 const LOCAL_EXPIRY_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// How a read treats an overdue key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OnOverdue {
     /// Return no replies.
@@ -68,8 +67,8 @@ impl Node {
         Ok(self.read_after_write(requests).await)
     }
 
-    /// Executes unconfirmed reads. The log decides on overdue keys if the cluster replies quickly;
-    /// otherwise this node's clock does.
+    /// Executes unconfirmed reads. For an overdue key, waits briefly for the log, then falls back
+    /// to this node's clock.
     async fn read_local(&self, requests: &[Request]) -> Vec<Reply> {
         let at = self.consensus().now();
         if let Some(replies) = self.read_state(at, requests, OnOverdue::Abort).await {
@@ -89,8 +88,7 @@ impl Node {
         self.read_state(Timestamp::ZERO, requests, OnOverdue::Hide).await.unwrap_or_default()
     }
 
-    /// Reads the local state and publishes `keymiss` events. Returns `None` if an overdue key
-    /// aborts it.
+    /// Reads the local state and publishes `keymiss` events. Returns `None` if the read aborts.
     async fn read_state(
         &self,
         at: Timestamp,

@@ -57,7 +57,6 @@ impl Node {
         }
     }
 
-    /// Returns the host name that `node` advertises for its Redis port.
     pub(crate) fn redis_host(&self, node: NodeId) -> Option<String> {
         self.fact_of(node, HOST_FACT)
     }

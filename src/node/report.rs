@@ -217,8 +217,7 @@ impl Node {
             host: placement.host.clone(),
             zone: placement.zone.clone(),
             version: String::new(),
-            // Gossip is slower than consensus: a node that has just joined is known by its session
-            // first.
+            // A node that has just joined has a session before gossip reports it.
             alive: *id == self.0.id || has_session(id),
             role: role(id),
             session: session(id).map(|id| id.to_string()),

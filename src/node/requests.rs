@@ -131,8 +131,7 @@ impl Node {
             }
             self.write_into(caller, writes, &mut deadline, &mut replies).await;
             if replies.last().is_some_and(Result::is_ok) {
-                // The write just applied follows everything before this call, so no read index is
-                // needed.
+                // The applied write follows all earlier ones, so no read index is needed.
                 let read = self.read_after_write(&trailing).await;
                 replies.extend(self.withhold_if_outdated(caller, read).into_iter().map(Ok));
             } else {
@@ -209,8 +208,7 @@ impl Node {
         self.wait_for(None, operation, interrupt).await
     }
 
-    /// Like [`Node::wait_unconfirmed`], for an ACL user. The port rechecks the user before it
-    /// replies.
+    /// Like [`Node::wait_unconfirmed`], for an ACL user, whom the port rechecks before replying.
     pub(crate) async fn wait_for(
         &self,
         caller: Option<Caller>,
@@ -333,7 +331,6 @@ impl Node {
         }
     }
 
-    /// Converts a consensus error into the error that a client sees.
     pub(super) fn client_error(&self, error: consensus::Error) -> Error {
         match error {
             consensus::Error::TryAgain => self.quorum_error().unwrap_or(Error::TryAgain),

@@ -16,7 +16,6 @@ pub(super) fn draft(message: Message) -> Draft {
 }
 
 impl Node {
-    /// Returns `true` if the current feature level allows messages in the log.
     pub(crate) fn logs_messages(&self) -> bool {
         self.consensus().with_state(|state| state.level() >= Level::V0_3)
     }
@@ -29,8 +28,7 @@ impl Node {
         self.consensus().set_script_settings(settings);
     }
 
-    /// Aborts the cluster's running Lua script, discarding its effects. Returns `true` if one was
-    /// running.
+    /// Kills the running Lua script, discarding its effects. Returns `true` if there was one.
     pub async fn kill_script(&self) -> bool {
         self.consensus().kill_script().await
     }

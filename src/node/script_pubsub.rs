@@ -146,7 +146,7 @@ impl Node {
         }
     }
 
-    /// Returns `None` if a node did not reply, unless only counts are needed and all are non-zero.
+    /// Returns `None` if a node did not reply. Non-zero counts are accepted even if incomplete.
     async fn try_query_subscribers(
         &self,
         questions: &[Question],

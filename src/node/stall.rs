@@ -47,7 +47,6 @@ impl Node {
         let _timed_out = timeout(self.settings().duration(Setting::SessionTimeout), restored).await;
     }
 
-    /// Returns how long the program has been stalled, in milliseconds.
     pub(super) fn stalled_ms(&self) -> Option<u64> {
         let time = self.0.stalled_since.lock().map(|since| since.elapsed())?;
         Some(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))

@@ -21,7 +21,7 @@ pub struct Status {
     pub cluster: ClusterStatus,
     /// This node's Raft state.
     pub raft: RaftStatus,
-    /// The replication of committed entries to and from this node, outside the voter set.
+    /// Log replication to observers, with this node as the source or the receiver.
     pub follow: FollowStatus,
     /// The voters, sorted by id.
     #[serde(serialize_with = "texts")]
@@ -48,7 +48,7 @@ pub struct Status {
     pub keys: BTreeMap<&'static str, u64>,
     /// Human-readable network problems, such as unresponsive seeds, blocked links or a split.
     pub problems: Vec<String>,
-    /// The size of the state in bytes, by the formula that all nodes share.
+    /// The estimated size of the state in bytes, computed identically on all nodes.
     pub state_bytes: u64,
     /// The limit of `state_bytes`, or `None` until the cluster has agreed on one.
     pub state_max_bytes: Option<u64>,

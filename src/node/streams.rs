@@ -10,9 +10,6 @@ use crate::command::{self, Command, Operation, Reply, Request, StreamCommand};
 
 impl Node {
     /// Executes `XREAD`, waiting until a stream has new entries or `interrupt` resolves.
-    ///
-    /// # Errors
-    /// Fails if no leader confirms the read in time, or the node has stopped.
     pub(super) async fn wait_for_entries(
         &self,
         mut operation: Operation,
@@ -58,8 +55,7 @@ impl Node {
         }
     }
 
-    /// Returns `true` if any requested stream has new entries. A wrong-typed key alone ends no
-    /// wait.
+    /// Returns `true` if any requested stream has new entries. Ignores keys of the wrong type.
     async fn has_stream_entries(&self, request: &Request) -> bool {
         let Request::One(Operation {
             database,

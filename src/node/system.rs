@@ -15,7 +15,6 @@ const TICKS_PER_SECOND: u32 = 100;
 pub(crate) struct Memory {
     pub(crate) resident: Option<u64>,
     pub(crate) resident_peak: Option<u64>,
-    /// The machine's total memory.
     pub(crate) machine: Option<u64>,
 }
 

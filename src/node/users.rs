@@ -1,8 +1,8 @@
 //! Loads the users file into the cluster, and tracks whether this node's copy of the ACL is
 //! current.
 //!
-//! Invariant: the copy is stale until the node has caught up, and whenever users are defined but no
-//! leader confirms reads.
+//! Invariant: the copy counts as stale until the node has caught up. If users are defined, it also
+//! counts as stale while no leader confirms reads.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -48,7 +48,6 @@ fn read(path: &Path) -> Result<UsersFile, String> {
 }
 
 impl Node {
-    /// Subscribes to this node's copy of the users.
     pub(crate) fn users(&self) -> watch::Receiver<KnownUsers> {
         self.consensus().users().subscribe()
     }
@@ -119,7 +118,6 @@ impl Node {
     }
 }
 
-/// Keeps the local copy of the users current until the node leaves.
 pub(super) async fn run(node: Node) {
     tokio::select! {
         biased;
@@ -180,7 +178,7 @@ fn set_current(node: &Node, is_current: bool) {
     }
 }
 
-/// Submits `file` unless the cluster has loaded it before. Returns why it is not in effect, if so.
+/// Submits `file` unless it was loaded before. Returns a reason if it is not in effect.
 async fn submit_file(node: &Node, users: &Users, file: &UsersFile) -> Option<String> {
     if users.files.contains(&file.digest) {
         let text =

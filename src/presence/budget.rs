@@ -1,8 +1,7 @@
 //! The time budget of a call, across its retries and its time in a queue.
 //!
-//! Counts only time in which this process ran. Invariants: a call never exceeds its budget, however
-//! many attempts and steps it has; a process that was stopped keeps its remaining budget, so its
-//! calls do not fail when it wakes.
+//! One budget covers all attempts of a call. Time in which the process was suspended does not
+//! count, so that pending calls do not all fail when it resumes.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -82,7 +81,6 @@ impl RetryBudget {
         Self::with_spent(Duration::ZERO, limit)
     }
 
-    /// Creates a budget of which `spent` is already used.
     pub(super) fn with_spent(spent: Duration, limit: Duration) -> Self {
         Self { spent, limit, last_tick: Instant::now() }
     }

@@ -68,7 +68,6 @@ impl Upstream for ClusterUpstream {
     fn unsubscribe(&self, _topic: &Bytes) {}
 }
 
-/// Waits until the node is ready or the budget runs out.
 async fn ready(node: &Node, budget: &mut RetryBudget) -> Result<(), Error> {
     let ready = node.ready();
     let mut ready = std::pin::pin!(ready);
@@ -131,7 +130,6 @@ impl ClusterPresence {
         if self.inner.listeners.is_closed() { Err(Error::ShutDown) } else { Ok(()) }
     }
 
-    /// Returns `true` if this presence binds the command's writes to the process.
     pub(super) fn binds(&self, command: &Command) -> bool {
         self.is_bound || self.inner.patterns.to(command).is_some()
     }

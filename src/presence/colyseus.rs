@@ -1,5 +1,4 @@
-//! The parts of a presence that are specific to Colyseus: which keys are bound to a process, and
-//! remote calls that fail at once when their target is gone.
+//! Colyseus support: process-bound keys, and remote calls that fail fast if the target is gone.
 //!
 //! Colyseus publishes `[method, requestId, arguments]` to `p:<process>` or `$<room>`. It listens to
 //! `ipc:<requestId>` for `[0, result]` or `[1, error]`, and gives up after two seconds. This file
@@ -65,14 +64,13 @@ struct State {
     surveyed_at: Option<Instant>,
 }
 
-/// A remote call that awaits its reply.
 #[derive(Debug)]
 struct Call {
     target: Bytes,
     reply: Bytes,
     since: Instant,
-    /// The peer that has received the call, or a silent one that may have. The call cannot fail
-    /// while this peer listens or stays silent, so no other is polled.
+    /// The peer that received the call, or an unresponsive one that may have. Only this peer is
+    /// polled, since the call cannot fail while it is still subscribed or unresponsive.
     receiver: Option<NodeId>,
 }
 
@@ -95,9 +93,9 @@ impl Calls {
     /// Publishes a message. If it is a remote call, the local caller gets an error as soon as no
     /// subscriber is left to answer. The reply is sent to this node only.
     ///
-    /// Cost: a call needs a subscriber count from the peers; other messages cost nothing extra.
-    /// While calls are pending, each of their receivers gets one combined query every 100 ms. All
-    /// peers are queried only about a target that its receiver no longer has.
+    /// Cost: a remote call needs a subscriber count from the peers; other messages cost nothing
+    /// extra. While calls are pending, each receiver is polled every 100 ms. All peers are queried
+    /// only once a receiver has unsubscribed from the target.
     ///
     /// # Errors
     /// As [`PubSub::publish`].

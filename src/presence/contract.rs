@@ -33,8 +33,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     /// as replies. The typed methods are built on this one.
     async fn execute(&self, calls: Vec<Asked>) -> Vec<Result<Reply, Error>>;
 
-    /// Like [`Presence::execute`], but deducts `waited`, the time spent in a queue, from the retry
-    /// budget.
+    /// Like [`Presence::execute`], but deducts `waited` (time spent queued) from the retry budget.
     async fn execute_after(
         &self,
         waited: Duration,
@@ -75,8 +74,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     /// ```
     async fn channels(&self, pattern: &str) -> Result<Vec<String>, Error>;
 
-    /// Logs a warning when a topic exceeds this many subscriptions. The default, 0, disables the
-    /// warning.
+    /// Logs a warning when a topic has more than `limit` subscriptions. Default 0: never warns.
     fn set_max_listeners(&self, limit: usize);
 
     /// Ends all subscriptions and makes later calls fail with [`Error::ShutDown`]. An underlying
@@ -138,8 +136,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
         query_with(self, "SETEX", &[key, &seconds.to_string()], [value]).await?.ok()
     }
 
-    /// Sets a key's time to live, or deletes it if `seconds <= 0`. Returns `false` if the key is
-    /// missing.
+    /// Sets a key's TTL, or deletes the key if `seconds <= 0`. Returns `false` if it is missing.
     ///
     /// ```text
     /// EXPIRE key seconds

@@ -73,7 +73,6 @@ impl Error {
         }
     }
 
-    /// Converts a node error after retrying for `waited`.
     pub(super) fn from_node(error: &node::Error, waited: Duration) -> Self {
         let text = error.to_string();
         match error {

@@ -85,7 +85,6 @@ impl Listeners {
         self.table.lock().max_listeners = limit;
     }
 
-    /// Creates a subscription with no topics.
     pub(super) fn listen(self: &Arc<Self>) -> Subscription {
         let subscriber = self.pubsub.subscriber_with(self.limits);
         let mut table = self.table.lock();
@@ -141,7 +140,6 @@ impl Listeners {
         }
     }
 
-    /// Unsubscribes all listeners from `topic`.
     pub(super) fn unsubscribe(&self, topic: &str) {
         let mut table = self.table.lock();
         let Some((topic, listeners)) = table.topics.remove_entry(topic.as_bytes()) else {

@@ -1,6 +1,6 @@
 //! A presence for a single process, without a network.
 //!
-//! Adds time, waiting and topics to a keyspace. Invariant: it replies as a cluster does.
+//! Wraps a keyspace with a clock, blocking commands and pub/sub. Replies match a cluster's.
 
 use std::sync::Arc;
 
@@ -134,7 +134,6 @@ impl Presence for LocalPresence {
         self.ensure_open()?;
         let published =
             self.0.listeners.pubsub.publish(Kind::Channel, topic.as_bytes(), payload, false);
-        // The number of receivers is known at once, and the caller does not need it.
         published.map(drop).map_err(Error::from)
     }
 

@@ -1,7 +1,7 @@
 //! The state of a local presence: its own keyspace, without a stored log.
 //!
-//! Has one session, and the clients that wait for list elements. Invariant: each call is one entry
-//! at the given time, so the replies equal a cluster's.
+//! Applies each write as a log entry of a single session, so that replies match a cluster's. Also
+//! tracks the blocked callers.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,7 +24,6 @@ pub(super) enum BlockingOutcome {
 #[derive(Debug)]
 pub(super) struct State {
     keyspace: Keyspace,
-    /// The clock reading at creation.
     created_at: Reading,
     index: u64,
     session: SessionId,
@@ -103,7 +102,6 @@ impl State {
         now
     }
 
-    /// Removes all expired keys.
     fn expire(&mut self, now: Timestamp) {
         while self.keyspace.next_deadline().is_some_and(|deadline| deadline <= now) {
             self.apply(now, Action::Tick);

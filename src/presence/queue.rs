@@ -21,7 +21,7 @@ const BATCH_LEN_MAX: usize = 1024;
 /// Keeps a batch within one log entry. A larger call is sent alone.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
 
-/// Calls submitted further apart are not batched, because a batch shares one deadline.
+/// Calls submitted further apart than this are not batched, because a batch shares one deadline.
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
 
 type ReplySender<T> = oneshot::Sender<Result<T, Error>>;
@@ -50,9 +50,9 @@ impl Job {
 /// `None` until the presence has started or failed to start.
 type StartResult = Option<Result<Arc<dyn Presence>, Error>>;
 
-/// Runs presence calls in submission order, whenever their futures are polled. Accepts calls before
-/// the presence has started. Queued calls are batched, so under load many share one log entry.
-/// Clones are cheap and share the queue.
+/// Runs presence calls in submission order, regardless of when their futures are polled. Accepts
+/// calls before the presence has started. Queued calls are batched, so under load many share one
+/// log entry. Clones are cheap and share the queue.
 #[derive(Clone)]
 pub struct Queue {
     outbox: mpsc::Sender<Job>,
@@ -178,8 +178,7 @@ async fn serve(started: Result<Arc<dyn Presence>, Error>, mut inbox: mpsc::Recei
     }
 }
 
-/// Executes `first` together with the commands queued behind it. Returns a job that was dequeued
-/// but did not fit.
+/// Executes `first` and the commands queued behind it. Returns any dequeued job that did not fit.
 async fn execute_batch(
     presence: &Arc<dyn Presence>,
     inbox: &mut mpsc::Receiver<Job>,

@@ -35,7 +35,6 @@ impl Asked {
         Self { commands, is_transaction: true }
     }
 
-    /// Returns the total size of all words in bytes.
     pub(super) fn size(&self) -> usize {
         self.commands.iter().flatten().map(Bytes::len).fold(0, usize::saturating_add)
     }
@@ -92,7 +91,6 @@ impl ParsedRequest {
     }
 }
 
-/// Parses a command, rejecting keys longer than `key_max`.
 pub(super) fn parse(words: &[Bytes], key_max: usize) -> Result<Command, command::Error> {
     let command = Command::parse(words)?;
     Command::check_keys(words, key_max)?;

@@ -1,7 +1,7 @@
 //! One subscription: an ordered queue of messages and loss reports.
 //!
-//! `listeners` tracks the topics, and `pubsub` has the queue. Invariants: a loss is reported before
-//! the next message; dropping it unsubscribes.
+//! `listeners` tracks the topics, and `pubsub` has the queue. Invariant: a loss is reported before
+//! the next message.
 
 use std::sync::Arc;
 
@@ -100,8 +100,7 @@ impl Subscription {
         self.listeners.add(&self.listener, topic)
     }
 
-    /// Removes a topic. Returns `false` if it was not subscribed. Queued messages can still be
-    /// received.
+    /// Removes a topic, keeping its queued messages. Returns `false` if it was not subscribed.
     pub fn remove(&self, topic: &str) -> bool {
         self.listeners.remove(&self.listener, topic)
     }

@@ -34,12 +34,10 @@ impl TypedReply {
         u64::try_from(number).or_else(|_| Self { command, reply }.unexpected())
     }
 
-    /// Returns `true` for a positive integer.
     pub(super) fn flag(self) -> Result<bool, Error> {
         Ok(self.number()? > 0)
     }
 
-    /// Expects `OK`.
     pub(super) fn ok(self) -> Result<(), Error> {
         let is_done = matches!(self.reply, Reply::Ok | Reply::Status("OK"));
         if is_done { Ok(()) } else { self.unexpected() }

@@ -40,10 +40,10 @@ pub struct Config {
     /// Maximum total size of a responder's unanswered requests. Default 32 MiB. A lone request may
     /// exceed it.
     pub responder_bytes_max: ByteSize,
-    /// Number of messages from one node to a channel without local subscribers after which that
-    /// node is told to stop sending it (a prune). Default 8; 0 disables pruning. A higher value
-    /// wastes more traffic. A lower value also prunes rarely used channels, which costs one message
-    /// each and a round trip on the next subscribe.
+    /// A publishing node is told to stop sending a channel (a prune) after this many of its
+    /// messages found no subscriber here. Default 8; 0 disables pruning. A higher value wastes more
+    /// traffic. A lower value also prunes rarely used channels, which costs one message each and a
+    /// round trip on the next subscribe.
     pub prune_after: u32,
     /// Maximum number of prunes, one per channel and peer, in each direction. Default 65,536. Each
     /// takes up to about 200 bytes plus the name, and more prunes lengthen the pause on a
@@ -58,13 +58,14 @@ pub struct Config {
     #[serde(with = "crate::time::duration_text")]
     pub graft_timeout: Duration,
     /// How long a publish or query waits for a connected peer's count. Default 5 s. The wait also
-    /// ends when the link breaks or hits `transport.idle_timeout`. A higher value lets a hung peer
-    /// delay publishers longer, once. A lower value leaves busy peers out of the count.
+    /// ends when the link breaks or hits `transport.idle_timeout`. With a higher value, a hung peer
+    /// delays publishers longer before it is skipped. A lower value leaves busy peers out of the
+    /// count.
     #[serde(with = "crate::time::duration_text")]
     pub count_timeout: Duration,
-    /// How long after its arrival a message for a causal subscriber waits for this node's state to
-    /// catch up. Default 1 s. A higher value delays messages longer on a lagging node. A lower
-    /// value delivers more messages early, marked as ahead.
+    /// Maximum time a causal subscriber's message is held while this node's state catches up.
+    /// Default 1 s. A higher value delays messages longer on a lagging node. A lower value delivers
+    /// more messages early, marked as ahead.
     #[serde(with = "crate::time::duration_text")]
     pub causal_wait_max: Duration,
     /// How long a joining node waits for a member's peer stream. Default 5 s. A higher value lets a
@@ -86,7 +87,6 @@ pub struct Config {
 const NAME_MAX_CAP: u64 = 512 * 1024;
 
 impl Config {
-    /// Returns the effective maximum name length in bytes.
     pub(super) fn name_limit(&self) -> u64 {
         self.name_max.as_u64().min(NAME_MAX_CAP)
     }

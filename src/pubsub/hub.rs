@@ -32,7 +32,6 @@ pub(super) struct Hub {
     pub(super) config: Config,
     /// Access to the peers, or `None` for a standalone process.
     pub(super) links: Option<Links>,
-    /// The progress of the replicated log on this node.
     pub(super) positions: Arc<dyn Positions>,
     /// Loss counters summed over all subscribers.
     pub(super) totals: Arc<Totals>,
@@ -40,7 +39,6 @@ pub(super) struct Hub {
     stopped: watch::Sender<bool>,
 }
 
-/// The queue and overflow policy of one subscription.
 #[derive(Clone, Debug)]
 pub(super) struct Listener {
     pub(super) queue: Arc<Queue>,
@@ -125,7 +123,6 @@ impl Hub {
         self.stopped.send_replace(true);
     }
 
-    /// Waits until this node's pub/sub is stopped.
     pub(super) async fn stopped(&self) {
         // Cannot fail: `self` owns the sender.
         let mut stopped = self.stopped.subscribe();
@@ -141,7 +138,6 @@ impl fmt::Debug for Hub {
 }
 
 impl State {
-    /// Returns a fresh id.
     pub(super) const fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number

@@ -43,8 +43,8 @@ pub struct Message {
     pub payload: Bytes,
     /// The log position of the publishing node's last write before this message, or 0 if none.
     pub position: u64,
-    /// Whether a causal subscriber's node failed to apply [`Message::position`] within
-    /// `causal_wait_max`, so a local read may miss the publisher's writes. Otherwise `false`.
+    /// `true` if causal delivery timed out before this node applied [`Message::position`], so a
+    /// local read may miss the publisher's writes. Always `false` for non-causal subscribers.
     pub is_ahead: bool,
     /// The number of unreceived messages that this one replaced under
     /// [`Policy::LatestOnly`](super::Policy::LatestOnly). Always 0 under other policies.
@@ -78,7 +78,7 @@ pub struct Lost {
     /// Where the messages were lost.
     pub cause: Cause,
     /// The number of lost messages, or `None` if unknown because the publisher died or its link
-    /// broke. Partly counted losses produce two reports, the counted one first.
+    /// broke. If only some losses can be counted, a report with `None` follows the counted one.
     pub count: Option<u64>,
 }
 

@@ -59,8 +59,7 @@ use crate::transport::{Inbound, Transport};
 /// How long [`PubSub::stop`] waits for the peer streams to flush.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Pub/sub on one node. Cheap to clone; when the last clone is dropped, all its subscribers and
-/// peer streams end.
+/// Pub/sub on one node. Cheap to clone; dropping the last clone ends all subscribers and streams.
 #[derive(Clone, Debug)]
 pub struct PubSub(Arc<Handle>);
 

@@ -1,8 +1,6 @@
-//! Publishes a message to local subscribers and to the peer streams at once, and then counts its
-//! receivers.
+//! Publishes messages to local subscribers and to the peer streams, and counts their receivers.
 //!
-//! Invariant: one caller's messages are delivered and queued in the order of its calls, whether or
-//! not it waits for the counts.
+//! Invariant: a caller's messages keep their order, whether or not it awaits the counts.
 
 use std::sync::Arc;
 
@@ -25,8 +23,8 @@ const RUN_MAX: usize = 256;
 const RUN_BYTES_MAX: usize = 64 * 1024;
 
 impl State {
-    /// Queues a run for every peer that has not pruned its channel, or a reply for its caller only.
-    /// The returned tally lists the peers that will report counts, if `id` is nonzero.
+    /// Queues a run for every peer that has not pruned its channel. A reply goes only to its
+    /// caller. If `id` is nonzero, the returned tally lists the peers that will report counts.
     fn forward(
         &mut self,
         kind: Kind,
@@ -158,7 +156,6 @@ impl Hub {
         Ok(Counts::begin(self, &mut state, id, tally))
     }
 
-    /// Checks a message against the size limits.
     pub(super) fn check(&self, channel: &[u8], payload: &[u8]) -> Result<(), Error> {
         let (size, limit) = (channel.len() as u64, self.config.name_limit());
         if size > limit {

@@ -9,9 +9,7 @@ use bytes::Bytes;
 
 use crate::ids::NodeId;
 
-/// Maximum number of tracked reply channels.
 const CHANNELS_MAX: usize = 8_192;
-/// Maximum length of a tracked channel name.
 const NAME_MAX: usize = 256;
 
 /// Maps a reply channel to the peer that awaits it, or to `None` if several do.

@@ -129,7 +129,6 @@ impl Hub {
 }
 
 impl State {
-    /// Returns statistics of every peer stream, ordered by peer.
     pub(super) fn report(&self) -> Vec<PeerStreamReport> {
         let report = |(peer, peer_stream): (&NodeId, &super::peers::peer_stream::PeerStream)| {
             let stats = peer_stream.outbox.stats();

@@ -4,7 +4,6 @@
 
 use bytes::Bytes;
 
-/// The error for malformed packed data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PackError;
 

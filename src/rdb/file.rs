@@ -1,6 +1,6 @@
 //! Reads an RDB file key by key.
 //!
-//! A reader holds at most the largest value in memory. Invariant: a wrong checksum gives an error.
+//! Holds one value in memory at a time. The checksum is verified at the end of the file.
 
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -129,8 +129,7 @@ impl<R: Read> FileReader<R> {
         format!("written by {server} in RDB version {}{key}", self.version)
     }
 
-    /// Returns the next key, or `None` at the end. Like Redis, skips the empty collections that old
-    /// versions wrote.
+    /// Returns the next key, or `None` at the end. Like Redis, skips empty collections.
     ///
     /// # Errors
     /// Fails on an I/O error, or on corrupt or unsupported data.

@@ -1,7 +1,7 @@
-//! Reads numbers, lengths and strings, while it counts and checksums the bytes.
+//! Reads numbers, lengths and strings, tracking the offset and the checksum.
 //!
-//! Enforces the limits on one value. Invariant: it allocates only for bytes that have arrived, or
-//! for at most [`lzf::RATIO_MAX`] times as many.
+//! Enforces the per-value limits. Allocations are bounded by [`lzf::RATIO_MAX`] times the bytes
+//! actually read, not by declared lengths.
 
 use std::io::{self, ErrorKind, Read};
 
@@ -84,11 +84,10 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// No limits, for a file that the operator names.
+    /// No limits, for trusted input such as a file supplied by the operator.
     pub const NONE: Self = Self { bytes: u64::MAX, elements: u64::MAX };
 }
 
-/// A decoded length prefix.
 enum Length {
     Count(u64),
     /// A special string encoding: an integer, or LZF.
@@ -122,7 +121,6 @@ impl<R: Read> Input<R> {
         self.checksum
     }
 
-    /// Resets the limits for the next value.
     pub(super) const fn begin_value(&mut self) {
         self.budget = self.limits;
     }
@@ -156,7 +154,6 @@ impl<R: Read> Input<R> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// Charges `count` elements against the limit of the current value.
     pub(super) fn charge_elements(&mut self, count: u64) -> Result<(), Error> {
         let remaining = self.budget.elements.checked_sub(count);
         let limit = self.limits.elements;
@@ -164,7 +161,6 @@ impl<R: Read> Input<R> {
         Ok(())
     }
 
-    /// Returns the limit on the elements of one value.
     pub(super) fn elements_max(&self) -> usize {
         usize::try_from(self.limits.elements).unwrap_or(usize::MAX)
     }

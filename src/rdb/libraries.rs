@@ -15,13 +15,11 @@ pub(super) const LIBRARY: u8 = 245;
 /// The RDB version of Redis 7.0, which introduced functions.
 const VERSION: u16 = 10;
 
-/// Writes the code of a library.
 pub(crate) fn put_library(out: &mut Vec<u8>, code: &[u8]) {
     out.push(LIBRARY);
     put_text(out, code);
 }
 
-/// Builds the payload of `FUNCTION DUMP`.
 pub(crate) fn dump_libraries<'a>(codes: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut payload = Vec::new();
     codes.into_iter().for_each(|code| put_library(&mut payload, code));

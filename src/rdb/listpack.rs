@@ -1,11 +1,10 @@
 //! Listpacks: how Redis 7 packs small collections, and how all versions pack stream entries.
 //!
-//! Encodes and decodes one element. Invariant: both this code and Redis can read what is written.
 //! Source: Redis 7.2, `listpack.c`.
 //!
 //! ```text
 //! listpack   bytes, u32 | elements, u16 | element … | 0xff
-//! element    form and length | bytes | length of both, from behind
+//! element    encoding and length | data | size of both, for reading backwards
 //! ```
 
 use bytes::Bytes;
@@ -14,7 +13,6 @@ use super::cursor::{Cursor, PackError, number};
 
 pub(super) const HEADER_LEN: usize = 6;
 
-/// Reads the next element.
 pub(super) fn element(cursor: &mut Cursor<'_>) -> Result<Bytes, PackError> {
     let before = cursor.0.len();
     let first = cursor.byte()?;

@@ -1,8 +1,8 @@
 //! Converts between plain data and Redis' own formats: `DUMP` payloads and RDB files.
 //!
-//! Reads every encoding of Redis 2.4 to 8.8 and Valkey 8 and 9, and writes a plain one. Does not
-//! know the keyspace, and opens no file. Invariants: no input causes a panic; memory grows with the
-//! bytes that have arrived, never with a length that they declare.
+//! Reads every encoding of Redis 2.4 to 8.8 and Valkey 8 and 9, and writes the simplest ones.
+//! Independent of the keyspace and the file system. No input causes a panic, and allocations are
+//! bounded by the bytes actually read, not by declared lengths.
 //!
 //! ```text
 //! file     "REDIS" | version, four digits | aux field, database, key … | 255 | CRC64, u64

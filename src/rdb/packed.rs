@@ -1,7 +1,7 @@
 //! The older encodings of small collections: ziplist, zipmap and intset.
 //!
-//! `listpack.rs` has the newest one. Invariant: an element is a slice of the input, so no declared
-//! length causes an allocation. Source: Redis 7.2, `ziplist.c`, `zipmap.c`, `intset.c`.
+//! `listpack.rs` has the current encoding. A declared length is checked against the input before
+//! anything is allocated. Source: Redis 7.2, `ziplist.c`, `zipmap.c`, `intset.c`.
 
 use std::io::Read;
 
@@ -11,7 +11,6 @@ use super::cursor::{Cursor, PackError, number};
 use super::input::{Error, Input};
 use super::listpack;
 
-/// The encoding of a packed collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Packing {
     Listpack,
@@ -32,7 +31,6 @@ pub(super) fn unpack<R: Read>(input: &mut Input<R>, form: Packing) -> Result<Vec
     Ok(elements)
 }
 
-/// Appends the elements packed in `text` to `elements`.
 pub(super) fn unpack_into<R: Read>(
     input: &mut Input<R>,
     text: &[u8],

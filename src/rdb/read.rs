@@ -13,7 +13,6 @@ use super::{Field, Value, stream, valkey};
 /// The version of the format that Valkey 9 writes.
 pub(super) const VERSION_VALKEY: u32 = valkey::VERSION as u32;
 
-/// The encoding of the scores in a sorted set.
 #[derive(Clone, Copy)]
 enum Score {
     Text,
@@ -22,7 +21,7 @@ enum Score {
 
 /// Reads a value with the type code `kind`.
 pub(super) fn value<R: Read>(input: &mut Input<R>, kind: u8, version: u32) -> Result<Value, Error> {
-    // From this number on, Valkey's types are not those of Redis.
+    // Valkey's higher type codes do not mean the same as Redis'.
     if version == VERSION_VALKEY && kind > valkey::EXPIRING_HASH {
         return Err(Error::Unknown { offset: input.offset(), kind });
     }
@@ -119,7 +118,8 @@ fn fields<R: Read>(input: &mut Input<R>, has_deadlines: bool) -> Result<Vec<Fiel
     Ok(fields)
 }
 
-/// Reads fields with deadlines: 0 for none, else relative to `first - 1`, or absolute without it.
+/// Reads fields that each start with a deadline, or 0 for none. A deadline is stored as
+/// `deadline - first + 1` if `first` is given, and as an absolute time otherwise.
 fn expiring_fields<R: Read>(input: &mut Input<R>, first: Option<u64>) -> Result<Vec<Field>, Error> {
     let mut fields = Vec::new();
     for _ in 0..input.length()? {
@@ -189,7 +189,6 @@ fn quicklist<R: Read>(input: &mut Input<R>, is_tagged: bool) -> Result<Vec<Bytes
     Ok(elements)
 }
 
-/// Reads a module ID, and returns an error that names the module type.
 fn module_error<R: Read>(input: &mut Input<R>) -> Error {
     match input.length() {
         Ok(id) => Error::Module { key: String::new(), name: module_name(id) },
@@ -208,7 +207,6 @@ pub(super) fn module_name(id: u64) -> String {
 /// Opcode of the metadata that modules attach to the next key, since Redis 8.6.
 pub(super) const KEY_METADATA: u8 = 243;
 
-/// Skips the data after a [`KEY_METADATA`] opcode.
 pub(super) fn skip_key_metadata<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
     for _ in 0..input.length()? {
         let _class = input.array::<4>()?;

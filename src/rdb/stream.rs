@@ -168,8 +168,8 @@ fn skip_producers<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reads the entries released by `XNACK` (Redis 8.8). They have no consumer, and Redis' `XPENDING`
-/// shows an empty name, so they go to a consumer with that name. Their delivery time is 0, so any
+/// Reads the entries released by `XNACK` (Redis 8.8), which have no consumer. Assigns them to a
+/// consumer with an empty name, matching Redis' `XPENDING` output. Their delivery time is 0, so any
 /// consumer can claim them at once.
 fn read_released<R: Read>(
     input: &mut Input<R>,
@@ -229,9 +229,9 @@ struct Node<'a> {
     cursor: Cursor<'a>,
     base: StreamId,
     fields: Vec<Bytes>,
-    /// The number of names in the header, of which `fields` has the first `fields_max`.
+    /// The number of field names in the header. `fields` keeps at most `fields_max` of them.
     field_count: i64,
-    /// Further fields are not kept: an entry with this many already exceeds the limit on elements.
+    /// Caps memory use. An entry with this many fields exceeds the element limit and is rejected.
     fields_max: usize,
 }
 

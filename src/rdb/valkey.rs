@@ -1,7 +1,6 @@
 //! Converts payloads and files from Redis' format to that of Valkey 9.
 //!
-//! The formats differ in one point: each stores a hash with deadlines in a type that the other
-//! refuses. Invariant: every other value keeps its encoding.
+//! Only hashes with expiring fields differ: each server rejects the other's encoding of them.
 
 use std::io::{self, Read, Write};
 
@@ -33,8 +32,7 @@ pub(crate) fn payload_for_valkey(payload: Vec<u8>) -> Vec<u8> {
     out
 }
 
-/// Writes the keys and functions of a file as a file that Valkey 9 loads. Holds one value at a
-/// time.
+/// Converts a file's keys and functions to Valkey 9's format, one value at a time.
 ///
 /// # Errors
 /// Fails if `from` cannot be read or `to` cannot be written.

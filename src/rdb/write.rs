@@ -1,9 +1,8 @@
 //! Writes values in the plainest encodings, which old versions of Redis can read.
 //!
-//! Writes counts, strings, scores, and the frame of a file or payload. The caller writes a
-//! collection's elements piece by piece. Invariant: nothing is compressed or packed, so Redis 5
-//! reads everything that it supports. Expiring fields need Redis 7.4, and the counters of streams
-//! need Redis 7.0.
+//! Writes counts, strings, scores, and the framing of a file or payload. The caller writes a
+//! collection's elements one by one. Redis 5 can read the output, except for streams (Redis 7.0)
+//! and expiring hash fields (Redis 7.4).
 
 use super::crc::crc64;
 
@@ -94,7 +93,6 @@ pub fn end_payload(payload: &mut Vec<u8>) {
     seal_payload(payload, version);
 }
 
-/// Appends a version and the checksum.
 pub(crate) fn seal_payload(payload: &mut Vec<u8>, version: u16) {
     payload.extend(version.to_le_bytes());
     let checksum = crc64(0, payload);
@@ -108,7 +106,7 @@ pub struct FileWriter {
 }
 
 impl FileWriter {
-    /// Returns the file header. The version is that of Redis 5; newer types have distinct codes.
+    /// Returns the file header. It always declares Redis 5's version, even if newer types follow.
     #[must_use]
     pub fn begin() -> Vec<u8> {
         b"REDIS0009".to_vec()

@@ -22,7 +22,6 @@ const MEMBER_SUFFIX: &str = ".member";
 const ADDRESS_SUFFIX: &str = ".address";
 const FIRST_LINE: &str = "quorate 1";
 
-/// The folder of one cluster.
 #[derive(Clone, Debug)]
 pub(super) struct ClusterDir(Folder);
 
@@ -46,7 +45,6 @@ impl ClusterDir {
         Ok(Self(Folder::open(&root.path().join(name))?))
     }
 
-    /// Creates the folder again, if it was removed.
     pub(super) fn repair(&self) -> Result<(), Error> {
         if !self.path().exists() {
             self.path().parent().map(Folder::open).transpose()?;
@@ -59,7 +57,6 @@ impl ClusterDir {
         self.0.path()
     }
 
-    /// Returns the location of the node locks: `folder` if set, or else this folder.
     pub(super) fn locks(&self, folder: Option<&PathBuf>) -> Place {
         folder.map_or_else(|| self.0.place(), |folder| Place::Folder(folder.clone()))
     }
@@ -74,7 +71,6 @@ impl ClusterDir {
         Ok(self.0.turn(ENTRY_LOCK, Share::Alone)?)
     }
 
-    /// Returns the generated secret, if there is one.
     pub(super) fn secret(&self) -> Result<Option<Secret>, Error> {
         let text = self.0.read(SECRET_FILE)?;
         Ok(text.map(|text| Secret::from_text(&text)).transpose()?)
@@ -115,7 +111,6 @@ impl ClusterDir {
         Ok(self.0.write(&file_name(node), &text)?)
     }
 
-    /// Returns `true` if the member file and, if `has_secret`, the secret file still exist.
     pub(super) fn has_member_files(&self, node: NodeId, has_secret: bool) -> Result<bool, Error> {
         let has_member = self.0.read(&file_name(node))?.is_some();
         Ok(has_member && (!has_secret || self.0.read(SECRET_FILE)?.is_some()))
@@ -125,8 +120,8 @@ impl ClusterDir {
         Ok(self.0.remove(&file_name(node))?)
     }
 
-    /// Returns how long earlier processes have waited for a newer copy, if they did so within
-    /// `age_max`.
+    /// Returns how long earlier processes waited for a newer copy, or `None` if the file that
+    /// records this is missing or older than `age_max`.
     pub(super) fn waited(&self, age_max: Duration) -> Option<Duration> {
         self.age(WAITED_FILE).ok().filter(|age| *age < age_max)?;
         self.0.read(WAITED_FILE).ok()??.parse().ok().map(Duration::from_secs)
@@ -158,7 +153,6 @@ impl ClusterDir {
         self.read_live(locks, ADDRESS_SUFFIX)
     }
 
-    /// Lists the members whose processes are alive.
     pub(super) fn members(&self, locks: &Place) -> Result<Members, Error> {
         self.read_live(locks, MEMBER_SUFFIX)
     }

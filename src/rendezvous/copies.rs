@@ -59,7 +59,6 @@ impl StoredCopies {
         self.assumes_all_dead || matches!(self.locks.is_held(node), Ok(false))
     }
 
-    /// Returns the nodes that have journals or records here.
     pub(super) fn nodes(&self) -> BTreeSet<NodeId> {
         let names = self.dir.names().unwrap_or_default();
         names.iter().filter_map(|it| Some(JournalName::from_file_name(it)?.node)).collect()
@@ -138,8 +137,7 @@ impl StoredCopies {
         records
     }
 
-    /// Returns a journal's last index. Blocks, holding the lock so that concurrent callers share
-    /// one read.
+    /// Returns a journal's last index. Blocks under the lock, so concurrent callers share a read.
     fn last_index(&self, name: JournalName, length: u64) -> Option<u64> {
         let mut cache = self.last_indexes.lock();
         cache.retain(|(name, _), _| self.dir.path().join(name.base()).exists());

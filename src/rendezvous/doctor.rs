@@ -102,8 +102,7 @@ pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
     Ok(findings)
 }
 
-/// Listens where the next process would, so that the seeds dial back through the same firewall
-/// rule.
+/// Listens on the next process's port, so that the dial-back tests the same firewall rule.
 async fn listen(url: &Url, first: SocketAddr) -> Result<(Transport, transport::Incoming), Error> {
     let (socket, listen) = address::bind(first)?;
     guest_transport(

@@ -26,12 +26,11 @@ const README_TEXT: &str = "Nothing is damaged. The state of this cluster needs q
 /// Release 0.2.0 rejects this with "format version 3, this program reads version 1".
 const MARKER: &[u8] =
     b"QUORSNAP\x03\0\0\0\nThe state is in the journals. It needs quorate 0.3.0 or later.\n";
-/// The marker is postdated by more than the refresh interval, so that no journal outlasts it.
+/// Postdating by more than the refresh interval keeps the marker from expiring before a journal.
 const POSTDATE_BY: Duration = Duration::from_secs(30);
 
 impl ClusterDir {
-    /// Blocks release 0.2.0 if it cannot read a state at `level`. Repeat whenever a journal is
-    /// touched.
+    /// Blocks release 0.2.0 if it cannot read `level`. Call this whenever a journal is touched.
     pub(super) fn fence(&self, level: Level) -> io::Result<()> {
         if level < Level::V0_3 {
             return Ok(());
@@ -97,7 +96,6 @@ impl ClusterDir {
     }
 }
 
-/// Treats errors of `kind` as success.
 pub(super) fn ignore_kind(result: io::Result<()>, kind: io::ErrorKind) -> io::Result<()> {
     result.or_else(|error| if error.kind() == kind { Ok(()) } else { Err(error) })
 }

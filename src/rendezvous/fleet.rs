@@ -89,7 +89,6 @@ pub fn assemble_in_fleet<'a>(
     })
 }
 
-/// Applies `url` to `config`, and opens the fleet's folder on this machine.
 async fn open_folder(
     root: &Path,
     url: &Url,

@@ -40,7 +40,8 @@ pub(super) struct Journal {
     dir: ClusterDir,
     copies: StoredCopies,
     node: NodeId,
-    /// Whether the node has a data folder. It then only reads the copies of others.
+    /// Whether the node has a data folder. Such a node writes no journal, but reads those of
+    /// others.
     is_durable: bool,
     history: watch::Receiver<History>,
     inner: Mutex<Inner>,
@@ -65,7 +66,6 @@ struct Inner {
     /// When `record` last changed, apart from its index.
     changed_at: Option<Instant>,
     promises: Vec<Record>,
-    /// The index of the last entry that was applied.
     applied: u64,
     /// The size of the entries at which the journal is rotated.
     bytes_max: u64,
@@ -79,7 +79,6 @@ impl Inner {
         self.writers.last().is_some_and(|writer| writer.bytes() > self.bytes_max)
     }
 
-    /// Closes the writers and stores the error if a write failed.
     fn close_on_error(&mut self, result: io::Result<()>) {
         if let Err(error) = result {
             self.writers.clear();
@@ -211,7 +210,6 @@ impl Journal {
         }
     }
 
-    /// Starts or rotates the journal if necessary.
     pub(super) async fn update(&self, node: &Node) {
         let _guard = self.io_lock.lock().await;
         let (failure, is_due) = {
@@ -287,8 +285,8 @@ impl Journal {
         inner.close_on_error(result);
     }
 
-    /// Hides the journal from release 0.2.0, before it gets an entry that raises the feature level
-    /// to `level`.
+    /// Hides the journal from release 0.2.0. Call this before appending an entry that raises the
+    /// feature level.
     fn raise_level(&self, inner: &mut Inner, level: Level) -> io::Result<()> {
         let linked = inner.writers.iter_mut().map(|writer| writer.link(&self.dir, level));
         let old_names: Vec<_> = linked.collect::<io::Result<_>>()?;
@@ -366,8 +364,7 @@ impl Journal {
         self.dir.remove_journals(|name| closed.contains(&name)).await;
     }
 
-    /// Removes copies that the cluster has superseded: those of dead processes, and unneeded own
-    /// ones.
+    /// Removes superseded copies: those of dead processes, and this node's unneeded ones.
     async fn clean_up(&self, node: &Node) {
         let (consensus, mut dead) = (node.consensus(), self.copies.nodes());
         dead.retain(|it| self.copies.is_dead(*it));
@@ -426,8 +423,8 @@ impl Journal {
         true
     }
 
-    /// Returns `true` if this node must keep a copy, or soon will. An observer need not: a voter
-    /// applies each entry first.
+    /// Returns `true` if this node must keep a journal, now or soon. Observers need none, because a
+    /// voter applies each entry before they do.
     fn is_needed(&self, node: &Node) -> bool {
         let sessions = node.consensus().sessions().borrow().len();
         let is_small_cluster = sessions <= node.settings().count(Setting::VotersTarget);

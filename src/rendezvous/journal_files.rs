@@ -5,14 +5,15 @@
 //!
 //! ```text
 //! feature level 2        from level 3 on
-//! <node id>.<n>.base     <node id>.<n>.snapshot   a backup
-//! <node id>.<n>.entries  <node id>.<n>.log        a snapshot file without an end. Head: the index of the base. Each chunk: index and entry
-//! <node id>.<n>.epoch.<e>                         empty. The journal has reached epoch e. Release 0.2.0 writes none
-//! <node id>.<n>.branch                            the branch that it is of. Without it: any
-//! <node id>.<n>.branch.json                       its record: history, last leader and holders. Releases up to 0.3.0 only remove it
+//! <node id>.<n>.base     <node id>.<n>.snapshot   the base state, in the backup format
+//! <node id>.<n>.entries  <node id>.<n>.log        the base's index, then (index, entry) chunks
+//! <node id>.<n>.epoch.<e>    empty; marks that the journal reached epoch e (not in 0.2.0)
+//! <node id>.<n>.branch       the journal's branch; if missing, it matches any branch
+//! <node id>.<n>.branch.json  history, last leader and holders (up to 0.3.0: removed, never read)
 //! ```
 //!
-//! Generation 0 has only records: the node's position, and its promises.
+//! The entries file is a snapshot file without an end marker. Generation 0 has only records: the
+//! node's position, and its promises.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -84,7 +85,6 @@ impl JournalName {
     }
 }
 
-/// Appends entries to one journal.
 #[derive(Debug)]
 pub(super) struct JournalWriter {
     name: JournalName,
@@ -238,7 +238,6 @@ impl ClusterDir {
         }
     }
 
-    /// Returns the highest epoch recorded for a journal.
     fn epoch_of(&self, name: JournalName) -> Option<u64> {
         let prefix = name.file("epoch.");
         let files = self.names().unwrap_or_default();

@@ -19,7 +19,6 @@ pub(crate) struct LocalCluster {
     pub(crate) addresses: Vec<SocketAddr>,
 }
 
-/// The information about a cluster's secret that its folder holds.
 #[derive(Debug)]
 pub(crate) enum SecretInfo {
     /// The generated secret itself.
@@ -52,7 +51,6 @@ fn read_cluster(root: &Path, folder: &str) -> Option<LocalCluster> {
     (!addresses.is_empty()).then_some(LocalCluster { name, secret, addresses })
 }
 
-/// Returns whether the folder of a cluster has a state that was stored recently.
 pub(crate) fn has_state(folder: &Path) -> bool {
     let open = || ClusterDir::open(folder.parent()?, folder.file_name()?.to_str()?).ok();
     folder.is_dir() && open().is_some_and(|dir| dir.has_recent_state(super::DEFAULT_KEEP_STATE))

@@ -7,15 +7,15 @@
 //!
 //! ```text
 //! <folder of the user>/<name of the cluster>/
-//!   secret               what proves that a process belongs to the cluster, made once
-//!   turn                 alone: who forms a cluster; together: those who join it
-//!   door                 the entry lock; alone: who becomes a member, or leaves; the last to leave has both until the state is saved
-//!   state                outside of a fleet, what the last process saved for the next one; or the marker of `fence`
+//!   secret               the cluster's secret, generated once
+//!   turn                 the startup lock: exclusive to bootstrap, shared to join
+//!   door                 the entry lock, to register or leave; the last node holds both to save
+//!   state                the last process's saved state (not in fleets), or the `fence` marker
 //!   state.damaged/       from feature level 3 on, keeps release 0.2.0 from starting; see `fence`
-//!   <node id>.<n>.*      the journal of a voter, for the case that all processes are killed
-//!   <node id>.0.*        how far any node has come, and who may have more
-//!   <node id>.lock       held by the process as long as it lives; see `host`
-//!   <node id>.member     the address of a node that is in the cluster; it counts while the lock is held
+//!   <node id>.<n>.*      a voter's journal, in case all processes are killed
+//!   <node id>.0.*        a node's log position, and the nodes that may have later entries
+//!   <node id>.lock       locked while the process is alive; see `host`
+//!   <node id>.member     a member's address; valid only while its lock is held
 //! ```
 
 mod address;
@@ -56,8 +56,7 @@ use crate::node::{Config, Node, StartError};
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The default of [`Options::keep_state`]: long enough for a deployment that restarts all
-/// processes.
+/// The default of [`Options::keep_state`]. Covers a deployment that restarts all processes.
 const DEFAULT_KEEP_STATE: Duration = Duration::from_secs(600);
 
 /// The environment variable that sets the rendezvous folder, which has one subfolder per cluster.

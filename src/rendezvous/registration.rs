@@ -118,7 +118,6 @@ impl Registration {
         }
     }
 
-    /// Writes this member's files again.
     async fn repair(&self, node: &Node) -> Result<(), Error> {
         let Inner { dir, address, secret, journal, .. } = &*self.0;
         dir.repair()?;
@@ -143,8 +142,7 @@ impl Registration {
         }
     }
 
-    /// Decides whether this member is the last. If so, first waits for joiners, which may stay
-    /// instead.
+    /// Decides whether this member is the last, first waiting for joiners that could take over.
     async fn begin_leave(&self) -> Result<Stage, Error> {
         let Inner { dir, node, address, .. } = &*self.0;
         dir.repair()?;
@@ -227,7 +225,6 @@ fn is_in_fleet(node: &Node) -> bool {
     node.config().cluster.bootstrap_expect != 1
 }
 
-/// Returns `true` for a fleet node whose cluster has members on other machines.
 fn has_other_machines(node: &Node) -> bool {
     is_in_fleet(node) && node.consensus().has_other_machines()
 }

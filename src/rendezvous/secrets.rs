@@ -1,8 +1,8 @@
 //! Finds a fleet's folder on this machine while its secret changes.
 //!
 //! The folder keeps the name `<cluster>.<tag>` of the secret that it was created with. An empty
-//! file `tag.<tag>` in it adds another secret. Invariant: only a process that has two secrets links
-//! them.
+//! file `tag.<tag>` in it links another secret to the folder. Invariant: links are created only by
+//! a process that knows both secrets.
 
 use std::cmp::Reverse;
 use std::path::Path;
@@ -74,8 +74,8 @@ impl FleetFolder {
         let mut others: Vec<_> =
             names.iter().filter_map(|name| ClusterDir::open(root, name).ok()).collect();
         let link = |tag: &String| format!("{LINK_PREFIX}{tag}");
-        // Several folders match if a process dropped the old secret too early. The older one is the
-        // fleet's.
+        // Several folders match if a process dropped the old secret too early. All else being
+        // equal, the oldest is the fleet's.
         let matching = others.iter().filter(|it| it.tags().iter().any(|tag| tags.contains(tag)));
         let best = matching.max_by_key(|it| {
             let is_linked = tags.iter().any(|tag| it.path().join(link(tag)).exists());
@@ -102,7 +102,7 @@ impl FleetFolder {
         Ok(self.links.iter().try_for_each(|link| Folder::open(self.dir.path())?.write(link, ""))?)
     }
 
-    /// Reports a state of another secret, and keeps the links in place until the node ends.
+    /// Reports any state left under another secret, and maintains the links until the node ends.
     pub(super) fn attach(self, node: &Node) {
         if let Some(other) = &self.abandoned {
             let text = format!(

@@ -28,14 +28,13 @@ use crate::transport::Secret;
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often a joining process checks that its seeds are still alive.
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a joining node that has the state waits after all members die, as it may recover alone.
+/// If all members die, a joining node that has the state gets this long to recover on its own.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A function that starts a node from its configuration.
 pub type Starter = dyn Fn(Config) -> BoxFuture<'static, Result<Node, StartError>> + Send + Sync;
 
-/// Starts a node that joins or bootstraps the cluster of `dir`.
 pub(super) async fn join_or_bootstrap(
     dir: &ClusterDir,
     config: &Config,
@@ -294,8 +293,7 @@ impl Startup<'_> {
         self.dir.remove_saved_state()?;
         let Some(journal) = journal else { return Ok(()) };
         journal.spawn(node.clone());
-        // The marker replaces the saved state. As with the journal, a failed write does not stop
-        // the node.
+        // Write the marker in place of the saved state. As with the journal, failure is not fatal.
         if let Err(error) = self.dir.fence(node.consensus().with_state(Keyspace::level)) {
             tracing::warn!(%error, "cannot keep quorate 0.2.0 from starting here without the state");
         }

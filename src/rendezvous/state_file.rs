@@ -60,7 +60,6 @@ impl ClusterDir {
         Ok(None)
     }
 
-    /// Returns the time since a file was modified.
     pub(super) fn age(&self, name: &str) -> io::Result<Duration> {
         // A time in the future means that the clock was set back, and counts as age zero.
         Ok(fs::metadata(self.path().join(name))?.modified()?.elapsed().unwrap_or_default())
@@ -92,8 +91,7 @@ pub(super) fn write_atomically(
             }
             file.write_all(&chunk)?;
         }
-        // Synced first: a power cut must not leave a torn file, which would keep the next process
-        // from starting.
+        // Sync first: a torn file after a power cut would keep the next process from starting.
         file.sync_data()?;
         fs::rename(&temp_path, path)?;
         Ok(ByteSize::b(size))

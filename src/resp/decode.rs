@@ -1,8 +1,8 @@
 //! Decodes requests from a read buffer, and can resume at any byte.
 //!
 //! Handles multibulk and inline requests, their limits, and Redis' error texts. Invariants: memory
-//! follows the bytes that arrived, never a declared length; no byte is scanned twice; a value is
-//! copied at most once.
+//! grows with the bytes received, never with a declared length; no byte is scanned twice; a value
+//! is copied at most once.
 //!
 //! An argument is copied into its own allocation, so that a stored value does not keep the read
 //! buffer alive. An argument of [`LARGE_BULK`] bytes or more that is still arriving gets its own
@@ -49,7 +49,6 @@ impl Default for Limits {
 
 /// Maximum number of arguments before authentication. Source: Redis 7.2, `networking.c`.
 const UNAUTHENTICATED_ARGUMENTS_MAX: usize = 10;
-/// Maximum argument size before authentication.
 const UNAUTHENTICATED_BULK_MAX: usize = 16 * 1024;
 
 /// A malformed request. Send the text to the client (unless [`ProtocolError::is_silent`]) and close
@@ -134,7 +133,7 @@ impl ProtocolError {
 /// inline    = word *(space word) [CR] LF
 /// ```
 ///
-/// As in Redis, skips empty lines and counts below one, and ignores the CRLF after an argument.
+/// Like Redis, skips empty requests and does not verify the CRLF after an argument.
 #[derive(Debug)]
 pub struct Decoder {
     limits: Limits,
@@ -152,7 +151,6 @@ pub struct Decoder {
     size: usize,
 }
 
-/// The outcome of one decoding step.
 enum Step {
     Continue,
     NeedInput,

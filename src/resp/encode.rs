@@ -1,7 +1,7 @@
 //! Encodes replies into a write buffer, in the client's protocol version.
 //!
-//! Includes RESP2's substitutes for the types that it lacks. Invariant: any text gives exactly one
-//! reply of the requested type, because no CR or LF gets into a line.
+//! Falls back to RESP2 equivalents for RESP3 types. CR and LF in a status or error become spaces,
+//! so that no text can inject an extra reply.
 
 use bytes::{BufMut, BytesMut};
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct QuoteError;
 
-/// As [`split`], for other lines that Redis reads in this way. None if the quotes are unbalanced.
+/// Like [`split`], but returns `None` if the quotes are unbalanced.
 pub(crate) fn split_words(line: &[u8]) -> Option<Vec<Bytes>> {
     split(line).ok()
 }
@@ -48,7 +48,7 @@ fn take_word(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), QuoteError> {
         match byte {
             b'"' => return finish_quoted(take_double_quoted(after, &mut word)?, word),
             b'\'' => return finish_quoted(take_single_quoted(after, &mut word)?, word),
-            // Words end at these; a vertical tab inside a word is part of it.
+            // Unlike in `is_space`, a vertical tab or form feed does not count here, as in Redis.
             b' ' | b'\t' | b'\n' | b'\r' => return Ok((word, after)),
             _ => word.push(byte),
         }

@@ -7,9 +7,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::codec::parse_integer;
 
-/// Maximum nesting depth of a reply.
 pub(super) const DEPTH_MAX: usize = 32;
-/// Maximum size of a reply: 1 GiB.
 const LENGTH_MAX: usize = 1024 * 1024 * 1024;
 /// Maximum length of a bulk or aggregate header line.
 const HEADER_MAX: usize = 32;
@@ -88,7 +86,7 @@ pub fn decode_value(buffer: &mut BytesMut) -> Result<Option<Value>, ValueError> 
     reader.value(DEPTH_MAX).map(Some)
 }
 
-/// Takes the bytes of the next reply off the front of `buffer`, at the cost of [`decode_value`].
+/// Like [`decode_value`], but returns the reply's raw bytes.
 pub(crate) fn split_reply(buffer: &mut BytesMut) -> Result<Option<BytesMut>, ValueError> {
     Ok(measure(buffer)?.map(|length| buffer.split_to(length)))
 }

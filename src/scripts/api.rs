@@ -1,4 +1,4 @@
-//! The functions and constants of the Lua library `redis`, except for the calls of commands.
+//! The Lua library `redis`, except for `redis.call` and `redis.pcall`.
 //!
 //! The functions for debugging and for the replication mode do nothing, because a script takes
 //! effect as a whole or not at all. Source: Redis 7.2, `script_lua.c` and `eval.c`.
@@ -34,7 +34,6 @@ impl Protocol {
     }
 }
 
-/// Builds the `redis` table.
 pub(super) fn library(lua: &Lua, protocol: &Protocol) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
     redis.raw_set("REDIS_VERSION", VERSION.0)?;

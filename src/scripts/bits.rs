@@ -17,7 +17,6 @@ fn bits(lua: &Lua, arguments: &MultiValue, at: usize, name: &str) -> mlua::Resul
 type UnaryOp = fn(u32) -> u32;
 type BinaryOp = fn(u32, u32) -> u32;
 
-/// Builds the `bit` table.
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let unary: [(&'static str, UnaryOp); 3] =

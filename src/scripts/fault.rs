@@ -1,6 +1,6 @@
 //! Script errors: raising them from Rust, and stopping a script so that it cannot recover.
 //!
-//! Invariant: a stopped script stays stopped, whatever it catches.
+//! Invariant: a stopped script cannot resume by catching the error.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ impl ScriptError {
 
 /// Chunk name of the prelude. Errors raised there report the script's location instead.
 pub(super) const PRELUDE: &str = "=[prelude]";
-/// Chunk name of the Lua code that replaces C functions of Redis. Its errors have no location.
+/// Chunk name of our Lua versions of Redis' C functions. As in C, their errors have no location.
 pub(super) const NO_LOCATION: &str = "=[placeless]";
 
 fn with_location(lua: &Lua, text: &str) -> String {

@@ -22,7 +22,6 @@ impl Json {
         *self.0.lock() = Settings::default();
     }
 
-    /// Builds the `cjson` table.
     pub(super) fn library(&self, lua: &Lua, memory_max: usize) -> mlua::Result<Table> {
         let library = lua.create_table()?;
         library.raw_set("null", Value::NULL)?;

@@ -1,8 +1,8 @@
 //! Runs the code of libraries, and the functions that they register.
 //!
-//! Libraries have a Lua state of their own, which is only a cache: the keyspace has their code, and
-//! a library is run again when one of its functions is not cached. Invariant: the code of a library
-//! sees no data, clock or random source, so it registers the same functions each time.
+//! Libraries have their own Lua state, which is only a cache: the keyspace stores their code, which
+//! is rerun on a cache miss. While loading, a library has no access to data, a clock or randomness,
+//! so it always registers the same functions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,6 @@ use crate::command::script::Run;
 use crate::command::{Error, Reply};
 use crate::keyspace::{Calls, Stopped};
 
-/// An error from loading a library or calling a function.
 enum Failure {
     Refused(Error),
     /// The script was stopped, and the Lua state must be discarded.
@@ -116,7 +115,6 @@ impl LibraryCache {
         }
     }
 
-    /// Runs a library and caches its functions.
     fn load(&mut self, code: &Bytes) -> Result<(), Failure> {
         // Deletions do not reach the cache, so clear it once it exceeds the keyspace's limits.
         if self.bytes.saturating_add(code.len()) > BYTES_MAX || self.functions.len() > FUNCTIONS_MAX
@@ -170,7 +168,7 @@ impl Engine {
         })
     }
 
-    /// Calls a function of the library that has this code.
+    /// Calls a function of the library `code`, loading the library if it is not cached.
     pub(super) fn call_function(
         &mut self,
         run: &Run,
@@ -220,7 +218,7 @@ impl Watch for InstructionCounter {
     }
 }
 
-/// Loads the libraries of a file without a leader. Iterating blocks while Lua runs.
+/// Evaluates the libraries of a file locally. The iterator blocks while Lua runs.
 pub(crate) fn read_libraries(codes: Vec<Bytes>) -> impl Iterator<Item = Result<Library, Error>> {
     let mut engine =
         Engine::new(Limits::new(&Config::default(), Arc::new(InstructionCounter::default())));

@@ -22,7 +22,7 @@ pub trait Watch: std::fmt::Debug + Send + Sync {
         Ok(())
     }
 
-    /// Called after `instructions` more instructions. Returns `Some` to stop the script.
+    /// Called periodically with the instructions run since the last call. `Some` stops the script.
     fn look(&self, instructions: u64) -> Option<Stopped>;
 
     /// Returns `true` if the current batch of scripts has used up its time.

@@ -1,7 +1,6 @@
 //! The library `cmsgpack`: values as MessagePack.
 //!
-//! Source: `lua_cmsgpack.c` of Redis 7.2. Invariant: neither a cyclic table nor a false length can
-//! exhaust memory.
+//! Source: `lua_cmsgpack.c` of Redis 7.2. Cyclic tables and forged lengths cannot exhaust memory.
 
 use mlua::{Lua, MultiValue, Table, Value};
 
@@ -13,7 +12,6 @@ const WRITE_DEPTH_MAX: usize = 16;
 /// Maximum nesting depth when unpacking.
 const READ_DEPTH_MAX: usize = 128;
 
-/// Builds the `cmsgpack` table.
 pub(super) fn library(lua: &Lua, memory_max: usize) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let pack = move |lua: &Lua, arguments: MultiValue| {
@@ -72,7 +70,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes a length header: a fix-format marker if small, else a marker and 1, 2 or 4 bytes.
+    /// Writes a length header. `fix` is the fix-format marker and its exclusive length limit.
+    /// `markers` are for 1-, 2- and 4-byte lengths; 0 means that there is no 1-byte form.
     fn len(&mut self, len: usize, fix: (u8, usize), markers: [u8; 3]) {
         let [marker8, marker16, marker32] = markers;
         if len < fix.1 {

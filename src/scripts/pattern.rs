@@ -1,12 +1,10 @@
 //! A matcher for Lua patterns that counts its steps.
 //!
 //! Lua's own matcher is C code that cannot be interrupted, and a short pattern can keep it busy for
-//! years. Here the caller decides when to stop. Pure. Invariant: it finds what Lua 5.1 finds.
-//! Source: Lua 5.1.5, `lstrlib.c`.
+//! years. This one gives the same results, but can be stopped. Source: Lua 5.1.5, `lstrlib.c`.
 
 use std::ops::Range;
 
-/// Maximum number of captures in a pattern.
 const CAPTURES_MAX: usize = 32;
 /// Maximum recursion depth of a match, as in Lua 5.4.
 const DEPTH_MAX: usize = 200;
@@ -21,10 +19,8 @@ pub(super) enum MatchError<E> {
     Stopped(E),
 }
 
-/// The value of one capture.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Capture {
-    /// A part of the text.
     Text(Range<usize>),
     /// A 1-based position, captured by `()`.
     Position(usize),
@@ -37,7 +33,6 @@ enum Len {
     Bytes(usize),
 }
 
-/// The state of matching one pattern against one text.
 pub(super) struct Matcher<'a, E> {
     text: &'a [u8],
     pattern: &'a [u8],
@@ -72,7 +67,6 @@ impl<'a, E> Matcher<'a, E> {
         !self.captures.is_empty()
     }
 
-    /// Finds the first match that begins at `from` or later.
     pub(super) fn find(&mut self, from: usize) -> Result<Option<Range<usize>>, MatchError<E>> {
         let last = if self.is_anchored { from } else { self.text.len() };
         for start in from..=last {

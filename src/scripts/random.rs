@@ -10,7 +10,6 @@ use mlua::{Lua, MultiValue, Table};
 use super::fault::ScriptError;
 use super::value::integer;
 
-/// The state of the generator.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Random(Arc<AtomicU64>);
 

@@ -15,7 +15,6 @@ use crate::command::function::{
 };
 use crate::resp::split_words;
 
-/// Maximum length of the header line.
 const LINE_MAX: usize = 4 * NAME_MAX;
 
 /// The first line of a library, such as `#!lua name=scores`.
@@ -79,7 +78,6 @@ fn check_name(name: &[u8]) -> Result<(), Error> {
     Ok(())
 }
 
-/// The functions that a library has registered so far.
 #[derive(Debug, Default)]
 pub(super) struct Registry {
     pub(super) functions: Vec<Function>,

@@ -28,7 +28,6 @@ const HOOK_INTERVAL: u32 = 100;
 /// Maximum number of cached compiled scripts.
 const COMPILED_MAX: usize = 1000;
 
-/// A sandboxed Lua state.
 #[derive(Debug)]
 pub(super) struct Sandbox {
     pub(super) lua: Lua,
@@ -94,7 +93,6 @@ impl Sandbox {
         })
     }
 
-    /// Compiles a script, unless it is cached.
     pub(super) fn compile(&mut self, name: ScriptName, body: &[u8]) -> Result<(), Error> {
         if self.slots.contains_key(&name) {
             return Ok(());
@@ -128,7 +126,7 @@ impl Sandbox {
     }
 
     /// Runs a library with `register` as `redis.register_function`, and returns `(is_ok, error)`.
-    /// Afterwards, this state runs only functions.
+    /// Afterwards, this sandbox can serve `FCALL` but no longer `EVAL`.
     pub(super) fn register(
         &self,
         library: Function,
@@ -212,7 +210,6 @@ impl Sandbox {
         Ok(Ok(Error::Text(value::one_line(&message).into()).into()))
     }
 
-    /// Executes a command for the script.
     fn execute(&self, calls: &RefCell<&mut dyn Calls>, words: &MultiValue) -> mlua::Result<Reply> {
         if words.is_empty() {
             return Ok(Error::text(MISSING_COMMAND).into());

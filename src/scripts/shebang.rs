@@ -17,10 +17,6 @@ pub(super) struct Shebang {
 const IGNORED_FLAGS: [&str; 3] = ["allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
 impl Shebang {
-    /// Reads the line, if there is one.
-    ///
-    /// # Errors
-    /// Returns Redis' error if the line is malformed.
     pub(super) fn read(body: &[u8]) -> Result<Self, Error> {
         if !body.starts_with(b"#!") {
             return Ok(Self::default());
@@ -61,10 +57,6 @@ impl Shebang {
         self.has_no_writes
     }
 
-    /// Checks that the script's flags permit the call.
-    ///
-    /// # Errors
-    /// Fails for a read-only call of a script whose shebang lacks `no-writes`.
     pub(super) const fn admit(self, is_read_only: bool) -> Result<(), Error> {
         if is_read_only && self.len > 0 && !self.has_no_writes {
             return Err(Error::text(

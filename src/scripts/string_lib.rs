@@ -230,6 +230,7 @@ fn expand(
             return Err(no_memory());
         }
         match if *byte == b'%' { bytes.next() } else { None } {
+            // As in Lua 5.1, a trailing `%` emits the C string's NUL terminator.
             None => out.push(if *byte == b'%' { 0 } else { *byte }),
             Some(b'0') => out.extend_from_slice(whole),
             Some(digit @ b'1'..=b'9') => {

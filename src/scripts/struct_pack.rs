@@ -115,7 +115,6 @@ impl<'a> Format<'a> {
     }
 }
 
-/// Builds the `struct` table.
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     library.raw_set("pack", lua.create_function(pack)?)?;

@@ -1,5 +1,4 @@
-//! Converts replies and arguments between the keyspace and Lua, as Redis does in both protocol
-//! versions.
+//! Converts replies and arguments to and from Lua, following Redis' RESP2 and RESP3 rules.
 //!
 //! Source: Redis 7.2, `script_lua.c`.
 
@@ -27,8 +26,8 @@ pub(super) fn check_size(lua: &Lua, bytes: usize) -> mlua::Result<()> {
     if fits { Ok(()) } else { Err(mlua::Error::MemoryError(NO_MEMORY.to_owned())) }
 }
 
-/// Fails if copies of all arguments would exceed the memory limit. Lua holds a string once, however
-/// often it is passed.
+/// Fails if copying all arguments would exceed the memory limit. A string that is passed many times
+/// takes memory only once in Lua, but once per copy in Rust.
 pub(super) fn check_copies(lua: &Lua, arguments: &MultiValue) -> mlua::Result<()> {
     let sizes = arguments.iter().filter_map(Value::as_string).map(|text| text.as_bytes().len());
     check_size(lua, sizes.fold(0, usize::saturating_add))
@@ -47,7 +46,6 @@ pub(super) fn words(arguments: &MultiValue) -> Option<Vec<Bytes>> {
     arguments.iter().map(word).collect()
 }
 
-/// Converts a string or number to bytes.
 pub(super) fn text(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::String(text) => Some(text.as_bytes().to_vec()),
@@ -63,7 +61,7 @@ pub(super) fn format_number(number: f64) -> String {
     format_g(number, 14)
 }
 
-/// Prints a number as C's `%g` does with that many digits.
+/// Formats a number like C's `%g`, with `digits` significant digits.
 pub(super) fn format_g(number: f64, digits: usize) -> String {
     if !number.is_finite() {
         let name = if number.is_nan() { "nan" } else { "inf" };
@@ -96,10 +94,7 @@ pub(super) fn type_name(value: Option<&Value>) -> &'static str {
     }
 }
 
-/// Reads an argument as a number, as Lua's own functions do.
-///
-/// # Errors
-/// Returns a "bad argument" error if the argument is not a number.
+/// Reads the 1-based argument `at` as a number, coercing strings as Lua's own functions do.
 pub(super) fn number(
     lua: &Lua,
     arguments: &MultiValue,
@@ -123,9 +118,6 @@ pub(super) fn number(
 }
 
 /// Like [`number`], but truncates toward zero.
-///
-/// # Errors
-/// As [`number`].
 #[expect(clippy::cast_possible_truncation, reason = "as in C, but for what C leaves open")]
 pub(super) fn integer(
     lua: &Lua,
@@ -136,10 +128,6 @@ pub(super) fn integer(
     Ok(number(lua, arguments, at, function)? as i64)
 }
 
-/// Reads an argument as a string.
-///
-/// # Errors
-/// Returns a "bad argument" error unless the argument is a string or a number.
 pub(super) fn string(
     lua: &Lua,
     arguments: &MultiValue,
@@ -156,7 +144,6 @@ pub(super) fn string(
     })
 }
 
-/// Converts a command's reply to a Lua value.
 pub(super) fn to_lua(lua: &Lua, reply: &Reply, version: Version) -> mlua::Result<Value> {
     let is_resp3 = version == Version::Resp3;
     let tagged = |name: &str, value: Value| {

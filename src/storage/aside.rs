@@ -9,7 +9,6 @@ use super::error::Error;
 
 /// Exists while the files are being renamed.
 const MARKER: &str = "yielding";
-/// Prefix of the files that were set aside.
 const PREFIX: &str = "yielded-";
 
 /// Sets the log and snapshot files aside, replacing those from an earlier call.

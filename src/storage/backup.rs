@@ -12,7 +12,6 @@ use super::error::Error;
 use super::file::Decoder;
 use super::positioned_io::read_at;
 
-/// Read buffer size for [`open_foreign`].
 const FOREIGN_BUFFER_LEN: usize = 256 * 1024;
 
 /// An iterator over the head and then the chunks of a backup file. Ends after the first error.

@@ -1,5 +1,4 @@
-//! Snapshot files: written in pieces under a temporary name, synced, then renamed. Every byte is
-//! checked on reading.
+//! Snapshot files: written under a temporary name, synced, then renamed. Fully checksummed.
 //!
 //! A backup has the same layout. Invariant: a file under its final name was fully synced, so any
 //! fault in it is damage.
@@ -7,7 +6,7 @@
 //! ```text
 //! file     "QUORSNAP" | format version, u32 | piece | piece … | last piece
 //! piece    kind, u8: 1 head, 2 chunk, 3 end | length, u32 | CRC32C of number of the piece (u64), kind, length and bytes, u32 | bytes
-//! head     the first piece: what the caller says about the snapshot
+//! head     the first piece: the caller's metadata
 //! end      how many pieces came before it, u64
 //! ```
 

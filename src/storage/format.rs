@@ -1,13 +1,13 @@
 //! The layout of a log segment: sectors hold frames, and frames hold records.
 //!
-//! Does no I/O. Invariant: a written sector never looks unwritten or partly written, because its
-//! last byte is a mark that no single flipped bit makes zero.
+//! Does no I/O. Each written sector ends in a mark that no single bit flip can turn into zero, so
+//! corruption is not mistaken for an unwritten sector.
 //!
 //! ```text
 //! segment  sectors of 512 bytes; those that were not written yet are zeros, or beyond the end of the file
-//! sector   499 bytes of its frame | number of the frame, u64 | CRC32C of segment number, place and those bytes, u32 | 0xa5
-//! frame    begins with a sector of its own: length of the records, u32 | records | zeros
-//! first    frame of a segment: before all of this "QUORLOG\0" | format version, u32 | number of the segment, u64
+//! sector   499 bytes of its frame | frame number, u64 | CRC32C of segment number, sector index and those bytes, u32 | 0xa5
+//! frame    starts at a sector boundary: length of the records, u32 | records | zeros
+//! header   prefix of a segment's first frame: "QUORLOG\0" | format version, u32 | segment number, u64
 //! record   kind, u8 | length, u32 | bytes
 //! ```
 //!
@@ -23,9 +23,7 @@ pub(super) const SECTOR: usize = 512;
 pub(super) const BODY_LEN: usize = 499;
 /// The last byte of every written sector.
 const END_MARK: u8 = 0xa5;
-/// The first bytes of every segment.
 pub(super) const MAGIC: [u8; 8] = *b"QUORLOG\0";
-/// The version of this layout.
 pub(super) const VERSION: u32 = 1;
 /// Length of the segment header: magic, version and segment number.
 pub(super) const HEADER_LEN: usize = 20;
@@ -35,22 +33,35 @@ const LENGTH_SIZE: usize = 4;
 /// One log operation, as stored in a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Record {
-    /// Appends an entry.
-    Entry { index: u64, bytes: Bytes },
-    /// Removes all entries from index `from` on.
-    Truncate { from: u64 },
+    Entry {
+        index: u64,
+        bytes: Bytes,
+    },
+    Truncate {
+        from: u64,
+    },
     /// Removes all entries up to and including `index`. `id` is its encoded Raft log id.
-    Purge { index: u64, id: Bytes },
+    Purge {
+        index: u64,
+        id: Bytes,
+    },
     /// Stores a metadata value in a numbered slot.
-    Set { slot: u8, value: Bytes },
+    Set {
+        slot: u8,
+        value: Bytes,
+    },
     /// The range of entries that precede this segment. Stored in its first frame.
-    Span { first: u64, end: u64 },
+    Span {
+        first: u64,
+        end: u64,
+    },
     /// The last record of a segment. Proves that segment `next` exists.
-    Seal { next: u64 },
+    Seal {
+        next: u64,
+    },
 }
 
 impl Record {
-    /// Appends the encoded record to `buffer`.
     pub(super) fn encode(&self, buffer: &mut BytesMut) {
         match self {
             Self::Entry { index, bytes } => {
@@ -95,7 +106,6 @@ impl Record {
     }
 }
 
-/// Appends an entry record whose payload is produced by `write`.
 pub(super) fn put_entry(index: u64, buffer: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) {
     put_record(1, buffer, |buffer| {
         buffer.put_u64_le(index);
@@ -155,7 +165,6 @@ fn checksum(segment: u64, index: u64, bytes: &[u8]) -> u32 {
     crc32c(salt, bytes)
 }
 
-/// The decoded contents of a sector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sector<'a> {
     /// Never written, or only partly.

@@ -1,6 +1,6 @@
 //! Positioned reads and writes of a file, on Unix and Windows.
 //!
-//! Invariant: the file's own cursor is never used, because Windows moves it with each call here.
+//! Never rely on the file's cursor: on Windows, each of these calls moves it.
 
 use std::fs::File;
 use std::io;

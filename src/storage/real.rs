@@ -10,7 +10,6 @@ use super::disk::{Disk, DiskFile};
 use super::error::Error;
 use super::positioned_io::{read_at, write_all_at};
 
-/// Name of the empty file that holds the lock.
 const LOCK_FILE: &str = "lock";
 
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];

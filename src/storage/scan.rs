@@ -1,7 +1,7 @@
 //! Reads one segment of the log and distinguishes a torn tail from damage.
 //!
-//! Changes nothing. Invariant: a tail judged torn was never acknowledged, provided that the disk
-//! kept what it reported as synced.
+//! Read-only. Invariant: a tail classed as torn was never acknowledged, provided that the disk kept
+//! what it reported as synced.
 //!
 //! Why: the writer handles one frame at a time. It writes the frame, syncs it, acknowledges it, and
 //! only then writes the next. So after a power cut, all frames but the last were synced. Each
@@ -24,7 +24,6 @@ use bytes::{Bytes, BytesMut};
 use super::error::Error;
 use super::format::{self, BODY_LEN, HEADER_LEN, MAGIC, Record, SECTOR, Sector, VERSION};
 
-/// The result of scanning a segment.
 #[derive(Debug, Default)]
 pub(super) struct Scan {
     /// The records of each complete frame.
@@ -39,7 +38,6 @@ pub(super) struct Scan {
     pub(super) is_torn: bool,
 }
 
-/// The raw contents of a segment file.
 pub(super) struct Segment<'a> {
     /// Used in error messages.
     pub(super) path: &'a str,
@@ -77,9 +75,6 @@ impl Segment<'_> {
     }
 
     /// Reads all complete frames. `expected` is the number of the first one, if known.
-    ///
-    /// # Errors
-    /// Returns [`Error::Damaged`] or [`Error::Version`].
     pub(super) fn scan(&self, expected: Option<u64>) -> Result<Scan, Error> {
         self.check_version()?;
         let mut scan = Scan { next_frame: expected, ..Scan::default() };
@@ -155,7 +150,6 @@ impl Segment<'_> {
 pub(super) struct Replay {
     /// The remaining entries, with consecutive indexes up to `span.end`.
     pub(super) entries: std::collections::VecDeque<(u64, Bytes)>,
-    /// Metadata values by slot number.
     pub(super) slots: std::collections::BTreeMap<u8, Bytes>,
     /// The index and log id of the last purged entry.
     pub(super) purged: Option<(u64, Bytes)>,
@@ -204,10 +198,6 @@ impl Span {
 }
 
 impl Replay {
-    /// Applies one record.
-    ///
-    /// # Errors
-    /// Fails if the record is inconsistent with the preceding ones.
     pub(super) fn apply(&mut self, record: Record) -> Result<(), &'static str> {
         match record {
             Record::Entry { index, bytes } => {

@@ -26,7 +26,8 @@ pub enum Survival {
     Everything,
     /// The first `n` unsynced bytes written to each file survive.
     Prefix(u64),
-    /// Each sector survives at random, as do the folder's changes as a whole. Holds the seed.
+    /// A random subset of sectors survives, chosen by this seed. The folder's changes either all
+    /// survive or are all lost.
     Sectors(u64),
 }
 
@@ -50,7 +51,6 @@ struct State {
     generation: u64,
     /// How many more writes and syncs succeed.
     calls_left: Option<u64>,
-    /// Number of writes and syncs so far.
     calls: u64,
     sync_fails: bool,
     capacity: Option<u64>,

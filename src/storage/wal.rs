@@ -74,7 +74,6 @@ pub struct Recovered {
     pub torn: Option<String>,
 }
 
-/// An open write-ahead log.
 #[derive(Debug)]
 pub(super) struct Wal<E> {
     disk: Arc<dyn Disk>,
@@ -137,13 +136,10 @@ fn read_segment(disk: &dyn Disk, number: u64) -> Result<Vec<u8>, Error> {
 /// The position at which appending resumes.
 #[derive(Clone, Copy, Debug)]
 struct Tail {
-    /// The number of the last segment.
     number: u64,
     /// The first free sector.
     end: u64,
-    /// The number of the next frame.
     frame: u64,
-    /// Whether the segment holds only its first frame.
     is_fresh: bool,
 }
 
@@ -284,8 +280,7 @@ impl<E> Wal<E> {
         Ok((wal, recovered))
     }
 
-    /// Sets the log and the snapshots aside, and begins an empty log that has only the slots
-    /// `kept`.
+    /// Sets the log and snapshots aside, and starts an empty log with only the `kept` slots.
     pub(super) fn reset(&mut self, kept: &[u8]) {
         let mut slots = self.slots.clone();
         slots.retain(|slot, _| kept.contains(slot));
@@ -310,7 +305,8 @@ impl<E> Wal<E> {
             let zeros = vec![0; usize::try_from(len - end).unwrap_or(0)];
             self.file.write_at(end, &zeros).map_err(io_error("write it"))?;
         }
-        // A killed process may have left its last frame unsynced, and that frame counts from now on.
+        // A killed process may have left its last frame unsynced, and that frame counts from now
+        // on.
         self.file.sync_data().map_err(io_error("sync it"))?;
         let (path, first) = (self.disk.place(""), self.segments.front().map(|(number, _)| *number));
         let names = self.disk.list().map_err(Error::io(path.clone(), "list the folder"))?;
@@ -475,7 +471,6 @@ impl<E> Wal<E> {
         Ok(())
     }
 
-    /// Removes the segments whose entries have all been purged.
     fn drop_segments(&mut self) -> Result<(), Error> {
         let Some(purged) = self.purged.as_ref().map(|(index, _)| *index) else {
             return Ok(());

@@ -1,5 +1,4 @@
-//! The thread that writes the log. It takes all queued batches, writes and syncs them together, and
-//! then acknowledges them.
+//! The log writer thread. Writes all queued batches with one sync, then acknowledges them.
 //!
 //! Invariants: batches are written in order; none is acknowledged before its sync has returned;
 //! after a failure, every caller gets the error and nothing more is written.
@@ -96,8 +95,8 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
         self.submit_with(None, writes, done).await;
     }
 
-    /// Like [`Self::submit`]. With `reset`, first sets all files aside, and keeps only those slots.
-    /// No other write may be queued then.
+    /// Like [`Self::submit`], but if `reset` is set, first starts an empty log that keeps only
+    /// those slots. A reset must not be submitted while other writes are queued.
     pub(crate) async fn submit_with(
         &self,
         reset: Option<&'static [u8]>,
@@ -155,7 +154,6 @@ fn record_failure(failure: &OnceLock<Error>, result: &Result<(), Error>) {
     }
 }
 
-/// The writer thread's loop: drains the queue, writes one frame and runs the callbacks.
 fn run<E>(mut wal: Wal<E>, mut inbox: mpsc::Receiver<WriteBatch<E>>, failure: &OnceLock<Error>) {
     let (mut writes, mut callbacks) = (Vec::new(), Vec::new());
     while let Some(first) = inbox.blocking_recv() {

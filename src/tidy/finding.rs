@@ -10,7 +10,6 @@ pub(super) struct Source {
     pub(super) text: String,
 }
 
-/// A rule violation, with its location and a suggested fix.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Finding {
     pub(super) path: String,

@@ -1,6 +1,6 @@
-//! Checks the layers, the users of each outside crate, and the map in ARCHITECTURE.md.
+//! Checks module layering, which modules use each external crate, and the map in ARCHITECTURE.md.
 //!
-//! Invariant: a path to a higher layer is found wherever it is written, not only in `use`.
+//! Paths to a higher layer are detected anywhere in the code, not only in `use` declarations.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 //! Checks that golden bytes change only with a new feature level.
 //!
-//! Each level has a digest of the golden lines that came with it. Other tests compare the code
+//! Each level has a digest of the golden lines that it introduced. Other tests compare the code
 //! with those lines. Invariant: a released level's digest never changes.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,6 @@ const FILES: &[&str] = &[
     "src/storage/tests/snapshot.hex",
 ];
 
-/// Each level with the digest of its lines.
 const LEVEL_DIGESTS: &[(u16, u64)] =
     &[(2, 1_125_751_163_285_577_784), (3, 17_151_085_072_595_393_648)];
 

@@ -1,4 +1,4 @@
-//! Splits Rust into tokens and finds the paths among them, as far as the rules need it.
+//! A minimal Rust tokenizer and path finder, just enough for the tidy rules.
 //!
 //! Comments and literals are skipped.
 

@@ -1,6 +1,5 @@
-//! Lets a test do less in the quick tier, which `.cargo/config.toml` selects for `cargo test`.
+//! Scales tests down in the quick tier, which `.cargo/config.toml` selects for `cargo test`.
 
-/// Returns whether this is the quick tier.
 pub(crate) fn is_quick() -> bool {
     std::env::var_os("QUICK_TESTS").is_some_and(|value| value == "1")
 }

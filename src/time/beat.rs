@@ -1,7 +1,7 @@
 //! Aligns the periodic work of a thread to common instants.
 //!
-//! Waking a thread costs more than a check that finds nothing, so checks run together. Invariant:
-//! each beat of a period is also a beat of every period that divides it.
+//! A wakeup costs more than an idle check, so periodic timers share wakeups, called *beats*.
+//! Invariant: each beat of a period is also a beat of every period that divides it.
 
 use std::time::Duration;
 

@@ -65,8 +65,8 @@ impl Timestamp {
     }
 }
 
-/// How far the state's Unix time may drift from the wall clock before it is corrected. Above the
-/// jitter between two readings, and below what a client notices.
+/// How far the state's Unix time may drift from the wall clock before it is corrected. Large enough
+/// to ignore jitter between readings, and too small for clients to notice.
 pub(crate) const DRIFT_TOLERANCE: Duration = Duration::from_millis(5);
 
 /// Unix time minus monotonic time, in milliseconds. May be negative.
@@ -136,7 +136,6 @@ pub mod duration_text {
         parse(&String::deserialize(input)?).map_err(de::Error::custom)
     }
 
-    /// Parses a duration with a unit, such as `300ms`.
     pub(crate) fn parse(text: &str) -> Result<Duration, String> {
         humantime::parse_duration(text)
             .map_err(|e| format!("'{text}' is not a duration such as \"300ms\" or \"2s\": {e}"))

@@ -1,7 +1,7 @@
 //! Reads a thread's processor time.
 //!
-//! Invariant: a pause of the process does not count, on systems that have such a clock. Other
-//! systems count all elapsed time.
+//! Time during which the process is paused is not counted. Systems without a thread CPU clock fall
+//! back to elapsed time.
 
 use std::time::Duration;
 

@@ -2,12 +2,12 @@
 //!
 //! ```text
 //! datagrams ─► address validated? ─no─► retry            (costs the sender a round trip, this node no memory)
-//!                  └─yes─► handshake counted? ─full─► refused
-//!                               └─► TLS ─► hello judged ─► streams, each with its purpose first ─► Incoming, datagrams
+//!                  └─yes─► handshake slot free? ─no─► refused
+//!                               └─► TLS ─► hello ─► streams, each with its header first ─► Incoming, datagrams
 //! ```
 //!
-//! Invariant: an unauthenticated peer holds at most one counted handshake, for at most the
-//! handshake timeout times this node's slowdown.
+//! Invariant: an unauthenticated connection holds one handshake slot, for no longer than the
+//! handshake timeout (which grows while this node is overloaded).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -27,11 +27,10 @@ use super::stream::{self, StreamHeader};
 use super::{Class, Config, Error, Inbound, Remote, Shared, hello};
 use crate::ids::NodeId;
 
-/// How long repeats of a dial's first packet are ignored, and for how many dials.
+/// How long duplicates of a dial's first packet are ignored.
 const REPEAT_WINDOW: Duration = Duration::from_millis(100);
 const RECENT_DIALS_MAX: usize = 64;
 
-/// Number of handshakes in progress, in total and per IP address.
 #[derive(Debug, Default)]
 struct HandshakeCounts {
     total: usize,
@@ -122,7 +121,6 @@ impl InboundConnections {
         Ok(Registration { inbound: Arc::clone(self), id, link })
     }
 
-    /// Returns the number of open connections.
     pub(super) fn count(&self) -> usize {
         let peers = self.0.lock();
         peers.values().flat_map(|(_, connections)| connections).filter(|it| it.is_up()).count()
@@ -157,7 +155,6 @@ impl Drop for Registration {
     }
 }
 
-/// Accepts connections until the endpoint is closed.
 pub(super) async fn run(
     shared: Arc<Shared>,
     endpoint: quinn::Endpoint,
@@ -168,8 +165,8 @@ pub(super) async fn run(
     while let Some(incoming) = endpoint.accept().await {
         // A stateless retry proves the source address before a handshake slot is spent on it.
         if !incoming.remote_address_validated() {
-            // A dialler that has given up answers each retry with a close, which looks like its
-            // first packet. Ignoring one of those ends the exchange.
+            // A dialler that has given up answers each retry with a close, which looks like a new
+            // dial and would trigger another retry. Ignoring duplicates breaks the loop.
             let id = incoming.orig_dst_cid();
             if recent.iter().any(|(other, at)| *other == id && at.elapsed() < REPEAT_WINDOW) {
                 incoming.ignore();
@@ -194,7 +191,6 @@ pub(super) async fn run(
     }
 }
 
-/// Drives an incoming connection from its handshake until it closes.
 async fn handle_connection(
     shared: Arc<Shared>,
     incoming: quinn::Incoming,

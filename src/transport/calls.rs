@@ -1,7 +1,7 @@
 //! Request/reply calls, multiplexed over one stream per peer and purpose.
 //!
 //! ```text
-//! request:  number u64 | bytes                    answer:  number u64 | 0 given, 1 declined: u8 | bytes
+//! request:  number u64 | bytes        reply:  number u64 | status u8 (0 ok, 1 declined) | bytes
 //! ```
 //!
 //! A request number is used once per stream, and the table of pending calls is dropped with its
@@ -33,7 +33,6 @@ const BATCH_MAX: usize = 256;
 
 type Key = (Peer, Purpose);
 
-/// This node's outgoing call streams, by peer and purpose.
 #[derive(Debug, Default)]
 pub(super) struct Callers(Mutex<BTreeMap<Key, Arc<Caller>>>);
 
@@ -68,7 +67,6 @@ struct PendingCall {
     reply_tx: oneshot::Sender<Result<Bytes, Error>>,
 }
 
-/// Calls `peer` and waits up to `deadline` for the reply.
 pub(super) async fn call(
     shared: &Arc<Shared>,
     peer: &Peer,
@@ -223,7 +221,6 @@ fn unsent(error: &Error) -> Error {
     }
 }
 
-/// Writes queued requests in batches until the stream fails.
 async fn write(caller: &Caller, mut inbox: mpsc::Receiver<u64>, mut sender: FrameSender) -> Error {
     let mut numbers = Vec::new();
     let mut frames = Vec::new();
@@ -309,7 +306,6 @@ where
     Ok(())
 }
 
-/// Runs a handler and builds its reply frame.
 async fn run_handler(
     number: u64,
     limit: usize,

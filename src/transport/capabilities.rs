@@ -10,7 +10,6 @@ const LEGACY_PEER: (u16, &str) = (2, "0.2.0");
 /// The versions and settings that a node announces on each link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Capabilities {
-    /// The node's quorate version.
     pub(crate) release: String,
     /// The highest feature level that the node supports.
     pub(crate) supported: u16,

@@ -24,13 +24,12 @@ pub(super) const STALLED: VarInt = VarInt::from_u32(5);
 /// The closing node has received no response for too long.
 pub(super) const SILENT: VarInt = VarInt::from_u32(6);
 
-/// The error reason for a live node that is at its handshake limit.
+/// The error reason when a dialled node is alive but at its handshake limit.
 pub(crate) const BUSY: &str = "it has too many handshakes under way";
 
 /// Maximum length of a close reason, in bytes.
 const REASON_MAX: usize = 500;
 
-/// Truncates and escapes text received from a peer.
 pub(super) fn sanitize(bytes: &[u8]) -> String {
     let truncated = bytes.get(..REASON_MAX).unwrap_or(bytes);
     escape_controls(&String::from_utf8_lossy(truncated))
@@ -67,7 +66,6 @@ fn extract_verdict(reason: &str) -> String {
     message.strip_suffix("\")))").unwrap_or(message).replace("\\\"", "\"").replace("\\\\", "\\")
 }
 
-/// Converts the error that ended the connection to `address`.
 pub(super) fn connection_error(error: &ConnectionError, address: SocketAddr) -> Error {
     match error {
         ConnectionError::ApplicationClosed(close) if close.error_code == REFUSED => {

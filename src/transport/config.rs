@@ -18,9 +18,9 @@ pub struct Config {
     /// traffic but detects failures later.
     #[serde(with = "crate::time::duration_text")]
     pub keep_alive: Duration,
-    /// Time without a response after which a connection's streams fail. The connection itself is
-    /// kept for 20 times as long. Default 1.5 s. A higher value detects dead peers later. A lower
-    /// value interrupts the traffic of peers that are only paused.
+    /// Time without a response after which a connection's streams fail. The connection itself
+    /// closes after 20 times this timeout. Default 1.5 s. A higher value detects dead peers later.
+    /// A lower value interrupts the traffic of peers that are only paused.
     #[serde(with = "crate::time::duration_text")]
     pub idle_timeout: Duration,
     /// Timeout for a connection's handshake and hello, and for a stream's header. Default 3 s. A
@@ -46,8 +46,8 @@ pub struct Config {
     /// lets a peer use more memory. Below about 16, a peer would wait forever for a free stream.
     pub streams_max: u32,
     /// Receive window of one stream. Default 256 KiB. A higher value improves long-distance
-    /// throughput but delays small messages behind large ones. In measurements, a fan-in of
-    /// saturating senders kept a low delay only while peers × window stayed near `socket_buffer`.
+    /// throughput but delays small messages behind large ones. When many peers send at full rate,
+    /// latency stays low only if their windows together roughly fit in `socket_buffer`.
     pub stream_window: ByteSize,
     /// Receive window shared by a connection's streams. Default 16 MiB = `streams_max` × 256 KiB. A
     /// higher value lets a peer use more memory. With a lower one, unread streams can block others.

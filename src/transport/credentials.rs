@@ -35,7 +35,7 @@ pub enum Credentials {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret {
     bytes: Vec<u8>,
-    /// The second secret of a URL, which is accepted too.
+    /// An additional secret that peers may use, if the URL lists two.
     second: Option<Box<Self>>,
 }
 
@@ -99,7 +99,6 @@ impl Secret {
         Self::from_bytes(&bytes.ok_or_else(not_hex)?)
     }
 
-    /// Adds a second accepted secret.
     pub(crate) fn with_second(self, second: Self) -> Self {
         Self { second: Some(Box::new(second)), ..self }
     }
@@ -108,7 +107,6 @@ impl Secret {
         self.second.as_deref()
     }
 
-    /// Returns the tag of this secret, and that of the second one.
     pub(crate) fn tags(&self) -> Vec<String> {
         std::iter::once(self).chain(self.second()).map(Self::tag).collect()
     }

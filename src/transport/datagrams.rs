@@ -1,7 +1,7 @@
 //! Unreliable messages as QUIC datagrams, sent only on established links.
 //!
 //! ```text
-//! body | class u8          at most DATAGRAM_MAX + 1 bytes, which fit one packet of 1,200 bytes, the least that QUIC demands of a path
+//! body | class u8      at most DATAGRAM_MAX + 1 bytes, to fit QUIC's minimum MTU of 1,200
 //! ```
 //!
 //! The inbox is bounded and drops are counted. Nothing is dialled, resent or reordered, and neither
@@ -65,7 +65,6 @@ pub struct DatagramReport {
     pub malformed: u64,
 }
 
-/// The datagram counters and the queue of incoming datagrams.
 #[derive(Debug)]
 pub(super) struct DatagramState {
     sent: AtomicU64,
@@ -112,7 +111,6 @@ impl DatagramState {
         }
     }
 
-    /// Decodes a peer's datagram and queues it.
     pub(super) fn receive(&self, remote: &Arc<Remote>, datagram: &[u8]) {
         count(&self.received);
         let decoded = datagram.split_last().and_then(|(class, body)| Some((decode(*class)?, body)));
@@ -142,7 +140,6 @@ fn decode(byte: u8) -> Option<Class> {
     Class::ALL.get(usize::from(byte)).copied()
 }
 
-/// Sends a datagram on the link to `peer`.
 pub(super) fn send(
     shared: &Shared,
     peer: &Peer,

@@ -1,7 +1,7 @@
-//! Dials peers, at a pace that a busy fleet can bear.
+//! Dials peers, limiting concurrent handshakes so that they do not overload a busy fleet.
 //!
 //! At most one dial runs per node and address. All waiting callers get its outcome, and none can
-//! cancel it. A handshake that ends after they have given up is still used.
+//! cancel it. A handshake that completes after they time out still yields a link.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ const LATE_FACTOR: u32 = 4;
 /// Limits the number of concurrent dials.
 #[derive(Debug)]
 pub(super) struct DialSlots {
-    /// For the mesh of messages and gossip. Votes and log traffic must not wait behind those.
+    /// Slots for pub/sub and gossip dials. Votes and log traffic must not queue behind those.
     mesh: Arc<Semaphore>,
     mesh_max: u16,
     /// Held by the dial that is next in line for `mesh`.
@@ -46,7 +46,7 @@ type Slot = (OwnedSemaphorePermit, Duration);
 
 impl DialSlots {
     pub(super) fn new(config: &Config) -> Self {
-        // In a large start, each node must finish this many handshakes within `handshake_timeout`.
+        // When a fleet starts, each node must finish this many dials within `handshake_timeout`.
         let mesh_max = u16::try_from(config.handshakes_max / 16).unwrap_or(u16::MAX).max(1);
         let [mesh, mesh_redial, redial] =
             [mesh_max.into(), 1, 1].map(|count| Arc::new(Semaphore::new(count)));
@@ -70,7 +70,6 @@ pub(super) async fn link(
     }
 }
 
-/// Waits until a link to `peer` is up.
 async fn link_up(shared: &Shared, peer: &Peer) -> Arc<Link> {
     loop {
         let notified = shared.liveness.link_up.notified();
@@ -85,13 +84,13 @@ async fn dial_in_turn(shared: &Arc<Shared>, peer: &Peer, class: Class) -> Result
     let (slots, is_mesh) = (&shared.dial_slots, matches!(class, Class::Publish | Class::Gossip));
     if let Some(link) = shared.links.suspended(peer) {
         link.health.is_awaited.fetch_or(!is_mesh, Ordering::Relaxed);
-        // The connection will probably resume, which needs no handshake. But it cannot after a NAT
-        // has changed this node's address, so such peers are dialled too, one at a time.
+        // The connection will probably resume without a handshake. It cannot if a NAT has changed
+        // this node's address, so also redial suspended peers, one at a time.
         let limit = shared.stretched(shared.config.idle_timeout);
         let redial = async {
             let slot = Arc::clone(if is_mesh { &slots.mesh_redial } else { &slots.redial });
             let slot = slot.acquire_owned().await.ok().map(|permit| (permit, limit));
-            // Other connections are resuming, or a handshake would only make this node later.
+            // Do not redial while connections are resuming or this node is overloaded.
             if shared.load().is_recovering() || shared.load().slowdown() > 1 {
                 drop(slot);
                 return std::future::pending().await;
@@ -106,13 +105,14 @@ async fn dial_in_turn(shared: &Arc<Shared>, peer: &Peer, class: Class) -> Result
             }
         }
     }
-    // Gossip dials few peers in a round, and must find a new process before that bootstraps.
+    // Gossip usually skips the queue: it dials few peers per round, and must reach a new process
+    // before that process bootstraps its own cluster.
     let has_failed = shared.links.has_failed(peer);
     if !is_mesh || class == Class::Gossip && (has_failed || shared.load().slowdown() == 1) {
         return join_dial(shared, peer, None).await;
     }
     let turn = slots.next.lock().await;
-    // On a busy node, more concurrent handshakes would finish no sooner, and delay heartbeats.
+    // A busy node takes more permits per dial: concurrent handshakes would delay its heartbeats.
     let permits = match shared.load() {
         load if load.slowdown() > 1 => slots.mesh_max,
         load if load.is_busy() => slots.mesh_max.div_ceil(2),
@@ -196,10 +196,11 @@ async fn dial(
     }
 }
 
-/// Waits for as long as callers wait for a dial, and returns that time. Frees `slot` on the way.
+/// Sleeps until the dial times out, and returns the timeout. Frees `slot` early if the peer has not
+/// answered.
 async fn deadline(shared: &Shared, mut slot: Option<Slot>, is_answered: &AtomicBool) -> Duration {
     let (start, limit) = (Instant::now(), shared.stretched(shared.config.handshake_timeout));
-    // Not stretched: QUIC repeats its first packet ever more rarely, and the next dial starts afresh.
+    // Not scaled by load: QUIC retransmits with backoff, so a fresh dial connects sooner.
     let answer_limit = shared.config.idle_timeout.min(limit);
     if let Some(slot_limit) = slot.as_ref().map(|(_, limit)| *limit) {
         sleep_until(start + slot_limit.min(answer_limit)).await;
@@ -213,7 +214,6 @@ async fn deadline(shared: &Shared, mut slot: Option<Slot>, is_answered: &AtomicB
     limit
 }
 
-/// Establishes a connection and performs the hello exchange.
 async fn connect(
     shared: &Shared,
     peer: &Peer,

@@ -58,7 +58,6 @@ impl fmt::Debug for Socket {
     }
 }
 
-/// QUIC configurations for new incoming and outgoing connections.
 #[derive(Clone, Debug)]
 pub(super) struct QuicConfigs {
     pub(super) server: ServerConfig,
@@ -66,7 +65,6 @@ pub(super) struct QuicConfigs {
 }
 
 impl QuicConfigs {
-    /// Returns a copy that uses the given TLS configurations.
     pub(super) fn with_tls(
         &self,
         server: rustls::ServerConfig,
@@ -131,7 +129,6 @@ pub(super) fn build(
     Ok((endpoint, advertised, configs))
 }
 
-/// Registers a real socket with the Tokio runtime.
 fn register_socket(socket: UdpSocket) -> std::io::Result<Arc<dyn AsyncUdpSocket>> {
     #[cfg(target_os = "linux")]
     return Ok(Arc::new(super::socket::ReadPolledSocket::new(socket)?));
@@ -239,7 +236,6 @@ fn client_config(
     Ok(client)
 }
 
-/// Sets the socket's buffer sizes and warns if the kernel grants less.
 fn size_buffers(socket: &UdpSocket, wanted: ByteSize) {
     let size = usize::try_from(wanted.as_u64()).unwrap_or(usize::MAX);
     let reference = socket2::SockRef::from(socket);

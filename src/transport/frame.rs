@@ -21,7 +21,6 @@ use super::{Class, Error};
 const PREFIX_LEN: usize = 4;
 /// Frames up to this size are copied into a shared chunk. Larger frames are not copied.
 const COPY_MAX: usize = 2 * 1024;
-/// Maximum number of chunks per read.
 const READ_CHUNKS_MAX: usize = 32;
 
 /// The sending half of a stream. Dropping it without [`FrameSender::finish`] resets the stream.
@@ -262,7 +261,6 @@ impl FrameReceiver {
         Err(Error::closed(format!("{} ended the stream inside a frame", self.breaker.address)))
     }
 
-    /// Removes the first frame from the buffer if it is complete.
     fn pop_frame(&mut self) -> Result<Option<Bytes>, Error> {
         let Some(prefix) = self.buffer.first_chunk::<PREFIX_LEN>() else { return Ok(None) };
         let length = u32::from_be_bytes(*prefix);

@@ -1,4 +1,4 @@
-//! The state of a connection that `liveness` decides, and that its streams obey.
+//! Per-connection health: set by `liveness`, and checked by the connection's streams.
 //!
 //! A silent connection is suspended rather than closed. Its streams fail as if it were closed, but
 //! it carries new ones as soon as the peer answers, without another handshake.
@@ -16,9 +16,9 @@ pub(super) struct Health {
     is_suspended: AtomicBool,
     suspensions: AtomicU64,
     on_suspend: Notify,
-    /// Whether votes or the log wait for the suspended connection, which is then probed sooner.
+    /// Set when votes or log traffic wait for this suspended connection, to probe it more often.
     pub(super) is_awaited: AtomicBool,
-    /// Whether the round-trip time includes a lack of processor time at either end.
+    /// Whether CPU overload at either end has inflated the round-trip time.
     pub(super) is_loaded: AtomicBool,
 }
 
@@ -39,14 +39,13 @@ impl Health {
         self.is_awaited.store(false, Ordering::Relaxed);
     }
 
-    /// Returns the breaker for a new stream to or from `address`.
     pub(super) fn breaker(self: &Arc<Self>, address: SocketAddr) -> Breaker {
         let suspensions = self.suspensions.load(Ordering::SeqCst);
         Breaker { health: Arc::clone(self), suspensions, address }
     }
 }
 
-/// Fails one stream for good at the next suspension of its connection.
+/// Permanently fails one stream at the next suspension of its connection.
 #[derive(Clone, Debug)]
 pub(super) struct Breaker {
     health: Arc<Health>,
@@ -57,7 +56,7 @@ pub(super) struct Breaker {
 impl Breaker {
     /// Runs `io`, unless the stream has failed or fails meanwhile.
     pub(super) async fn guard<T>(&self, io: impl Future<Output = T>) -> Result<T, Error> {
-        // Created before the check, so that it sees a suspension right after it.
+        // Register before the check, so that a concurrent suspension is not missed.
         let suspended = self.health.on_suspend.notified();
         if self.health.suspensions.load(Ordering::SeqCst) == self.suspensions {
             tokio::select! {

@@ -1,7 +1,7 @@
 //! The hello exchange that opens a connection and identifies the node, cluster and settings.
 //!
 //! ```text
-//! hello:   oldest version u16 | newest version u16 | Hello, encoded          answer: Welcome, encoded; from version 4 on Terms
+//! hello: min version u16 | max version u16 | Hello     reply: Welcome | Capabilities (since v4)
 //! ```
 //!
 //! A refused hello gets no reply: the connection is closed with the reason. The dialling node
@@ -46,7 +46,6 @@ struct Welcome {
     advertise: SocketAddr,
 }
 
-/// Encodes this node's hello.
 pub(super) fn hello(
     local: &Identity,
     caps: &Capabilities,
@@ -68,7 +67,6 @@ pub(super) fn hello(
     bytes.freeze()
 }
 
-/// Returns the newest version that both sides support.
 fn common_version(theirs: (u16, u16), ours: (u16, u16)) -> Option<u16> {
     let newest = theirs.1.min(ours.1);
     (newest >= theirs.0.max(ours.0)).then_some(newest)

@@ -1,7 +1,6 @@
 //! Faults of a simulated link: delay, loss, duplication and corruption.
 //!
-//! Every datagram uses the same number of random draws, so one fault never affects another
-//! datagram.
+//! Every datagram uses equally many random draws, so a fault never shifts later draws.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -58,7 +57,6 @@ pub(super) struct Arrival {
     pub(super) corruption: Option<u64>,
 }
 
-/// The random numbers drawn for one datagram.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RandomDraws {
     loss: f64,
@@ -82,7 +80,7 @@ impl RandomDraws {
 }
 
 impl Link {
-    /// Returns when a datagram queued at `now` has been transmitted, or `None` if it is dropped.
+    /// Returns the time at which a datagram queued at `now` is fully sent, or `None` if dropped.
     pub(super) fn departure(
         &self,
         now: Duration,
@@ -111,7 +109,6 @@ impl Link {
 }
 
 impl Arrival {
-    /// Returns `bytes` as delivered, with any corruption applied.
     pub(super) fn contents(&self, bytes: &Bytes) -> Bytes {
         let Some(bits) = self.corruption else { return bytes.clone() };
         let mut changed = BytesMut::from(&bytes[..]);

@@ -17,9 +17,9 @@ use super::pace::Pacer;
 use super::{Capabilities, Error, Peer, Remote};
 use crate::ids::NodeId;
 
-/// Table size from which closed connections are pruned before an address is added.
+/// Once the table has this many addresses, adding another first prunes the unused ones.
 const SWEEP_THRESHOLD: usize = 64;
-/// The least time between the starts of two dials. It doubles with each failure.
+/// Initial delay between the starts of two dials, before jitter. Doubles with each failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// Bootstrap relies on this: a new process must be dialled within two seconds.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
@@ -41,7 +41,6 @@ pub(super) struct Link {
     pub(super) datagram_capacity: usize,
 }
 
-/// The peer and path properties of an established link.
 #[derive(Clone, Debug)]
 pub(crate) struct LinkInfo {
     pub(crate) remote: Remote,
@@ -51,12 +50,11 @@ pub(crate) struct LinkInfo {
     pub(crate) packet_max: u16,
 }
 
-/// The round-trip times of a link.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RoundTrips {
     pub(crate) shortest: Duration,
     pub(crate) smoothed: Duration,
-    /// Whether they may include a lack of processor time at either end.
+    /// Whether CPU overload at either end may have inflated these times.
     pub(crate) is_loaded: bool,
 }
 
@@ -85,7 +83,6 @@ impl Link {
     }
 }
 
-/// The state of the link to a peer.
 pub(super) enum Entry {
     Up(Arc<Link>),
     Dialling(watch::Receiver<DialOutcome>),
@@ -93,7 +90,7 @@ pub(super) enum Entry {
     Vacant(watch::Sender<DialOutcome>, Instant),
 }
 
-/// The dials to a peer since its last link.
+/// Retry state for one peer, cleared when a link comes up.
 #[derive(Clone, Copy, Debug)]
 struct Backoff {
     attempts: u32,
@@ -135,7 +132,6 @@ impl AddressState {
     }
 }
 
-/// The table of links by address.
 #[derive(Debug, Default)]
 pub(super) struct Links(Mutex<BTreeMap<SocketAddr, AddressState>>);
 
@@ -155,7 +151,6 @@ impl Links {
         links.len()
     }
 
-    /// Closes the links whose peers conflict with this node's new capabilities.
     pub(super) fn close_conflicting(&self, name: &str, caps: &Capabilities) {
         for link in self.open_links() {
             if let Some(reason) =
@@ -166,7 +161,7 @@ impl Links {
         }
     }
 
-    /// Returns the link to `peer` or the dial to it, and otherwise registers a dial by `local`.
+    /// Looks up the link or dial to `peer`, or registers a new dial. `local` seeds the jitter.
     pub(super) fn entry(&self, peer: &Peer, local: NodeId) -> Entry {
         let mut table = self.0.lock();
         if !table.contains_key(&peer.address) && table.len() >= SWEEP_THRESHOLD {
@@ -188,7 +183,7 @@ impl Links {
             entry.backoffs.entry(peer.id).or_insert(Backoff { attempts: 0, next_start: now });
         let start = backoff.next_start.max(now);
         let delay = BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(backoff.attempts));
-        // Node ids are random, so nodes that fail together retry apart.
+        // Node ids are random, so nodes that fail together retry at different times.
         let [jitter, ..] = local.as_u64().rotate_right(backoff.attempts).to_le_bytes();
         backoff.next_start = start + delay.min(BACKOFF_MAX) * (256 + u32::from(jitter)) / 512;
         backoff.attempts = backoff.attempts.saturating_add(1);
@@ -219,12 +214,10 @@ impl Links {
         self.0.lock().get(&peer.address).is_some_and(|it| it.backoffs.contains_key(&peer.id))
     }
 
-    /// Returns the link to a peer, if it is up.
     pub(super) fn get(&self, peer: &Peer) -> Option<Arc<Link>> {
         self.open_link(peer).filter(|link| !link.health.is_suspended())
     }
 
-    /// Returns the link to a peer, if it is suspended.
     pub(super) fn suspended(&self, peer: &Peer) -> Option<Arc<Link>> {
         self.open_link(peer).filter(|link| link.health.is_suspended())
     }

@@ -6,9 +6,9 @@
 //! probe: flags u8 | 0x80          alarm: node ids, 8 bytes each | 0x80          both are datagrams
 //! ```
 //!
-//! Any outgoing traffic counts as a probe. The more other links there are, the less often each is
-//! probed. 0.2.0 peers negotiate a short idle timeout and are left to QUIC. An alarm never suspends
-//! a connection; only the peer's silence on it does (`monitor.rs`).
+//! Any outgoing traffic counts as a probe. Links other than those two share a fixed probe budget.
+//! Links to 0.2.0 peers rely on QUIC's idle timeout instead. An alarm never suspends a connection;
+//! only the peer's silence on it does (`monitor.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,10 +32,9 @@ const MONITORED_PEERS: usize = 2;
 const KEEP_ALIVE_FACTOR: u32 = 20;
 /// How long a connection may stay suspended, as a multiple of `idle_timeout`.
 const LINGER_FACTOR: u32 = 20;
-/// The average time between two probes of any of a node's suspended connections, at least.
+/// Limits probes across all suspended connections to one per this interval, on average.
 const RETRY_SPACING: Duration = Duration::from_millis(20);
 
-/// Returns how long a connection may stay suspended.
 pub(super) const fn linger(config: &Config) -> Duration {
     config.idle_timeout.saturating_mul(LINGER_FACTOR)
 }
@@ -92,7 +91,6 @@ impl Liveness {
         self.linked.subscribe()
     }
 
-    /// Starts monitoring an established connection.
     pub(super) fn add(
         &self,
         peer: NodeId,
@@ -147,7 +145,7 @@ impl Liveness {
             self.load.lock().record_outage(now);
         }
         state.suspect(outcome.suspects.iter().copied(), now);
-        // A late node keeps its suspicions to itself. Each alarm costs every node a probe.
+        // An overloaded node raises no alarms: they may be false, and cost every node a probe.
         if load.slowdown() == 1 {
             state.alarm(&outcome.suspects);
             let is_due =

@@ -1,27 +1,26 @@
-//! Measures how late this process runs, so that it can distrust its own timeouts.
+//! Detects CPU overload by measuring how late this process's timers fire.
 //!
-//! A node that lacks processor time reads replies late, and would blame its peers for that. So it
-//! stretches its timeouts and does less periodic work. The idea is that of Lifeguard (Dadgar,
-//! Phillips and Currey, 2018).
+//! An overloaded node reads replies late and would blame its peers, so it stretches its timeouts
+//! and does less periodic work. Based on Lifeguard (Dadgar, Phillips and Currey, 2018).
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Timeouts grow by their own length for each multiple of this that timers are late on average.
+/// Each such step of average timer lag adds 1 to the slowdown factor.
 const LAG_STEP: Duration = Duration::from_millis(25);
 /// Caps one sample, so that a single stall does not count as load. It limits the slowdown to 8.
 const SAMPLE_MAX: Duration = Duration::from_millis(190);
 /// The average spans about this many samples.
 const SMOOTHING: u32 = 8;
-/// A timer that is this late marks the process as busy, for [`BUSY_PERIOD`].
+/// Timer lag above this marks the process as busy until [`BUSY_PERIOD`] has passed.
 const BUSY_LAG: Duration = Duration::from_millis(10);
 const BUSY_PERIOD: Duration = Duration::from_secs(1);
 /// How long peers may need to come back after this node was stalled or cut off.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(8);
 const GRACE_FACTOR_MAX: u32 = 4;
 
-/// A snapshot of how well this process keeps up.
+/// This process's recent timer lag and outages.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Load {
     lag: Duration,
@@ -38,7 +37,7 @@ impl Load {
         }
     }
 
-    /// Records the end of a time in which this node heard no peer.
+    /// Records that a local stall or a loss of contact with all peers has just ended.
     pub(super) const fn record_outage(&mut self, now: Instant) {
         self.last_outage = Some(now);
     }
@@ -48,7 +47,7 @@ impl Load {
         1 + u32::try_from(self.lag.as_micros() / LAG_STEP.as_micros()).unwrap_or(0)
     }
 
-    /// Returns the factor by which a leader waits longer before it gives a node up.
+    /// Returns the factor by which a leader extends its grace periods for silent nodes.
     pub(crate) fn grace_factor(&self) -> u32 {
         // After an outage, the other nodes first have to find this one again.
         if self.is_recovering() { GRACE_FACTOR_MAX } else { self.slowdown().min(GRACE_FACTOR_MAX) }
@@ -64,7 +63,7 @@ impl Load {
         self.lag > BUSY_LAG
     }
 
-    /// Returns `true` if this node has just come back from a stall or a cut.
+    /// Returns `true` shortly after a local stall or a network partition has ended.
     pub(super) fn is_recovering(&self) -> bool {
         self.last_outage.is_some_and(|at| at.elapsed() < RECOVERY_PERIOD)
     }

@@ -206,7 +206,6 @@ impl fmt::Debug for MemoryNetwork {
 }
 
 impl NetworkState {
-    /// Returns the elapsed network time.
     fn now(&mut self) -> Duration {
         match &mut self.time {
             TimeSource::Tokio(origin) => origin.get_or_insert_with(Instant::now).elapsed(),
@@ -261,7 +260,6 @@ fn hash(seed: u64, words: impl Iterator<Item = u64>) -> u64 {
     words.fold(seed, |hash, word| (hash ^ word).wrapping_mul(0x0100_0000_01b3))
 }
 
-/// Reads up to eight bytes as a little-endian integer.
 fn word(bytes: &[u8]) -> u64 {
     let mut word = [0; 8];
     word[..bytes.len()].copy_from_slice(bytes);
@@ -386,7 +384,6 @@ impl AsyncUdpSocket for MemorySocket {
     }
 }
 
-/// The write poller of a memory socket, which never blocks.
 #[derive(Debug)]
 struct AlwaysWritable;
 

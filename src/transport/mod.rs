@@ -8,7 +8,7 @@
 //! ```text
 //!            Transport::open / call                              Incoming::accept
 //!                     │                                                ▲
-//!   links (dial, hello) ── frame, calls ──►  QUIC  ──► accept (admit, hello judged) ── frame, serve_calls
+//!   links (dial, hello) ── frame, calls ──►  QUIC  ──► accept (admit, hello) ── frame, serve_calls
 //!                     └─────────── endpoint: tls, verify, close, notice ───────────┘
 //! ```
 
@@ -293,7 +293,7 @@ impl Transport {
         self.0.0.open(peer, StreamHeader { purpose, is_calls: false }).await
     }
 
-    /// Connects to any node at `address`, reusing a link. Returns `None` for this node itself.
+    /// Dials whichever node is at `address`, or reuses its link. Returns `None` if it is this node.
     pub(crate) async fn reach(&self, address: SocketAddr) -> Result<Option<LinkInfo>, Error> {
         if address == self.advertised() || self.0.0.second_port.address() == Some(address) {
             return Ok(None);
@@ -320,7 +320,7 @@ impl Transport {
         self.0.0.links.up_links().iter().map(rtts).collect()
     }
 
-    /// Returns how well this process keeps up.
+    /// Returns how overloaded this process is.
     pub(crate) fn load(&self) -> Load {
         self.0.0.load()
     }
@@ -435,12 +435,11 @@ impl Shared {
         *self.liveness.load.lock()
     }
 
-    /// Returns `timeout`, stretched if this node is late.
+    /// Scales `timeout` up while this node is overloaded.
     fn stretched(&self, timeout: Duration) -> Duration {
         timeout.saturating_mul(self.load().slowdown())
     }
 
-    /// Opens a stream and sends its header.
     async fn open(
         self: &Arc<Self>,
         peer: &Peer,
@@ -449,7 +448,7 @@ impl Shared {
         let address = peer.address;
         let link = dial::link(self, peer, header.purpose.class).await?;
         let breaker = link.health.breaker(address);
-        // The breaker misses a suspension that came just before it.
+        // A breaker trips only on suspensions after its creation, so check for an earlier one.
         if link.health.is_suspended() {
             return Err(Error::Unreachable { address, reason: "it does not answer".to_owned() });
         }

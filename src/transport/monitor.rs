@@ -22,23 +22,21 @@ use super::silence::{Sample, SilenceDetector, Verdict};
 
 /// The last byte of a probe or an alarm. Other datagrams end with their class.
 pub(super) const PROBE_TAG: u8 = 0x80;
-/// Flag of a probe: its sender lacks processor time.
+/// Probe flag: the sender is overloaded.
 const LOADED: u8 = 1;
-/// Flag of a probe: its sender has suspended the connection.
+/// Probe flag: the sender has suspended the connection.
 const SUSPENDED: u8 = 2;
 /// Interval between [`LOADED`] probes on a connection that is in use.
 const LOAD_REPORT_INTERVAL: Duration = Duration::from_secs(8);
-/// Number of acknowledgements after which the smoothed round-trip time has forgotten a load.
+/// Number of ACKs after which past overload no longer affects the smoothed round-trip time.
 const SETTLE_ACKS: u64 = 32;
 
-/// The side that dialled a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dialler {
     Local,
     Peer,
 }
 
-/// The inputs of one round of checks.
 pub(super) struct Round {
     /// The time of the previous round.
     pub(super) before: Instant,
@@ -50,7 +48,6 @@ pub(super) struct Round {
     pub(super) retry_period: Duration,
 }
 
-/// A change in the state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
     Suspected,
@@ -70,12 +67,12 @@ pub(super) struct Monitor {
     suspended_at: Option<Instant>,
     /// The end of the last suspension, or of the last stall of this process.
     pub(super) resumed_at: Option<Instant>,
-    /// The first and the last of the latest run of [`SUSPENDED`] probes from the peer.
+    /// Start and end of the latest run of [`SUSPENDED`] probes from the peer.
     unheard: Option<(Instant, Instant)>,
-    /// The last [`LOADED`] probe to the peer, and the last one from it.
+    /// When this node last sent a [`LOADED`] probe.
     load_sent_at: Option<Instant>,
     load_received_at: Option<Instant>,
-    /// The count of acknowledgements from which on the round-trip time is free of load.
+    /// The ACK count at which the round-trip time can be trusted again.
     settled_acks: u64,
 }
 
@@ -133,7 +130,6 @@ impl Monitor {
         self.silence.on_probe_sent(now);
     }
 
-    /// Records the flags of a probe from the peer.
     pub(super) fn receive(&mut self, flags: u8, now: Instant) {
         if flags & LOADED != 0 {
             self.load_received_at = Some(now);
@@ -186,18 +182,18 @@ impl Monitor {
         if self.suspended_at.is_some_and(|at| age(at) > round.linger) {
             return self.connection.close(SILENT, b"");
         }
-        // A late node cannot trust the signs below, and cannot afford handshakes.
+        // An overloaded node may misjudge the conditions below, and cannot afford new handshakes.
         if round.load.slowdown() > 1 {
             self.unheard = None;
             return;
         }
-        // A full congestion window holds back the probes, and QUIC's own back off without limit.
+        // A full congestion window blocks our probes, and QUIC's loss probes back off unboundedly.
         let is_blocked = self.suspended_at.is_some()
             && self.silence.last_probe < round.before
             && self.connection.datagram_send_buffer_space() < self.datagram_capacity;
         // The peer's probes arrive, but nothing gets back to it.
         let is_one_way = self.unheard.is_some_and(|(first, last)| last - first > self.idle_timeout);
-        // QUIC has taken the outage for the round-trip time, and paces its packets by that.
+        // The outage has inflated QUIC's round-trip estimate, which throttles its pacing.
         let is_sluggish = round_trip > self.idle_timeout
             && self.resumed_at.is_some_and(|at| age(at) < self.idle_timeout);
         if is_blocked || is_one_way || is_sluggish {
@@ -217,7 +213,7 @@ impl Monitor {
             self.settled_acks = acks + SETTLE_ACKS;
         }
         self.health.is_loaded.store(acks < self.settled_acks, Ordering::Relaxed);
-        // The dialler measures, and only while it sends.
+        // Only the dialler measures the round-trip time, so tell it while it is sending.
         if is_loaded
             && self.dialler == Dialler::Peer
             && self.silence.last_received == round.now

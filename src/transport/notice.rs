@@ -32,7 +32,6 @@ pub(super) enum Kind {
 #[derive(Debug, Default)]
 pub(super) struct WarningLimiter {
     last_logged: Mutex<BTreeMap<(SocketAddr, Kind), Instant>>,
-    /// The last refusal of a dial.
     refusal: Mutex<Option<(Instant, String)>>,
 }
 
@@ -45,7 +44,6 @@ fn limit_key(address: SocketAddr, kind: Kind) -> SocketAddr {
 }
 
 impl WarningLimiter {
-    /// Logs a warning unless a similar one was logged recently.
     pub(super) fn warn(&self, address: SocketAddr, kind: Kind, reason: &str) {
         if reason == hello::SELF_DIAL {
             tracing::debug!(%address, "this address is this node's own");
@@ -65,7 +63,6 @@ impl WarningLimiter {
         }
     }
 
-    /// Returns the reason for the last refused dial, if it is recent.
     pub(super) fn refusal(&self) -> Option<String> {
         self.refusal
             .lock()

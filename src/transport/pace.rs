@@ -17,7 +17,6 @@ const BUSY_MAX: Duration = Duration::from_millis(50);
 /// How long datagrams are still refused after the buffer has drained.
 const REST: Duration = Duration::from_millis(50);
 
-/// The datagram pacing state of one link.
 #[derive(Debug, Default)]
 pub(super) enum Pacer {
     /// No datagram has been sent yet.

@@ -24,7 +24,6 @@ use tokio_rustls::server::TlsStream;
 
 use super::tls_client::{certified_key, explain, parse_pem};
 
-/// Interval between reads of the certificate files.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// The first byte of a handshake (RFC 8446, section 5.1).
@@ -69,13 +68,11 @@ impl Tls {
         }
     }
 
-    /// Returns `true` if every client must present a certificate.
     pub(crate) const fn requires_certificate(&self) -> bool {
         self.authorities_file.is_some() && !self.client_certificate_optional
     }
 }
 
-/// The contents of a port's PEM files.
 struct PemFiles {
     certificate: Vec<u8>,
     key: Vec<u8>,
@@ -168,7 +165,6 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The TLS acceptor of one port.
 #[derive(Debug)]
 pub(crate) struct TlsServer {
     tls: Tls,
@@ -269,7 +265,6 @@ pub(crate) async fn send_and_close(
 pub(crate) struct TlsConnection(Box<TlsStream<TcpStream>>);
 
 impl TlsConnection {
-    /// Converts the connection into an async stream.
     pub(crate) fn into_stream(self) -> impl AsyncRead + AsyncWrite + Send + Unpin + use<> {
         self.0
     }
@@ -316,7 +311,7 @@ impl Write for NonBlocking<'_> {
 }
 
 impl RecordLayer {
-    /// Returns `true` if a read has a result even if the socket is not readable.
+    /// Returns `true` if data, EOF or an error is pending, so a read need not wait for the socket.
     pub(crate) fn has_input(&self) -> bool {
         !self.session.wants_read() || self.failure.is_some()
     }

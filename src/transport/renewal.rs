@@ -15,7 +15,6 @@ use super::tls::{self, Tls};
 use super::{Credentials, Error, Shared};
 use crate::time::{Clock, Timestamp};
 
-/// Interval between checks for changed files.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How long files must be stable before use, since certificate and key are replaced separately.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
@@ -50,12 +49,10 @@ impl Certificates {
         Self { files, current: Mutex::new(CertificateState { configs, expiry, fingerprint }) }
     }
 
-    /// Returns the configuration for outgoing connections.
     pub(super) fn client(&self) -> ClientConfig {
         self.current.lock().configs.client.clone()
     }
 
-    /// Returns when the certificate expires, if it does.
     pub(super) fn expiry(&self) -> Option<Timestamp> {
         self.current.lock().expiry
     }
@@ -66,8 +63,7 @@ impl Certificates {
 }
 
 impl Shared {
-    /// Reads the certificate files, if there are any, and uses them for every connection from now
-    /// on.
+    /// Reloads the certificate files, if any. Only new connections are affected.
     pub(super) fn renew(&self, now: Timestamp) -> Result<(), Error> {
         let Some(files) = &self.certificates.files else { return Ok(()) };
         let fingerprint = hash_files(files);
@@ -85,7 +81,6 @@ impl Shared {
     }
 }
 
-/// Hashes the certificate files. Returns `None` if any cannot be read.
 pub(super) fn hash_files(credentials: &Credentials) -> Fingerprint {
     let Credentials::Pem { certificate, key, authorities } = credentials else { return None };
     let mut hash = digest::Context::new(&digest::SHA256);
@@ -97,7 +92,6 @@ pub(super) fn hash_files(credentials: &Credentials) -> Fingerprint {
     hash.finish().as_ref().try_into().ok()
 }
 
-/// How close a certificate is to expiring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ExpiryStage {
     Distant,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! push ──► queue of the peer (bounded, drops when full) ──task: dial, write──► stream of frames
-//!                └── the peer cannot be reached: drops for a while, then ends and may begin anew
+//!                └── peer unreachable: drops messages during a backoff; the next push redials
 //! ```
 //!
 //! Nothing is resent, and a push never waits, whatever the peer does.
@@ -21,9 +21,7 @@ use super::frame::FrameSender;
 use super::stream::StreamHeader;
 use super::{Error, Peer, Purpose, Shared};
 
-/// Maximum number of queued messages per peer.
 const QUEUE_MAX: usize = 64;
-/// Maximum number of peers with a queue.
 const QUEUES_MAX: usize = 4_096;
 /// How long messages to an unreachable peer are dropped before redialling.
 const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(500);

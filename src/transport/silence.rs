@@ -1,7 +1,7 @@
 //! Failure detector for one connection, without I/O.
 //!
 //! ```text
-//! quiet ──something is sent──► unanswered ──a third of idle_timeout──► in doubt ──idle_timeout──► dead
+//! quiet ──something is sent──► unanswered ──a third of idle_timeout───► suspect ──idle_timeout──► dead
 //!   ▲                               │                                     │
 //!   └───────────────────────────────┴──────── anything arrives ───────────┘
 //! ```
@@ -23,15 +23,12 @@ pub(super) struct Sample {
     pub(super) received: u64,
     /// Frames sent that the peer must acknowledge.
     pub(super) sent: u64,
-    /// Acknowledgements received.
     pub(super) acks: u64,
     pub(super) round_trip: Duration,
 }
 
-/// The result of checking a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// No action is needed.
     Wait,
     /// A response is overdue. Reported once per period of silence.
     Suspect,
@@ -81,7 +78,6 @@ impl SilenceDetector {
         self.waiting_since.is_some()
     }
 
-    /// Returns the time since anything was sent.
     pub(super) fn idle_for(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.last_sent)
     }
@@ -91,9 +87,9 @@ impl SilenceDetector {
         let last = std::mem::replace(&mut self.last_sample, sample);
         if sample.sent != last.sent {
             self.last_sent = self.last_sent.max(before);
-            // A sample does not show whether sending or receiving came first. On a busy connection
-            // this send may retransmit data unanswered since the last receive, as QUIC retries
-            // within two checks. On a quiet connection it may have happened only just now.
+            // A sample does not say when the send happened. On a busy connection it may be a
+            // retransmission of data unanswered since the last receive, so count from there. On a
+            // quiet connection, count from now.
             let interval = now.saturating_duration_since(before);
             let was_busy = before.saturating_duration_since(self.last_received) <= interval;
             self.waiting_since.get_or_insert(if was_busy { self.last_received } else { now });
@@ -125,8 +121,8 @@ impl SilenceDetector {
         self.waiting_since.get_or_insert(now);
     }
 
-    /// Marks the peer as suspect, counting the time that another connection has already waited.
-    /// Returns `false` if that is no news, as when many nodes raise the same alarm.
+    /// Marks the peer as suspect after an alarm, backdating the wait by the time its reporter has
+    /// waited. Returns `false` if the peer is already suspect or was reported recently.
     pub(super) fn suspect(&mut self, now: Instant) -> bool {
         let is_recent = |at| now.saturating_duration_since(at) < self.suspect_after();
         if self.is_suspect || self.last_alarm.is_some_and(is_recent) {

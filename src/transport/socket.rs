@@ -1,8 +1,8 @@
 //! The UDP socket for QUIC on Linux, with two fewer system calls per exchange than quinn's own.
 //!
-//! quinn's socket always polls for writability, so each sent packet wakes the thread once more. It
-//! also reads until the kernel reports no more data. Invariant: no datagram waits unnoticed,
-//! because each arrival is a separate event.
+//! quinn's socket always polls for writability, which costs a wakeup per sent packet, and reads
+//! until `WouldBlock`. This one does neither. No datagram is missed, because each arrival raises a
+//! new readiness event.
 
 use std::fmt;
 use std::io::{self, IoSliceMut};
@@ -112,7 +112,6 @@ impl AsyncUdpSocket for ReadPolledSocket {
     }
 }
 
-/// Polls the socket for writability on behalf of one connection.
 struct WritePoller {
     socket: Arc<ReadPolledSocket>,
     writable: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,

@@ -34,7 +34,6 @@ impl StreamHeader {
         if self.is_calls { limit.saturating_add(HEADER_LEN) } else { limit }
     }
 
-    /// Configures the two halves of an accepted stream.
     pub(super) fn into_halves(
         self,
         config: &Config,
@@ -50,7 +49,6 @@ impl StreamHeader {
     }
 }
 
-/// Sets the stream's send priority from its class.
 pub(super) fn prioritize(stream: &quinn::SendStream, header: StreamHeader) {
     // Fails only if the stream is already closed.
     let _closed = stream.set_priority(header.purpose.class.priority());

@@ -31,7 +31,6 @@ use crate::time::Timestamp;
 /// The ALPN protocol name. Protocol versions are negotiated in the hello.
 const ALPN: &[u8] = b"quorate";
 
-/// The endpoint's TLS configurations and key material.
 pub(super) struct Tls {
     pub(super) server: rustls::ServerConfig,
     pub(super) client: rustls::ClientConfig,
@@ -54,7 +53,6 @@ pub(super) fn derive(material: &[u8], purpose: &str, context: &[u8]) -> [u8; 32]
     bytes
 }
 
-/// Returns the name that every certificate of the cluster is valid for.
 pub(super) fn cluster_name(cluster: &Label) -> String {
     format!("{cluster}.quorate.internal")
 }
@@ -104,7 +102,6 @@ fn not_after(certificate: &CertificateDer<'_>) -> Result<Timestamp, rustls::Erro
     }
 }
 
-/// Builds the client and server configurations.
 pub(super) fn configure(
     credentials: &Credentials,
     identity: &Identity,

@@ -1,7 +1,7 @@
 //! Blocking TLS for the operator's commands.
 //!
-//! A server is trusted if an authority has signed its certificate, or if the operator has given
-//! that very certificate. The latter covers those that are self-signed or of X.509 version 1.
+//! A server is trusted if a CA has signed its certificate, or if the operator has pinned it.
+//! Pinning allows self-signed and X.509 version 1 certificates.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -38,7 +38,6 @@ impl TlsClient {
         Ok(client)
     }
 
-    /// Performs the TLS handshake with `host`.
     pub(crate) fn connect_blocking<S: Read + Write>(
         &self,
         host: &str,

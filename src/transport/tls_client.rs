@@ -16,7 +16,6 @@ use tokio_rustls::TlsConnector;
 
 use crate::codec;
 
-/// The settings of a TLS client.
 #[derive(Clone, Debug)]
 pub(crate) struct TlsClient(pub(super) Arc<ClientConfig>);
 
@@ -47,7 +46,6 @@ impl TlsClient {
         })))
     }
 
-    /// Performs the TLS handshake with `host`.
     pub(crate) async fn connect(
         &self,
         host: &str,
@@ -60,7 +58,7 @@ impl TlsClient {
 
 /// Returns a certificate's `SubjectPublicKeyInfo` in DER.
 pub(super) fn public_key(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, rustls::Error> {
-    // Only the parser for authorities takes X.509 version 1. It strips the tag and the length.
+    // Only the trust anchor parser accepts X.509 v1. It strips the DER header, restored below.
     let mut store = RootCertStore::empty();
     store.add(certificate.clone())?;
     let contents = store.roots.swap_remove(0).subject_public_key_info;
@@ -87,7 +85,7 @@ pub(super) fn certified_key(
     Ok(identity)
 }
 
-/// Adds the remedy to the error for a peer's certificate of X.509 version 1.
+/// Appends advice to the error if the peer's certificate is X.509 version 1.
 pub(super) fn explain(error: io::Error) -> io::Error {
     if !error.to_string().contains("UnsupportedCertVersion") {
         return error;
@@ -112,7 +110,7 @@ pub(super) fn parse_pem<T: PemObject>(path: &Path, bytes: &[u8]) -> io::Result<V
         }
         _ => file_error(&error),
     })?;
-    // Files that were joined by `cat` may have a byte order mark, or no line break, between them.
+    // Concatenated files may have a byte order mark between them, or lack a line break.
     let text = text.replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ");
     let truncated = || file_error(&"it ends within a PEM section");
     if text

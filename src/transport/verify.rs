@@ -19,7 +19,6 @@ use rustls::{
 
 use super::Error;
 
-/// Verifies that a peer's certificate belongs to this cluster.
 #[derive(Debug)]
 pub(super) struct PeerVerifier {
     server: Arc<WebPkiServerVerifier>,

@@ -19,11 +19,11 @@ pub(super) async fn watch(shared: Weak<Shared>, interval: Duration) {
         };
         let before = std::mem::replace(&mut woke_at, Instant::now());
         let stood = woke_at.saturating_duration_since(before);
-        // The first tick is due in the past.
+        // Cap the lag, because the first tick's deadline is already in the past.
         let lag = woke_at.saturating_duration_since(due).min(stood);
         shared.liveness.load.lock().record_lag(lag, woke_at);
         if stood > shared.config.idle_timeout {
-            // The peers have closed these connections by now, but each would still look alive.
+            // After such a long stall the peers have closed connections that still look alive here.
             let is_given_up = stood > liveness::linger(&shared.config);
             let ended =
                 if is_given_up { shared.links.close_all() + shared.inbound.close_all() } else { 0 };

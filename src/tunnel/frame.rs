@@ -17,9 +17,7 @@ pub(super) type Frame = (u64, Message);
 pub(super) enum Message {
     /// Opens a stream to the named service. Sent by the dialling end.
     Open(Bytes),
-    /// The service accepted the stream.
     Accept,
-    /// The stream was refused for the given reason.
     Refuse(String),
     /// Payload, which must fit the receiver's window.
     Data(Bytes),

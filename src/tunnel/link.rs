@@ -25,7 +25,6 @@ const STREAMS_MAX: usize = 16_384;
 /// Approximate maximum size of one transport write, in bytes.
 const BATCH_MAX: usize = 64 * 1024;
 
-/// The state of one end of a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum EndState {
     #[default]
@@ -60,7 +59,6 @@ impl StreamState {
         self.reader.take().into_iter().chain(self.writer.take()).for_each(Waker::wake);
     }
 
-    /// Returns the next message to send, if any.
     fn next_message(&mut self) -> Option<Message> {
         // Credit is returned in batches of at least half a window, to save frames.
         if self.credit_owed >= WINDOW / 2 {
@@ -317,7 +315,6 @@ impl Link {
         let _failed = self.failure.subscribe().wait_for(Option::is_some).await.map(drop);
     }
 
-    /// Sends and receives frames until the link fails.
     pub(super) async fn run(
         self: Arc<Self>,
         mut sender: FrameSender,

@@ -1,11 +1,11 @@
-//! Ordered, reliable byte streams between nodes, with back pressure. Cheap enough for one per
+//! Ordered, reliable byte streams between nodes, with backpressure. Cheap enough to open one per
 //! player.
 //!
 //! All streams from one node to another share one transport stream, the *link*, which has a lower
 //! priority than votes and the log. A stalled reader blocks only its own stream.
 //!
 //! ```text
-//! ByteStream ─► link (buffers, credit, turns) ─► frame ─► transport ─► link ─► ByteStream ◄─ Listener::accept
+//! ByteStream ─► link (buffers, flow control) ─► frame ─► transport ─► link ─► ByteStream ◄─ Listener::accept
 //! ```
 
 mod frame;
@@ -26,7 +26,6 @@ pub use self::stream::ByteStream;
 use crate::ids::{FormationId, GroupId, NodeId};
 use crate::transport::{self, Class, Inbound, Peer, Purpose, Transport};
 
-/// Maximum length of a service name, in bytes.
 const SERVICE_LEN_MAX: usize = 255;
 /// How many streams may wait for [`Listener::accept`].
 const BACKLOG_MAX: usize = 4096;
@@ -88,7 +87,6 @@ impl Services {
 /// The outbound link to one node. Locked while dialling, so concurrent connects share a link.
 type OutboundLink = Arc<tokio::sync::Mutex<Weak<Link>>>;
 
-/// The byte streams of one node.
 #[derive(Debug)]
 pub(crate) struct Tunnels {
     transport: Transport,
@@ -192,7 +190,6 @@ impl Tunnels {
         }
     }
 
-    /// Fails all streams and ends all listeners.
     pub(crate) fn stop(&self) {
         self.services.0.lock().clear();
         self.disconnect(|_| true, "this node has stopped");

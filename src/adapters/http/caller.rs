@@ -1,7 +1,7 @@
 //! Decides whether a request comes from this machine.
 //!
-//! Invariant: a request is not local if a local proxy says that it forwards it, or if a browser
-//! sends it for a site whose name resolves to this machine (DNS rebinding).
+//! A request does not count as local if it has proxy headers, or if a browser sends it on behalf of
+//! a site whose name resolves to this machine (DNS rebinding).
 
 use std::net::IpAddr;
 
@@ -14,13 +14,12 @@ use super::listener::BoundedListener;
 /// Headers that proxies add to forwarded requests.
 const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
 
-/// The other end of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
     address: IpAddr,
-    /// The listen address, or `None` for a wildcard. A wildcard listener is reachable over
-    /// loopback, and behind a container's port proxy every caller may appear to come from the
-    /// address it dialled.
+    /// The listen address; callers from it count as local. `None` for a wildcard listener, which
+    /// trusts only loopback: behind a container's port proxy, any caller may appear to come from
+    /// the address that it dialled.
     listen_ip: Option<IpAddr>,
 }
 
@@ -43,8 +42,7 @@ impl Caller {
         self.address.is_loopback() || self.listen_ip == Some(self.address)
     }
 
-    /// Returns `true` if the request comes from a local user, not from a site open in a local
-    /// browser.
+    /// Returns `true` for a request from a local user, as opposed to a site in a local browser.
     pub(super) fn is_operator(self, headers: &HeaderMap) -> bool {
         self.is_local(headers) && has_trusted_host(headers) && !is_cross_origin(headers)
     }

@@ -11,8 +11,7 @@ use axum::routing::get;
 use super::caller::{self, Caller};
 use crate::bridge::{Bridge, Order};
 
-/// The header of a `POST`: `promote` with or without `write-back` and `force`, or `write-back`, or
-/// `demote`.
+/// Carries the order of a `POST`: `promote [write-back] [force]`, `write-back` or `demote`.
 const HEADER: &str = "quorate-follow";
 
 pub(super) fn router(bridge: Option<Bridge>) -> Router {

@@ -1,8 +1,7 @@
-//! Asks callers on this machine for a password before they see data or change the node.
+//! Authenticates local callers before they can read data or change the node.
 //!
-//! The routes themselves deal with other machines and with other sites in a browser. Invariant: a
-//! caller without credentials gets data only if this port has no password, and the node's Redis
-//! port would give that caller all rights.
+//! The routes themselves check remote and cross-origin callers. Credentials are optional only if
+//! this port has no password and the Redis port would give the same caller full access anyway.
 
 use std::sync::Arc;
 
@@ -23,7 +22,7 @@ const NEEDS_PASSWORD: &str = "This needs the password of the HTTP port or the Re
 pub(super) struct Guard {
     pub(super) node: Node,
     pub(super) password: Option<Password>,
-    /// Whether every client of the port has shown a certificate.
+    /// Whether the port requires client certificates.
     pub(super) has_certificate: bool,
     pub(super) token: Token,
 }
@@ -61,7 +60,6 @@ fn is_public(request: &Request) -> bool {
     }
 }
 
-/// Middleware that rejects local requests without the necessary credentials.
 pub(super) async fn check(
     State(guard): State<Arc<Guard>>,
     ConnectInfo(caller): ConnectInfo<Caller>,
@@ -75,8 +73,8 @@ pub(super) async fn check(
     let credentials = header_str(headers, "authorization").and_then(basic_credentials);
     let is_authenticated = || credentials.as_ref().is_some_and(|it| guard.accepts(it));
     if is_authenticated() {
-        // A site that rebinds its name has no password, so this caller may use any name, such as
-        // the one in the certificate.
+        // A DNS rebinding attacker has no password, so exempt this caller from the `Host` check. It
+        // may need to use the name in the certificate.
         request.headers_mut().insert(header::HOST, HeaderValue::from_static("localhost"));
         request.headers_mut().remove(header::ORIGIN);
     } else if !guard.is_open() {
@@ -87,6 +85,6 @@ pub(super) async fn check(
     }
     let is_order = request.method() == Method::POST;
     let response = next.run(request).await;
-    // A node that was behind has caught up to answer, and may only now know of the users.
+    // Check again: a lagging node may have learned of ACL users while it caught up to answer.
     if is_order || is_authenticated() || guard.is_open() { response } else { guard.refusal().await }
 }

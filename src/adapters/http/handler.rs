@@ -1,4 +1,4 @@
-//! The page, the health checks and the metrics for a server that the game runs itself.
+//! Serves the status page, health checks and metrics from the application's own HTTP server.
 //!
 //! Calls the routes without a socket and leaves authentication to the game. Invariant: no route
 //! changes the node or exports a backup.
@@ -15,11 +15,9 @@ use tower_service::Service;
 use super::page;
 use crate::node::Node;
 
-/// Maximum size of a response body.
 const BODY_MAX: usize = 64 * 1024 * 1024;
 
-/// Answers the `GET` requests of the page, `/healthz`, `/readyz`, `/status` and `/metrics`. Cheap
-/// to clone.
+/// Serves the status page, `/healthz`, `/readyz`, `/status` and `/metrics`. Cheap to clone.
 ///
 /// The handler does not authenticate, so mount it behind a login. The page uses relative URLs, so
 /// any path that ends with `/` works.
@@ -54,8 +52,7 @@ impl Handler {
         Self(health.merge(page::without_password(node.clone())))
     }
 
-    /// Handles a `GET` request. `path` is relative to the mount point and includes the query; `/`
-    /// is the page.
+    /// Handles a `GET`. `path` includes the query and is relative to the mount point, which is `/`.
     #[must_use]
     pub fn get(&self, path: &str) -> BoxFuture<'static, Answer> {
         let (mut routes, request) = (self.0.clone(), Request::get(path).body(Body::empty()));

@@ -114,7 +114,6 @@ pub(super) struct BoundedStream {
 }
 
 impl BoundedStream {
-    /// Returns the listen address, or `None` for a wildcard.
     pub(super) const fn listen_ip(&self) -> Option<IpAddr> {
         self.listen_ip
     }

@@ -69,7 +69,6 @@ pub(super) fn render(status: &Status) -> String {
     out
 }
 
-/// Writes the state of Raft, and how far this node has followed the log.
 fn log(out: &mut String, status: &Status) {
     let raft = &status.raft;
     let is_leader = u64::from(raft.role == Role::Leader);
@@ -101,7 +100,6 @@ fn log(out: &mut String, status: &Status) {
     gauge(out, "quorate_followers", help, follow.feeds);
 }
 
-/// Writes how many keys the state has, its size and its limit.
 fn state(out: &mut String, status: &Status) {
     header(out, "gauge", "quorate_keys", "Keys by type, in all databases.");
     for (kind, count) in &status.keys {
@@ -124,7 +122,6 @@ fn has_leader(status: &Status) -> u64 {
     u64::from(status.raft.leader.is_some() && status.node.state != State::Halted)
 }
 
-/// Writes how long requests took, as a histogram, and how many failed.
 fn requests(out: &mut String, stats: &RequestsStatus) {
     let name = "quorate_request_duration_seconds";
     let help = "Duration of requests on this node; each request of a pipeline counts with the time of its whole batch.";
@@ -244,7 +241,6 @@ const PEER_METRICS: [PeerMetric; 17] = [
     ),
 ];
 
-/// Writes one sample for each peer under the name of each metric.
 fn peer_streams(out: &mut String, peer_streams: &[PeerStreamStatus]) {
     for (kind, name, help, value) in PEER_METRICS {
         header(out, kind, name, help);
@@ -254,7 +250,6 @@ fn peer_streams(out: &mut String, peer_streams: &[PeerStreamStatus]) {
     }
 }
 
-/// Writes subscriber queue sizes, and lost messages by cause.
 fn subscribers(out: &mut String, stats: &SubscribersStatus) {
     let help = "Subscribers on this node: Redis clients and those of the program.";
     gauge(out, "quorate_subscribers", help, stats.count);

@@ -163,7 +163,6 @@ impl Server {
 }
 
 impl Config {
-    /// Checks the password file, if the port is enabled.
     pub(super) fn check(&self) -> Result<(), Error> {
         let checked = if self.enabled { page::password(self).map(drop) } else { Ok(()) };
         checked.map_err(|source| Error::Bind { address: self.listen, source })
@@ -185,7 +184,6 @@ fn router(get_status: StatusFn) -> Router {
         .with_state(get_status)
 }
 
-/// Liveness check: always succeeds.
 async fn healthz() -> &'static str {
     "ok\n"
 }

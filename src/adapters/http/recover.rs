@@ -20,7 +20,6 @@ use crate::node::operator;
 
 type RecoverFuture = Pin<Box<dyn Future<Output = Result<Recovered, Refusal>> + Send>>;
 
-/// Starts recovery on the node.
 pub(super) type RecoverFn = Arc<dyn Fn() -> RecoverFuture + Send + Sync>;
 
 /// Required header that guards against accidental and cross-site requests.

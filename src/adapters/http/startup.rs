@@ -1,5 +1,4 @@
-//! Answers health checks before the node exists, so that no supervisor kills a process that waits
-//! for DNS.
+//! Answers health checks during startup, so that a supervisor does not kill a slow-starting node.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -11,7 +10,7 @@ use tokio::net::TcpListener;
 use super::listener::BoundedListener;
 use super::{Access, Config};
 
-/// Delay before each attempt to bind the port. Most starts end sooner.
+/// Delay before each bind attempt. Most nodes start within it, so this server never binds.
 const BIND_DELAY: Duration = Duration::from_millis(250);
 
 /// Returns the status code and the body for a request of `path`.
@@ -23,14 +22,14 @@ pub fn answer(path: &str) -> (u16, &'static str) {
     }
 }
 
-/// Serves the port until dropped, which frees it at once. The node's own server reports any error.
+/// Serves the port until dropped. Ignores errors, which the real server reports later.
 pub(crate) async fn serve(config: Option<&Config>, access: &Access) -> Infallible {
     let Some(config) = config.filter(|it| it.enabled && it.listen.port() != 0) else {
         return std::future::pending().await;
     };
     let routes = Router::new().fallback(async |uri: Uri| {
         let (status, body) = answer(uri.path());
-        // A connection that stayed open would never reach the node.
+        // Close the connection, so that the client's next request can reach the real server.
         (StatusCode::from_u16(status).unwrap_or_default(), [(header::CONNECTION, "close")], body)
     });
     loop {

@@ -1,8 +1,8 @@
-//! A random password in a private file, by which the user who runs a node uses its HTTP port.
+//! A random token in a private file, which gives the node's OS user access to the HTTP port.
 //!
-//! Each refusal writes the file and names it, so a cleaner of temporary files does no harm.
-//! Invariant: the file names its port, so that no other server can make a client send it the token,
-//! or the contents of another file.
+//! Each 401 response rewrites the file and reports its path, so deleting the file is harmless. The
+//! file includes the port's address, so that another server cannot trick a client into sending it
+//! this token or the contents of an unrelated file.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use crate::host::{self, Folder, Place};
 use crate::node::Node;
 use crate::node::config::Password;
 
-/// The response header with a path of the file.
+/// The response header that gives the path of the token file.
 pub(crate) const HEADER: &str = "quorate-token-file";
 /// The file's first word. The port's address and the token follow, separated by spaces.
 pub(crate) const LABEL: &str = "quorate-http-token";

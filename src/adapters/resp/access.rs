@@ -71,7 +71,6 @@ impl Access {
         self.tls.as_ref().is_some_and(Tls::requires_certificate)
     }
 
-    /// Checks the values, and reads the TLS files.
     pub(super) fn prepare(&self) -> Result<Option<Arc<TlsServer>>, Error> {
         let invalid = |key, reason| Error::Access { key, reason };
         if let Some(host) = self.advertise_host.as_ref().filter(|host| !is_host_name(host)) {

@@ -1,8 +1,7 @@
-//! The trait through which the Redis port uses the cluster's users, so that tests can replace the
-//! node.
+//! The Redis port's interface to the cluster's ACL users; a trait, so that tests can mock it.
 //!
-//! See `login.rs` for per-connection state. Invariant: a request with a caller runs only if that
-//! user is unchanged.
+//! See `login.rs` for per-connection state. A request that names a caller runs only if that user
+//! has not changed since the permission check.
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;

@@ -16,7 +16,6 @@ use crate::command::{Command, Error, unknown_command};
 /// Word limit for port commands that run without yielding.
 const WORDS_MAX: usize = 4_096;
 
-/// The component that executes a command.
 #[derive(Clone, Copy)]
 pub(super) enum Route {
     /// Executed by the node.
@@ -97,7 +96,6 @@ impl Connection {
             .map(|error| error.to_string())
     }
 
-    /// Returns `true` if the command must be queued in the open transaction.
     pub(super) fn should_queue(&self, route: Route) -> bool {
         let is_unqueued = matches!(route, Route::Port(row) if row.has(commands::UNQUEUED));
         self.transaction.is_some() && !is_unqueued
@@ -126,7 +124,6 @@ fn word_count_error(route: &Route, words: &[Bytes]) -> Option<String> {
         .then(|| format!("ERR '{name}' with {count} words exceeds limit of {WORDS_MAX}"))
 }
 
-/// Parses a keyspace command.
 pub(super) fn parse(spec: &'static Spec, words: &[Bytes]) -> Result<Command, Error> {
     let parse = spec.parse.ok_or_else(|| Error::Text(unknown_command(words).into()))?;
     let name_words = if spec.name.contains('|') { 2 } else { 1 };

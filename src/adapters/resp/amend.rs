@@ -1,7 +1,7 @@
 //! Completes the replies that depend on more than the replicated state.
 //!
-//! An entry has the same reply on every node and in every release, so the caller's port adds the
-//! rest. Invariant: no amendment changes the state.
+//! A log entry must yield the same reply on every node and release, so node-specific parts are
+//! added afterwards by the client's port. Amendments never change the state.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ use crate::command::script_notes::Trace;
 use crate::command::{Command, InspectCommand, Operation, Reply, Request, ScriptCommand};
 use crate::node;
 
-/// The work to do on one reply.
+/// A pending fix-up of one reply.
 pub(super) struct Amendment {
     request: usize,
     /// The position in a transaction.
@@ -22,9 +22,9 @@ pub(super) struct Amendment {
 enum Kind {
     /// Shows a script's calls to the monitors.
     Trace,
-    /// A cluster client sends this to every master, and expects each to succeed.
+    /// Hides duplicate errors: a cluster client sends `FUNCTION` commands to every master.
     Function(FunctionCommand),
-    /// Other nodes may have read this key of this database.
+    /// Corrects `OBJECT IDLETIME` for this database and key with the reads on other nodes.
     IdleTime(u8, Bytes),
 }
 
@@ -39,7 +39,7 @@ impl Amendment {
 }
 
 impl Shared {
-    /// Returns the amendments that the replies will need, and asks for traces.
+    /// Returns the amendments that the replies will need. Enables script tracing for `MONITOR`.
     pub(super) fn plan_amendments(&self, requests: &mut [Request]) -> Vec<Amendment> {
         let mut amendments = Vec::new();
         for (index, request) in requests.iter_mut().enumerate() {
@@ -106,7 +106,7 @@ impl Shared {
     }
 }
 
-/// Returns `true` if this reply of `OBJECT IDLETIME` may miss a use, or was withheld from the log.
+/// Returns `true` if this `OBJECT IDLETIME` reply needs the access times of all nodes.
 fn lacks_uses(reply: &Reply) -> bool {
     let Reply::Error(error) = reply else { return matches!(reply, Reply::Integer(1..)) };
     let text = error.to_string();

@@ -43,7 +43,6 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
     /// Waits until every other node publishes to this one.
     async fn ready(&self);
 
-    /// Returns the maximum key length.
     fn key_max(&self) -> usize;
 
     /// Returns the patterns of keys that are bound automatically.
@@ -84,17 +83,16 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
         false
     }
 
-    /// Returns the enabled keyspace notifications.
     fn notify_flags(&self) -> Flags;
 
     fn set_notify_flags(&self, flags: Flags);
 
     async fn execute(&self, requests: Vec<Request>) -> Vec<Result<Reply, node::Error>>;
 
-    /// Turns the error for a change of libraries that another node has just made into a success.
+    /// Rewrites `reply` as a success if the same library change was just made through another node.
     fn acknowledge_function(&self, _command: &FunctionCommand, _reply: &mut Reply) {}
 
-    /// Returns the seconds since any node used each key, given with its database.
+    /// Returns the seconds since any node last accessed each `(database, key)`.
     async fn idle_times(&self, _keys: &[(u8, Bytes)]) -> Vec<Option<i64>> {
         Vec::new()
     }
@@ -155,13 +153,11 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
 
     fn node_info(&self) -> NodeInfo;
 
-    /// How many keys each database has on this node.
     fn sizes(&self) -> Vec<Size>;
 
     /// The state as this node has applied it.
     fn snapshot(&self) -> Snapshot;
 
-    /// Returns the revision of the applied state.
     fn revision(&self) -> u64;
 
     /// Returns the location of RDB files and the result of the last save.
@@ -170,7 +166,6 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
     /// Streams an RDB file with the function libraries and, if `has_keys`, the keys.
     async fn rdb_file(&self, has_keys: bool) -> Result<mpsc::Receiver<Bytes>, node::Error>;
 
-    /// The size of the state and its limit.
     fn usage(&self) -> Usage;
 
     fn eviction_policy(&self) -> EvictionPolicy {
@@ -184,7 +179,6 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
     /// Registers a client for client-side caching.
     fn track(&self) -> Tracker;
 
-    /// Returns all tracking clients of this node.
     fn trackers(&self) -> &Trackers;
 }
 

@@ -158,7 +158,6 @@ impl CommandBatch {
         self.slots.is_empty()
     }
 
-    /// Returns `true` if the batch should be executed before more is added.
     pub(super) const fn is_full(
         &self,
         requests_max: usize,

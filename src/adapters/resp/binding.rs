@@ -1,5 +1,4 @@
-//! Decides which owner a connection's writes are bound to, from `QUORATE.BIND` and the configured
-//! patterns.
+//! Chooses the owner of a connection's writes, from `QUORATE.BIND` and the configured patterns.
 //!
 //! The node releases bound data when the connection's [`Client`] is dropped. Invariant: operations
 //! are bound to a connection only through its [`Client`], so no disconnect is missed.
@@ -73,9 +72,6 @@ fn too_many_clients() -> Error {
 /// ```text
 /// QUORATE.BIND <ON | OFF> [CONNECTION | NODE]
 /// ```
-///
-/// # Errors
-/// Returns a syntax error for any other arguments.
 pub(super) fn parse_bind(words: &[Bytes]) -> Result<Option<BindTo>, Error> {
     let is = |at: usize, keyword: &str| {
         words.get(at).is_some_and(|word| word.eq_ignore_ascii_case(keyword.as_bytes()))

@@ -24,8 +24,7 @@ pub struct Config {
     /// The password of the `default` user. Default none: every client is logged in as that user.
     /// Prefer `password_file`.
     pub password: Option<Password>,
-    /// A file with the password; surrounding whitespace is trimmed. Overrides `password`. Default
-    /// none.
+    /// A file with the password, trimmed of whitespace. Overrides `password`. Default none.
     pub password_file: Option<PathBuf>,
     /// Maximum number of connected clients; further clients get
     /// `ERR max number of clients reached`. Default 10,000. Reduced, with a warning, to fit the
@@ -62,8 +61,9 @@ pub struct Config {
     /// `QUORATE.SUBSCRIBER`. Default 32 MiB, as in Redis. Higher values tolerate larger bursts but
     /// use more memory.
     pub output_pubsub_hard_max: ByteSize,
-    /// The backlog that a subscriber may exceed for at most `output_pubsub_soft_time`. Default 8
-    /// MiB, as in Redis. Higher values let a lagging subscriber hold more memory.
+    /// Soft limit on a subscriber's backlog, enforced once it is exceeded for
+    /// `output_pubsub_soft_time`. Default 8 MiB, as in Redis. Higher values let a lagging
+    /// subscriber hold more memory.
     pub output_pubsub_soft_max: ByteSize,
     /// How long a subscriber may stay above `output_pubsub_soft_max`. Default 60 s, as in Redis.
     #[serde(with = "crate::time::duration_text")]
@@ -87,8 +87,7 @@ pub struct Config {
     /// `listen`. Other nodes report the address only if they can reach it. Defaults to `listen`, or
     /// to the node's cluster IP if `listen` is a wildcard.
     pub advertise: Option<SocketAddr>,
-    /// The only master name that SENTINEL accepts. Default none: all names refer to the same
-    /// master.
+    /// The only master name that SENTINEL accepts. Default none: any name is accepted.
     pub master_name: Option<String>,
     /// Whether the nodes present themselves as a Redis Cluster, so that clients use all of them.
     /// Default false: each node appears standalone. Use the same value on all nodes.

@@ -1,5 +1,4 @@
-//! The state of one client's connection: its options, queued commands, watches, subscriptions and
-//! reply buffer.
+//! Per-connection state: options, queued commands, watches, subscriptions and the reply buffer.
 //!
 //! `driver.rs` handles I/O and ordering. Invariant: `out` holds only complete replies and pushes.
 
@@ -26,8 +25,8 @@ use crate::node;
 use crate::pubsub::{Delivery, Error as ListenError, Kind, Subscriber};
 use crate::resp::{Encoder, Version};
 
-/// Pending output above which messages stay in the subscriber queue. This plus a typical message
-/// fits the buffer that idle connections keep, so busy ones do not reallocate on every write.
+/// Output size above which further messages stay in the subscriber queue. Leaves room for a typical
+/// message below `IDLE_BUFFER_MAX`, so that the buffer is reused between writes.
 const PUSH_BUFFER_MAX: usize = 48 * 1024;
 
 pub(super) struct Connection {
@@ -47,7 +46,6 @@ pub(super) struct Connection {
     pub(super) has_read_config: bool,
     /// Selects the RDB file that SYNC sends.
     pub(super) sync_options: super::commands::SyncOptions,
-    /// The commands queued since MULTI.
     pub(super) transaction: Option<Transaction>,
     pub(super) watched: Vec<Watched>,
     pub(super) binder: Binder,
@@ -282,8 +280,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Unsubscribes incrementally, because dropping many subscriptions at once would stall other
-    /// clients.
+    /// Unsubscribes in slices, so that dropping many subscriptions does not stall other clients.
     pub(super) async fn unsubscribe_all(&mut self) {
         let Some(subscriber) = &self.pubsub.subscriber else { return };
         for kind in [Kind::Channel, Kind::Pattern, Kind::Sharded] {

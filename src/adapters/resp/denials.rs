@@ -17,7 +17,6 @@ const ENTRIES_MAX: usize = 128;
 /// Identical denials within this window share one entry.
 const MERGE_WINDOW: Duration = Duration::from_secs(60);
 
-/// The context in which the denied command was issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Context {
     TopLevel,
@@ -44,7 +43,6 @@ pub(super) struct DenialKey {
     pub(super) user: String,
 }
 
-/// One denial, or several identical ones.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) id: u64,

@@ -97,8 +97,7 @@ impl Default for MasterNames {
 }
 
 impl MasterNames {
-    /// Returns `true` if `name` is a master. Unless one is configured, any name is accepted and
-    /// remembered.
+    /// Checks `name` against the configured master. Without one, accepts and records any name.
     pub(super) fn is_known(&self, config: &Config, name: &Bytes) -> bool {
         if let Some(only) = &config.master_name {
             return only.as_bytes() == &name[..];
@@ -173,12 +172,10 @@ pub(super) async fn cached_endpoints(shared: &Shared, age_max: Duration) -> Vec<
     answered
 }
 
-/// Returns the endpoint's advertised host name, if valid.
 pub(super) fn host_name(shared: &Shared, endpoint: &RedisEndpoint) -> Option<String> {
     shared.backend.redis_host(endpoint.node).filter(|name| is_host_name(name))
 }
 
-/// Returns the endpoint's host name, or else its IP address.
 pub(super) fn host(shared: &Shared, endpoint: &RedisEndpoint) -> String {
     host_name(shared, endpoint).unwrap_or_else(|| endpoint.address.ip().to_string())
 }
@@ -222,8 +219,7 @@ fn announce_switch(shared: &Shared, before: &str, now: &str) {
     }
 }
 
-/// Returns the configured address, or else the bound one with a wildcard replaced by the cluster
-/// IP.
+/// Returns `config.advertise`, or the bound address with a wildcard replaced by the cluster IP.
 fn advertised_address(config: &Config, bound: SocketAddr, cluster: IpAddr) -> SocketAddr {
     match config.advertise {
         Some(address) if address.port() == 0 => SocketAddr::new(address.ip(), bound.port()),

@@ -38,7 +38,7 @@ use crate::resp::ProtocolError;
 /// Pending output above which the client's requests are no longer read.
 pub(super) const OUTPUT_HIGH_WATER: usize = 1024 * 1024;
 
-/// How many words of a request count as one unit of work.
+/// Number of request words charged to the time slice as one unit of work.
 const WORDS_PER_UNIT: usize = 8;
 
 /// Requests with at least this many words are parsed on a blocking thread.
@@ -89,7 +89,7 @@ pub(super) struct Driver {
     pub(super) batch: CommandBatch,
     bulk_limit: BulkReadLimit,
     pub(super) last_command: &'static str,
-    /// Whether the node has been in sync with its cluster.
+    /// Set once the node has synced with its cluster, so that `await_sync` waits only once.
     is_in_sync: bool,
     /// Receiver count of the last published message; initially an estimate.
     fan_out: usize,
@@ -178,7 +178,6 @@ impl Driver {
         self.close(error.into()).await
     }
 
-    /// Flushes pending output, then closes with `reason`.
     async fn close(&mut self, reason: CloseReason) -> Result<(), CloseReason> {
         self.flush().await?;
         self.drain().await?;

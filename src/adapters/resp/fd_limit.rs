@@ -1,8 +1,8 @@
-//! Limits the clients to the available file descriptors, and refuses the next client with an error.
+//! Caps the number of clients to fit the open-file limit.
 //!
-//! Leaves some descriptors to the node and keeps one in reserve. Never changes the process limit,
-//! which may belong to a game server; the `quorate` binary raises its own. Invariant: a client that
-//! cannot be served gets an error.
+//! Leaves some descriptors to the node, and keeps a spare so that excess clients get an error
+//! instead of hanging. Never raises the limit, because the process may be the user's game server;
+//! the `quorate` binary raises its own.
 
 use std::fs::File;
 use std::io;
@@ -16,7 +16,6 @@ const NODE_FDS: u64 = 128;
 /// Timeout for retrying an `accept` that failed for lack of descriptors.
 const ACCEPT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Returns the open-file limit required for `clients` clients.
 pub(super) const fn required_fds(clients: usize) -> u64 {
     (clients as u64).saturating_add(NODE_FDS)
 }
@@ -69,7 +68,6 @@ impl SpareFd {
         timeout(ACCEPT_TIMEOUT, listener.accept()).await.ok()?.ok().map(|(stream, _)| stream)
     }
 
-    /// Reopens the spare descriptor.
     pub(super) fn restore(&mut self) {
         if self.0.is_none() {
             *self = Self::new();

@@ -26,7 +26,6 @@ const NEEDS_NO_PASSWORD: &str = "ERR AUTH <password> called without any password
 const STALE_USERS: &str =
     "TRYAGAIN this node is not in contact with its cluster, so it cannot check the user's rights";
 
-/// The authentication state of a connection.
 pub(super) struct Login {
     changes: watch::Receiver<KnownUsers>,
     /// Whether the node's copy of the users was up to date when last read.
@@ -66,7 +65,6 @@ impl Login {
         (login, is_open)
     }
 
-    /// Returns this node's current copy of the users.
     pub(super) fn users(&self) -> Arc<Users> {
         Arc::clone(&self.changes.borrow().users)
     }
@@ -76,7 +74,6 @@ impl Login {
         (!self.is_internal).then(|| Caller::new(&self.name, &self.user))
     }
 
-    /// Returns the user version against which requests are checked.
     pub(super) fn version(&self) -> u64 {
         self.user.version
     }
@@ -100,7 +97,7 @@ impl Shared {
     }
 }
 
-/// Returns `true` for commands that concern only the connection or the node's health.
+/// Returns `true` for connection and health commands, which may run with outdated ACL users.
 fn allows_stale_users(spec: &Spec) -> bool {
     match spec.group {
         "connection" | "sentinel" => !spec.has("admin") && spec.name != "client|tracking",
@@ -116,9 +113,6 @@ fn allows_stale_users(spec: &Spec) -> bool {
 
 impl Connection {
     /// Logs the client in. A failure changes nothing.
-    ///
-    /// # Errors
-    /// Returns the error reply.
     pub(super) async fn log_in(&mut self, name: &[u8], password: &[u8]) -> Result<(), String> {
         let (password, port) = (Some(PasswordHash::of(password)), self.shared.port_password(name));
         let is_internal = self.shared.is_private && password == port;
@@ -237,8 +231,7 @@ impl Connection {
         Some(if is_queued { denial.error_in_exec(name) } else { denial.error(name) })
     }
 
-    /// Denies scripts to restricted users, because Redis would run them with the bridge's
-    /// permissions.
+    /// Denies scripts to restricted users: Redis would run them with the bridge's permissions.
     fn bridge_acl_error(&self, words: &[Bytes]) -> Option<String> {
         if self.proxy.is_none() || self.login.is_unrestricted() {
             return None;
@@ -248,7 +241,8 @@ impl Connection {
         (spec.group == "scripting" && !spec.name.contains('|')).then(|| text.to_owned())
     }
 
-    /// Keyspace commands wait for current users inside the node, unless they may go to Redis.
+    /// Returns `true` if the port must have up-to-date users before it runs the command. For
+    /// keyspace commands the node does the waiting, unless they may be forwarded to Redis.
     fn needs_current_users(&self, words: &[Bytes]) -> bool {
         table::row_of(words).is_some_and(|spec| match spec.parse {
             Some(_) => self.proxy.is_some(),

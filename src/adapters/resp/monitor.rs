@@ -1,5 +1,4 @@
-//! MONITOR: formats the commands that clients send to this node, and queues them for each
-//! monitoring connection.
+//! MONITOR: formats this node's client commands and queues them for each monitoring connection.
 //!
 //! Invariants: without a monitor, a command costs one atomic load; each queue is bounded, and
 //! dropped lines are counted and reported.
@@ -23,7 +22,6 @@ const BYTES_MAX: usize = 1024;
 /// Maximum bytes queued per monitor.
 const QUEUE_MAX: usize = 4 * 1024 * 1024;
 
-/// The connections in MONITOR mode.
 #[derive(Debug, Default)]
 pub(super) struct Monitors {
     count: AtomicUsize,
@@ -63,7 +61,6 @@ impl Monitors {
         self.count.load(Ordering::Relaxed) > 0
     }
 
-    /// Sends a command from `client` to all monitors.
     pub(super) fn broadcast(&self, at: Timestamp, database: u8, client: &str, words: &[Bytes]) {
         let line: Arc<str> = format_line(at, database, client, words).into();
         for feed in &*self.feeds.lock() {
@@ -94,7 +91,6 @@ impl Queue {
 }
 
 impl Monitor {
-    /// Takes the next line if there is one.
     pub(super) fn try_next(&self) -> Option<Arc<str>> {
         self.feed.queue.lock().pop()
     }

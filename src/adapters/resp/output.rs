@@ -1,5 +1,4 @@
-//! One client's pending output, in order: encoded bytes, and large replies that are encoded as the
-//! client reads.
+//! One client's pending output: encoded bytes, and large replies encoded as the client reads.
 //!
 //! Invariant: a large reply is encoded about [`CHUNK_BYTES`] at a time, however long it is.
 
@@ -44,7 +43,6 @@ pub(super) struct Mark {
 }
 
 impl Output {
-    /// Returns an encoder that appends to the output.
     pub(super) const fn encoder(&mut self, version: Version) -> Encoder<'_> {
         Encoder::new(&mut self.tail, version)
     }
@@ -66,7 +64,6 @@ impl Output {
         self.tail.unsplit(bytes);
     }
 
-    /// Reserves capacity for small replies.
     pub(super) fn reserve(&mut self, bytes: usize) {
         self.tail.reserve(bytes);
     }
@@ -167,7 +164,8 @@ impl Part {
     }
 }
 
-/// Frees an empty buffer that has grown large. `capacity` would miss the consumed prefix.
+/// Frees an empty buffer that has grown large. Uses `try_reclaim`, because `capacity` does not
+/// count the consumed part of the allocation.
 pub(super) fn free_if_large(buffer: &mut BytesMut) {
     if buffer.try_reclaim(IDLE_BUFFER_MAX.saturating_add(1)) {
         *buffer = BytesMut::new();

@@ -10,7 +10,7 @@ use super::pop_delivery::PendingPop;
 use super::tracking::invalidated;
 use crate::time::until;
 
-/// Buffered input at which reading from a blocked client stops, which delays noticing a disconnect.
+/// Input limit for a blocked client. Above it reading stops, so a disconnect is noticed late.
 const BLOCKED_INPUT_MAX: usize = 1024 * 1024;
 
 impl Driver {

@@ -76,8 +76,7 @@ impl Connection {
         replies
     }
 
-    /// Returns the index of the first request to retry, or `usize::MAX`. Later requests had no
-    /// effect either.
+    /// Returns the index from which all requests must be retried, or `usize::MAX` if none.
     fn first_retry_index(&mut self, replies: &Replies) -> usize {
         let mut all = replies.iter();
         let first = all.position(|reply| matches!(reply, Ok(reply) if self.must_retry(reply)));

@@ -19,7 +19,6 @@ use crate::node::Interrupt;
 use crate::pubsub::{Meter, QueueReport};
 use crate::resp::Version;
 
-/// All connections of one server.
 #[derive(Debug)]
 pub(super) struct Registry {
     clients_max: usize,
@@ -108,7 +107,6 @@ impl Registry {
         Some(Registration { registry: Arc::clone(self), handle })
     }
 
-    /// Finds a connection that has not been killed.
     pub(super) fn find(&self, id: u64) -> Option<Arc<ClientHandle>> {
         self.inner.lock().clients.get(&id).filter(|handle| !handle.is_killed()).cloned()
     }
@@ -160,7 +158,6 @@ impl ClientHandle {
         self.info.lock().clone()
     }
 
-    /// Signals the connection's task to close.
     pub(super) fn kill(&self) {
         self.is_killed.store(true, Ordering::Release);
         self.kill.notify_one();

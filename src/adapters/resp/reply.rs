@@ -122,8 +122,7 @@ impl ReplyEncoder {
         Self { version, stack: vec![all], is_value_open: false }
     }
 
-    /// Encodes about [`CHUNK_BYTES`] more. Stops at a large value and returns it, to be written
-    /// next.
+    /// Encodes about [`CHUNK_BYTES`]. Stops at a large value and returns it for a zero-copy write.
     pub(super) fn encode(&mut self, out: &mut BytesMut) -> Option<Bytes> {
         let version = self.version;
         out.reserve(CHUNK_BYTES);

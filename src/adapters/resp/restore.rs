@@ -1,6 +1,7 @@
-//! Chooses between the two errors of a `RESTORE` with a bad time or payload.
+//! Chooses the error for a `RESTORE` with an invalid TTL or payload.
 //!
-//! Invariant: the node only reads whether the key exists, which works at every feature level.
+//! Redis reports `BUSYKEY` first if the key exists, so the port runs `EXISTS` in place of the
+//! command. That is a plain read, which works at every feature level.
 
 use bytes::Bytes;
 

@@ -48,7 +48,6 @@ pub(super) const REDIS_VERSION: &str = "7.4.0";
 
 /// How long connections may take to end when the port closes.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
-/// Delay after a failed `accept`.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
@@ -168,8 +167,7 @@ impl Server {
         Self::bind_with(node, None, config).await
     }
 
-    /// Like [`Self::bind`], with an optional bridge. Key commands go to Redis while it is the
-    /// primary.
+    /// Like [`Self::bind`], with a bridge that sends key commands to Redis while Redis is primary.
     // Not an `async fn`, so that the server is compiled once rather than in each dependent crate.
     #[must_use]
     pub fn bind_with(
@@ -267,8 +265,7 @@ impl Server {
         self.address
     }
 
-    /// Stops accepting clients and closes all connections. Replies in flight get one second to
-    /// finish.
+    /// Stops accepting clients and closes all connections, after a grace period of one second.
     pub async fn shutdown(mut self) {
         drop(self.stop.take());
         if let Err(error) = (&mut self.task).await {
@@ -300,7 +297,6 @@ impl Config {
     }
 }
 
-/// Loads the password. Fails if a non-loopback port has none.
 fn required_password(config: &Config) -> Result<Option<Password>, Error> {
     let address = config.listen;
     let password = password(config)?;
@@ -466,7 +462,6 @@ fn register(
     Some((client, registration))
 }
 
-/// Serves a client until its connection ends.
 async fn serve_client(
     socket: Socket,
     shared: Arc<Shared>,

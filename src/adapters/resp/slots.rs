@@ -1,5 +1,4 @@
-//! This node's slots if `resp.cluster` is set, and the replies of KEYS, SCAN and DBSIZE that cover
-//! only those slots.
+//! Hash slots for `resp.cluster`, and filtering of KEYS, SCAN and DBSIZE to this node's slots.
 //!
 //! Every node still has all keys. Invariant: a client that asks every node of CLUSTER SLOTS and
 //! combines the replies finds each key once.

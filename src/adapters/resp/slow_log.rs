@@ -48,7 +48,6 @@ impl CommandExcerpt {
     }
 }
 
-/// The latest entries.
 #[derive(Debug)]
 pub(super) struct SlowLog {
     /// Threshold in microseconds. A negative value disables the log.

@@ -18,7 +18,6 @@ use crate::transport::port_tls::RecordLayer;
 #[derive(Clone, Debug)]
 pub(super) enum Address {
     Tcp(SocketAddr),
-    /// The path of the socket.
     Unix(Arc<str>),
 }
 

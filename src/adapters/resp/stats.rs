@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::command::table;
 use crate::keyspace::KeyStats;
 
-/// Limits on the number (as in Redis) and length of error codes, which scripts can invent.
+/// Limits on the number and length of tracked error codes, since scripts can invent any code.
 const CODES_MAX: usize = 128;
 const CODE_BYTES_MAX: usize = 32;
 
@@ -117,7 +117,6 @@ impl Stats {
         }
     }
 
-    /// Counts an error reply to `command`.
     pub(super) fn count_error(&self, command: &str, text: &str) {
         self.errors.add(1);
         self.count(command, |it| it.failed.add(1));
@@ -131,7 +130,6 @@ impl Stats {
         *codes.entry(code.unwrap_or("ERR").to_owned()).or_default() += 1;
     }
 
-    /// Returns the error counts by code.
     pub(super) fn error_codes(&self) -> BTreeMap<String, u64> {
         self.by_code.lock().clone()
     }

@@ -1,7 +1,7 @@
 //! One connection's subscriber, with its counts and its `QUORATE.SUBSCRIBER` options.
 //!
-//! Encodes deliveries. Invariant: a message or a loss is one complete push. On RESP2 a loss is only
-//! counted, because clients do not expect it.
+//! Encodes each message or loss notice as one complete push. RESP2 clients get no loss notices,
+//! because they do not expect them.
 
 use super::backend::Backend;
 use crate::pubsub::{
@@ -55,7 +55,6 @@ impl Subscriptions {
         }
     }
 
-    /// Returns `true` if there is at least one subscription.
     pub(super) const fn is_active(&self) -> bool {
         self.channels > 0 || self.patterns > 0 || self.sharded > 0
     }
@@ -76,7 +75,6 @@ impl Subscriptions {
         }
     }
 
-    /// Returns the queue's size and losses.
     pub(super) fn report(&self) -> QueueReport {
         self.subscriber.as_ref().map_or_else(QueueReport::default, |sub| sub.meter().read())
     }
@@ -100,7 +98,6 @@ impl Subscriptions {
         std::future::pending().await
     }
 
-    /// Writes a delivery as a push.
     pub(super) fn write(&self, delivery: &Delivery, to: &mut Encoder<'_>) {
         match delivery {
             Delivery::Message(message) => write_message(message, to),

@@ -1,5 +1,4 @@
-//! Client-side caching on one connection: which reads are tracked, and when invalidations are
-//! written.
+//! Client-side caching: which reads are tracked, and when invalidations are written.
 //!
 //! See `commands/tracking.rs` for the commands and `consensus/session/tracking.rs` for the table.
 //! Invariant: a key is tracked before it is read, and no invalidation is written between then and
@@ -19,8 +18,8 @@ use crate::command::{Request, table};
 use crate::consensus::{Inbox, Invalidations, Tracker};
 use crate::resp::{Encoder, Version};
 
-/// How long a command may delay the notice that the node has lost the leader. After that the
-/// connection is closed, which also makes the client drop its cache.
+/// How long a running command may hold up the cache flush that follows a loss of the leader. After
+/// that the connection is closed, which also makes the client drop its cache.
 const LEADER_LOSS_GRACE: Duration = Duration::from_millis(500);
 
 /// Selects the keys for which a client receives invalidations.
@@ -47,7 +46,6 @@ pub(super) struct Options {
     pub(super) is_no_loop: bool,
 }
 
-/// The tracking state of one connection.
 #[derive(Debug)]
 pub(super) struct Tracking {
     pub(super) tracker: Tracker,
@@ -56,7 +54,7 @@ pub(super) struct Tracking {
     pub(super) has_caching: bool,
     /// Whether the redirect target has disconnected.
     pub(super) is_broken: bool,
-    /// The keys of the commands that wait to be executed.
+    /// The keys of batched or queued commands, to be tracked just before they execute.
     keys: Vec<Bytes>,
     /// The keys of a read that may block. Invalidations are written during the wait, so these keys
     /// are invalidated after the reply instead of being tracked.
@@ -120,8 +118,7 @@ impl Tracking {
         self.tracker.inbox.put_all();
     }
 
-    /// Forwards invalidations to the redirect target. Returns the target's id if it has
-    /// disconnected.
+    /// Forwards invalidations to the redirect target. Returns its id if it has disconnected.
     fn redirect(&mut self) -> Option<u64> {
         let id = self.options.redirect?;
         let invalid = self.tracker.inbox.take()?;
@@ -161,8 +158,7 @@ fn write(to: &mut Encoder<'_>, keys: &[Bytes]) {
 }
 
 impl Connection {
-    /// Writes pending invalidations; call only between replies. Returns `true` if one covered all
-    /// keys.
+    /// Writes pending invalidations between replies. Returns `true` if one covered all keys.
     fn push_invalidations(&mut self) -> bool {
         if self.out.len() >= OUTPUT_HIGH_WATER {
             return false;
@@ -265,7 +261,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Runs all buffered requests, but disconnects if they delay the notice of a lost leader.
+    /// Like `process`, but disconnects if a cache flush is held up beyond `LEADER_LOSS_GRACE`.
     pub(super) async fn process_tracked(&mut self, inbox: Arc<Inbox>) -> Result<(), CloseReason> {
         let notice_overdue = async {
             loop {

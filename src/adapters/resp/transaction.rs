@@ -15,7 +15,6 @@ use crate::command::reply::Message;
 use crate::command::{Command, Error, Operation, PublishCommand, Request, Watched};
 use crate::pubsub::{Draft, Kind};
 
-/// The commands since MULTI.
 #[derive(Default)]
 pub(super) struct Transaction {
     queued: Vec<QueuedCommand>,
@@ -31,7 +30,6 @@ pub(super) enum QueuedCommand {
     Command(Command, Option<RawCommand>),
     /// An invalid command, whose error is reported in EXEC's array.
     Refused(Error),
-    /// A command that the port executes.
     Port(&'static PortCommand, Vec<Bytes>),
     /// A message for the transaction's log entry.
     Message(Draft),
@@ -48,7 +46,6 @@ pub(super) enum Slot {
     /// An invalid `RESTORE`, whose error depends on the node's next reply.
     Restore(Error),
     Refused(Error),
-    /// The reply of a port command.
     Port(&'static PortCommand, Vec<Bytes>),
 }
 
@@ -78,9 +75,9 @@ impl Transaction {
         })
     }
 
-    /// Moves published messages into the transaction's log entry, if it has one and the cluster
-    /// supports that, and returns them. Skipped if the transaction subscribes or unsubscribes,
-    /// because the order of those commands decides who receives the messages.
+    /// Moves the queued `PUBLISH` commands into the transaction's log entry and returns their
+    /// messages. Does nothing if there is no log entry, if the feature level is too low, or if the
+    /// transaction changes subscriptions, whose order relative to the messages matters.
     pub(super) fn log_messages(&mut self, is_watched: bool, backend: &dyn Backend) -> Vec<Draft> {
         let (mut is_logged, mut publishes) = (is_watched, false);
         for queued in &self.queued {

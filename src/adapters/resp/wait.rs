@@ -81,8 +81,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Forwards WAIT to the bridged Redis. Returns `None` if Redis is not, or no longer, the
-    /// primary.
+    /// Forwards WAIT to the bridged Redis. Returns `None` unless Redis is the primary throughout.
     async fn await_replicas(&mut self, words: &[Bytes]) -> Result<Option<BytesMut>, CloseReason> {
         let permit = self.connection.permit().await.filter(RoutePermit::is_redis);
         let Some(command) = permit.as_ref().and_then(|_| self.connection.verbatim(words)) else {

@@ -18,13 +18,12 @@ use crate::resp::{Decoder, Limits, ProtocolError};
 const READ_MIN: usize = 4 * 1024;
 /// Read size after a read that filled the buffer.
 const READ_MAX: usize = 64 * 1024;
-/// How many bytes are written at once.
+/// Maximum bytes per socket write.
 const WRITE_MAX: usize = 64 * 1024;
 
 /// How long to keep buffers that have grown beyond [`READ_MIN`].
 const SHRINK_DELAY: Duration = Duration::from_secs(1);
 
-/// A socket and its read buffer.
 pub(super) struct Wire {
     stream: Socket,
     decoder: Decoder,
@@ -55,7 +54,6 @@ impl Wire {
         self.decoder.set_authenticated(is_authenticated);
     }
 
-    /// Decodes the next request from the read buffer.
     pub(super) fn decode(&mut self) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         self.decoder.decode(&mut self.input)
     }

@@ -1,8 +1,7 @@
-//! The log entries of a bridge to a Redis, other than Redis' own commands.
+//! The progress marks that the Redis bridge writes to the log.
 //!
-//! Defines the mark, which says which side takes writes and how far the copy has come. Clients
-//! cannot send it. Its effect is in `keyspace/bridge.rs`. Invariant: each step names the previous
-//! step, so no step is applied twice.
+//! A mark records which side accepts writes and how far replication has got. Clients cannot send
+//! one. `keyspace/bridge.rs` applies it. Steps are numbered, so that none is applied twice.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,8 +12,7 @@ use crate::ids::NodeId;
 pub enum Primary {
     /// The cluster.
     Cluster,
-    /// A Redis. The cluster is its replica: it refuses writes, and its keys expire only when Redis
-    /// says so.
+    /// Redis. The cluster is a read-only replica, and expires keys only when Redis says so.
     Redis,
     /// Neither, while the cluster's last changes are on their way to Redis.
     Neither,
@@ -42,6 +40,6 @@ pub struct BridgeMark {
     pub primary: Primary,
     /// The position applied so far, or `None` until a full snapshot has been loaded.
     pub place: Option<StreamPlace>,
-    /// The number of Redis keys and commands rejected since that snapshot began.
+    /// The number of Redis keys and commands rejected since the last full sync began.
     pub refused: u64,
 }

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 pub enum ClaimCommand {
     /// Acquires a name that has no owner.
     ///
-    /// Reply: nil if the name is owned. Otherwise the epoch, the saved state or nil, 1 if a saved
-    /// state was discarded, and the last owner's node or nil.
+    /// Reply: nil if the name is owned, otherwise `[epoch, state, discarded, last owner's node]`.
+    /// `discarded` is 1 if a saved state was discarded. The state and the node may be nil.
     Take {
         /// The name.
         name: Bytes,
@@ -53,7 +53,7 @@ pub enum ClaimCommand {
         /// The epoch of the claim.
         epoch: u64,
     },
-    /// Raises future epochs above an epoch issued by a state that this log does not continue.
+    /// Makes all future epochs exceed `above`, an epoch issued outside this log's history.
     ///
     /// Reply: OK.
     RaiseEpochs {

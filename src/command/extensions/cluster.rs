@@ -1,5 +1,4 @@
-//! Commands and entries that change the cluster itself: its shared settings, users and feature
-//! level.
+//! Commands that change the cluster itself: its shared settings, users and feature level.
 //!
 //! Their effect is in `keyspace/cluster.rs`. Invariant: none of them is logged below
 //! [`Level::V0_3`], except the agreement that raises the level.
@@ -27,7 +26,7 @@ pub enum ClusterCommand {
     ///
     /// Reply: `OK`. Cost: one log entry. New heartbeat or election times also transfer leadership.
     Set(Vec<(Setting, u64)>),
-    /// A no-op that requires a level: the cluster upgrades now, or the error says why it cannot.
+    /// Raises the cluster to the given feature level now, or fails with the reason why it cannot.
     ///
     /// ```text
     /// QUORATE.UPGRADE
@@ -45,14 +44,14 @@ pub enum ClusterCommand {
     Notify(u16),
     /// Changes the users of the Redis port.
     Users(Box<UsersChange>),
-    /// Lets the next `count` requests of the batch apply only if their user is unchanged. Internal.
+    /// Internal. Rejects the next `count` requests of the batch if their ACL user has changed.
     Guard {
         /// The user for whom the node authorized the requests.
         caller: Caller,
         /// The number of guarded requests.
         count: u64,
     },
-    /// Reports the keys read on one node to all nodes, for LRU and LFU eviction. Internal.
+    /// Internal. Tells all nodes which keys were read on one node, for LRU and LFU eviction.
     Used(Vec<UsedKey>),
 }
 
@@ -85,14 +84,13 @@ pub struct Agreement {
 /// The size limits of one node, derived from its local settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Capacity {
-    /// The largest value that its frames carry, in bytes.
+    /// The largest value that fits in the node's network frames, in bytes.
     pub(crate) value_max: u64,
     /// The largest state that fits in its memory, in bytes; `u64::MAX` if unknown.
     pub(crate) state_max: u64,
 }
 
 impl Capacity {
-    /// Returns the lower of each limit.
     pub(crate) fn intersect(self, other: Self) -> Self {
         Self {
             value_max: self.value_max.min(other.value_max),
@@ -131,7 +129,7 @@ fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     Ok(Command::Cluster(ClusterCommand::Set(changes)))
 }
 
-/// Rejects timeouts that could leave the cluster without the leader or sessions to undo the change.
+/// Rejects timeouts so extreme that the cluster might be unable to commit a correction.
 fn check_range(setting: Setting, value: u64) -> Result<u64, Mistake> {
     let time = Duration::from_nanos(value);
     let allowed = if setting == Setting::ElectionTimeoutMax && time > Duration::from_secs(60) {

@@ -58,12 +58,10 @@ impl EvictionPolicy {
     /// All names, in the order of Redis' error.
     pub(crate) const ALLOWED: &str = "one of the following: volatile-lru, volatile-lfu, volatile-random, volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction";
 
-    /// Finds a policy by name, ignoring case.
     pub(crate) fn find(name: &str) -> Option<Self> {
         NAMES.iter().find(|(_, known)| known.eq_ignore_ascii_case(name)).map(|(policy, _)| *policy)
     }
 
-    /// Decodes the numeric value of the shared setting.
     pub(crate) fn from_number(number: u64) -> Option<Self> {
         NAMES.get(usize::try_from(number).ok()?).map(|(policy, _)| *policy)
     }

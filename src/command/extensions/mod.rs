@@ -1,5 +1,4 @@
-//! Commands that Redis does not have: bound state, claims, the bridge, eviction and cluster
-//! settings.
+//! Commands that Redis lacks: bound state, claims, the bridge, eviction and cluster settings.
 
 pub mod bound;
 pub mod bridge;

@@ -39,7 +39,6 @@ pub enum Setting {
     EvictionPolicy,
 }
 
-/// The unit of a setting's value.
 #[derive(Clone, Copy)]
 enum Unit {
     Count,
@@ -142,7 +141,6 @@ impl Setting {
     }
 }
 
-/// Converts a duration to a setting value, saturating on overflow.
 pub(crate) fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -167,8 +165,7 @@ impl From<BTreeMap<u8, u64>> for Settings {
 
 impl From<Settings> for BTreeMap<u8, u64> {
     fn from(settings: Settings) -> Self {
-        // The policy is left out while it has its default, so that a cluster without eviction
-        // stores nothing for it.
+        // Omit the default policy, so that a cluster without eviction stores nothing for it.
         (0..).zip(settings.0).filter(|it| *it != (Setting::EvictionPolicy as u8, 0)).collect()
     }
 }

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use super::{Element, STARS_MAX, class, next_element};
 
-/// Any byte.
+/// The element code of `?`. Lower codes are literal bytes.
 const ANY: u32 = 256;
 /// Element codes from this value on are indexes into `Compiled::classes`.
 const CLASS_BASE: u32 = 257;
@@ -113,7 +113,6 @@ impl Compiled {
         piece.len() <= text.len() && self.matched_len(piece, text) == piece.len()
     }
 
-    /// Returns the number of leading elements of `piece` that match `text`.
     fn matched_len(&self, piece: &[u32], text: &[u8]) -> usize {
         let fits = |(element, byte): (&u32, &u8)| {
             *element == ANY || self.ranges(*element).any(|range| range.contains(&rank(*byte)))
@@ -226,8 +225,7 @@ impl Candidates {
         Self { matching: vec![0; words.len()], words }
     }
 
-    /// Keeps each offset whose byte at `offset + shift` is in `ranges`. Returns `true` if any
-    /// remain.
+    /// Keeps the offsets whose byte at `offset + shift` is in `ranges`; `false` if none is left.
     fn retain(
         &mut self,
         index: &ByteIndex,

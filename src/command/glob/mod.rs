@@ -13,7 +13,7 @@ use std::sync::OnceLock;
 
 use self::compiled::Compiled;
 
-/// Patterns with more non-trailing stars match nothing. Source: Redis 7.2.6, `stringmatchlen`.
+/// A pattern with more non-trailing stars than this never matches, as in Redis 7.2.6.
 const STARS_MAX: usize = 1000;
 
 /// Backtracking budget before a pattern is compiled. Only pathological patterns exceed it.
@@ -94,19 +94,15 @@ pub fn literals(pattern: &[u8]) -> Vec<Range<usize>> {
     ranges
 }
 
-/// One token of a pattern.
 enum Element<'a> {
     /// One star or more.
     Stars,
-    /// A literal byte.
     Byte(u8),
-    /// Any byte.
     Any,
     /// A character class. Holds the rest of the pattern after the opening bracket.
     Class(&'a [u8]),
 }
 
-/// Splits off the first element of `pattern`.
 fn next_element(pattern: &[u8]) -> Option<(Element<'_>, &[u8])> {
     Some(match pattern {
         [] => return None,

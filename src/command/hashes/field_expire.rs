@@ -13,8 +13,7 @@ use crate::command::string::{Condition, Lifetime};
 use crate::command::table::{Rows, Spec};
 use crate::command::{Command, HashCommand};
 
-/// The latest instant at which a field can expire: in the year 4199. Source: Redis 8.0,
-/// `HFE_MAX_ABS_TIME_MSEC`.
+/// The latest Unix time at which a field can expire. Source: Redis 8.0, `HFE_MAX_ABS_TIME_MSEC`.
 const EXPIRY_MILLIS_MAX: i64 = (1 << 46) - 1;
 
 /// A command on fields that expire.
@@ -248,9 +247,6 @@ fn counted_fields(
     (0..count).map(|_| arguments.take()).collect()
 }
 
-/// ```text
-/// FIELDS count field …
-/// ```
 fn fields(arguments: &mut Arguments<'_>) -> Result<Vec<Bytes>, Error> {
     if !arguments.keyword("fields") {
         let text = "ERR Mandatory argument FIELDS is missing or not at the right position";
@@ -266,7 +262,6 @@ fn fields(arguments: &mut Arguments<'_>) -> Result<Vec<Bytes>, Error> {
     Ok(fields)
 }
 
-/// Parses the commands that take only a key and fields.
 fn key_fields(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, fields) = (arguments.take()?, fields(arguments)?);
     let (seconds, millis) = (Unit::Seconds, Unit::Milliseconds);

@@ -414,7 +414,7 @@ fn random(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let count = if arguments.is_empty() { None } else { Some(signed_count(arguments)?) };
     let with_values = arguments.keyword("withvalues");
     arguments.end()?;
-    // Redis doubles the count, and refuses one whose double does not fit.
+    // Like Redis, reject a count that would overflow when doubled for the values.
     if with_values && count.is_some_and(|count| !(i64::MIN / 2..=i64::MAX / 2).contains(&count)) {
         return Err(Error::text("ERR value is out of range"));
     }

@@ -1,4 +1,4 @@
-//! Grammar, table rows and parsers of the commands on whole databases: KEYS, SCAN, FLUSHDB, SWAPDB.
+//! Grammar, table rows and parsers of database-wide commands such as KEYS, SCAN and FLUSHDB.
 //!
 //! Their effect is in `keyspace/keys/database.rs`. Invariant: a database number in a parsed command
 //! is valid.
@@ -78,8 +78,8 @@ pub enum DatabaseCommand {
     /// SWAPDB number number
     /// ```
     ///
-    /// Reply: `OK`. Cost: O(1), and O(16,384) at most for the keys' watchers.
-    /// Source: <https://redis.io/commands/swapdb>, Redis 7.2.
+    /// Reply: `OK`. Cost: O(1), plus at most 16,384 steps to invalidate watched keys. Source:
+    /// <https://redis.io/commands/swapdb>, Redis 7.2.
     Swap {
         /// The first database.
         one: u8,

@@ -26,7 +26,7 @@ pub enum Unit {
 /// An expiry time, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expiry {
-    /// Relative to the replicated clock when the entry is applied. Immediate if not positive.
+    /// Relative to the replicated clock when the entry is applied. Zero or less expires at once.
     After(i64),
     /// An absolute Unix time.
     At(i64),
@@ -131,8 +131,8 @@ pub enum ExpireCommand {
     /// TTL key    PTTL key
     /// ```
     ///
-    /// Reply: the time, rounded to the nearest second by TTL; -1 without a deadline, -2 without a
-    /// key. Cost: O(1). Source: <https://redis.io/commands/ttl>, Redis 7.2.
+    /// Reply: the time (`TTL` rounds to the nearest second), -1 without a deadline, -2 if missing.
+    /// Cost: O(1). Source: <https://redis.io/commands/ttl>, Redis 7.2.
     Left {
         /// The key.
         key: Bytes,
@@ -192,7 +192,6 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     ),
 ];
 
-/// Returns the time unit of a command: milliseconds if its name starts with `p`.
 fn unit_of(name: &str) -> Unit {
     if name.starts_with('p') { Unit::Milliseconds } else { Unit::Seconds }
 }

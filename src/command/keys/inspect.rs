@@ -19,8 +19,8 @@ pub enum InspectCommand {
     /// OBJECT ENCODING key
     /// ```
     ///
-    /// Reply: `int`, `embstr`, `raw`, `listpack`, `quicklist`, `intset`, `hashtable`; nil without a
-    /// key. Cost: O(1), or O(128) for a small collection. Source:
+    /// Reply: a name such as `int`, `embstr` or `listpack`; nil if the key is missing. Cost: O(1),
+    /// plus a scan of the elements if the collection is small. Source:
     /// <https://redis.io/commands/object-encoding>, Redis 7.2.
     Encoding {
         /// The key.
@@ -32,8 +32,8 @@ pub enum InspectCommand {
     /// OBJECT REFCOUNT key
     /// ```
     ///
-    /// Reply: 1, or 2147483647 for a small integer as Redis shares them; nil without a key. Cost:
-    /// O(1). Source: <https://redis.io/commands/object-refcount>, Redis 7.2.
+    /// Reply: 1, or 2147483647 for the small integers that Redis shares; nil if the key is missing.
+    /// Cost: O(1). Source: <https://redis.io/commands/object-refcount>, Redis 7.2.
     References {
         /// The key.
         key: Bytes,
@@ -68,8 +68,8 @@ pub enum InspectCommand {
     /// MEMORY USAGE key [SAMPLES count]
     /// ```
     ///
-    /// Reply: bytes; nil without a key. Cost: O(elements). The same on every node.
-    /// Source: <https://redis.io/commands/memory-usage>, Redis 7.2.
+    /// Reply: the size in bytes, identical on every node; nil if the key is missing. Cost:
+    /// O(elements). Source: <https://redis.io/commands/memory-usage>, Redis 7.2.
     Memory {
         /// The key.
         key: Bytes,

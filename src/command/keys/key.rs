@@ -1,5 +1,4 @@
-//! Grammar, table rows and parsers of the commands on a key of any type, such as DEL, RENAME, COPY
-//! and DUMP.
+//! Grammar, table rows and parsers of generic key commands such as DEL, RENAME, COPY and DUMP.
 //!
 //! Their effect is in `keyspace/keys/key.rs`. Invariant: a database number in a parsed command is
 //! valid.
@@ -59,8 +58,8 @@ pub enum KeyCommand {
     /// RENAME key new-key    RENAMENX key new-key
     /// ```
     ///
-    /// Reply: `OK`, or for RENAMENX 1, or 0 if the new name is taken; an error if there is no such
-    /// key. Cost: O(1). Source: <https://redis.io/commands/rename>, Redis 7.2.
+    /// Reply: `OK`; for `RENAMENX`, 1 if renamed and 0 if the name is taken. A missing key is an
+    /// error. Cost: O(1). Source: <https://redis.io/commands/rename>, Redis 7.2.
     Rename {
         /// The key.
         from: Bytes,
@@ -221,8 +220,8 @@ fn dump(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 const RESTORE_LIMITS: rdb::Limits =
     rdb::Limits { bytes: 64 * 1024 * 1024, elements: 4 * 1024 * 1024 };
 
-/// Returns the key of an invalid `RESTORE` for which `BUSYKEY` would take precedence. Redis checks
-/// the key after the options, but before the TTL and the payload.
+/// For a `RESTORE` that failed to parse, returns the key if `BUSYKEY` could take precedence. Redis
+/// checks whether the key exists after the options, but before the TTL and the payload.
 pub(crate) fn key_before_payload(words: &[Bytes]) -> Option<Bytes> {
     let [name, key, _, _, options @ ..] = words else { return None };
     let is_restore = name.eq_ignore_ascii_case(b"restore");
@@ -231,7 +230,6 @@ pub(crate) fn key_before_payload(words: &[Bytes]) -> Option<Bytes> {
     keeps_key.then(|| key.clone())
 }
 
-/// Returns the error for a `RESTORE` whose key exists.
 pub(crate) const fn busy_key() -> Error {
     Error::text("BUSYKEY Target key name already exists.")
 }

@@ -22,8 +22,7 @@ pub struct SortQuery {
     pub offset: i64,
     /// The maximum number of elements to return; negative for all.
     pub count: i64,
-    /// The `GET` key patterns, in which `*` is the element. `#`, or no pattern, returns the
-    /// element.
+    /// The `GET` key patterns, where `*` stands for the element. `#` returns the element itself.
     pub gets: Vec<Bytes>,
     /// Whether to sort in descending order.
     pub is_descending: bool,

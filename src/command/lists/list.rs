@@ -137,7 +137,7 @@ pub enum ListCommand {
     Index {
         /// The key.
         key: Bytes,
-        /// The index, or `None` if not an integer. As in Redis, the key is checked first.
+        /// The index; `None` if not an integer, which Redis reports only after the key lookup.
         index: Option<i64>,
     },
     /// Replaces the element at an index.
@@ -151,7 +151,7 @@ pub enum ListCommand {
     Set {
         /// The key.
         key: Bytes,
-        /// The index, or `None` if not an integer. As in Redis, the key is checked first.
+        /// The index; `None` if not an integer, which Redis reports only after the key lookup.
         index: Option<i64>,
         /// The new element.
         element: Bytes,
@@ -228,8 +228,7 @@ pub enum ListCommand {
     },
     /// A command that blocks until data is available.
     Blocking(BlockingCommand),
-    /// Ends a wait after a timeout, a disconnect or `CLIENT UNBLOCK`. Sent only by the client's
-    /// node.
+    /// Ends a wait on timeout, disconnect or `CLIENT UNBLOCK`. Sent only by the client's node.
     ///
     /// Reply: 1 if the client was still blocked, otherwise 0. The client receives nil, or the error
     /// of `CLIENT UNBLOCK`.
@@ -239,12 +238,12 @@ pub enum ListCommand {
         /// Whether `CLIENT UNBLOCK … ERROR` was the reason.
         unblocked: bool,
     },
-    /// A blocking command whose client confirms receipt. Popped elements are held until then, and
-    /// requeued if the client ends first; a moved element is already safe in its destination.
-    /// Created only by the node, from a [`ListCommand::Blocking`], which holds nothing.
+    /// Like [`ListCommand::Blocking`], but holds popped elements until the client confirms receipt,
+    /// and requeues them if it disconnects first. A moved element is not held, since it is already
+    /// in its destination. Created only by the client's node.
     ///
-    /// Reply: `Blocked`, even if the same entry serves the client, or an error. In a transaction,
-    /// the reply of the blocking command.
+    /// Reply: an error or `Blocked`, even if data is available at once. In a transaction, the reply
+    /// of the blocking command.
     Claim(BlockingCommand),
     /// Reports the outcomes of [`ListCommand::Claim`] commands. Sent only by the clients' node.
     ///

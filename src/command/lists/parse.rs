@@ -15,12 +15,10 @@ const fn wrap(command: ListCommand) -> Result<Command, Error> {
     Ok(Command::List(command))
 }
 
-/// Returns the list end selected by the first letter of the command name.
 fn named_end(arguments: &Arguments<'_>) -> End {
     if arguments.name().starts_with('l') { End::Left } else { End::Right }
 }
 
-/// Reads `LEFT` or `RIGHT`.
 pub(crate) fn end(arguments: &mut Arguments<'_>) -> Result<End, Error> {
     if arguments.keyword("left") {
         Ok(End::Left)

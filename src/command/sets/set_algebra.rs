@@ -14,16 +14,15 @@ use crate::command::{Command, SetCommand};
 /// A set operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Combination {
-    /// The members of every set.
+    /// The members present in all sets.
     Intersection,
-    /// The members of any set.
+    /// The members present in at least one set.
     Union,
     /// The members of the first set that are in no other.
     Difference,
 }
 
-/// A command over several sets. Each key must hold a set or be missing, even where the result is
-/// already decided.
+/// A command over several sets. Every key is type-checked, even if it cannot affect the result.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum AlgebraCommand {
     /// Returns the intersection, union or difference of sets.
@@ -42,8 +41,7 @@ pub enum AlgebraCommand {
         /// The sets.
         keys: Vec<Bytes>,
     },
-    /// Overwrites `destination` with the result and clears its deadline. An empty result deletes
-    /// it.
+    /// Overwrites `destination`, and its deadline, with the result. An empty result deletes it.
     ///
     /// ```text
     /// SINTERSTORE destination key [key …]

@@ -69,7 +69,7 @@ pub struct Search {
     pub shape: Shape,
     /// The unit of the shape and of the distances.
     pub unit: Unit,
-    /// Whether to sort farthest first or nearest first; `None` leaves the results unsorted.
+    /// `Some(true)` sorts farthest first, `Some(false)` nearest first; `None` does not sort.
     pub is_descending: Option<bool>,
     /// The maximum number of results.
     pub count: Option<u64>,
@@ -284,7 +284,6 @@ fn distance(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     Ok(GeoCommand::Distance { key, members, unit }.into())
 }
 
-/// The search options parsed so far.
 #[derive(Default)]
 struct Options {
     center: Option<Center>,
@@ -334,7 +333,7 @@ impl Options {
         Ok(())
     }
 
-    /// Consumes a `GEOSEARCH[STORE]` option. Repeats are allowed, but alternatives conflict.
+    /// Consumes a `GEOSEARCH[STORE]` option. Mixing two kinds of center or shape is an error.
     fn take_search_option(&mut self, arguments: &mut Arguments<'_>) -> Result<(), Error> {
         let remaining = arguments.len().saturating_sub(1);
         let is_point = self.center.as_ref().map(|center| matches!(center, Center::Point(_)));

@@ -6,7 +6,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The largest longitude, east or west.
 const LONGITUDE_MAX: f64 = 180.0;
 /// The largest latitude, north or south: the edge of the Web Mercator projection.
 const LATITUDE_MAX: f64 = 85.051_128_78;

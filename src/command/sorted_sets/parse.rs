@@ -142,7 +142,6 @@ pub(crate) fn pop_first(arguments: &mut Arguments<'_>) -> Result<Command, Error>
     wrap(SortedSetCommand::PopFirst { keys, side, count })
 }
 
-/// Parses `BZPOPMIN` and `BZPOPMAX`.
 pub(crate) fn bzpop(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let side = side(arguments.name() == "bzpopmin");
     let mut keys = arguments.remaining();
@@ -172,7 +171,6 @@ pub(crate) fn range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     wrap(SortedSetCommand::Range { key, query, with_scores })
 }
 
-/// The kind of a range's bounds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RangeBy {
     Rank,
@@ -264,7 +262,7 @@ pub(crate) fn random(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let count = if arguments.is_empty() { None } else { Some(signed_count(arguments)?) };
     let with_scores = arguments.keyword("withscores");
     arguments.end()?;
-    // Redis doubles the count, and refuses one whose double does not fit.
+    // Like Redis, reject a count that would overflow when doubled for the scores.
     if with_scores && count.is_some_and(|count| !(i64::MIN / 2..=i64::MAX / 2).contains(&count)) {
         return Err(Error::text("ERR value is out of range"));
     }

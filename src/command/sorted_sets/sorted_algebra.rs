@@ -59,8 +59,7 @@ pub enum SortedAlgebraCommand {
         /// Whether to include the scores.
         with_scores: bool,
     },
-    /// Overwrites `destination` with the result and clears its deadline. An empty result deletes
-    /// it.
+    /// Overwrites `destination`, and its deadline, with the result. An empty result deletes it.
     ///
     /// ```text
     /// ZUNIONSTORE destination numkeys key [key …] [WEIGHTS weight [weight …]] [AGGREGATE <SUM | MIN | MAX>]

@@ -74,7 +74,7 @@ pub enum SortedSetCommand {
         members: Vec<(f64, Bytes)>,
         /// The condition for writing a score.
         condition: Condition,
-        /// Whether changed scores count too.
+        /// Whether the reply also counts updated members (`CH`).
         count_changed: bool,
     },
     /// Increments the score of a member. A missing member counts as 0.
@@ -110,7 +110,7 @@ pub enum SortedSetCommand {
         /// The members to remove.
         members: Vec<Bytes>,
     },
-    /// Removes all members between two ranks, scores or members.
+    /// Removes the members in a rank, score or lexicographical range.
     ///
     /// ```text
     /// ZREMRANGEBYRANK key start stop
@@ -217,7 +217,7 @@ pub enum SortedSetCommand {
         /// The key.
         key: Bytes,
     },
-    /// Counts the members between two scores or members.
+    /// Counts the members in a score or lexicographical range.
     ///
     /// ```text
     /// ZCOUNT key min max

@@ -70,12 +70,10 @@ pub(crate) fn pending(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     group(GroupCommand::Pending { key, group: name, query })
 }
 
-/// Converts milliseconds to a duration, clamping negative values to zero.
 fn duration(millis: i64) -> Duration {
     Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }
 
-/// Parses an integer, or fails with the text `error`.
 fn number(text: &[u8], error: &'static str) -> Result<i64, Error> {
     parse_integer(text).ok_or(Error::text(error))
 }
@@ -157,7 +155,6 @@ pub(crate) fn claim_next(arguments: &mut Arguments<'_>) -> Result<Command, Error
     group(GroupCommand::ClaimNext { key, group: name, consumer, idle_min, start, count, only_ids })
 }
 
-/// Returns the error for an unknown option of a subcommand.
 fn unknown_option(name: &str) -> Error {
     let (container, name) = name.split_once('|').unwrap_or_default();
     let (container, name) = (container.to_ascii_uppercase(), name.to_ascii_uppercase());
@@ -214,7 +211,6 @@ pub(crate) fn key_group(arguments: &mut Arguments<'_>) -> Result<Command, Error>
     })
 }
 
-/// Parses `XGROUP CREATECONSUMER` and `XGROUP DELCONSUMER`.
 pub(crate) fn consumer(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, name, consumer) = (arguments.take()?, arguments.take()?, arguments.take()?);
     group(match arguments.name() {

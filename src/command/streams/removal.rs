@@ -76,7 +76,6 @@ fn parse(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     Ok(Command::Stream(StreamCommand::Remove(Box::new(removal))))
 }
 
-/// Parses a count, followed by that many IDs.
 fn counted_ids(arguments: &mut Arguments<'_>) -> Result<Vec<Bytes>, Error> {
     let count = parse_integer(&arguments.take()?).filter(|count| *count > 0);
     let count = count.ok_or(Error::text("ERR Number of IDs must be a positive integer"))?;

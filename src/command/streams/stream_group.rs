@@ -129,7 +129,7 @@ pub enum GroupCommand {
         is_forced: bool,
         /// Whether to return only IDs (`JUSTID`).
         only_ids: bool,
-        /// A lower bound for the group's last delivered ID (`LASTID`).
+        /// Raises the group's last delivered ID to at least this (`LASTID`).
         last: StreamId,
     },
     /// Scans for idle pending entries and transfers them to a consumer.
@@ -259,8 +259,8 @@ pub enum GroupCommand {
     /// XINFO GROUPS key
     /// ```
     ///
-    /// Reply: an array with names and values for each. Cost: O(groups).
-    /// Source: <https://redis.io/commands/xinfo-groups>, Redis 7.2.
+    /// Reply: an array with one map per group. Cost: O(groups). Source:
+    /// <https://redis.io/commands/xinfo-groups>, Redis 7.2.
     Groups {
         /// The key.
         key: Bytes,
@@ -271,8 +271,8 @@ pub enum GroupCommand {
     /// XINFO CONSUMERS key group
     /// ```
     ///
-    /// Reply: an array with names and values for each. Cost: O(consumers).
-    /// Source: <https://redis.io/commands/xinfo-consumers>, Redis 7.2.
+    /// Reply: an array with one map per consumer. Cost: O(consumers). Source:
+    /// <https://redis.io/commands/xinfo-consumers>, Redis 7.2.
     Consumers {
         /// The key.
         key: Bytes,

@@ -62,9 +62,6 @@ impl StreamId {
     }
 
     /// Parses the ID argument of `XADD`.
-    ///
-    /// # Errors
-    /// As [`StreamId::parse`].
     pub(in crate::command) fn parse_new(text: &[u8]) -> Result<NewId, Error> {
         match split_id(text)? {
             (millis, Some(b"*")) => Ok(NewId::Within(millis)),
@@ -73,9 +70,6 @@ impl StreamId {
     }
 
     /// Parses the start of a range into an inclusive ID. A leading `(` excludes the given ID.
-    ///
-    /// # Errors
-    /// Fails if the ID is invalid, or is excluded and has no successor.
     pub(in crate::command) fn parse_start(text: &[u8]) -> Result<Self, Error> {
         match parse_bound(text, 0)? {
             (id, false) => Ok(id),
@@ -84,9 +78,6 @@ impl StreamId {
     }
 
     /// Parses the end of a range into an inclusive ID. A leading `(` excludes the given ID.
-    ///
-    /// # Errors
-    /// Fails if the ID is invalid, or is excluded and has no predecessor.
     pub(in crate::command) fn parse_stop(text: &[u8]) -> Result<Self, Error> {
         match parse_bound(text, u64::MAX)? {
             (id, false) => Ok(id),

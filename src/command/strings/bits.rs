@@ -74,13 +74,13 @@ pub enum FieldStep {
 /// A command on the bits of strings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum BitCommand {
-    /// Sets or clears a bit; the string is lengthened with zeros as far as needed.
+    /// Sets or clears a bit, padding the string with zeros as needed.
     ///
     /// ```text
     /// SETBIT key offset 0 | 1
     /// ```
     ///
-    /// Reply: the previous bit. Cost: O(1), O(length) if the string grows or is shared with a read.
+    /// Reply: the previous bit. Cost: O(1), or O(length) if the string must grow or be copied.
     /// Source: <https://redis.io/commands/setbit>, Redis 7.2.
     Set {
         /// The key.
@@ -138,7 +138,7 @@ pub enum BitCommand {
     /// BITOP AND | OR | XOR destination key [key …]    BITOP NOT destination key
     /// ```
     ///
-    /// Reply: the length of the result; if 0, the destination is deleted. Cost: O(length of all).
+    /// Reply: the length of the result; if 0, the destination is deleted. Cost: O(total length).
     /// Source: <https://redis.io/commands/bitop>, Redis 7.2.
     Combine {
         /// The bitwise operation.
@@ -171,7 +171,8 @@ pub enum BitCommand {
     /// ```
     ///
     /// Reply: one value per `GET`, `SET` and `INCRBY`; nil for an overflow under `FAIL`. Cost:
-    /// O(numbers), and as SETBIT. Source: <https://redis.io/commands/bitfield>, Redis 7.2.
+    /// O(steps), plus O(length) if the string must grow or be copied. Source:
+    /// <https://redis.io/commands/bitfield>, Redis 7.2.
     Fields {
         /// The key.
         key: Bytes,

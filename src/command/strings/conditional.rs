@@ -17,7 +17,7 @@ use crate::command::{Command, KeyCommand};
 pub struct Comparison {
     /// The value or the digest.
     pub with: Bytes,
-    /// Whether the digest of the string is compared, and not its bytes.
+    /// Whether to compare the string's digest instead of its bytes.
     pub is_digest: bool,
     /// Whether the two must be equal, or must differ.
     pub is_equal: bool,
@@ -44,7 +44,7 @@ impl Comparison {
 /// A conditional string command, or `DIGEST`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ConditionalCommand {
-    /// Sets a key if its string passes a comparison. A missing key differs from everything.
+    /// Sets a key if its value passes a comparison. A missing key passes only `IFNE` and `IFDNE`.
     ///
     /// ```text
     /// SET key value <IFEQ value | IFNE value | IFDEQ digest | IFDNE digest> [GET] [EX seconds | … | KEEPTTL]

@@ -26,7 +26,7 @@ pub enum CounterCommand {
         /// The amount to add.
         amount: i64,
     },
-    /// Adds to a decimal fraction; a missing key is 0. The key keeps its deadline.
+    /// Adds to a floating-point number; a missing key is 0. The key keeps its deadline.
     ///
     /// ```text
     /// INCRBYFLOAT key amount

@@ -1,7 +1,7 @@
 //! Grammar, table rows and parsers of PFADD, PFCOUNT and PFMERGE.
 //!
-//! A HyperLogLog is a string. The effects are in `keyspace/strings/hyperloglog.rs`. Invariant:
-//! PFCOUNT is a read, so it does not store its result in the string as Redis does.
+//! A HyperLogLog is a string. The effects are in `keyspace/strings/hyperloglog.rs`. Unlike in
+//! Redis, PFCOUNT is a pure read and does not cache its result in the string.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -35,8 +35,8 @@ pub use self::LcsOutput as Told;
 /// LCS key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]
 /// ```
 ///
-/// Reply: a string, a number, or a map. Cost: O(length × length); their product has a limit of
-/// 2^27. Source: <https://redis.io/commands/lcs>, Redis 7.2.
+/// Reply: a string, a number, or a map. Cost: O(N × M) for lengths N and M, limited to 2^27.
+/// Source: <https://redis.io/commands/lcs>, Redis 7.2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Common {
     /// The keys of the strings.

@@ -153,8 +153,8 @@ pub enum StringCommand {
     /// APPEND key value
     /// ```
     ///
-    /// Reply: the new length. Cost: O(new length) the first time, then mostly O(appended).
-    /// Source: <https://redis.io/commands/append>, Redis 7.2.
+    /// Reply: the new length. Cost: amortized O(appended bytes), plus a copy if the value is
+    /// shared. Source: <https://redis.io/commands/append>, Redis 7.2.
     Append {
         /// The key.
         key: Bytes,
@@ -167,8 +167,8 @@ pub enum StringCommand {
     /// STRLEN key
     /// ```
     ///
-    /// Reply: bytes; 0 for a missing key. Cost: O(1). Source: <https://redis.io/commands/strlen>,
-    /// Redis 7.2.
+    /// Reply: the length in bytes; 0 for a missing key. Cost: O(1). Source:
+    /// <https://redis.io/commands/strlen>, Redis 7.2.
     Length {
         /// The key.
         key: Bytes,

@@ -64,7 +64,7 @@ impl<'a> Arguments<'a> {
         parse_integer(&self.take()?).ok_or(Error::NotInteger)
     }
 
-    /// Consumes the next argument and returns `true` if it equals `keyword`, ignoring case.
+    /// If the next argument equals `keyword`, ignoring case, consumes it and returns `true`.
     pub fn keyword(&mut self, keyword: &str) -> bool {
         match self.rest.split_first() {
             Some((first, rest)) if first.eq_ignore_ascii_case(keyword.as_bytes()) => {

@@ -1,4 +1,4 @@
-//! Decimal fractions as Redis reads, adds and prints them: `INCRBYFLOAT`, `HINCRBYFLOAT`.
+//! Parses, adds and prints the numbers of `INCRBYFLOAT` and `HINCRBYFLOAT` as Redis does.
 //!
 //! Redis computes with C's `long double`, whose width differs between machines. Here a number of up
 //! to 28 digits is an exact decimal, and a wider one is an IEEE double. Invariant: the same inputs
@@ -14,13 +14,12 @@ const TEXT_MAX: usize = 5 * 1024;
 /// Maximum number of fractional digits printed. Source: Redis 7.2, `%.17Lf`.
 const FRACTION_DIGITS: u32 = 17;
 
-/// A number with a fraction, never NaN.
+/// A decimal or floating-point number, never NaN.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Float(Repr);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Repr {
-    /// An exact decimal value.
     Decimal(Decimal),
     /// Too large or too long for a decimal, or infinite.
     Double(f64),
@@ -49,7 +48,7 @@ impl Float {
         } else {
             text.parse().ok()
         };
-        // A tiny number would be zero as a decimal.
+        // Keep the double if the decimal underflowed to zero.
         let exact = decimal.filter(|decimal| decimal.is_zero() == (double == 0.0));
         Some(Self(exact.map_or(Repr::Double(double), Repr::Decimal)))
     }

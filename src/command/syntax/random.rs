@@ -6,8 +6,7 @@
 use super::arguments::{Arguments, parse_integer};
 use crate::command::reply::Error;
 
-/// The maximum number of draws with repetition (a negative count). Redis has no such limit, and can
-/// run out of memory.
+/// The maximum number of draws for a negative count. Redis has no limit and can exhaust memory.
 pub const REPEATS_MAX: u64 = 1_048_576;
 
 /// Parses a count, where a negative value allows repeats.
@@ -35,9 +34,6 @@ pub(in crate::command) const fn negation_overflow() -> Error {
 }
 
 /// Reads a count that must not be negative.
-///
-/// # Errors
-/// Returns [`Error::NotPositive`] if the count is negative or not an integer.
 pub(in crate::command) fn positive_count(arguments: &mut Arguments<'_>) -> Result<u64, Error> {
     let count = parse_integer(&arguments.take()?);
     count.and_then(|count| u64::try_from(count).ok()).ok_or(Error::NotPositive)

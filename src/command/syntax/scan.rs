@@ -22,7 +22,7 @@ const COUNT_DEFAULT: u64 = 10;
 pub struct Page {
     /// The position to resume from; 0 starts a new scan.
     pub cursor: u64,
-    /// A glob filter, applied after `count`.
+    /// A glob filter on the visited elements, so a page may hold fewer than `count`.
     pub pattern: Option<Bytes>,
     /// The approximate number of elements to visit.
     pub count: u64,

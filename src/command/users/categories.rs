@@ -1,8 +1,8 @@
 //! The ACL categories of each command, and whether it reads or writes its keys.
 //!
-//! Also names the commands of Redis that are missing here, so that rules about them are accepted.
-//! Invariant: a command without a row has no category, and needs both rights to each key. Source:
-//! Redis 7.2, `COMMAND INFO`.
+//! Also lists the Redis commands that quorate lacks, so that rules naming them are accepted. An
+//! unlisted command has no category, and needs read and write access to each key. Source: Redis
+//! 7.2, `COMMAND INFO`.
 
 use std::sync::LazyLock;
 
@@ -73,7 +73,6 @@ pub(super) const BOTH: u8 = READ | WRITE;
 /// Either permission suffices: the command reveals only size, type or membership.
 const ANY: u8 = 0;
 
-/// The ACL metadata of a command.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AclSpec {
     categories: u32,
@@ -91,7 +90,7 @@ const NO_KEYS: (u8, u8) = (BOTH, BOTH);
 const METADATA: (u8, u8) = (ANY, ANY);
 const READS: (u8, u8) = (READ, READ);
 const WRITES: (u8, u8) = (WRITE, WRITE);
-/// Writes, and returns existing data.
+/// For writes that also return existing data.
 const UPDATES: (u8, u8) = (BOTH, BOTH);
 const MOVES: (u8, u8) = (BOTH, WRITE);
 const COPIES: (u8, u8) = (READ, WRITE);

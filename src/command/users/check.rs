@@ -80,7 +80,6 @@ impl Denial {
     }
 }
 
-/// The request being authorized.
 struct AclRequest<'a> {
     spec: &'static Spec,
     acl: Option<AclSpec>,
@@ -159,8 +158,7 @@ impl Selector {
     fn has_command(&self, request: &AclRequest<'_>) -> bool {
         let name = request.spec.name;
         let applies = |(is_allowed, commands): &&(bool, Commands)| match commands {
-            // Fail closed: a command without metadata is in every denied category and no allowed
-            // one.
+            // Fail closed: a command without metadata matches only rules that deny a category.
             Commands::Category(it) => request.acl.map_or(!*is_allowed, |acl| acl.is_in(*it)),
             Commands::Named(command) => covers(command, name),
             Commands::WithArgument(command, argument) => {
@@ -183,7 +181,7 @@ impl Selector {
             || self.keys.iter().any(|(it, access)| **it == *b"*" && access & READ != 0)
     }
 
-    /// A pattern must equal a rule, because it stands for many channels.
+    /// A subscription pattern covers many channels, so it must equal a rule instead of matching it.
     fn has_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         let allows =
             |rule: &Bytes| if is_pattern { **rule == *name } else { glob::matches(rule, name) };

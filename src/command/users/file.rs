@@ -1,7 +1,7 @@
 //! Parses a users file, which has the format of Redis' `aclfile`.
 //!
-//! `node/users.rs` reads it from disk. Invariant: an error names the line, and repeats none of its
-//! rules, because a mistyped one may be a password.
+//! `node/users.rs` reads it from disk. Errors give the line number but never quote a rule, because
+//! a mistyped rule may contain a password.
 
 use std::collections::BTreeMap;
 
@@ -23,8 +23,7 @@ pub struct UsersFile {
 }
 
 impl UsersFile {
-    /// Parses lines of the form `user name [rule …]`. Empty lines and those that begin with `#` are
-    /// skipped.
+    /// Parses lines of the form `user name [rule …]`, skipping empty lines and `#` comments.
     ///
     /// # Errors
     /// Returns the number of the first invalid line, and the reason.

@@ -49,7 +49,7 @@ pub enum UsersChange {
     /// Reply: the number of users removed. Source: <https://redis.io/commands/acl-deluser>, Redis
     /// 7.2.
     Delete(Vec<Bytes>),
-    /// Replaces the previous users file with a node's file, unless the cluster has already seen it.
+    /// Applies a node's users file in place of the previous one, unless it was applied before.
     Configure(UsersFile),
     /// Replaces all users by those of a file.
     ///
@@ -70,7 +70,7 @@ impl From<UsersChange> for Request {
 /// The name and version of the user for whom a node authorized requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
-    /// None for `default`, which keeps most entries short.
+    /// `None` for the `default` user, which keeps most log entries short.
     name: Option<Bytes>,
     pub(crate) version: u64,
 }
@@ -98,7 +98,6 @@ pub(crate) fn outdated() -> Reply {
     Error::text(OUTDATED).into()
 }
 
-/// Returns `true` if a reply is [`outdated`].
 pub(crate) fn is_outdated(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(Error::Text(text)) if text == OUTDATED)
 }

@@ -1,6 +1,6 @@
 //! Parses the rules of `ACL SETUSER` and of a users file.
 //!
-//! `user.rs` applies them. Invariants: a password is hashed here; no error repeats a password.
+//! `user.rs` applies them. Passwords are hashed during parsing and never appear in an error.
 //! Source: <https://redis.io/docs/management/security/acl>, Redis 7.2.
 
 use std::fmt;
@@ -13,7 +13,6 @@ use super::categories::{BOTH, Category, READ, WRITE, acl_spec, is_container};
 use super::user::{Selector, USER_BYTES_MAX};
 use crate::command::Error;
 
-/// Maximum length of a user name.
 const NAME_MAX: usize = 256;
 
 const SYNTAX: &str = "Syntax error";
@@ -102,7 +101,6 @@ pub(super) enum Commands {
     WithArgument(String, Bytes),
 }
 
-/// An error in a list of ACL rules.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RuleError {
     /// The redacted rule, and the reason.
@@ -246,7 +244,6 @@ fn has_space(text: &[u8]) -> bool {
     text.iter().any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0b))
 }
 
-/// Checks the name of a new user.
 pub(crate) fn check_name(name: &[u8]) -> Result<(), Error> {
     if has_space(name) {
         return Err(Error::text("ERR Usernames can't contain spaces or null characters"));

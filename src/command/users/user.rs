@@ -1,7 +1,7 @@
 //! An ACL user: passwords and selectors, applying rules to them, and formatting them.
 //!
-//! `check.rs` authorizes requests. Invariants: applying a rule does not depend on the table of
-//! commands, so it gives the same result in every release; a description parses to the same rights.
+//! `check.rs` authorizes requests. Applying a rule does not consult the command table, so every
+//! release gets the same result. A formatted user parses back to the same permissions.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -34,7 +34,7 @@ pub struct User {
     pub(super) selectors: Vec<Selector>,
 }
 
-/// One set of rights. A request is allowed if one selector allows all of it.
+/// One set of permissions. A single selector must allow a request's command, keys and channels.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selector {
     pub(super) has_all_keys: bool,
@@ -43,7 +43,7 @@ pub struct Selector {
     pub(super) channels: Vec<Bytes>,
     /// The default for commands that no rule matches.
     pub(super) has_all_commands: bool,
-    /// The last rule that names a command decides.
+    /// Rules as `(is_allowed, commands)`. The last matching rule wins.
     pub(super) commands: Vec<(bool, Commands)>,
 }
 

@@ -12,7 +12,7 @@ use super::shared::Observers;
 use crate::consensus::replica::shared::Replica;
 use crate::ids::NodeId;
 
-/// Bytes by which a connected node may always lag, because that much can be in flight.
+/// Lower bound of [`retained_max`]. This much can be in flight to a healthy node.
 const RETAINED_BYTES_MIN: usize = 8 << 20;
 /// Ratio of memory size to disk size for small values. A durable log counts disk size.
 const MEMORY_PER_DISK: usize = 4;
@@ -23,8 +23,8 @@ pub(crate) struct Compaction {
     last_warning: Option<Instant>,
 }
 
-/// Returns how large the log may grow for a connected node. This scales with the state: if the
-/// entries written during a long snapshot transfer were purged, it would repeat forever.
+/// Returns how large the log may grow to keep entries for a connected node. Scales with the state:
+/// purging the entries written during a snapshot transfer would force another transfer.
 fn retained_max(replica: &Replica) -> usize {
     let state = replica.state.with(|keyspace| keyspace.usage().used);
     let state = usize::try_from(state).unwrap_or(usize::MAX);

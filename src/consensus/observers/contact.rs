@@ -17,7 +17,6 @@ const AGE_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]
 pub(crate) struct LeaderContact {
-    /// When a leader last contacted this node directly.
     last_direct: Mutex<Instant>,
     /// When this node last had a leader with a quorum.
     last_quorum: Mutex<Option<Instant>>,
@@ -36,7 +35,6 @@ impl Default for LeaderContact {
 }
 
 impl LeaderContact {
-    /// Records whether the leader of `vote` has lost its quorum.
     pub(crate) fn set_quorum_lost(&self, vote: Vote, is_lost: bool) {
         *self.quorum_loss.lock() = is_lost.then(|| (vote, Instant::now()));
     }
@@ -63,7 +61,6 @@ impl LeaderContact {
         *last = (*last).max(at);
     }
 
-    /// Returns the time since a leader last contacted this node directly.
     pub(crate) fn silence(&self) -> Duration {
         self.last_direct.lock().elapsed()
     }

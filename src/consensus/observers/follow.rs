@@ -32,11 +32,10 @@ use crate::ids::{FormationId, NodeId};
 use crate::time::beat;
 use crate::transport::{Class, FrameReceiver, Peer};
 
-/// Timeout for opening a stream to a source.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before the next round when no source accepts this node.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// How many heartbeats may pass without a byte from the source.
+/// Heartbeat intervals without data after which the source counts as lost.
 const SILENT_HEARTBEATS: u32 = 10;
 /// How long to follow a source in another region before switching to a closer one.
 const FAR_SOURCE_GRACE: Duration = Duration::from_secs(20);
@@ -54,8 +53,9 @@ impl Observers {
         })
     }
 
-    /// Advances the term by a leadership transfer, because a removed node has a later vote. That
-    /// node rejects entries under earlier votes, and Raft no longer contacts it to find out.
+    /// Transfers leadership to start a new term, because a removed node has voted in a later one.
+    /// That node rejects entries from older terms, and Raft cannot notice as it no longer contacts
+    /// it.
     pub(crate) async fn advance_term(&self, node: NodeId, vote: Vote) -> Answer {
         let own_vote = self.replica.raft().server_metrics().borrow_watched().vote;
         if !self.replica.is_leader()
@@ -108,10 +108,9 @@ impl Observers {
     }
 }
 
-/// The outcome of following one source.
 #[derive(Debug)]
 enum FollowEnd {
-    /// The source refused this node, and may have named sources that were unknown so far.
+    /// The source refused this node, and may have referred it to other sources.
     Refused { has_new_sources: bool, reason: String },
     /// The source was unreachable or sent nothing.
     Failed(String),
@@ -137,7 +136,7 @@ pub(crate) async fn run(shared: Arc<Observers>) {
     }
 }
 
-/// Tries sources in turn and follows the first that accepts. Returns it once it is lost.
+/// Follows the first source that accepts, until its stream ends. Returns the last source lost.
 async fn try_sources(
     shared: &Observers,
     partial: &mut Option<PartialSnapshot>,
@@ -176,7 +175,6 @@ async fn try_sources(
     None
 }
 
-/// Follows one source until the stream ends.
 async fn follow(
     shared: &Observers,
     peer: &Peer,

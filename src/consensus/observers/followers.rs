@@ -41,7 +41,7 @@ pub(crate) struct Followers {
     pub(crate) head: watch::Sender<u64>,
     /// The followers by slot number.
     slots: Mutex<BTreeMap<u64, Follower>>,
-    /// Numbers are never reused, because a replaced stream removes its slot when it ends.
+    /// Never reused, so that a replaced stream cannot remove its successor's slot.
     next_slot: AtomicU64,
     pub(crate) count: watch::Sender<usize>,
     pub(crate) snapshot: Mutex<Option<SnapshotInUse>>,
@@ -107,7 +107,6 @@ impl Followers {
         slot.map(|follower| follower.next = next).is_some()
     }
 
-    /// Drops the cached snapshot and frames after the state has been replaced.
     pub(crate) fn clear_cache(&self, applied: u64) {
         *self.snapshot.lock() = None;
         self.ring.lock().reset(Some(applied));

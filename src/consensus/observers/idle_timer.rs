@@ -26,7 +26,7 @@ pub(crate) async fn run(shared: Arc<Observers>) {
         let is_missed =
             (is_leader || shared.replica.votes()) && shared.freshness().0 > period * 3 / 2;
         let raft = shared.replica.raft();
-        // A late follower may only have heartbeats waiting in its socket, so it delays its election.
+        // An overloaded follower delays its election: heartbeats may be unread in its socket.
         let timeout = shared.replica.timing().election_max;
         let is_patient =
             !is_leader && shared.contact.silence() + timeout < shared.replica.stretched(timeout);

@@ -1,8 +1,8 @@
 //! Checks the entries and snapshots from a source, and passes them to the engine.
 //!
-//! Keeps them in order, and keeps a partly received snapshot across streams. Invariant: nothing
-//! reaches the engine that would stop it, such as a gap, an uncommitted vote or a snapshot from the
-//! future.
+//! Preserves their order, and keeps a partial snapshot across streams. Invariant: input that is
+//! fatal to the engine never reaches it, such as a gap, an uncommitted vote or a snapshot newer
+//! than its vote.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,6 @@ const QUEUE_MAX: usize = 16;
 /// How long the engine may take to drain its queue when a stream ends.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A snapshot that is being received.
 #[derive(Debug)]
 pub(crate) struct PartialSnapshot {
     vote: Vote,
@@ -41,7 +40,6 @@ pub(crate) struct PartialSnapshot {
 }
 
 impl PartialSnapshot {
-    /// Returns the point from which a source can resume the transfer.
     pub(crate) fn resume_point(&self) -> Option<ResumePoint> {
         Some(ResumePoint { last: self.meta.last_log_id?, chunks: self.chunks })
     }
@@ -74,7 +72,6 @@ impl<'a> Intake<'a> {
         Self { shared, partial, input: None }
     }
 
-    /// Returns the index and timestamp of the request's last entry.
     pub(crate) fn last_entry(
         request: &AppendEntriesRequest<Types>,
     ) -> Option<(u64, Option<Timestamp>)> {
@@ -101,7 +98,6 @@ impl<'a> Intake<'a> {
         }
     }
 
-    /// Validates entries and queues them for the engine.
     pub(crate) async fn append(
         &mut self,
         request: AppendEntriesRequest<Types>,
@@ -263,7 +259,6 @@ async fn truncate_conflict(shared: &Replica, vote: Vote, last: LogId) -> Result<
     Ok(())
 }
 
-/// Sends the engine an empty AppendEntries that follows `last`.
 async fn append_empty(
     shared: &Replica,
     vote: Vote,

@@ -13,7 +13,6 @@ use crate::time::Timestamp;
 
 /// Maximum number of pending announcements. Further ones are merged into the last.
 const MARKS_MAX: usize = 1024;
-/// Maximum number of delay samples.
 const DELAYS_MAX: usize = 1024;
 
 /// How far a node is behind.
@@ -38,7 +37,6 @@ struct CommitMark {
     at: Option<Timestamp>,
 }
 
-/// Tracks the announced entries until they are applied.
 #[derive(Debug, Default)]
 pub(crate) struct LagTracker {
     /// Unapplied announcements, in index order.
@@ -70,7 +68,6 @@ impl LagTracker {
         }
     }
 
-    /// Drops the announcements of the previous source.
     pub(crate) fn clear_pending(&mut self) {
         self.pending.clear();
     }

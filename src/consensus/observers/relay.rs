@@ -38,8 +38,8 @@ use crate::transport::{Error, FrameSender, Inbound};
 const FRAME_BYTES: usize = 1024 * 1024;
 /// Timeout for a follower's initial request, and for building a snapshot.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Frames sent, over all followers, before batching starts. A single follower that awaits each
-/// write stays below this.
+/// Frames sent to all followers within `relay_pause` before batching starts. A single follower that
+/// awaits each write stays below this.
 const BURST_FRAMES: usize = 16;
 /// Maximum number of other sources listed in a refusal.
 const REFERRALS_MAX: usize = 32;
@@ -145,7 +145,6 @@ pub(crate) async fn run(shared: Arc<Observers>) {
     }
 }
 
-/// Encodes frames up to the applied index.
 fn fill_ring(shared: &Observers) {
     let bytes_max =
         usize::try_from(shared.replica.config.relay_bytes.as_u64()).unwrap_or(usize::MAX);
@@ -246,7 +245,6 @@ struct Feed<'a> {
     slot: u64,
     next: u64,
     resume: Option<ResumePoint>,
-    /// When the last status was sent.
     last_status: Option<Instant>,
     head: watch::Receiver<u64>,
 }

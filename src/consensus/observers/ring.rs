@@ -1,5 +1,4 @@
-//! A ring buffer of the latest frames for followers. Each frame is encoded once and sent to all of
-//! them.
+//! A ring buffer of recent frames, each encoded once and shared by all followers.
 //!
 //! Bounded in bytes. Pure. Invariant: the frames are consecutive, and the last one ends at `head`.
 
@@ -9,12 +8,10 @@ use bytes::Bytes;
 
 use crate::ids::NodeId;
 
-/// Maximum number of frames in one write.
 const BATCH_FRAMES_MAX: usize = 16;
 /// Maximum size of one write, unless a single frame is larger.
 const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// The encoded entries `first..=last`.
 #[derive(Clone, Debug)]
 struct Frame {
     first: u64,
@@ -32,7 +29,6 @@ pub(crate) struct Ring {
     leader: Option<(u64, NodeId)>,
 }
 
-/// The result of [`Ring::find`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Lookup {
     /// Frames that start at the requested index, and the index that follows them.
@@ -79,7 +75,6 @@ impl Ring {
         }
     }
 
-    /// Looks up the frames for a follower whose next entry is `next`.
     pub(crate) fn find(&self, next: u64) -> Lookup {
         let Some(head) = self.head.filter(|head| next <= *head) else {
             return Lookup::UpToDate;

@@ -20,7 +20,6 @@ use crate::ids::{NodeId, Placement};
 /// Interval for polling the leader, since a source's report triggers no event.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// State shared by the observer tasks.
 pub(crate) struct Observers {
     pub(crate) replica: Arc<Replica>,
     pub(crate) contact: LeaderContact,
@@ -34,7 +33,6 @@ impl Observers {
         Self { replica, contact, upstream, followers: Followers::default() }
     }
 
-    /// The leader that this node knows of.
     pub(crate) fn leader(&self) -> Option<(NodeId, Placement)> {
         let metrics = self.replica.raft().server_metrics();
         let metrics = metrics.borrow_watched();
@@ -66,7 +64,8 @@ impl Observers {
         }
     }
 
-    /// Returns the source's leader if its vote is newer, or `Some(None)` during that election.
+    /// Returns the source's leader if the source has a newer vote. `Some(None)` means that this
+    /// vote's election is still undecided.
     fn newer_leader(&self, own_vote: Vote) -> Option<Option<NodeId>> {
         let vote = self.upstream.vote().filter(|vote| vote.leader_id > own_vote.leader_id)?;
         Some(vote.committed.then_some(vote.leader_id.node_id))
@@ -97,7 +96,6 @@ impl Observers {
         best.unwrap_or((Duration::MAX, u8::MAX))
     }
 
-    /// Looks up a node in the membership, then the sessions, then the known sources.
     pub(crate) fn placement_of(&self, node: NodeId) -> Option<Placement> {
         if let Some(placement) = self.replica.membership().get_node(&node) {
             return Some(placement.clone());

@@ -13,12 +13,12 @@ use crate::ids::NodeId;
 pub(crate) const DEPTH_MAX: u8 = 8;
 /// Maximum number of observers tried in one round.
 const FALLBACKS_MAX: usize = 16;
-/// Election timeouts without leader contact until a source is stale. A failover takes about two.
+/// A source is stale after this many election timeouts without a leader. A failover takes about two
+/// timeouts.
 const STALE_ELECTIONS: u32 = 6;
-/// Election timeouts without leader contact until a voter follows a source.
+/// A voter follows a source after this many election timeouts without a leader.
 const LEADERLESS_ELECTIONS: u32 = 3;
 
-/// A source to try, and the urgency to request it with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Attempt {
     pub(crate) source: NodeId,
@@ -39,7 +39,7 @@ pub(crate) struct Candidates {
     pub(crate) far: BTreeSet<NodeId>,
     /// Nodes with a session that are known to be in this region.
     pub(crate) close: BTreeSet<NodeId>,
-    /// Connected nodes. Any other node may be dead, and cost a one-second timeout.
+    /// Connected nodes. Tried first, since dialing a dead node costs a one-second timeout.
     pub(crate) linked: BTreeSet<NodeId>,
 }
 
@@ -151,7 +151,6 @@ pub(crate) fn admit(load: &SourceLoad, urgency: Urgency) -> Result<(), &'static 
     Ok(())
 }
 
-/// The inputs of [`must_follow`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RoleStatus {
     pub(crate) has_formation: bool,
@@ -173,7 +172,6 @@ pub(crate) const fn stale_after(election_max: Duration) -> Duration {
     election_max.saturating_mul(STALE_ELECTIONS)
 }
 
-/// Returns `true` if `source` is the leader and other voters could relay instead.
 pub(crate) fn should_offload_leader(source: NodeId, leader: Option<NodeId>, voters: usize) -> bool {
     leader == Some(source) && voters > 1
 }

@@ -17,7 +17,7 @@ use crate::time::Timestamp;
 
 /// Maximum number of possible sources remembered in addition to the voters.
 const KNOWN_MAX: usize = 1024;
-/// Expiry of a source that is not reported again. Dead ones would slow down the search.
+/// How long to remember a source after its last report. Dead ones slow down the search.
 const KNOWN_TTL: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,6 @@ struct Inner {
     known: BTreeMap<NodeId, (Placement, Instant)>,
 }
 
-/// This node's current and possible sources.
 #[derive(Debug, Default)]
 pub(crate) struct Upstream(Mutex<Inner>);
 
@@ -67,7 +66,6 @@ impl Upstream {
         inner.lag.set_applied(clock, applied);
     }
 
-    /// Records that the source has sent entry `index` with timestamp `at`.
     pub(crate) fn announce(&self, index: u64, at: Option<Timestamp>) {
         self.0.lock().lag.announce(Instant::now(), index, at);
     }
@@ -104,7 +102,6 @@ impl Upstream {
         inner.known.len() > before
     }
 
-    /// Forgets the nodes of a formation that this node has left.
     pub(crate) fn forget_known(&self) {
         self.0.lock().known.clear();
     }
@@ -133,7 +130,6 @@ impl Upstream {
         self.0.lock().lag.lag(Instant::now(), applied)
     }
 
-    /// Clears the source and returns its last status.
     pub(crate) fn clear_source(&self) -> Option<(Instant, SourceStatus)> {
         let mut inner = self.0.lock();
         inner.lag.clear_pending();

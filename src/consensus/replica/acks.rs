@@ -1,5 +1,4 @@
-//! Tracks the followers' acknowledgements, and which entries a follower may commit without asking
-//! the leader.
+//! Tracks followers' acknowledgements, and the entries that they may commit on their own.
 //!
 //! A commit may be delegated only if the follower and the leader form a majority, which the caller
 //! checks. From then on, reads wait for that entry.
@@ -20,7 +19,6 @@ struct Inner {
     delegated: Option<LogId>,
 }
 
-/// The acknowledgements of this node's followers.
 #[derive(Debug)]
 pub(crate) struct Acks {
     log: LogStore,

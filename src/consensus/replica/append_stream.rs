@@ -24,7 +24,6 @@ use crate::transport::{FrameReceiver, FrameSender};
 type RpcError = RPCError<Types>;
 pub(super) type AppendResult = Result<StreamAppendResult<Types>, RpcError>;
 
-/// An open stream of AppendEntries requests.
 pub(super) struct AppendStream<S> {
     outbox: Outbox,
     /// The request that was taken from `input` before the stream was opened.
@@ -43,7 +42,6 @@ pub(super) struct AppendStream<S> {
 
 enum NextStep {
     Send(Option<AppendEntriesRequest<Types>>),
-    /// Send the delayed request.
     Flush,
     Answer(Result<Option<Bytes>, crate::transport::Error>),
 }

@@ -10,19 +10,16 @@ use parking_lot::Mutex;
 
 const QUEUE_MAX: usize = 64;
 
-/// A queue of large values to drop on another thread.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BackgroundDrop(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
     queue: Vec<Box<dyn Any + Send>>,
-    /// Whether a thread is draining the queue.
     has_worker: bool,
 }
 
 impl BackgroundDrop {
-    /// Queues `value` for dropping, or drops it now if the queue is full.
     pub(crate) fn put(&self, value: impl Send + 'static) {
         let value = Box::new(value);
         let mut inner = self.0.lock();

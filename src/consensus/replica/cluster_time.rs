@@ -20,13 +20,12 @@ use crate::time::{Clock, DRIFT_TOLERANCE, Reading, Timestamp, UnixOffset};
 /// A timestamp up to this far behind the estimate counts as transit delay, not as drift.
 const TRANSIT_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// Divisor of the correction rate: 0.1 % exceeds crystal drift but barely affects deadlines.
+/// Limits correction to 0.1 %, which exceeds crystal drift but barely affects deadlines.
 const SLEW: u32 = 1000;
 
 /// Maximum difference between wall clocks that count as synchronized, as with NTP.
 pub(crate) const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 
-/// This node's estimate of the cluster time.
 #[derive(Debug)]
 pub(crate) struct ClusterTime {
     clock: Clock,
@@ -62,7 +61,6 @@ impl Estimate {
 /// The difference between the leader's wall clock and the replicated Unix time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Drift {
-    /// No significant difference.
     None,
     /// A small difference, after a clock adjustment or a change of leader.
     Small(UnixOffset),
@@ -110,7 +108,6 @@ impl ClusterTime {
         inner.estimate = Some(Estimate { at, steady_at: steady });
     }
 
-    /// Forgets the time of a cluster that this node has left.
     pub(crate) fn reset(&self) {
         self.inner.lock().estimate = None;
     }
@@ -171,7 +168,6 @@ impl ClusterTime {
         }
     }
 
-    /// Returns the wall clock's offset from the cluster time, if there is an estimate.
     pub(crate) fn wall_offset(&self) -> Option<UnixOffset> {
         let reading = self.clock.read();
         self.inner.lock().wall_offset(reading)

@@ -22,12 +22,10 @@ use crate::ids::NodeId;
 
 pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 
-/// The engine's lifecycle state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// Running, with a number that identifies this engine instance.
     Running(u64),
-    /// The engine is being replaced.
     Restarting,
     /// The engine could not be restarted.
     Failed(String),
@@ -61,7 +59,6 @@ impl Engines {
         *self.timing.lock()
     }
 
-    /// Returns the current engine's uptime.
     pub(crate) fn age(&self) -> Duration {
         self.started_at.lock().elapsed()
     }
@@ -90,15 +87,10 @@ impl Engines {
     }
 }
 
-/// Returns the disk error of the log or the snapshots, if any.
 pub(crate) fn disk_error(log: &LogStore, snapshots: &Snapshots) -> Option<Error> {
     log.failure().or_else(|| snapshots.failure()).map(|error| Error::Disk(error.to_string()))
 }
 
-/// Builds the engine's configuration.
-///
-/// # Errors
-/// [`Error::Fatal`] if the settings are inconsistent.
 fn settings(config: &Config, timing: &Timing) -> Result<openraft::Config, Error> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let engine = openraft::Config {

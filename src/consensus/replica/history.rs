@@ -1,13 +1,12 @@
 //! The identity of a cluster's history, and how two histories relate. Pure.
 //!
-//! A history keeps its identity across a full stop, which distinguishes an older copy from a
-//! diverged one. Two histories never replace each other.
+//! A history keeps its identity when all nodes restart, which distinguishes an older copy from a
+//! diverged one. Invariant: `a.replaces(b)` and `b.replaces(a)` are never both true.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{Branch, FormationId};
 
-/// Maximum number of forks that a history remembers.
 const FORKS_MAX: usize = 16;
 
 /// How a lineage began.
@@ -78,7 +77,7 @@ impl History {
         ours.is_restored() && ours.founded_at() > other.founded_at()
     }
 
-    /// Returns whether `other` yields to this history when both serve.
+    /// Returns `true` if `other` must yield to this history when both clusters are running.
     pub(crate) fn outranks(&self, other: &Self) -> bool {
         let is_related = self.formation.lineage == other.formation.lineage;
         if self.replaces(other) || other.replaces(self) {
@@ -90,7 +89,7 @@ impl History {
         }
     }
 
-    /// Returns the revision after which this history's changes may be carried into `winner`.
+    /// Returns the revision after which this history's changes can be merged into `winner`.
     ///
     /// Returns `None` if that could revive something that `winner` has deleted.
     pub(crate) fn diverged_at(&self, winner: &Self) -> Option<u64> {

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use super::raft::Vote;
 
-/// Fraction of the promised time to use. Safe unless one clock runs five times as fast as another.
+/// A lease lasts a fifth of the promised time, so clock rates may differ by a factor of five.
 const SAFETY_DIVISOR: u32 = 5;
 
 /// The time and lease version, captured before the leader reads its role or asks the voters.
@@ -38,7 +38,6 @@ pub(crate) struct GrantedLease {
 }
 
 impl GrantedLease {
-    /// Returns `true` if the lease is unexpired, and the vote and membership are unchanged.
     pub(crate) fn is_valid(&self, now: LeaseStamp) -> bool {
         now.at < self.until && now.version == self.version
     }
@@ -51,7 +50,6 @@ struct Inner {
     renounced: Option<Vote>,
 }
 
-/// The lease of this node, if it leads.
 #[derive(Debug, Default)]
 pub(crate) struct Lease(Mutex<Inner>);
 

@@ -36,7 +36,6 @@ pub(crate) struct Links {
     pub(crate) acks: Acks,
     pub(crate) peers: Peers,
     formation: watch::Sender<FormationId>,
-    /// The known ancestry of the formation.
     history: watch::Sender<History>,
     /// Persists the formation.
     log: log::LogStore,
@@ -139,8 +138,8 @@ impl Links {
         self.commits_wanted.subscribe()
     }
 
-    /// Ends each stream to a follower that lacks entries up to `index`. The engine purges no entry
-    /// that a stream has yet to send.
+    /// Ends each stream to a follower that lacks entries up to `index`. Such a stream would keep
+    /// the engine from purging them.
     pub(crate) fn announce_purge(&self, index: u64) {
         self.purges.send_replace(index);
     }
@@ -153,13 +152,11 @@ impl Links {
         *self.addresses.lock() = addresses;
     }
 
-    /// Returns the peer for `node`, preferring its advertised address over `placement`.
     pub(crate) fn peer(&self, node: NodeId, placement: &Placement) -> Peer {
         let address = self.addresses.lock().get(&node).copied();
         Peer { id: Some(node), address: address.unwrap_or(placement.address) }
     }
 
-    /// Returns `true` if the peer's protocol version supports delegated commits.
     pub(crate) fn supports_delegation(&self, peer: &Peer) -> bool {
         self.transport.version(peer).is_some_and(|version| version >= DELEGATION_SINCE)
     }
@@ -173,7 +170,6 @@ impl Links {
         formation.is_some() && formation == self.formation()
     }
 
-    /// Waits until this node has left `formation`.
     pub(crate) async fn wait_left(&self, formation: FormationId) {
         let mut formations = self.formation.subscribe();
         // Cannot fail: `self` owns the sender.
@@ -204,7 +200,6 @@ impl Links {
         self.call_in(FormationId::NONE, peer, call, deadline).await
     }
 
-    /// Calls a peer in `formation` instead of this node's own.
     pub(crate) async fn call_in(
         &self,
         formation: FormationId,

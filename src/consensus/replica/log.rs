@@ -190,7 +190,6 @@ impl LogStore {
         self.0.memory.lock().log.range(index..=index, usize::MAX).first().map(RaftEntry::log_id)
     }
 
-    /// Returns the id of the last purged entry.
     pub(crate) fn purged(&self) -> Option<LogId> {
         self.0.memory.lock().purged
     }
@@ -247,13 +246,11 @@ impl LogStore {
         self.0.memory.lock().membership_index
     }
 
-    /// Returns `true` if the log has stored an entry or a vote.
     pub(crate) fn is_used(&self) -> bool {
         let memory = self.0.memory.lock();
         !memory.log.is_empty() || memory.purged.is_some() || memory.vote.is_some()
     }
 
-    /// Returns the disk's error, if it has failed.
     pub(crate) fn failure(&self) -> Option<Error> {
         self.0.disk.as_ref().and_then(LogWriter::failure)
     }
@@ -425,7 +422,6 @@ impl LogStore {
     }
 }
 
-/// A range of consecutive entries.
 #[derive(Debug)]
 pub(crate) struct LogSlice {
     /// The id of the preceding entry, or `None` at the start of the log.
@@ -433,7 +429,6 @@ pub(crate) struct LogSlice {
     pub(crate) entries: Vec<LogEntry>,
 }
 
-/// Estimates an entry's size on disk.
 fn size_on_disk(entry: &LogEntry) -> usize {
     const ENVELOPE: usize = 64;
     match &entry.payload {

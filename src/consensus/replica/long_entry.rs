@@ -10,10 +10,10 @@ use std::sync::atomic::AtomicU64;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Number of elements from which an entry counts as long: a few milliseconds of work.
+/// An entry with this many elements is long: it takes a few milliseconds to apply.
 pub(crate) const LONG_EFFORT: usize = 8192;
 
-/// Tracks which long entries no leader hides; see `requests/clearance.rs`.
+/// Tracks which long entries are cleared to become visible; see `requests/clearance.rs`.
 #[derive(Debug, Default)]
 pub(crate) struct Clearance {
     /// Unset while the engine replays the log at startup.

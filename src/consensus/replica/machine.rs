@@ -25,8 +25,8 @@ use super::witness::{self, Applied, Deed, Seen};
 use crate::command::{Action, Entry};
 use crate::keyspace::{Keyspace, Restore, Snapshot};
 
-/// How long a finished long entry waits for clearance, in addition to twice the time of its work.
-/// The wait must end: an engine whose apply queue is full cannot vote for a new leader.
+/// A long entry waits for clearance this long, plus twice the time it took to apply. The wait must
+/// be bounded: an engine whose apply queue is full cannot vote for a new leader.
 const CLEARANCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
@@ -70,7 +70,6 @@ impl StateMachine {
         Self { state, gate, snapshots, has_snapshot: Arc::default() }
     }
 
-    /// Decodes a local snapshot into a keyspace.
     fn restore(&self, snapshot: &SnapshotData) -> Result<Keyspace, io::Error> {
         let mut restore = Restore::new(self.state.limits());
         for chunk in snapshot.chunks() {
@@ -129,7 +128,6 @@ pub(crate) fn apply_one(state: &State, entry: &LogEntry) {
     finish_apply(state, entry, membership, deed);
 }
 
-/// Advances the applied position, and notifies the recorder and the witness.
 fn finish_apply(
     state: &State,
     entry: &LogEntry,

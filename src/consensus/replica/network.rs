@@ -35,7 +35,6 @@ const LATE_HEARTBEATS_MAX: u32 = 10;
 
 type RpcError = RPCError<Types>;
 
-/// Creates a Raft RPC client for each member.
 #[derive(Debug)]
 pub(crate) struct Network {
     pub(crate) links: Arc<Links>,
@@ -93,9 +92,9 @@ impl Client {
         answer.map_err(|error| unreachable(&error))
     }
 
-    /// Sends a heartbeat. If its reply is late, the late acknowledgement of an earlier one counts.
+    /// Sends a heartbeat. If the reply is slow, a recent late acknowledgement stands in for it.
     ///
-    /// The engine waits for only one `interval`, so it would take busy followers for a lost quorum.
+    /// The engine waits only one `interval`, so busy followers would look like a lost quorum.
     /// Commits, leases and reads do not depend on this reply.
     async fn heartbeat(&self, call: Call, interval: Duration) -> Result<Answer, RpcError> {
         let (links, late_ack) = (Arc::clone(&self.links), Arc::clone(&self.late_ack));

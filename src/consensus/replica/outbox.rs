@@ -4,9 +4,9 @@
 //! follower may be waiting for is never delayed. `append_stream.rs` has the timer.
 //!
 //! ```text
-//! only says what is committed                        waits for the next entries, which say it too
-//! entries in quick succession, for a spare follower  wait, and go as one request: the others are a majority without it
-//! entries that a client waits for at the follower    go at once; it commits its own clients' entries itself if the two are a majority
+//! commit index only                    delayed: the next entries carry it too
+//! burst, follower not in the majority  delayed, and merged into one request
+//! awaited by the follower's clients    sent at once, with the commit delegated if possible
 //! ```
 
 use std::sync::Arc;
@@ -31,7 +31,6 @@ type Request = AppendEntriesRequest<Types>;
 
 /// Maximum time for which a request is delayed to batch it with later ones.
 pub(super) const BATCH_DELAY: Duration = Duration::from_millis(1);
-/// Maximum size of the delayed entries.
 const BATCH_BYTES_MAX: usize = 64 * 1024;
 
 struct UnsentRequest {
@@ -94,7 +93,6 @@ impl Outbox {
         self.delayed.is_some()
     }
 
-    /// Returns `true` if the delayed request must be sent as soon as possible.
     pub(super) fn is_due(&self) -> bool {
         self.delayed.as_ref().is_some_and(|unsent| unsent.is_due)
     }
@@ -166,7 +164,6 @@ impl Outbox {
         vec![frame]
     }
 
-    /// Records that the follower has the log up to `id`.
     pub(crate) fn record_ack(&mut self, id: LogId) {
         let votes = |node| self.state.votes(node);
         if let Some(earlier) = self.links.acks.record(self.follower, id, votes) {
@@ -193,7 +190,7 @@ impl Outbox {
     fn can_delay(&mut self, request: &Request) -> bool {
         let now = Instant::now();
         let is_burst = self.last_entries.replace(now).is_some_and(|last| now - last <= BATCH_DELAY);
-        // The follower that submitted an entry gets it at once, which makes two of three voters.
+        // With three voters, the leader and the follower that submitted an entry are a majority.
         let leader = request.vote.leader_id.node_id;
         let is_forwarded = |entry| self.origin(entry).is_some_and(|node| node != leader);
         let is_spare = || {

@@ -1,7 +1,7 @@
 //! Unreplicated data about peers: their gossiped traits and their round-trip times.
 //!
-//! Invariant: a round-trip time is updated only after a clear change, so that load moves neither
-//! votes nor election timeouts.
+//! Invariant: round-trip times have hysteresis, so that load changes neither the voters nor the
+//! election timeouts.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::ids::NodeId;
 use crate::transport::RoundTrips;
 
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// Number of samples whose minimum is the round-trip time.
+/// The round-trip time is the minimum of this many samples.
 const WINDOW_LEN: usize = 20;
 /// Number of sampling rounds after which a disconnected node is forgotten.
 const MISSED_MAX: u32 = 120;
@@ -74,7 +74,6 @@ impl Peers {
         self.traits(node).is_none_or(|traits| traits.may_vote)
     }
 
-    /// Records each link's minimum and smoothed round-trip time.
     pub(crate) fn sample(&self, links: Vec<(NodeId, RoundTrips)>) {
         let mut paths = self.paths.lock();
         paths.retain(|_, path| {
@@ -94,7 +93,7 @@ impl Peers {
             if path.samples.len() == WINDOW_LEN {
                 path.samples.pop_front();
             }
-            // Under load, only the shortest round trip says something about the distance.
+            // Load inflates the smoothed time, so use the minimum instead.
             path.samples.push_back(if is_loaded {
                 shortest.max(path.round_trip)
             } else {
@@ -104,7 +103,7 @@ impl Peers {
                 // The handshake inflates a link's first sample.
                 0 | 1 => continue,
                 WINDOW_LEN => path.samples.iter().copied().min().unwrap_or(shortest),
-                // A young link may not have had one prompt answer yet.
+                // On a new link under load, even the minimum may be inflated.
                 _ if is_loaded && shortest > REGION_RTT_MAX => continue,
                 _ => shortest,
             };

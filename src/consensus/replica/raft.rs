@@ -44,13 +44,11 @@ pub(crate) type LogEntry = openraft::type_config::alias::EntryOf<Types>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<Types>;
 pub(crate) type Membership = openraft::Membership<NodeId, Placement>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
-/// Watches the leader and the membership.
 pub(crate) type ServerMetrics = openraft::type_config::alias::WatchReceiverOf<
     Types,
     openraft::metrics::RaftServerMetrics<Types>,
 >;
 
-/// The reference-counted payload of a log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Proposal(pub(crate) Arc<Entry>);
 

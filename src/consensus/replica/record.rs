@@ -13,7 +13,6 @@ use super::raft::{LogId, Membership};
 use super::state::SessionPeers;
 use crate::ids::{FormationId, NodeId, Placement};
 
-/// The kind of copy or evidence that a record describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
     /// The state and the log of a running member, in memory or in its data folder.
@@ -26,14 +25,14 @@ pub(crate) enum Kind {
     Trace,
     /// No state, only a promise that lets the sole holder start this formation.
     Promise,
-    /// No state: the node has a data folder, so the end of its process proves nothing.
+    /// No state. Marks a node with a data folder, which may come back after its process exits.
     Durable,
 }
 
 /// A position in the log of a formation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
-    /// The term and the leader of the last entry. Files of releases up to 0.3.0 do not have them.
+    /// The term and leader of the last entry. `None` for files from releases up to 0.3.0.
     pub(crate) leader: Option<(u64, NodeId)>,
     pub(crate) index: u64,
     /// The voters: two sets during a joint configuration, or empty if unknown.
@@ -56,7 +55,6 @@ impl Position {
         }
     }
 
-    /// Returns a position whose members are not known.
     pub(crate) fn at(last: LogId) -> Self {
         let leader = Some((last.leader_id.term, last.leader_id.node_id));
         Self { leader, index: last.index, ..Self::default() }

@@ -22,7 +22,6 @@ pub(crate) trait Recorder: fmt::Debug + Send + Sync {
     /// Records the position after a possible change of leader, membership or formation.
     fn record_position(&self, position: Position);
 
-    /// Records this node's open promises.
     fn record_promises(&self, promises: &[Record]);
 
     /// Returns the records of the machine's other processes. Their indexes are lower bounds.

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::engine::Raft;
 
-/// The longest time for which a voter promises to elect no other leader. It does not depend on the
-/// settings, which may change while a promise holds.
+/// Maximum duration of a voter's promise to elect no other leader. Independent of the settings,
+/// which may change while a promise holds.
 pub(crate) const PROMISE_MAX: Duration = Duration::from_millis(400);
 
 /// Keeps this node out of elections until its lease promises have expired.
@@ -28,13 +28,12 @@ struct Deadlines {
 }
 
 impl VoteGate {
-    /// Creates a gate that stays closed for the time that the previous process may have promised.
+    /// Creates a gate that opens after `promised`, to honour the previous process's promises.
     pub(crate) fn new(promised: Duration) -> Self {
         let until = Instant::now() + promised;
         Self(Mutex::new(Deadlines { closed_until: until, promised_until: until }))
     }
 
-    /// Returns `true` if this node may vote.
     pub(crate) fn is_open(&self) -> bool {
         Instant::now() >= self.0.lock().closed_until
     }

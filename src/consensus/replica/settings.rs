@@ -35,7 +35,7 @@ pub(crate) struct LocalSettings {
     pub(crate) supported: Level,
     /// The highest feature level that the operator allows.
     pub(crate) allowed: Level,
-    /// How long all members must support a level before the cluster rises to it by itself.
+    /// Delay before the cluster automatically moves to a level that all members support.
     pub(crate) level_wait: Duration,
     pub(crate) policy: FleetPolicy,
 }
@@ -48,7 +48,7 @@ pub(crate) struct FleetPolicy {
     pub(crate) is_fleet: bool,
     /// Whether to use five voters instead of three, given enough machines.
     pub(crate) grows_to_five: bool,
-    /// Time without a majority after which to continue without proof. `None` means never.
+    /// How long to wait for a silent majority before continuing without it. `None` waits forever.
     pub(crate) continue_after: Option<Duration>,
 }
 

@@ -53,7 +53,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Returns `time`, stretched while this process lacks processor time.
+    /// Scales a timeout up while this process is starved of CPU.
     pub(crate) fn stretched(&self, time: Duration) -> Duration {
         time.saturating_mul(self.links.transport.load().slowdown())
     }
@@ -74,7 +74,6 @@ impl Replica {
         Voting::from_settings(&self.settings())
     }
 
-    /// Returns an interval whose period follows the current timing.
     pub(crate) fn ticker(&self, period: fn(&Timing) -> Duration) -> Ticker {
         Ticker::new(self.state.settings.subscribe(), self.state.round_trip.subscribe(), period)
     }
@@ -110,7 +109,6 @@ impl Replica {
         ));
     }
 
-    /// Returns the current time and lease version.
     pub(crate) fn lease_stamp(&self) -> LeaseStamp {
         LeaseStamp { at: self.clock.elapsed(), version: self.log.lease_version() }
     }
@@ -130,7 +128,7 @@ impl Replica {
         self.raft().server_metrics().borrow_watched().state == ServerState::Leader
     }
 
-    /// Returns `true` if an entry of the current leader is applied, and so all earlier commits.
+    /// Returns `true` once an entry of the current term is applied, and thus every earlier commit.
     pub(crate) fn has_applied_term(&self) -> bool {
         let vote = self.raft().server_metrics().borrow_watched().vote;
         let (applied, _) = self.state.position();
@@ -173,8 +171,9 @@ impl Replica {
         Some(self.formation_lock.read().await).filter(|_| self.links.is_formation(formation))
     }
 
-    /// Locks the formation for a change without an engine restart, if the node is empty and not
-    /// pinned. An empty log is not enough: the engine may still be writing a snapshot or a vote.
+    /// Locks the formation so that it can change without an engine restart. Returns `None` if the
+    /// node has entries or is pinned: even with an empty log, a snapshot or vote may be in
+    /// progress.
     pub(crate) fn lock_if_empty(&self) -> Option<RwLockWriteGuard<'_, ()>> {
         self.formation_lock.try_write().ok().filter(|_| !self.has_entries())
     }
@@ -199,7 +198,6 @@ impl Replica {
         Some(metrics.last_quorum_acked.as_ref()?.elapsed())
     }
 
-    /// The index of the last entry in the latest snapshot.
     pub(crate) fn snapshot_index(&self) -> u64 {
         self.raft().metrics().borrow_watched().snapshot.map_or(0, |id| id.index())
     }

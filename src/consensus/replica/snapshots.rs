@@ -15,14 +15,12 @@ use crate::ids::FormationId;
 use crate::keyspace::{Keyspace, Snapshot};
 use crate::storage::{Disk, Error, SnapshotFile, SnapshotWriter};
 
-/// A snapshot to send or install.
 #[derive(Clone, Debug)]
 pub(crate) enum SnapshotData {
     /// Taken locally. Shares its data with the state.
     InMemory(Arc<Snapshot>),
     /// Not taken until a peer needs it. Without a disk, purging the log only needs its position.
     Deferred,
-    /// Stored in a local file.
     Stored(SnapshotFile),
     /// Received from a peer and decoded.
     Received(Arc<Mutex<Option<ReceivedSnapshot>>>),
@@ -57,7 +55,6 @@ pub(crate) struct Snapshots {
     log: LogStore,
 }
 
-/// The header of a snapshot file.
 type Header = (SnapshotMeta, FormationId);
 
 /// A snapshot file that is being written.
@@ -114,7 +111,6 @@ impl Snapshots {
         error
     }
 
-    /// Returns the first disk error, if any.
     pub(crate) fn failure(&self) -> Option<Error> {
         self.on_disk.as_ref()?.failure.get().cloned()
     }
@@ -182,7 +178,6 @@ impl OnDisk {
 }
 
 impl PendingFile {
-    /// Writes the next chunk.
     pub(crate) fn put(&mut self, chunk: &[u8]) -> Result<(), Error> {
         self.writer.put(chunk)
     }

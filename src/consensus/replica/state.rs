@@ -54,7 +54,6 @@ pub(crate) struct Vacancies {
     pub(crate) last: u64,
 }
 
-/// This node's copy of the users.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KnownUsers {
     pub(crate) users: Arc<Users>,
@@ -87,7 +86,7 @@ struct ApplyEffects {
     changes: Option<Changes>,
 }
 
-/// The state after a long entry that is not yet visible.
+/// The result of applying a long entry, not yet visible to readers.
 #[derive(Debug)]
 pub(super) struct ForkedState {
     keyspace: Keyspace,
@@ -95,20 +94,17 @@ pub(super) struct ForkedState {
     effects: ApplyEffects,
 }
 
-/// The replicated state on this node.
 #[derive(Debug)]
 pub(crate) struct State {
-    /// The feature level of the keyspace.
     pub(crate) level: watch::Sender<Level>,
     /// The shared settings in use; see `settings.rs`.
     pub(crate) settings: watch::Sender<AdoptedSettings>,
     /// The round-trip time to the farthest voter, which scales the timeouts.
     pub(crate) round_trip: watch::Sender<Duration>,
-    /// Set while the keyspace is from a former formation: the minimum index of its replacement.
+    /// Minimum index of the snapshot needed after leaving a formation. `None` if none is needed.
     awaited_snapshot: Mutex<Option<u64>>,
     keyspace: RwLock<Keyspace>,
     position: Mutex<Position>,
-    /// The index of the last entry applied.
     applied: watch::Sender<u64>,
     sessions: watch::Sender<SessionPeers>,
     pub(crate) vacancies: watch::Sender<Vacancies>,
@@ -193,7 +189,6 @@ impl State {
         *self.level.borrow()
     }
 
-    /// Adopts the settings of the cluster that this node is joining.
     pub(super) fn adopt_settings(&self, settings: AdoptedSettings) {
         self.keyspace.write().set_first_limits(initial_limits(&settings));
         self.settings.send_if_modified(|current| std::mem::replace(current, settings) != settings);
@@ -206,8 +201,8 @@ impl State {
         });
     }
 
-    /// Publishes the keyspace's level and settings. The settings wait for a session, because until
-    /// then the node may be replaying outdated ones.
+    /// Publishes the keyspace's level and settings. Settings are published only once this node has
+    /// a session, because until then it may be replaying outdated ones.
     fn publish_config(&self) {
         let (level, shared) = self.with(|keyspace| (keyspace.level(), keyspace.shared()));
         self.notifications.set_cluster_flags(self.with(Keyspace::notify_choice));
@@ -268,7 +263,6 @@ impl State {
         ForkedState { keyspace, entry: Arc::clone(entry), effects }
     }
 
-    /// Replaces the keyspace with the fork.
     pub(super) fn install_fork(&self, id: LogId, forked: ForkedState) -> Option<Deed> {
         let ForkedState { keyspace, entry, effects } = forked;
         // Entries are applied by one task: nothing has changed since the fork.
@@ -362,7 +356,6 @@ impl State {
         *self.tally.lock() += if is_own { tally } else { KeyStats { hits: 0, misses: 0, ..tally } };
     }
 
-    /// Returns the timestamp for a new entry of this leader.
     pub(crate) fn stamp(&self) -> Timestamp {
         self.time.stamp(|| self.with(Keyspace::now))
     }
@@ -381,7 +374,6 @@ impl State {
         has_moved
     }
 
-    /// Passes the applied position to `recorder`.
     pub(crate) fn record_position(&self, recorder: &dyn Recorder) {
         let sessions = self.sessions.borrow().clone();
         // Held to the end, so that an older position cannot overtake a newer one.
@@ -419,19 +411,16 @@ impl State {
         (position.applied, position.membership.clone())
     }
 
-    /// Takes a snapshot and returns it with its log position.
     pub(crate) fn snapshot(&self) -> (SnapshotMeta, Snapshot) {
         // Entries are applied by one task, which also takes snapshots: position and keyspace agree.
         (self.snapshot_meta(), self.keyspace.read().snapshot())
     }
 
-    /// Returns the metadata for a snapshot taken now.
     pub(crate) fn snapshot_meta(&self) -> SnapshotMeta {
         let (last_log_id, last_membership) = self.position();
         SnapshotMeta { last_log_id, last_membership }
     }
 
-    /// Replaces the state with a snapshot.
     pub(crate) fn install(&self, meta: &SnapshotMeta, keyspace: Keyspace) {
         self.time.set_offset(keyspace.offset());
         let index = meta.last_log_id.map_or(0, |id| id.index());
@@ -482,7 +471,6 @@ impl State {
         self.background.put(value);
     }
 
-    /// Calls `read` with the keyspace read-locked.
     pub(crate) fn with<R>(&self, read: impl FnOnce(&Keyspace) -> R) -> R {
         read(&self.keyspace.read())
     }

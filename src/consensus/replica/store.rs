@@ -1,7 +1,7 @@
 //! Where a node keeps its log and snapshots: in memory, or also on disk.
 //!
 //! Opens the disk. The node's id is stored with the log, so a node with a wiped disk is a new node.
-//! Invariant: the log is never shorter than the stored snapshot says.
+//! Invariant: the stored snapshot covers every purged entry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -46,7 +46,6 @@ impl Replica {
         failure.filter(|(at, _)| *at == self.state.applied_index()).map(|(_, reason)| reason)
     }
 
-    /// Fails if this node does not support the feature level of `what`.
     pub(crate) fn check_level(&self, what: &str, level: Level) -> Result<(), String> {
         let supported = self.local.supported;
         if level <= supported {
@@ -56,8 +55,8 @@ impl Replica {
         Err(self.cannot_read(what, &cause))
     }
 
-    /// Refuses entries that raise the level above what this node supports: it would apply later
-    /// ones differently.
+    /// Rejects entries that raise the feature level beyond what this node supports, because its
+    /// state would diverge after them.
     pub(crate) fn check_entries(
         &self,
         request: &AppendEntriesRequest<Types>,

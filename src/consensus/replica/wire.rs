@@ -1,7 +1,7 @@
 //! The consensus messages between nodes: calls, answers, and the frames of forwarded batches and
 //! snapshots.
 //!
-//! Invariant: a variant never changes its position, because the wire format uses the position.
+//! Invariant: variants are never reordered, because the wire format encodes their index.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,65 +29,121 @@ pub(crate) const COMMIT_NEXT: Bytes = Bytes::new();
 /// An RPC request between nodes.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
-    /// Raft's RequestVote.
     Vote(VoteRequest<Types>),
-    /// Raft's PreVote.
     PreVote(VoteRequest<Types>),
     /// A heartbeat. Entries use a separate stream.
     Append(AppendEntriesRequest<Types>),
     /// Asks a voter to take over as leader.
     TransferLeader(TransferLeaderRequest<Types>),
     /// Requests a read index. A voter's `vote` counts as confirming the leader.
-    ReadIndex { node: NodeId, vote: Option<Vote> },
-    /// Renews the caller's session.
-    Renew { session: SessionId },
-    /// Opens a session for the caller.
-    Open { nonce: u64, node: NodeId, placement: Placement },
-    /// Moves the vote of a node that is stopping. With `is_end`, also ends its session.
-    Leave { node: NodeId, session: Option<SessionId>, is_end: bool },
+    ReadIndex {
+        node: NodeId,
+        vote: Option<Vote>,
+    },
+    Renew {
+        session: SessionId,
+    },
+    Open {
+        nonce: u64,
+        node: NodeId,
+        placement: Placement,
+    },
+    /// Asks the leader to replace a stopping node as a voter. `is_end` also ends its session.
+    Leave {
+        node: NodeId,
+        session: Option<SessionId>,
+        is_end: bool,
+    },
     /// Requests a promise to take part in this bootstrap and in no other.
-    Promise { initiator: NodeId, formation: FormationId },
+    Promise {
+        initiator: NodeId,
+        formation: FormationId,
+    },
     /// Cancels a bootstrap and releases its promise.
-    Withdraw { formation: FormationId },
+    Withdraw {
+        formation: FormationId,
+    },
     /// Asks the leader to advance its term, because the caller was removed with a later vote.
-    AdvanceTerm { node: NodeId, vote: Vote },
+    AdvanceTerm {
+        node: NodeId,
+        vote: Vote,
+    },
     /// Reports that a session's process is proven dead. A durable node may restart with its data.
-    Dead { session: SessionId, is_durable: bool },
+    Dead {
+        session: SessionId,
+        is_durable: bool,
+    },
     /// Asks where the peer's log ends, after the loss of the leader or the majority.
     Survey,
     /// Requests a promise to stop voting in this formation and to follow `next`.
-    Yield { to: NodeId, next: FormationId },
+    Yield {
+        to: NodeId,
+        next: FormationId,
+    },
     /// Announces that the cluster continues as `formation` on `node`.
-    Reformed { formation: FormationId, node: NodeId, placement: Placement },
+    Reformed {
+        formation: FormationId,
+        node: NodeId,
+        placement: Placement,
+    },
     /// Requests the peer's last vote.
     GivenVote,
-    /// Requests the peer's wall clock time.
     Clock,
-    /// Asks whether `node` may show a long entry; see `requests/clearance.rs`.
-    Ready { node: NodeId, index: u64 },
-    /// Kills the running script.
+    /// Asks whether `node` may make a long entry visible; see `requests/clearance.rs`.
+    Ready {
+        node: NodeId,
+        index: u64,
+    },
     KillScript,
     /// Handled like `ReadIndex`. Release 0.2.0 requests a lease this way, but is not granted one.
-    Lease { node: NodeId, vote: Option<Vote> },
+    Lease {
+        node: NodeId,
+        vote: Option<Vote>,
+    },
     /// Requests the peer's feature levels and configuration. Only a leader sets `support`.
-    Describe { support: Option<Support> },
+    Describe {
+        support: Option<Support>,
+    },
     /// Asks the leader to raise the feature level now.
-    Raise { level: Level },
+    Raise {
+        level: Level,
+    },
     /// Like `Promise`, but the peer also adopts the initiator's settings.
-    Bootstrap { initiator: NodeId, formation: FormationId, settings: Box<AdoptedSettings> },
+    Bootstrap {
+        initiator: NodeId,
+        formation: FormationId,
+        settings: Box<AdoptedSettings>,
+    },
     /// Requests a report, with proofs of death for `about`. The peer first dials `call_back`.
-    Probe { about: Vec<(NodeId, Placement)>, call_back: Option<SocketAddr> },
+    Probe {
+        about: Vec<(NodeId, Placement)>,
+        call_back: Option<SocketAddr>,
+    },
     /// Asks for an index at which the caller is not a member, so that it can join with an empty
     /// log.
-    Return { node: NodeId },
+    Return {
+        node: NodeId,
+    },
     /// Asks the peer to continue from a journal on its machine. Only release 0.3.0 sends this.
-    ResumeLegacy { next: FormationId, beyond: (u64, u64) },
+    ResumeLegacy {
+        next: FormationId,
+        beyond: (u64, u64),
+    },
     /// Reports that the leader of `vote` has lost or regained its quorum.
-    Quorum { vote: Vote, is_lost: bool },
+    Quorum {
+        vote: Vote,
+        is_lost: bool,
+    },
     /// Waits until the peer has applied `index`. Requires feature level 3.
-    Applied { index: u64 },
+    Applied {
+        index: u64,
+    },
     /// Requests a promise to let `founder` continue `from` as `next`. Answered like `Probe`.
-    Resume { founder: (NodeId, Placement), from: FormationId, next: FormationId },
+    Resume {
+        founder: (NodeId, Placement),
+        from: FormationId,
+        next: FormationId,
+    },
     /// Forwards the operator's `recover` to the node with the newest copy.
     Recover,
 }
@@ -114,19 +170,16 @@ pub(crate) enum Answer {
     Opened {
         session: SessionId,
     },
-    /// Success without a result.
     Done,
     /// This node does not lead. Names the leader if known.
     NotLeader {
         leader: Option<(NodeId, Placement)>,
     },
-    /// The session is not open.
     NoSession,
-    /// The call was refused, with a human-readable reason.
     Refused {
         reason: String,
     },
-    /// A survivor's last log id, and whether it has a leader or has promised.
+    /// A survivor's last log id, whether it has a leader, and whether it has promised to yield.
     Surveyed {
         last: Option<LogId>,
         is_led: bool,
@@ -208,7 +261,6 @@ pub(crate) enum Urgency {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct FollowRequest {
     pub(crate) node: NodeId,
-    /// The follower's last applied entry.
     pub(crate) applied: Option<LogId>,
     /// A partly received snapshot. Without `applied`, a snapshot at least this new is required.
     pub(crate) resume: Option<ResumePoint>,
@@ -238,7 +290,6 @@ pub(crate) enum RelayFrame {
         meta: SnapshotMeta,
         from: u64,
     },
-    /// The next chunk of the snapshot.
     Chunk(Bytes),
     SnapshotEnd,
     /// The source refuses the follower, and suggests `others`.
@@ -248,7 +299,6 @@ pub(crate) enum RelayFrame {
     },
 }
 
-/// A source's progress and contact with the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SourceStatus {
     /// The source's applied index.

@@ -197,7 +197,6 @@ pub trait Witness: fmt::Debug + Send + Sync {
     fn look(&self, index: u64) -> Look;
 }
 
-/// A shared slot for an optional witness.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WitnessHook(Arc<OnceLock<Arc<dyn Witness>>>);
 
@@ -207,7 +206,6 @@ impl WitnessHook {
         let _late = self.0.set(witness);
     }
 
-    /// Builds and reports an event if a witness is attached.
     pub(crate) fn report(&self, event: impl FnOnce() -> Seen) {
         if let Some(witness) = self.0.get() {
             witness.see(event());

@@ -25,17 +25,15 @@ struct Promise {
 pub(crate) struct YieldPromise(Mutex<Option<Promise>>);
 
 impl YieldPromise {
-    /// Returns `true` if this node has promised to stop taking part in its formation.
     pub(crate) fn is_active(&self) -> bool {
         self.0.lock().is_some()
     }
 
-    /// Returns the formation that this node has promised node `to` that it will follow.
+    /// Returns the formation that this node promised to follow, if it made the promise to `to`.
     pub(crate) fn promised_to(&self, to: NodeId) -> Option<FormationId> {
         self.0.lock().filter(|promise| promise.to == to).map(|promise| promise.next)
     }
 
-    /// Returns `true` if this node has promised to follow `next`.
     pub(crate) fn is_for(&self, next: FormationId) -> bool {
         self.0.lock().is_some_and(|promise| promise.next == next)
     }

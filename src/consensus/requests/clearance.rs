@@ -35,7 +35,7 @@ pub(crate) async fn run(shared: Arc<Requests>) {
     }
 }
 
-/// Answers whether a peer may show the long entry at `index`.
+/// Replies `Done` once a peer may make the long entry at `index` visible.
 pub(crate) async fn answer(shared: &Requests, index: u64) -> Answer {
     let state = &shared.replica.state;
     let (mut cleared, mut applied) = (state.clearance.cleared.subscribe(), state.applied());

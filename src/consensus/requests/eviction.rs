@@ -18,18 +18,17 @@ use crate::consensus::replica::wire::Answer;
 use crate::ids::SessionId;
 use crate::keyspace::Keyspace;
 
-/// Keep one to two times this fraction of the limit free, so one eviction serves many writes.
+/// Eviction keeps 1/128 to 2/128 of the limit free, so that one eviction serves many writes.
 const SLACK_DIVISOR: u64 = 128;
 const SLACK_MAX: u64 = 64 * 1024;
 
-/// Maximum number of keys in one eviction entry.
 const VICTIMS_MAX: usize = 1024;
 const KEY_BYTES_MAX: usize = 64 * 1024;
 
 /// How many bytes are evicted in one step after the limit was lowered.
 const STEP_BYTES_MAX: u64 = 512 * 1024;
 
-/// After this time a batch that was not applied counts as lost.
+/// A batch that is still unapplied after this long counts as lost.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
 /// An unapplied batch that adds data, and the keys evicted for it.
@@ -81,7 +80,6 @@ impl Evictions {
         self.rng_seed.rotate_left(32) ^ keyspace.revision()
     }
 
-    /// Chooses the keys to evict before a batch.
     fn victims_for(
         &mut self,
         keyspace: &Keyspace,
@@ -106,7 +104,6 @@ impl Evictions {
         copy
     }
 
-    /// Chooses some keys to evict because the state is above its limit.
     fn beyond_limit(&mut self, keyspace: &Keyspace) -> Vec<Victim> {
         let Some(limit) = keyspace.eviction_limit() else { return Vec::new() };
         let wanted = self.expected_size(keyspace).min(keyspace.usage().used).saturating_sub(limit);

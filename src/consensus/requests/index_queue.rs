@@ -7,11 +7,9 @@ use tokio::sync::{mpsc, oneshot};
 /// Maximum number of queued requests. Further callers wait.
 pub(crate) const QUEUE_MAX: usize = 1024;
 
-/// The reply channel of one read index request.
 #[derive(Debug)]
 pub(crate) struct IndexWaiter(pub(crate) oneshot::Sender<Option<u64>>);
 
-/// The sending end of the queue.
 #[derive(Debug)]
 pub(crate) struct IndexQueue(mpsc::Sender<IndexWaiter>);
 

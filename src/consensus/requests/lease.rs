@@ -4,8 +4,8 @@
 //! explains why no such read is stale.
 //!
 //! ```text
-//! a read ──► the lease holds ──► answered from this node's state; in its second half the voters are asked again
-//!        └─► it does not ──────► the voters are asked, and with their answers another lease begins
+//! read ─┬─► valid lease ─► answer locally; renew the lease once half of it has elapsed
+//!       └─► no lease ────► ask the voters; their replies start a new lease
 //! ```
 
 use std::time::Duration;
@@ -76,8 +76,8 @@ impl Requests {
                 Ok(Ok((current, at))) if current.committed && vote == Some(current) => at,
                 _ => None,
             };
-        // A new engine dates its vote at its start, but refuses no candidate until it has heard
-        // from a leader. Count only contact after the start.
+        // A new engine stamps its vote with its start time, but refuses no candidate until it has
+        // heard from a leader. So only contact after the start counts.
         let age = self.replica.engines.age();
         let since =
             contact.map(|at| at.elapsed()).filter(|since| *since < age).unwrap_or(Duration::MAX);

@@ -5,9 +5,9 @@
 //! sent, that their last vote went to this leader.
 //!
 //! ```text
-//! a voter asks, and tells its vote ──► same vote here, and both are a majority ───────────────────────► committed index
-//! while a lease holds (see `lease`) ──────────────────────────────────────────────────────────────────► committed index
-//! other callers; all waiters share ──► "your last vote?" ──► the other voters ──► a majority of each set ──► committed index
+//! valid lease (see `lease`) ───────────────────────────────────────► commit index
+//! the caller voted for this leader, and the two are a majority ────► commit index
+//! otherwise, a shared round confirms a majority of each voter set ─► commit index
 //! ```
 //!
 //! Why a majority of votes suffices: a voter that had not voted in a later term when it answered
@@ -34,7 +34,6 @@ use crate::consensus::replica::raft::{Types, Vote};
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::NodeId;
 
-/// Timeout for requesting a voter's last vote.
 const VOTE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of rounds in flight. Further requests queue up and share the next round.
 const ROUNDS_MAX: usize = 4;
@@ -144,7 +143,6 @@ impl Requests {
         (!self.replica.yield_promise.is_active()).then_some(leader)
     }
 
-    /// Returns the commit index if this node has a valid lease.
     async fn index_by_lease(&self) -> Option<u64> {
         let lease = self.valid_lease()?;
         let leader = self.leader_state().await?;

@@ -23,10 +23,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// Interval for checking deadlines while a request is in flight.
 const DEADLINE_INTERVAL: Duration = Duration::from_millis(20);
-/// Maximum number of reads received in one batch.
 const BATCH_LEN_MAX: usize = 65_536;
 
-/// A read that waits to be confirmed.
 #[derive(Debug)]
 pub(crate) struct PendingRead {
     pub(crate) deadline: Instant,
@@ -74,7 +72,6 @@ pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<Pending
     }
 }
 
-/// Fails the reads whose deadline has passed.
 fn fail_expired(waiting: &mut Vec<PendingRead>) {
     let now = Instant::now();
     for late in waiting.extract_if(.., |read| read.deadline <= now) {

@@ -1,8 +1,7 @@
 //! Time limits of scripts.
 //!
-//! Measures the scripts of one entry, and handles a client's request to kill the running one.
-//! Invariants: only a script's own work counts against its limit; if the clock stands still, a
-//! limit on instructions ends the script.
+//! Times the scripts of one entry, and handles `SCRIPT KILL`. Invariants: only a script's own work
+//! counts against its limit; an instruction budget ends it even if the clock is frozen.
 
 use std::time::Duration;
 
@@ -39,7 +38,6 @@ struct Run {
 }
 
 impl ScriptTimer {
-    /// Starts timing the scripts of an entry.
     pub(super) fn begin(&self, time_max: Duration) {
         *self.0.lock() = Some(Run {
             time_max,

@@ -20,8 +20,8 @@ struct Inner {
     /// Time of the last check. `None` unless this node leads.
     last_check: Option<Instant>,
     last_seen: BTreeMap<SessionId, Instant>,
-    /// The effective timeout, and when it last matched the setting. A shorter setting applies only
-    /// after the old timeout, by which time each node has learned it or has timed out anyway.
+    /// The effective timeout, and when it last matched the setting. A shorter setting takes effect
+    /// only once the old timeout has elapsed, so that every live node learns of it first.
     timeout: Option<(Duration, Instant)>,
 }
 
@@ -30,14 +30,12 @@ struct Inner {
 pub(crate) struct SessionClocks(Mutex<Inner>);
 
 impl SessionClocks {
-    /// Records activity of `session`.
     pub(crate) fn touch(&self, session: SessionId) {
         if let Some(seen_at) = self.0.lock().last_seen.get_mut(&session) {
             *seen_at = Instant::now();
         }
     }
 
-    /// Returns the time since the last activity of `session`.
     pub(crate) fn idle_time(&self, session: SessionId) -> Option<Duration> {
         self.0.lock().last_seen.get(&session).map(Instant::elapsed)
     }
@@ -76,7 +74,6 @@ impl SessionClocks {
             .collect()
     }
 
-    /// Clears all clocks when this node is not the leader.
     pub(crate) fn step_down(&self) {
         *self.0.lock() = Inner::default();
     }

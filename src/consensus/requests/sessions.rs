@@ -29,8 +29,8 @@ impl Requests {
             return not_leader();
         }
         self.session_clocks.touch(session);
-        // A new leader, or one behind a follower, may not have applied the session's opening. Check
-        // that first, or the entry could be applied between the two reads.
+        // The leader may not have applied the session's `Open` entry yet. Check for that before
+        // `is_open`, or the entry could be applied between the two reads.
         let is_caught_up = self.replica.has_applied_term()
             && self.replica.state.applied_index() >= self.replica.links.committed();
         let is_open = self.replica.state.is_open(session);
@@ -41,7 +41,6 @@ impl Requests {
         }
     }
 
-    /// Opens a session for a node.
     pub(crate) async fn open_session(
         &self,
         nonce: u64,

@@ -20,7 +20,6 @@ use crate::consensus::replica::wire::Answer;
 use crate::consensus::session::clients::Clients;
 use crate::ids::SessionId;
 
-/// State shared by the request tasks.
 pub(crate) struct Requests {
     pub(crate) replica: Arc<Replica>,
     pub(crate) observers: Arc<Observers>,

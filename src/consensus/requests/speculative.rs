@@ -1,4 +1,4 @@
-//! The state after all entries that the leader has proposed. The leader's scripts run in it.
+//! The leader's speculative state, on which scripts run. Includes all proposed entries.
 //!
 //! `order.rs` applies entries to this state, one at a time.
 
@@ -39,7 +39,6 @@ impl Default for Settings {
     }
 }
 
-/// State kept between proposals.
 #[derive(Debug, Default)]
 pub(super) struct SequencerState {
     pub(super) fork: Option<SpeculativeFork>,
@@ -56,14 +55,13 @@ pub(super) struct SpeculativeFork {
     pub(super) extent: LogExtent,
     pub(super) formation: FormationId,
     pub(super) created_at: Instant,
-    /// When a script last ran on the fork.
     pub(super) last_used: Instant,
 }
 
 /// The end of the log, compared to detect entries that only the fork has.
 ///
-/// The engine refuses entries while the leader's lease has lapsed, even if that leader later
-/// continues. `membership` keeps one of the engine's own entries from masking the missing one.
+/// The engine drops proposals while the leader's lease has lapsed, even if that leader later
+/// recovers. Comparing `membership` detects a membership entry that took a dropped one's index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LogExtent {
     pub(super) last: u64,
@@ -75,7 +73,6 @@ impl Sequencer {
         *self.settings.lock() = settings;
     }
 
-    /// Kills the running script, if any.
     pub(crate) fn kill_script(&self) -> Answer {
         if self.script_timer.kill() {
             return Answer::Done;

@@ -18,7 +18,6 @@ use crate::consensus::error::Error;
 use crate::consensus::session::batch::Submission;
 use crate::consensus::session::receipts::ReceiptReport;
 
-/// Maximum number of clients released in one submission.
 const RELEASE_BATCH_LEN: usize = 1024;
 /// Minimum interval between piggybacking receipts on a pop, so that they are batched.
 const PIGGYBACK_INTERVAL: Duration = Duration::from_millis(2);
@@ -26,8 +25,8 @@ const PIGGYBACK_INTERVAL: Duration = Duration::from_millis(2);
 const CONFIRM_DELAY: Duration = Duration::from_millis(5);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Submits consecutive requests and returns their replies. A request above the feature level raises
-/// it first, or gets an error reply without entering the log.
+/// Submits consecutive requests and returns their replies. If a request needs a higher feature
+/// level, raises the level first. If that is refused, the request gets an error and is not logged.
 pub(crate) async fn submit(
     shared: &Requests,
     submissions: &mpsc::Sender<Submission>,

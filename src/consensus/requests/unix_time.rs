@@ -1,9 +1,8 @@
 //! The leader's task that corrects the replicated Unix time, which absolute deadlines follow.
 //!
-//! The leader's wall clock counts while it is close to the time in the log. Otherwise the leader
-//! asks the voters for theirs, so that a leader whose clock is hours off expires no key early.
-//! Invariant: an entry stamped after a wall clock was set comes after the entry that reports the
-//! change.
+//! The leader trusts its wall clock while it is close to the time in the log. Otherwise it asks the
+//! voters for theirs, so that a clock that is hours off expires no key early. Invariant: a change
+//! of the wall clock is logged before any entry stamped after that change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,8 +45,7 @@ pub(crate) async fn run(shared: Arc<Requests>) {
     }
 }
 
-/// Returns the offset that most clocks agree with. The log counts as half a clock, and the leader
-/// wins ties.
+/// Returns the offset that most clocks agree on. `logged` has half a vote; `local` wins ties.
 fn majority_offset(
     local: UnixOffset,
     logged: Option<UnixOffset>,
@@ -71,8 +69,7 @@ fn majority_offset(
 }
 
 impl Requests {
-    /// On the leader, logs a new Unix time offset if the wall clock has changed. Otherwise this
-    /// only reads the clocks.
+    /// On the leader, logs a new Unix time offset if the wall clock has changed. Cheap otherwise.
     pub(crate) async fn sync_unix_time(&self) {
         if self.replica.state.time.drift() == Drift::None || !self.replica.is_leader() {
             return;
@@ -86,7 +83,6 @@ impl Requests {
         }
     }
 
-    /// Asks the voters whether this leader's wall clock is right.
     async fn compare_clocks(&self) {
         let _guard = self.replica.state.time.update_lock.lock().await;
         if let Some(local) = self.replica.state.time.wall_offset() {

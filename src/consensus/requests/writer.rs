@@ -28,14 +28,13 @@ use crate::transport::{Class, Peer};
 
 /// Interval for checking deadlines and reconnecting to the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The polling interval while there are no writes.
 const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 /// Initial reconnect delay, doubled up to `POLL_INTERVAL`. A new leader refuses writes until a
 /// majority has answered it.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
-/// How long an attempt to open a session may take.
 const OPEN_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a small batch waits under load. An entry costs as much as dozens of requests.
+/// How long a small batch waits for more requests under load. One log entry costs as much as dozens
+/// of requests.
 const LINGER: Duration = Duration::from_millis(2);
 /// A batch with this many requests is sent without lingering.
 const FULL_BATCH_LEN: usize = 128;
@@ -83,7 +82,6 @@ impl Writer {
         }
     }
 
-    /// Runs until the node is dropped.
     pub(crate) async fn run(mut self) {
         self.shared.replica.state.pending.begin_session(self.shared.replica.random_u64());
         let mut ticks = tokio::time::interval(POLL_INTERVAL);

@@ -12,13 +12,11 @@ use crate::command::{Reply, Request};
 use crate::consensus::error::Error;
 use crate::ids::SessionId;
 
-/// Sends the replies of one submission.
 pub(crate) type ReplySender = oneshot::Sender<Result<Vec<Reply>, Error>>;
 
 /// Receives the reply to a blocking command.
 pub(crate) type ReplyReceiver = oneshot::Receiver<Result<Vec<Reply>, Error>>;
 
-/// One caller's requests and reply channel.
 #[derive(Debug)]
 pub(crate) struct Submission {
     pub(crate) requests: Vec<Request>,
@@ -49,7 +47,6 @@ pub(crate) struct PendingBatch {
 }
 
 impl PendingBatch {
-    /// Returns `true` if the batch may be in a log.
     pub(crate) const fn may_have_effect(&self) -> bool {
         self.is_sent || self.may_be_logged
     }
@@ -72,7 +69,6 @@ impl PendingBatch {
         (self.requests, self.shares) = (requests.into(), shares);
     }
 
-    /// Sends `error` to all callers.
     pub(crate) fn fail(&mut self, error: &Error) {
         for done in self.shares.iter_mut().filter_map(|share| share.done.take()) {
             // The caller may have been cancelled.
@@ -81,7 +77,6 @@ impl PendingBatch {
     }
 }
 
-/// A batch that is ready to send.
 #[derive(Clone, Debug)]
 pub(crate) struct OutgoingBatch {
     pub(crate) session: SessionId,

@@ -58,12 +58,10 @@ pub(crate) fn channel() -> (NoticeSender, mpsc::Receiver<Notice>) {
 }
 
 impl NoticeSender {
-    /// Sends a notice, or counts it as missed if the queue is full.
     pub(crate) fn put(&mut self, notice: Notice) {
         if self.missed > 0 {
             match self.sender.try_send(Notice::Missed { count: self.missed }) {
                 Ok(()) => self.missed = 0,
-                // The receiver is gone.
                 Err(TrySendError::Closed(_)) => return,
                 Err(TrySendError::Full(_)) => {}
             }

@@ -13,7 +13,6 @@ use tokio::sync::{Notify, watch};
 use crate::command::reply::Message;
 use crate::keyspace::{Flags, LoggedMessage, Notification};
 
-/// Maximum number of queued notifications.
 const QUEUE_MAX: usize = 256 * 1024;
 /// Maximum total size of the keys in queued notifications.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -91,7 +90,6 @@ pub struct Notifications {
 }
 
 impl Notifications {
-    /// Returns the notification flags in effect.
     pub(crate) fn flags(&self) -> Flags {
         let chosen = self.cluster_flags().filter(|_| self.wants_messages.load(Ordering::SeqCst));
         chosen.unwrap_or_else(|| Flags::from_bits(self.flags.load(Ordering::Relaxed)))
@@ -142,7 +140,6 @@ impl Notifications {
         self.changed.notify_one();
     }
 
-    /// Starts queueing the messages of applied entries.
     pub(crate) fn enable_messages(&self) {
         self.wants_messages.store(true, Ordering::SeqCst);
     }
@@ -180,7 +177,6 @@ impl Notifications {
         self.changed.notify_one();
     }
 
-    /// Records lost messages at the end of the queue.
     pub(crate) fn lose_messages(&self, more: Option<u64>) {
         if more == Some(0) || !self.wants_messages.load(Ordering::SeqCst) {
             return;

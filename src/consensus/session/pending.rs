@@ -77,7 +77,7 @@ impl Inner {
         usize::try_from(serial.checked_sub(self.first_serial())?).ok()
     }
 
-    /// Starts a session. Restoring bound state gets the first serials, then the leftover batches.
+    /// Starts a session. Batches that restore bound state go before those left from the last one.
     fn begin(&mut self, session: SessionId) {
         self.session = Some(session);
         self.lost_bindings.session_opened(session);
@@ -91,7 +91,6 @@ impl Inner {
         self.is_resend_due = !self.batches.is_empty();
     }
 
-    /// Sends the renewal notice once the restore has finished.
     fn notify_renewal(&mut self) {
         let renewal = self.session.and_then(|new| Some((new, self.lost_bindings.take_renewal()?)));
         if let Some((new, Renewal { old, restored, lost })) = renewal {
@@ -234,7 +233,7 @@ impl PendingWrites {
         }
     }
 
-    /// Returns the batch that `event` answers as this node sent it, before its scripts ran.
+    /// Returns the requests that `event` answers, as submitted: with scripts, not their effects.
     pub(crate) fn sent(&self, event: &Event) -> Option<Arc<[Request]>> {
         let Event::Replied { session, serial, .. } = event else { return None };
         let inner = self.inner.lock();
@@ -269,17 +268,14 @@ impl PendingWrites {
         inner.session.or(inner.announced)
     }
 
-    /// Takes the receiver for the reply to `wait`.
     pub(crate) fn take_receiver(&self, wait: WaitId) -> Option<ReplyReceiver> {
         self.inner.lock().receivers.remove(&wait)
     }
 
-    /// Returns the number of pending batches.
     pub(crate) fn len(&self) -> usize {
         self.inner.lock().batches.len()
     }
 
-    /// Returns `true` if a session is open and has no pending batches.
     pub(crate) fn is_idle(&self) -> bool {
         let inner = self.inner.lock();
         inner.session.is_some() && inner.batches.is_empty() && !inner.is_session_lost
@@ -446,8 +442,8 @@ impl PendingWrites {
         }
     }
 
-    /// Fails callers whose deadline has passed. Their requests are removed from a batch that is in
-    /// no log, so that they never take effect. Any other batch must be resent unchanged.
+    /// Fails callers whose deadline has passed. If their batch cannot be in any log, also removes
+    /// their requests, so that these never take effect. Other batches must be resent unchanged.
     pub(crate) fn expire(&self, now: Instant) {
         let mut inner = self.inner.lock();
         let is_late =
@@ -465,7 +461,6 @@ impl PendingWrites {
         }
     }
 
-    /// Returns and clears the flag that all batches must be resent.
     pub(crate) fn take_resend(&self) -> bool {
         std::mem::take(&mut self.inner.lock().is_resend_due)
     }
@@ -506,7 +501,6 @@ impl PendingWrites {
         was_hidden
     }
 
-    /// Returns `true` if the session has ended and a new one is needed.
     pub(crate) fn is_session_lost(&self) -> bool {
         let inner = self.inner.lock();
         inner.is_session_lost && !inner.is_retired

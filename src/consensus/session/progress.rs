@@ -43,7 +43,6 @@ impl Progress {
     }
 }
 
-/// The index of this node's last write.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteIndex(Arc<AtomicU64>);
 

@@ -16,7 +16,6 @@ type ReadersByKey = BTreeMap<(u8, Bytes), BTreeMap<u64, Arc<Notify>>>;
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The last reader number assigned.
     last: u64,
     /// No inner map is empty.
     waiting: ReadersByKey,
@@ -36,7 +35,6 @@ pub struct StreamWait {
 }
 
 impl Readers {
-    /// Registers a reader of the given streams.
     pub(crate) fn wait(&self, database: u8, keys: impl Iterator<Item = Bytes>) -> StreamWait {
         let (streams, notify): (Vec<_>, _) =
             (keys.map(|key| (database, key)).collect(), Arc::<Notify>::default());
@@ -51,7 +49,6 @@ impl Readers {
         StreamWait { streams, number, notify, readers: self.clone() }
     }
 
-    /// Wakes the readers of the streams that have grown.
     pub(crate) fn wake(&self, grown: &Grown) {
         if grown.keys.is_empty() && !grown.is_any {
             return;

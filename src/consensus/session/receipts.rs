@@ -25,11 +25,9 @@ struct WaitOutcomes {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Unreported outcomes. Bounded in practice, because later pops carry them along.
+    /// Unreported outcomes. Bounded in practice, because they piggyback on later pops.
     queued: WaitOutcomes,
-    /// Number of reports in flight.
     in_flight: usize,
-    /// When the last report was started.
     last_report: Option<Instant>,
 }
 
@@ -93,7 +91,6 @@ impl Receipts {
         (inner.queued.confirmed.len(), inner.queued.abandoned.len())
     }
 
-    /// Returns `true` if all outcomes have been reported.
     pub(crate) fn is_settled(&self) -> bool {
         let inner = self.0.inner.lock();
         inner.in_flight == 0 && inner.queued.is_empty()
@@ -154,7 +151,6 @@ impl Drop for Receipt {
 }
 
 impl ReceiptReport {
-    /// Builds the request that reports the outcomes.
     pub(crate) fn request(&self) -> Request {
         let WaitOutcomes { confirmed, abandoned } = &self.outcomes;
         let (confirmed, abandoned) = (confirmed.clone(), abandoned.clone());

@@ -2,8 +2,8 @@
 //!
 //! Every node applies every write, so it serves its own clients and sends nothing to other nodes.
 //! `node/cache.rs` notices a lost leader, and `adapters/resp/tracking.rs` writes the messages.
-//! Invariants: a key leaves the table only with an invalidation; the table and each inbox are
-//! bounded, and what does not fit is invalidated.
+//! Invariants: a key leaves the table only with an invalidation; a full table invalidates keys
+//! early, and a full inbox invalidates the client's whole cache.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -68,7 +68,6 @@ impl Inbox {
         self.change(|pending| pending.is_all = true);
     }
 
-    /// Takes the pending invalidations.
     pub(crate) fn take(&self) -> Option<Invalidations> {
         if !self.is_filled.load(Ordering::Acquire) {
             return None;
@@ -91,7 +90,6 @@ impl Inbox {
         self.pending.lock().is_cut_off
     }
 
-    /// Waits until [`Self::is_cut_off`] is `true`.
     pub(crate) async fn cut_off(&self) {
         while !self.is_cut_off() {
             self.cut_off.notified().await;
@@ -150,7 +148,7 @@ impl Table {
         }
     }
 
-    /// Invalidates keys in turn until the table fits.
+    /// Invalidates keys round-robin until the table fits in [`TABLE_MAX`].
     fn evict_excess(&mut self) {
         while self.bytes > TABLE_MAX {
             let after = (Bound::Excluded(&self.last_evicted), Bound::Unbounded);
@@ -259,7 +257,6 @@ impl Tracker {
         }
     }
 
-    /// Tracks all changes to keys that start with `prefix`.
     pub(crate) fn add_prefix(&mut self, prefix: &[u8]) {
         let prefix = Bytes::copy_from_slice(prefix);
         if self.trackers.table.lock().prefixes.entry(prefix.clone()).or_default().insert(self.id) {

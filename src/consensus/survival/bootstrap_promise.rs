@@ -59,8 +59,8 @@ impl BootstrapPromise {
             return Answer::Refused { reason: "promised to another formation".to_owned() };
         }
         *promise = Some(Promise { initiator, formation, at: Instant::now() });
-        // A repeated request can reach a node that leads by now. Entering again would reset the
-        // commit index that its reads must wait for.
+        // This node may already lead when a repeated request arrives. Entering again would reset
+        // the commit index that its reads must wait for.
         if !replica.links.is_formation(formation) {
             replica.enter(formation, settings);
         }

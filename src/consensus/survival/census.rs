@@ -1,7 +1,7 @@
 //! The task that probes the live nodes and acts on the verdict of `decision`.
 //!
-//! Invariant: a fleet that is one cluster with a leader sends no probes, and neither does one that
-//! starts for the first time.
+//! Invariant: no probes are sent while the fleet is a single cluster with a leader, or on its very
+//! first start.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,14 +21,13 @@ use crate::consensus::replica::record::{Kind, Record};
 use crate::ids::{FormationId, NodeId};
 use crate::time::beat;
 
-/// Interval between rounds on a member.
 const MEMBER_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between rounds on a node that is in no cluster.
 const OUTSIDER_INTERVAL: Duration = Duration::from_millis(100);
-/// Pause for each node that a round has asked. It bounds the rate of probes in a large fleet.
+/// Pause after a round, per node probed. Bounds the probe rate in a large fleet.
 const PAUSE_PER_PROBE: Duration = Duration::from_millis(20);
-/// Time without a leader before the first round, for each living node. All nodes probe all others,
-/// which in a large fleet would keep the voters from electing one.
+/// Delay, per live node, between losing the leader and the first round. Every node probes every
+/// other, and in a large fleet that load would starve the election.
 const DELAY_PER_NODE: Duration = Duration::from_millis(80);
 
 /// Discovery results from the seeds and from gossip.
@@ -45,7 +44,6 @@ pub(crate) struct DiscoveryState {
     pub(crate) may_bootstrap: bool,
 }
 
-/// The inputs and latest result of the census task.
 #[derive(Debug, Default)]
 pub(crate) struct Census {
     pub(crate) discovery: Mutex<DiscoveryState>,
@@ -71,13 +69,12 @@ impl Census {
         *self.verdict.lock() = None;
     }
 
-    /// Returns the reason for waiting, if that is the verdict.
     pub(crate) fn wait(&self) -> Option<Wait> {
         if let Verdict::Wait(wait) = self.verdict()? { Some(wait) } else { None }
     }
 
-    /// Returns whether `founder` may begin a new lineage. Release 0.3.0 does that with a stored
-    /// copy.
+    /// Returns `true` if `founder` may start a new lineage. The owner of the newest copy may,
+    /// because that is how release 0.3.0 resumes from a stored copy.
     pub(crate) fn allows_bootstrap(&self, founder: NodeId) -> bool {
         match self.verdict() {
             Some(Verdict::Wait(Wait::Owner { node, .. })) => node == founder,
@@ -86,7 +83,7 @@ impl Census {
         }
     }
 
-    /// Updates and returns the time for which this node has had no leader.
+    /// Updates and returns how long this node has been without a leader.
     pub(super) fn leaderless_for(&self, has_leader: bool) -> Duration {
         let mut since = self.leaderless_since.lock();
         *since = (!has_leader).then(|| since.unwrap_or_else(Instant::now));

@@ -2,10 +2,9 @@
 //! replaces a dead leader.
 //!
 //! Checks this host's locks, and informs this node and the leader, which may run on another host.
-//! Invariant: a session is reported only if its process has certainly ended. A node without a disk
-//! has only one process in its life. A node with a data folder may restart on another host, so its
-//! lock counts only for a session that was open, or a leadership that had begun, while the lock was
-//! seen held.
+//! Invariant: a session is reported only if its process has certainly exited. An in-memory node
+//! never restarts, so a free lock is proof. A durable node may restart on another host, so its lock
+//! must also have been seen held during that session or leadership.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +32,7 @@ use crate::time::beat;
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for calls to other voters while replacing a dead leader.
 const CALL_TIMEOUT: Duration = Duration::from_millis(50);
-/// How long the best candidate gets to start an election before this node starts one itself.
+/// How long the chosen candidate gets to start an election before this node starts one.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long the locks are polled after a file event.
 const FAST_POLL_WINDOW: Duration = Duration::from_millis(100);
@@ -41,9 +40,7 @@ const FAST_POLL_WINDOW: Duration = Duration::from_millis(100);
 const UNLOCK_DELAY: Duration = Duration::from_millis(1);
 /// Interval for checking the locks when there are no events.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval between checks that the lock file still exists.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
-/// Interval for refreshing the timestamp of this process's lock file.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Handles another node's report that a session's process is dead.
@@ -80,7 +77,6 @@ async fn end_session(shared: &Survival, session: SessionId, is_durable: bool) {
     let _late = timeout(REPORT_INTERVAL, shared.requests.propose(Action::Expire { session })).await;
 }
 
-/// Schedules the checks of the locks.
 struct LockPoller {
     locks: host::Watch,
     sessions: watch::Receiver<SessionPeers>,
@@ -117,7 +113,6 @@ async fn vote_changed(shared: &Survival, vote: Option<Vote>) {
     }
 }
 
-/// The vote of this node, and the leader that it names.
 fn leadership(shared: &Survival) -> (Vote, Option<NodeId>) {
     let metrics = shared.replica.raft().server_metrics();
     let metrics = metrics.borrow_watched();
@@ -232,9 +227,9 @@ fn find_dead(
 /// first live voter on this host does this, to avoid a split vote. If it is stalled, the normal
 /// election timeout applies. Terms and logs decide as in any election.
 ///
-/// This election ignores the leader's lease. So a durable leader counts as dead only under
-/// `verified_vote`, the last vote under which it was seen to hold its lock. It may have won a later
-/// one on another host.
+/// This election ignores the leader's lease, and a durable leader may have restarted and won again
+/// on another host. So it counts as dead only while the vote equals `verified_vote`, the last one
+/// under which its lock was seen held.
 async fn replace_dead_leader(
     shared: &Survival,
     dead: &[(SessionId, NodeId, bool)],

@@ -13,7 +13,6 @@ use super::arbiter::SurveyAnswer;
 use super::silence::Silence;
 use crate::ids::NodeId;
 
-/// How long a survey answer is cached.
 const ANSWER_TTL: Duration = Duration::from_secs(1);
 /// Delay before the status shows a halt. Shorter halts are ordinary leader changes.
 const HALT_SHOWN_AFTER: Duration = Duration::from_secs(1);
@@ -51,7 +50,6 @@ impl MajorityLoss {
         lasts.map(|halted| halted.reason.clone())
     }
 
-    /// Returns the reason for the last new formation, if this node started it.
     pub(crate) fn origin(&self) -> Option<String> {
         self.0.lock().origin.clone()
     }
@@ -81,7 +79,6 @@ impl MajorityLoss {
         self.halt(format!("{reason}; {remedy}"));
     }
 
-    /// Clears the halt, because there is a leader.
     pub(crate) fn clear_halt(&self) {
         let mut inner = self.0.lock();
         if inner.halted.take().is_some_and(|halted| halted.is_logged) {
@@ -101,7 +98,6 @@ impl MajorityLoss {
         self.0.lock().answers.extend(answers.into_iter().map(|(id, answers)| (id, (answers, now))));
     }
 
-    /// Returns the cached survey answer of `node`.
     pub(crate) fn answer_of(&self, node: NodeId) -> SurveyAnswer {
         let inner = self.0.lock();
         let fresh = inner.answers.get(&node).filter(|(_, at)| at.elapsed() <= ANSWER_TTL);
@@ -135,7 +131,6 @@ impl MajorityLoss {
         self.0.lock().silence.elapsed
     }
 
-    /// Resets the state for a new formation.
     pub(crate) fn reset(&self, origin: Option<String>) {
         *self.0.lock() = Inner { origin, ..Inner::default() };
     }

@@ -17,10 +17,9 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
 
-/// Epochs that a recovery skips where machines keep copies. A missing machine may have restarted
-/// alone several times, with one epoch for each.
+/// Epochs that a recovery skips if machines store copies. This outranks a missing machine that has
+/// restarted alone, advancing its epoch each time.
 const SKIPPED_EPOCHS: u64 = 1_000;
-/// How long another node may take to recover.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(25);
 const ORIGIN: &str = "an operator had it formed anew from this node";
 
@@ -171,7 +170,6 @@ async fn forward(
         .into())
 }
 
-/// Answers a node that has forwarded the operator's command.
 pub(crate) async fn answer(shared: Arc<Survival>) -> Answer {
     match recover(&shared, false).await {
         Ok(Recovered { before, formation, last, voters }) => {

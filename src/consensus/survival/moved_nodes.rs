@@ -40,7 +40,6 @@ pub(super) async fn run(shared: &Survival) {
     }
 }
 
-/// Returns `true` if `node` replies to a call.
 pub(super) async fn is_reachable(shared: &Survival, node: NodeId) -> bool {
     let Some(placement) = shared.observers.placement_of(node) else {
         return false;

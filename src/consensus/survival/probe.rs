@@ -32,7 +32,7 @@ pub(crate) struct Report {
     /// The formation that the node has promised or joined, while it has no state yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) entering: Option<FormationId>,
-    /// The formations that the node left most recently. For release 0.3.0.
+    /// The formations that the node left most recently. Read by release 0.3.0.
     pub(crate) left: Vec<FormationId>,
     /// The node's leader, if it has a quorum.
     pub(crate) leader: Option<(NodeId, Placement)>,
@@ -41,12 +41,12 @@ pub(crate) struct Report {
     pub(crate) may_vote: bool,
     /// Whether the node's cluster never yields.
     pub(crate) is_pinned: bool,
-    /// The last fork of the node's history. For release 0.3.0.
+    /// The last fork of the node's history. Read by release 0.3.0.
     pub(crate) fork: Option<Fork>,
     /// The suspects that the node can prove dead.
     pub(crate) dead: Vec<NodeId>,
     pub(crate) keeps_journals: bool,
-    /// The epoch and the last index of the newest journal of a dead process, for release 0.3.0.
+    /// Epoch and last index of the newest journal of a dead process. Read by release 0.3.0.
     pub(crate) journal: Option<(u64, u64)>,
     /// Whether the node could dial the `call_back` address.
     pub(crate) has_called_back: bool,
@@ -89,7 +89,6 @@ impl Survival {
         }
     }
 
-    /// Returns this node's own answer to a probe.
     pub(super) async fn local_peer(&self, about: &[(NodeId, Placement)]) -> Peer {
         let (replica, recorder) = (&self.replica, self.replica.state.recorder.get());
         // Check deaths first: a dead process's journal is final if it is read afterwards.
@@ -127,7 +126,6 @@ impl Survival {
         Peer { node: replica.node, placement: replica.placement.clone(), report }
     }
 
-    /// Describes this member's log.
     pub(crate) fn log_record(&self) -> Option<Record> {
         let replica = &self.replica;
         let (applied, committed) = replica.state.position();

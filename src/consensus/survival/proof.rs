@@ -1,10 +1,10 @@
-//! Gathers proofs from other machines that a node has ended, while there is no leader.
+//! Gathers proofs from other machines that a node has died, while there is no leader.
 //!
-//! `census` sends the probes. Invariant: a proof concerns a node that kept its data in memory, so
-//! it holds for ever.
+//! `census` sends the probes. Invariant: proofs cover only in-memory nodes, which cannot restart,
+//! so they never expire.
 //!
-//! A living process proves another one's end in three ways: it finds the other's lock released, it
-//! runs on the same machine after a reboot, or it holds the other's port on the same machine.
+//! A live process proves another's death in one of three ways: it finds the other's lock released,
+//! it runs on the same machine after a reboot, or it holds the other's port there.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +23,6 @@ use crate::host::Evidence;
 use crate::ids::{NodeId, Placement};
 use crate::time::beat;
 
-/// Interval between a leader's checks of its quorum.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The nodes that are proven dead.
@@ -76,7 +75,7 @@ fn has_replaced(
     is_same_machine(living.0, other.0) && (has_rebooted || living.0.address == other.0.address)
 }
 
-/// Notifies the followers when this leader loses or regains its quorum, which heartbeats hide.
+/// Tells the followers when this leader loses or regains its quorum. Heartbeats do not show that.
 pub(crate) async fn report_quorum(shared: Arc<Survival>) {
     let (mut lacked_quorum, mut was_lost) = (false, false);
     loop {

@@ -24,7 +24,6 @@ use crate::consensus::replica::witness::Seen;
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
 
-/// Number of entries read from the log at a time.
 const READ_BATCH_LEN: u64 = 1024;
 
 /// The state that a new formation starts from.
@@ -88,8 +87,9 @@ impl Survival {
         Ok(has_won)
     }
 
-    /// Writes a cluster's first entry on a node that voted in a failed bootstrap, which openraft
-    /// refuses to initialize. The vote is kept, so the first election has a later term.
+    /// Writes a cluster's first entry by hand, because openraft refuses to initialize a node that
+    /// has already voted in a failed bootstrap. The vote is kept, so the first election has a later
+    /// term.
     pub(crate) async fn initialize_after_vote(&self, members: Membership) -> Result<(), Error> {
         let log_id = LogId::new(Vote::new(0, self.replica.node).leader_id, 0);
         let first = LogEntry { log_id, payload: openraft::EntryPayload::Membership(members) };
@@ -226,8 +226,8 @@ impl Survival {
         self.replace_engine(is_due, change).await
     }
 
-    /// Like [`Self::abandon`], for another cluster that admits this node from `index` on. Returns
-    /// `false` if this node has already left `before`.
+    /// Like [`Self::abandon`], but joins another cluster, awaiting a snapshot at `index` or later.
+    /// Returns `false` if this node has already left `before`.
     pub(crate) async fn yield_to(
         &self,
         before: FormationId,

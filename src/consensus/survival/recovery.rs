@@ -153,7 +153,6 @@ async fn try_reform(shared: &Arc<Survival>, view: &View, current: FormationId, n
     continue_as(shared, current, next, origin).await;
 }
 
-/// Continues with the newest copy on this machine.
 pub(super) async fn continue_as(
     shared: &Arc<Survival>,
     current: FormationId,

@@ -1,8 +1,8 @@
 //! Continues a history from its newest copy, after a full stop or the loss of a majority.
 //!
-//! The node that has the copy asks every other node for a promise, and decides again on the
-//! answers. Invariant: a node that has promised names the founder in each later report. So a second
-//! founder needs the promise of the first, which gives none while it resumes.
+//! The node that has the copy (the founder) asks every other node for a promise, then repeats the
+//! decision with their replies. Invariant: a node that has promised names the founder in each later
+//! report. So a second founder needs the promise of the first, which gives none while it resumes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +30,6 @@ use crate::keyspace::Keyspace;
 const BRANCH_DELAY: Duration = Duration::from_secs(2);
 /// Interval between attempts to read a damaged copy.
 pub(super) const READ_INTERVAL: Duration = Duration::from_secs(2);
-/// Maximum number of founders that a node remembers.
 const PROMISES_MAX: usize = 64;
 
 /// The founders that this node has allowed to start a formation.
@@ -171,8 +170,7 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
     }
 }
 
-/// Gathers the promises, and begins `next`. Returns `false` if the answers no longer support the
-/// plan.
+/// Gathers promises and starts `next`. Returns `false` if the replies invalidate the plan.
 pub(super) async fn resume(
     shared: &Arc<Survival>,
     mut view: View,
@@ -232,7 +230,7 @@ async fn load_basis(shared: &Survival, view: &View, copy: &Record) -> Result<Bas
         return Ok(Basis::Local);
     }
     let mut keyspace = load(shared, copy).await?;
-    // No process of the copy answers, so end its sessions without waiting for their timeout.
+    // If no node with a session in the copy has replied, end all sessions without a timeout.
     if !keyspace.sessions().values().any(|it| view.peers().any(|peer| peer.node == it.node)) {
         keyspace.end_all_sessions();
     }

@@ -1,9 +1,8 @@
-//! Restarts the engine with new heartbeat and election times, because it reads them only at its
-//! start.
+//! Restarts the engine when its timeouts change, because it reads them only at startup.
 //!
-//! Decides which round trip the times allow for, and when this node restarts. `replica/restart.rs`
-//! keeps the old engine's promises. Invariant: the leader restarts last and hands over first, so
-//! writes wait for at most one planned leader change.
+//! Chooses the round-trip time that scales the timeouts, and when this node restarts.
+//! `replica/restart.rs` honours the old engine's promises. Invariant: the leader restarts last and
+//! hands over first, so writes wait for at most one planned leader change.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,7 +20,7 @@ use crate::time::beat;
 /// Time that the leader allows for the followers' engine restarts.
 const RESTART_GRACE: Duration = Duration::from_millis(100);
 
-/// How long shorter timeouts must suffice before they are adopted.
+/// How long round trips must stay low before the timeouts are shortened.
 const SHORTEN_DELAY: Duration = Duration::from_secs(20);
 
 /// Samples round trips and restarts the engine on timing changes, until the node is dropped.
@@ -40,8 +39,8 @@ pub(crate) async fn run(shared: Arc<Survival>) {
     }
 }
 
-/// Adapts the timing to the farthest Raft member. It grows at once, but shrinks only after
-/// `SHORTEN_DELAY` has passed since `last_needed`.
+/// Adapts the timeouts to the farthest Raft member. They grow at once, but shrink only
+/// `SHORTEN_DELAY` after `last_needed`.
 fn measure(shared: &Survival, last_needed: &mut Instant) {
     let peers = &shared.replica.links.peers;
     peers.sample(shared.replica.links.transport.round_trips());

@@ -22,7 +22,6 @@ use crate::consensus::requests::shared::Requests;
 use crate::consensus::voters::shared::Voters;
 use crate::ids::{FormationId, NodeId};
 
-/// State shared by the bootstrap and recovery tasks.
 pub(crate) struct Survival {
     pub(crate) replica: Arc<Replica>,
     pub(crate) observers: Arc<Observers>,
@@ -60,12 +59,10 @@ impl Survival {
         }
     }
 
-    /// Returns the formation id for a cluster bootstrapped now.
     pub(crate) fn new_formation(&self) -> FormationId {
         FormationId::founded(self.replica.clock.now().as_millis(), self.replica.random_u64())
     }
 
-    /// Returns whether this node is a member, and has a leader that a quorum follows.
     pub(crate) fn has_leader(&self) -> bool {
         self.replica.is_member() && self.observers.has_live_leader()
     }

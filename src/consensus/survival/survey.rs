@@ -15,18 +15,15 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId};
 
-/// Base timeout for calls among survivors.
 const CALL_TIMEOUT_MIN: Duration = Duration::from_millis(300);
 
 impl Survival {
-    /// Returns the timeout for calls among survivors, scaled by the round-trip time.
     pub(crate) fn call_timeout(&self) -> Duration {
         let living = self.living.lock();
         let furthest = living.iter().map(|it| self.replica.links.peers.round_trip(it.node)).max();
         CALL_TIMEOUT_MIN + furthest.unwrap_or_default() * 2
     }
 
-    /// Builds the arbiter's view of all known nodes.
     pub(crate) fn view(&self) -> View {
         let membership = self.replica.membership();
         let configurations = membership.membership().get_joint_config().clone();
@@ -72,7 +69,6 @@ impl Survival {
     }
 }
 
-/// Sends a survey call to `nodes` concurrently.
 pub(crate) async fn ask_all(
     shared: &Survival,
     nodes: &[NodeId],

@@ -31,7 +31,6 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Claim;
 use crate::ids::NodeId;
 
-/// Timeout for a call to the claimant.
 const CALL_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Continues without the other voter, unless that voter claims the formation first.

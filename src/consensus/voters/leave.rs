@@ -173,7 +173,6 @@ impl SuccessorWait {
 }
 
 impl Voters {
-    /// Returns `true` if no other node has a vote or a session.
     fn is_alone(&self) -> bool {
         let sessions = self.replica.state.sessions();
         let others =
@@ -181,7 +180,6 @@ impl Voters {
         others == 0 && self.replica.voters().iter().all(|id| *id == self.replica.node)
     }
 
-    /// Returns `true` if `nodes` contains every voter and every node with a session.
     fn is_whole_cluster(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let sessions = self.replica.state.sessions();
         let have_sessions = sessions.borrow().values().all(|peer| nodes.contains(&peer.node));
@@ -196,8 +194,7 @@ impl Voters {
         Call::Leave { node: self.replica.node, session, is_end }
     }
 
-    /// Asks the leader to demote this node and, if `is_end`, end its session. Returns `true` if it
-    /// did.
+    /// Asks the leader to demote this node and, if `is_end`, end its session. `true` on success.
     async fn request_leave(&self, is_end: bool, deadline: Instant) -> bool {
         let Some((leader, placement)) =
             self.observers.leader().filter(|(id, _)| *id != self.replica.node)
@@ -209,7 +206,6 @@ impl Voters {
         let max_wait = deadline.saturating_duration_since(Instant::now());
         tokio::select! {
             answer = self.replica.links.call(&peer, &call, max_wait) => matches!(answer, Ok(Answer::Done)),
-            // Stop waiting as soon as the leader changes.
             () = self.observers.leader_changed(leader) => false,
         }
     }

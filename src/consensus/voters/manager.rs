@@ -36,7 +36,7 @@ const fn step_name(step: &Step) -> &'static str {
     }
 }
 
-/// Records the decision. Logs only a changed step, since its reasons differ just in their numbers.
+/// Records the decision, but logs it only if the step has changed, to avoid repeated lines.
 fn log_decision(shared: &Voters, decision: &Decision) {
     let text = format!("{}: {}", step_name(&decision.step), decision.reason);
     if shared.tracker.record_decision(&decision.step, text.clone(), || shared.replica.clock.now()) {
@@ -48,7 +48,6 @@ fn log_decision(shared: &Voters, decision: &Decision) {
     }
 }
 
-/// Runs the voter manager until the node is dropped.
 pub(crate) async fn run(shared: Arc<Voters>) {
     loop {
         let pause = run_step(&shared).await;

@@ -148,7 +148,8 @@ fn with_limits(shared: &Voters, mut view: View) -> View {
     {
         view.target = 5;
     }
-    // A late leader must not blame its voters, and replacing one is more work.
+    // An overloaded leader waits longer: the silence may be its own fault, and replacing a voter
+    // adds load.
     let factor = replica.links.transport.load().grace_factor();
     view.replace_after = view.replace_after.saturating_mul(factor);
     view
@@ -199,8 +200,8 @@ fn eligible_hosts(shared: &Voters, view: &View) -> usize {
     hosts.collect::<BTreeSet<_>>().len()
 }
 
-/// Computes [`View::neighbours`]. Waiting for an overdue voter gives a restarted process time to
-/// take its vote, and spares a healthy cluster the file reads.
+/// Computes [`View::neighbours`], but only once a voter is overdue. This gives a restarted process
+/// time to take that vote, and spares a healthy cluster the file reads.
 fn neighbours(
     shared: &Voters,
     membership: &Membership,

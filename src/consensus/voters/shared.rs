@@ -11,13 +11,11 @@ use crate::consensus::requests::shared::Requests;
 use crate::host::Evidence;
 use crate::ids::NodeId;
 
-/// The state of this layer, with a handle to each lower layer.
 pub(crate) struct Voters {
     pub(crate) replica: Arc<Replica>,
     pub(crate) observers: Arc<Observers>,
     pub(crate) requests: Arc<Requests>,
     pub(crate) tracker: VoterTracker,
-    /// Whether the leader has confirmed this node's leave.
     pub(crate) is_leave_confirmed: AtomicBool,
 }
 

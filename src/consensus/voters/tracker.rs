@@ -35,15 +35,13 @@ pub(crate) struct LeaderTimers {
     pub(crate) since: Instant,
     last_poll: Instant,
     pub(crate) sessions: BTreeMap<SessionId, Instant>,
-    /// When each learner started lagging.
     pub(crate) lagging_since: BTreeMap<NodeId, Instant>,
     pub(crate) sessionless_since: BTreeMap<NodeId, Instant>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Inner {
-    /// Leaving nodes, with the time and session of their announcement. A newer session means a
-    /// restart.
+    /// When and in which session each node announced its leave. A newer session cancels it.
     pub(crate) leavers: BTreeMap<NodeId, (Instant, Option<SessionId>)>,
     /// When this node first saw each draining node.
     pub(crate) draining: BTreeMap<NodeId, Instant>,
@@ -75,7 +73,6 @@ impl VoterTracker {
         self.is_paused.load(Ordering::SeqCst)
     }
 
-    /// Records another node's report that `node` has exited and cannot return.
     pub(crate) fn record_dead(&self, node: NodeId) {
         let mut reported_dead = self.reported_dead.lock();
         if reported_dead.len() >= DEAD_NODES_MAX {
@@ -108,7 +105,6 @@ impl VoterTracker {
         *draining = nodes.iter().map(|node| (*node, since(node))).collect();
     }
 
-    /// Pauses the voter manager.
     #[cfg(test)]
     pub(crate) fn pause(&self) {
         self.is_paused.store(true, Ordering::SeqCst);
@@ -119,7 +115,6 @@ impl VoterTracker {
         self.is_paused.store(false, Ordering::SeqCst);
     }
 
-    /// Returns the leaving nodes, except those that have rejoined with a newer session.
     pub(crate) fn leavers(&self, sessions: &SessionPeers) -> BTreeSet<NodeId> {
         let has_rejoined = |node: NodeId, announced: Option<SessionId>| {
             sessions.iter().any(|(session, peer)| peer.node == node && Some(*session) > announced)
@@ -135,7 +130,6 @@ impl VoterTracker {
         self.inner.lock().decision.clone()
     }
 
-    /// Returns the recent decisions that made a change, oldest first.
     pub(crate) fn decisions(&self) -> Vec<LastDecision> {
         self.inner.lock().decisions.iter().cloned().collect()
     }
@@ -172,7 +166,6 @@ impl VoterTracker {
         }
     }
 
-    /// Clears the leader-only state.
     pub(crate) fn step_down(&self) {
         let mut inner = self.inner.lock();
         inner.timers = None;
@@ -185,7 +178,6 @@ impl Inner {
         self.leavers.retain(|_, (since, _)| now.duration_since(*since) < LEAVER_RETENTION);
     }
 
-    /// Starts or updates the leader's timers.
     pub(crate) fn update_timers(&mut self, sessions: &SessionPeers) {
         let now = Instant::now();
         self.prune_leavers(now);

@@ -1,7 +1,7 @@
-//! Stream consumers that are bound to the session or client that reads as them.
+//! Binds stream consumers to the session or client that last read under their name.
 //!
-//! When the owner ends, the consumer's pending entries count as delivered long ago, so the next
-//! XAUTOCLAIM takes them. Invariant: the entries and the consumer are kept.
+//! When the owner ends, the consumer's pending entries are marked as long idle, so the next
+//! XAUTOCLAIM takes them. Neither the entries nor the consumer are deleted.
 
 use bytes::Bytes;
 

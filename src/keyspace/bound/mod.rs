@@ -2,8 +2,8 @@
 //!
 //! A string or a field belongs to its last writer. A member of a set or sorted set stays while any
 //! owner holds it. A counter records each owner's share. A stream consumer belongs to its last
-//! reader (`consumer.rs`). Unbound values stay, including those that an unbound write has replaced.
-//! `stakes.rs` has the table.
+//! reader (`consumer.rs`). An unbound write makes the value it replaces permanent. Each such
+//! ownership record is a *stake* (`stakes.rs`).
 //!
 //! Invariant: a stake refers only to an existing value, so code that removes or replaces a value
 //! also removes its stakes. [`Keyspace::take`] and [`Writer::put`] do so for a whole key.
@@ -74,7 +74,6 @@ impl Keyspace {
         self.emit_released(effects, first);
     }
 
-    /// Emits the notifications for `effects.taken[first..]`.
     fn emit_released(&mut self, effects: &Effects, first: usize) {
         let owners = effects.taken.get(first..).unwrap_or_default();
         self.notifications.emit_released(owners.iter().flat_map(|(_, items)| items));
@@ -207,7 +206,7 @@ impl Writer<'_> {
         }
     }
 
-    /// After a write on behalf of a field's owner, keeps a sole owner but drops counter shares.
+    /// After a compare-and-swap, keeps the field's sole owner but drops any counter shares.
     pub(super) fn keep_owner(&mut self, key: &Bytes, field: &Bytes) {
         let path = self.value_path(key, Some(field));
         if !matches!(self.keyspace.bound.get(&path), None | Some(Stake::Owned(_))) {
@@ -387,7 +386,6 @@ impl Writer<'_> {
 }
 
 impl Reader<'_> {
-    /// Returns the integer value of a string key, if it has one.
     pub(super) fn number(&self, key: &[u8]) -> Option<i64> {
         parse_integer(self.text(key).ok()??)
     }

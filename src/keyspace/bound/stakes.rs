@@ -90,7 +90,6 @@ impl StakeTable {
         self.footprint
     }
 
-    /// Returns the stakes by database, for a snapshot.
     pub(crate) fn databases(&self) -> &[DatabaseStakes] {
         &self.databases
     }
@@ -104,7 +103,6 @@ impl StakeTable {
         self.for_key(path.database, &path.key)?.get(&path.element)
     }
 
-    /// Removes a stake from the table and the owner index.
     pub(crate) fn remove(&mut self, path: &ValuePath) -> Option<Stake> {
         let stake = self.remove_from_shard(path)?;
         for owner in stake.owners() {
@@ -113,7 +111,6 @@ impl StakeTable {
         Some(stake)
     }
 
-    /// Inserts a stake, replacing any existing one.
     pub(crate) fn put(&mut self, path: ValuePath, stake: Stake) {
         self.remove(&path);
         for owner in stake.owners() {
@@ -164,7 +161,6 @@ impl StakeTable {
         Some(part)
     }
 
-    /// Removes and returns all stakes of a key.
     pub(crate) fn detach(&mut self, database: u8, key: &[u8]) -> Option<Arc<Stakes>> {
         if self.is_empty() {
             return None;
@@ -229,7 +225,6 @@ impl StakeTable {
         }
     }
 
-    /// Returns the values in which `owner` has a stake.
     pub(crate) fn for_owner(&self, owner: Owner) -> Option<&BTreeSet<ValuePath>> {
         self.owners.get(&owner)
     }

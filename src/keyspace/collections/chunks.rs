@@ -12,7 +12,6 @@ const CHUNK_LEN: usize = 512;
 
 type Chunk<T> = VecDeque<T>;
 
-/// A deque of copy-on-write chunks.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Chunks<T> {
     /// A single unshared chunk.
@@ -139,7 +138,6 @@ impl<T: Clone> Chunks<T> {
         element
     }
 
-    /// Switches to [`Self::One`] if fewer than two chunks remain.
     fn collapse(&mut self) {
         if let Self::Many(chunks) = self
             && chunks.len() < 2
@@ -187,7 +185,6 @@ impl<T: Clone> Chunks<T> {
         [std::mem::replace(self, rest), tail]
     }
 
-    /// Removes and returns the elements from `pos` on.
     fn split_off(&mut self, pos: usize) -> Self {
         let mut tail = match self {
             Self::One(chunk) => return Self::One(chunk.split_off(pos.min(chunk.len()))),
@@ -244,8 +241,7 @@ impl<T: Clone> Chunks<T> {
     }
 }
 
-/// Grows a full chunk by half, up to [`CHUNK_LEN`]. Most collections are small, so doubling would
-/// waste memory.
+/// Grows a chunk by half, up to [`CHUNK_LEN`]. Doubling would waste memory on small collections.
 fn reserve_one<T>(chunk: &mut Chunk<T>) {
     let len = chunk.len();
     if len == chunk.capacity() {

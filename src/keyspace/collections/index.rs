@@ -43,7 +43,7 @@ impl KeyHash {
     }
 }
 
-/// A hash and its entry's position, packed. The 36 position bits suffice for over 2 TiB of entries.
+/// A hash and its entry's position, packed. 36 position bits cover over 2 TiB of entries.
 #[derive(Clone, Copy, Debug)]
 struct Slot(u64);
 
@@ -65,7 +65,6 @@ impl Slot {
 
 type Bucket = HashTable<Slot>;
 
-/// Maps key hashes to entry positions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Index {
     buckets: Vec<Arc<Bucket>>,
@@ -81,7 +80,6 @@ impl Index {
         Self { buckets: vec![Arc::new(bucket)] }
     }
 
-    /// Returns the position with this hash for which `is_match` returns `true`.
     pub(crate) fn find(&self, hash: KeyHash, is_match: impl Fn(usize) -> bool) -> Option<usize> {
         let bucket = self.buckets.get(hash.bucket(self.buckets.len()))?;
         let slot =
@@ -95,7 +93,6 @@ impl Index {
         }
     }
 
-    /// Updates the position of a moved entry.
     pub(crate) fn relocate(&mut self, hash: KeyHash, from: usize, to: usize) {
         let slot = self.bucket_mut(hash).and_then(|bucket| {
             bucket.find_mut(hash.remix(), |slot| slot.key_hash() == hash && slot.position() == from)

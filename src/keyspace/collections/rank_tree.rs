@@ -9,7 +9,6 @@ use std::sync::Arc;
 /// Maximum items per leaf. Trades the cost of a change against the depth of the tree.
 const LEAF_MAX: usize = 256;
 
-/// Maximum branches per inner node.
 const FANOUT: usize = 64;
 
 /// A sequence of items, indexed by rank.
@@ -19,7 +18,6 @@ pub(crate) enum RankTree<T> {
     Inner(Vec<Branch<T>>),
 }
 
-/// A subtree with its cached first item and length.
 #[derive(Clone, Debug)]
 pub(crate) struct Branch<T> {
     first: T,
@@ -87,7 +85,6 @@ impl<T: Copy> RankTree<T> {
         }
     }
 
-    /// Returns the items from `rank` on.
     pub(crate) fn iter_from(&self, mut rank: usize) -> impl Iterator<Item = T> {
         let mut rest = &[][..];
         std::iter::from_fn(move || {
@@ -176,7 +173,6 @@ impl<T: Copy> RankTree<T> {
         Some(item)
     }
 
-    /// Replaces the item at `rank`.
     pub(crate) fn replace(&mut self, rank: usize, item: T) {
         match self {
             Self::Leaf(items) => {
@@ -205,7 +201,6 @@ impl<T: Copy> RankTree<T> {
         }
     }
 
-    /// Merges the right sibling into this node.
     fn append(&mut self, right: Self) {
         match (self, right) {
             (Self::Leaf(items), Self::Leaf(mut more)) => {

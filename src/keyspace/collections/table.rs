@@ -20,7 +20,6 @@ pub(crate) struct Table<V, K = Bytes> {
     entries: Chunks<(K, V)>,
     /// `None` while the table is small.
     index: Option<Box<Index>>,
-    /// The total length of all keys.
     key_bytes: usize,
 }
 

@@ -1,8 +1,8 @@
 //! Scans a collection page by page, for `SSCAN` and `HSCAN`.
 //!
-//! The cursor is the number of positions, from the front, that are still to be returned. A removal
-//! moves the last element to an earlier position, so a scan from back to front misses no remaining
-//! element. Invariant: an element that exists during the whole scan is returned at least once.
+//! The scan runs from back to front, and the cursor is the number of positions left. A removal only
+//! moves the last element to a lower position, so an element that exists during the whole scan is
+//! returned at least once.
 
 use bytes::Bytes;
 
@@ -43,7 +43,6 @@ pub(crate) fn scan_page<const N: usize>(
     page(from as u64, elements)
 }
 
-/// Builds a scan reply from the next cursor and the items of this page.
 pub(crate) fn page(
     next: u64,
     items: impl Iterator<Item = Option<Reply>> + Send + 'static,

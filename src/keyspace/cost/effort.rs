@@ -52,7 +52,6 @@ impl Keyspace {
         }
     }
 
-    /// Estimates the effort of ending a session.
     fn effort_of_end(&self, session: SessionId) -> usize {
         let owners = self.bound.owners_of(session);
         owners
@@ -143,7 +142,6 @@ impl Reader<'_> {
         self.peek(key).map_or(0, |record| elements(&record.value))
     }
 
-    /// Like [`Self::size`], but capped at `max`.
     pub(crate) fn size_up_to(&self, key: &[u8], max: u64) -> usize {
         self.size(key).min(usize::try_from(max).unwrap_or(usize::MAX))
     }

@@ -1,9 +1,8 @@
 //! The size of the state: a fixed formula that approximates its memory use.
 //!
-//! Also defines which keys belong to the reserve. Each collection keeps its own count, and
-//! `quota.rs` compares the sum with the limit. Invariant: the size depends only on the content, so
-//! it is the same on a node that has restored a snapshot. The numbers here decide replies, so only
-//! a new feature level may change them.
+//! Also defines which keys may use the reserve. Each collection tracks its own size, and `quota.rs`
+//! compares the sum with the limit. The size depends only on the content, so it survives a snapshot
+//! restore. These constants affect replies, so changing one requires a new feature level.
 
 use std::iter::Sum;
 use std::ops::Add;
@@ -29,7 +28,6 @@ pub(crate) const STAKE_COST: u64 = 512;
 pub(crate) const CLAIM_COST: u64 = 384;
 pub(crate) const FUNCTION_COST: u64 = 384;
 
-/// Returns the size of `count` items with `overhead` each and `bytes` of contents in total.
 pub(crate) const fn cost_of(count: usize, overhead: u64, bytes: usize) -> u64 {
     (count as u64).saturating_mul(overhead).saturating_add(bytes as u64)
 }
@@ -50,7 +48,6 @@ pub(crate) struct Footprint {
 }
 
 impl Footprint {
-    /// Returns the footprint of `bytes` stored under `key`.
     pub(crate) fn of(key: &[u8], bytes: u64) -> Self {
         Self { total: bytes, reserved: if is_reserved(key) { bytes } else { 0 } }
     }
@@ -110,7 +107,6 @@ impl Record {
     }
 }
 
-/// A key and its size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeySize {
     pub(crate) database: u8,

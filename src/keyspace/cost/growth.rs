@@ -1,8 +1,7 @@
 //! An upper bound on how much a command adds to the state, from its arguments alone.
 //!
-//! If a result can be far larger than the arguments, only the key counts here, and the command
-//! checks the result before it stores it (`quota.rs`). Invariant: a command that only removes or
-//! reads needs no space.
+//! For commands whose result can far exceed their arguments, only the key counts here; they check
+//! the result themselves before storing it (`quota.rs`). Reads and removals need no space.
 
 use bytes::Bytes;
 

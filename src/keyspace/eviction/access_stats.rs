@@ -134,7 +134,6 @@ impl Keyspace {
         table.dbs.get(usize::from(database))?.get(&hash_of(key)).copied()
     }
 
-    /// Records a write access to an existing key.
     #[inline]
     pub(in crate::keyspace) fn track_write(&self, database: u8, key: &[u8]) {
         self.eviction.last_uses.record(key, self.now);
@@ -170,7 +169,6 @@ impl Keyspace {
         keys.map(|((database, key), frequency)| UsedKey { database, key, frequency }).collect()
     }
 
-    /// Merges the accesses reported by a node.
     pub(in crate::keyspace) fn merge_accesses(&self, keys: &[UsedKey]) {
         self.edit_accesses(|dbs| {
             for UsedKey { database, key, frequency } in keys {
@@ -186,7 +184,6 @@ impl Keyspace {
 }
 
 impl Reader<'_> {
-    /// Records a read access to an existing key.
     #[inline]
     pub(in crate::keyspace) fn track_read(&self, key: &[u8]) {
         let eviction = &self.keyspace.eviction;

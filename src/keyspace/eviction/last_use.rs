@@ -1,8 +1,7 @@
 //! When this node last saw each key used, for `OBJECT IDLETIME` without an LRU policy.
 //!
-//! The table has a fixed size and takes no lock. A use stamps two cells, which other keys share,
-//! and the older stamp is the answer. Invariant: a key may seem used later than it was, but never
-//! earlier.
+//! A fixed-size, lock-free sketch. Each access writes its time to two hashed cells, and a lookup
+//! returns the older one. Collisions can make a key look more recently used, but never less.
 
 use std::fmt;
 use std::sync::Arc;
@@ -35,7 +34,7 @@ impl LastUses {
     #[inline]
     pub(super) fn record(&self, key: &[u8], at: Timestamp) {
         for cell in self.cells(key).into_iter().flatten() {
-            // Two threads that race store nearly the same time.
+            // The race is harmless: competing threads store nearly the same time.
             if cell.load(Relaxed) < at.as_millis() {
                 cell.store(at.as_millis(), Relaxed);
             }
@@ -48,7 +47,7 @@ impl LastUses {
 }
 
 impl Keyspace {
-    /// Starts to record uses as soon as the state has a time. All keys count as used then.
+    /// Starts tracking once the replicated clock is set, treating all keys as just used.
     pub(in crate::keyspace) fn start_last_uses(&mut self) {
         let now = self.now.as_millis();
         if self.eviction.last_uses.0.is_empty() && now > 0 {

@@ -68,12 +68,10 @@ impl Keyspace {
         self.state_max()
     }
 
-    /// Returns `true` if any key could be evicted now.
     pub(crate) fn is_evictable(&self) -> bool {
         self.eviction_limit().is_some() && self.can_free(1)
     }
 
-    /// Takes the number of keys that were evicted since the last call.
     pub(crate) fn take_evicted(&mut self) -> u64 {
         std::mem::take(&mut self.eviction.count)
     }
@@ -126,7 +124,8 @@ impl Keyspace {
         let reply = self.request(session, request, effects);
         self.changes.request = None;
         if let Some((before, limit)) = self.eviction.size_before.take().zip(self.eviction_limit()) {
-            // An earlier excess comes from a lowered limit and is left to the leader.
+            // Any excess from before this request is due to a lowered limit; the leader evicts
+            // that.
             self.evict_down_to(limit.max(before), revision);
         }
         reply

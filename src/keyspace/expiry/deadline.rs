@@ -52,7 +52,7 @@ impl From<Option<Deadline>> for PackedDeadline {
 pub(crate) struct Clocks {
     /// The replicated clock, or the leader's when a read was confirmed.
     pub(crate) steady: Timestamp,
-    /// `None` until an entry sets it. Unix time then equals `steady`, as in older logs.
+    /// `None` until an entry sets it, and Unix time equals `steady` meanwhile.
     pub(crate) offset: Option<UnixOffset>,
     /// Whether keys expire. `false` in a replica of Redis.
     pub(crate) expires: bool,
@@ -63,7 +63,6 @@ impl Clocks {
         self.offset.unwrap_or_default().to_unix(steady)
     }
 
-    /// Returns the replicated clock and Unix time.
     pub(crate) fn steady_and_unix(self) -> (Timestamp, Timestamp) {
         (self.steady, self.to_unix(self.steady))
     }
@@ -82,7 +81,6 @@ impl Clocks {
         (Deadline::Steady(next(self.steady)), Deadline::Unix(next(self.to_unix(self.steady))))
     }
 
-    /// Converts a client's expiry argument to a deadline.
     pub(crate) fn deadline(self, expiry: Expiry) -> Deadline {
         let at = expiry.deadline(self.steady);
         match (expiry, self.offset) {

@@ -57,7 +57,6 @@ impl Writer<'_> {
     }
 }
 
-/// Returns `true` if the condition `replace` allows `new` to replace `old`.
 pub(crate) fn may_replace(
     clocks: Clocks,
     replace: Replace,

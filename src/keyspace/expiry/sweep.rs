@@ -19,7 +19,6 @@ const EXPIRED_PER_ENTRY: usize = 1000;
 
 enum ExpiredItem {
     Key(u8, Bytes),
-    /// Fields of a hash.
     Fields(u8, Bytes),
 }
 

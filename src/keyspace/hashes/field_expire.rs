@@ -19,7 +19,6 @@ const NO_FIELD: Reply = Reply::Integer(-2);
 
 const NO_DEADLINE: Reply = Reply::Integer(-1);
 
-/// The results of changing the deadlines of several fields.
 #[derive(Default)]
 struct Outcome {
     replies: Vec<Reply>,
@@ -158,7 +157,6 @@ impl Writer<'_> {
         Ok(Reply::Array(outcome.replies))
     }
 
-    /// Emits the notifications for `outcome` and unbinds the removed fields.
     fn notify_fields(&mut self, key: &Bytes, outcome: &Outcome, changed: What) {
         if !outcome.removed.is_empty() {
             self.notify(key, What::DeleteFields);
@@ -239,7 +237,6 @@ impl Writer<'_> {
     }
 }
 
-/// Sets or clears the deadline of one field and returns its reply code.
 fn set_field_deadline(
     hash: &mut Hash,
     field: &Bytes,

@@ -18,7 +18,6 @@ use crate::time::Timestamp;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hash {
     fields: Table<Bytes>,
-    /// The total length of all values.
     value_bytes: usize,
     /// `None` while no field has a deadline.
     deadlines: Option<Box<FieldDeadlines>>,
@@ -162,7 +161,6 @@ impl Hash {
         }
     }
 
-    /// Returns the earliest field deadline of each kind.
     pub(crate) fn first_due(&self) -> FirstDue {
         self.deadlines.as_ref().map_or([None; 2], |due| due.first())
     }
@@ -190,12 +188,10 @@ impl Hash {
         })
     }
 
-    /// Returns the value of a field unless it has expired.
     pub(crate) fn live(&self, field: &[u8], clocks: Clocks) -> Option<&Bytes> {
         self.get(field).filter(|_| !self.has_expired(field, clocks))
     }
 
-    /// Returns the field and value at `pos` unless the field has expired.
     pub(crate) fn live_at(&self, pos: usize, clocks: Clocks) -> Option<(&Bytes, &Bytes)> {
         self.fields.get_index(pos).filter(|(field, _)| !self.has_expired(field, clocks))
     }

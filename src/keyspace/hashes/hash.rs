@@ -64,7 +64,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the hash at `key`. Marks the read overdue if it hides a field ahead of the log.
+    /// Returns the hash at `key`. Marks the read overdue if it hides a field that has not yet
+    /// expired by the replicated clock.
     pub(crate) fn hash_at(&self, key: &[u8]) -> Result<Option<&'a Arc<Hash>>, Error> {
         let hash = self.shared::<Hash>(key)?;
         let expired = |clocks| hash.map_or(0, |hash| hash.expired_count(clocks));

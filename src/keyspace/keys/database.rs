@@ -57,7 +57,8 @@ impl<'a> Reader<'a> {
         self.keyspace.databases.get(usize::from(self.database))
     }
 
-    /// Returns the clocks for a read of all keys, and marks it overdue if it hides any too early.
+    /// Returns the clocks for a read of all keys. Marks the read overdue if it would hide a key
+    /// that has not yet expired by the replicated clock.
     pub(crate) fn clocks_for_scan(&self) -> Clocks {
         let clocks = self.clocks();
         if self.current_db().is_some_and(|db| db.is_overdue(self.keyspace.clocks(), clocks)) {
@@ -75,7 +76,7 @@ impl<'a> Reader<'a> {
     ///
     /// The cursor's low ten bits select a shard. The other bits hold the number of its unvisited
     /// keys plus one, or 0 if it is not started. A shard is walked backwards: inserts append, and a
-    /// removal only moves the last key forward, so no key is missed.
+    /// removal only moves the last key to a lower position, so no key is missed.
     pub(crate) fn scan(&self, page: &Page, kind: Option<&Bytes>) -> LazyReply {
         const SHARD_BITS: u32 = SHARDS.trailing_zeros();
         let first = usize::try_from(page.cursor % SHARDS as u64).unwrap_or(0);
@@ -185,7 +186,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Records the deletion of every key in `databases`, or of all keys if there are too many.
+    /// Records each key of `databases` as deleted, for `WATCH`. If there are too many, records one
+    /// blanket deletion instead.
     fn record_deletions(&mut self, databases: &[u8]) {
         let lookup = |number: &u8| self.keyspace.databases.get(usize::from(*number));
         let count: usize = databases.iter().filter_map(lookup).map(Database::len).sum();

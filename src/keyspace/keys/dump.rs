@@ -18,7 +18,6 @@ use crate::keyspace::sorted_sets::members::SortedSet;
 use crate::keyspace::{Keyspace, streams};
 use crate::rdb::{self, FileEntry, FileWriter, Kind, put_count, put_field, put_score, put_text};
 
-/// Elements encoded per piece.
 const PIECE_ELEMENTS: usize = 64;
 
 /// Approximate size of each piece of an RDB file.
@@ -112,13 +111,12 @@ impl EncodedValue {
 }
 
 impl Reader<'_> {
-    /// Answers `DUMP`.
     pub(crate) fn dump(&self, key: &[u8]) -> LazyReply {
         let Some(record) = self.record(key) else {
             return LazyReply::new(|_| Reply::Nil, std::iter::empty());
         };
         if let Value::Hash(_) = record.value {
-            // Called only to mark the read overdue if it hides a field ahead of the log.
+            // Called only for its side effect of marking the read overdue.
             let _hash = self.hash_at(key);
         }
         let EncodedValue { kind, pieces } = EncodedValue::new(&record.value, self.clocks());
@@ -151,10 +149,6 @@ pub(crate) fn payload(value: &Value, clocks: Clocks) -> Vec<u8> {
     payload
 }
 
-/// Converts an RDB value to a keyspace value.
-///
-/// # Errors
-/// Fails if a stream is inconsistent.
 pub(crate) fn load(value: &rdb::Value, clocks: Clocks) -> Result<Value, Error> {
     Ok(match value {
         rdb::Value::String(text) => Value::String(text.into()),
@@ -216,8 +210,7 @@ impl Snapshot {
         Clocks { steady: self.now, offset: self.offset, expires: true }
     }
 
-    /// Encodes all keys and functions as an RDB file, in pieces. Bound state is written as plain
-    /// data.
+    /// Encodes all keys and functions as an RDB file, in pieces. Bound state loses its owners.
     pub fn redis_file(&self) -> impl Iterator<Item = Bytes> + use<'_> {
         wrap_in_file(self.library_pieces().chain(self.pieces_of(&|_, _| true)))
     }
@@ -263,7 +256,6 @@ impl Snapshot {
     }
 }
 
-/// Wraps `content` in the header and trailer of an RDB file.
 fn wrap_in_file(content: impl Iterator<Item = Vec<u8>>) -> impl Iterator<Item = Bytes> {
     let mut writer = Some(FileWriter::default());
     let mut content = std::iter::once(FileWriter::begin()).chain(content).fuse();

@@ -146,7 +146,6 @@ fn memory(value: &Value, samples: u64) -> u64 {
     }
 }
 
-/// Scales the sampled `costs` up to a collection of `elements` elements.
 fn extrapolate(costs: impl Iterator<Item = u64>, elements: usize) -> u64 {
     let (count, sum) = costs.fold((0_u64, 0_u64), |(count, sum), cost| {
         (count.saturating_add(1), sum.saturating_add(cost))

@@ -135,7 +135,6 @@ impl Writer<'_> {
     }
 }
 
-/// Returns the range of the sorted result that `LIMIT` selects.
 fn limit_range(query: &SortQuery, len: usize) -> Range<usize> {
     let start = usize::try_from(query.offset.max(0)).unwrap_or(usize::MAX).min(len);
     let count = usize::try_from(query.count).unwrap_or(usize::MAX);
@@ -293,7 +292,6 @@ struct KeyLookup {
 }
 
 impl KeyLookup {
-    /// Resolves `pattern` for `element`.
     fn value(&self, pattern: &Pattern, element: &Bytes) -> Option<Bytes> {
         let (prefix, suffix, field) = match pattern {
             Pattern::Element => return Some(element.clone()),

@@ -138,7 +138,6 @@ impl Writer<'_> {
         })
     }
 
-    /// Pops up to `count` elements from one end.
     fn list_take(&mut self, key: &Bytes, end: End, count: u64) -> Result<Vec<Reply>, Error> {
         if count == 0 {
             return Ok(Vec::new());

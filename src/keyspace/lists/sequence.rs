@@ -34,7 +34,6 @@ impl List {
         self.elements.iter()
     }
 
-    /// Replaces the element at `pos` and returns the old one.
     pub(crate) fn replace(&mut self, pos: usize, element: Bytes) -> Option<Bytes> {
         let slot = self.elements.get_mut(pos)?;
         self.bytes = self.bytes + element.len() - slot.len();

@@ -1,7 +1,7 @@
 //! Applies the script commands to the replicated state.
 //!
-//! Replays the writes of a script that the leader ran in `speculative_run.rs`, without Lua.
-//! Invariant: a script's writes take effect on the state on which it ran, or not at all.
+//! Replays, without Lua, the writes that the leader recorded in `speculative_run.rs`. Invariant:
+//! they are applied only if the state is exactly the one that the script ran on.
 
 use super::store::ScriptStore;
 use crate::command::script::{Ran, ScriptName, Write};
@@ -56,7 +56,6 @@ impl Writer<'_> {
         }
     }
 
-    /// Replays the recorded effects of a script.
     fn replay(&mut self, ran: &Ran, effects: &mut Effects) -> Reply {
         let Some(revision) = ran.revision else { return ran.reply.clone() };
         if revision != self.keyspace.revision {

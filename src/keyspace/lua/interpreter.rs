@@ -89,7 +89,7 @@ pub(crate) struct SpeculativeRun {
     pub(crate) limits: ScriptLimits,
     /// The result of each script in order, or `None` if it has not run.
     pub(crate) results: VecDeque<Option<Ran>>,
-    /// What to log in place of other commands, by position of the request and of its operation.
+    /// Recorded writes to log instead of protected commands, by request and operation index.
     pub(crate) replacements: Vec<(usize, usize, Ran)>,
     pub(crate) stopped: Option<Stopped>,
     pub(crate) pubsub: ScriptPubSub,

@@ -68,7 +68,6 @@ impl Libraries {
         self.0.by_function.get(&name.to_ascii_lowercase()).map(|stored| &**stored)
     }
 
-    /// Adds a library from a snapshot.
     pub(in crate::keyspace) fn restore(&mut self, library: Library) -> Result<(), &'static str> {
         self.add(library).map_err(|_| "holds libraries that do not fit together")
     }
@@ -103,7 +102,6 @@ impl Libraries {
         true
     }
 
-    /// Answers a command that only reads.
     pub(super) fn read(&self, command: &FunctionCommand) -> Reply {
         if let FunctionCommand::List { pattern, with_code } = command {
             let pattern =

@@ -1,7 +1,7 @@
-//! Recent changes of libraries, so that a cluster client can repeat one at every master.
+//! Tracks recent library changes, so that a Redis Cluster client can repeat one on every node.
 //!
-//! In Redis Cluster each master has its own libraries, and a change succeeds once at each.
-//! Invariant: the list is not replicated, and no logged reply depends on it.
+//! In Redis Cluster each master has its own libraries, so clients expect the same change to succeed
+//! on each. Invariant: this list is not replicated, and no logged reply depends on it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl RecentChanges {
         changes.truncate(CHANGES_MAX);
     }
 
-    /// Returns `true` once for the last change of a library, if it is recent.
+    /// Marks a library's last change as reported. Returns `false` if it is old or already reported.
     fn acknowledge(&self, name: &[u8], now: Timestamp) -> bool {
         self.0.iter().find(|change| change.name == name).is_some_and(|change| {
             now.as_millis().saturating_sub(change.at.as_millis()) <= REPEAT_MILLIS
@@ -48,8 +48,8 @@ impl RecentChanges {
 }
 
 impl Keyspace {
-    /// Notes that a client of this node gets `reply`. Replaces it with a success if `command` has
-    /// failed only because it was just done through another node.
+    /// Turns `reply` into a success if `command` failed only because the same change was just made
+    /// through another node. Each change succeeds at most once per node.
     pub(crate) fn acknowledge_function(&self, command: &FunctionCommand, reply: &mut Reply) {
         if let Reply::Error(error) = reply {
             let text = error.to_string();
@@ -75,7 +75,7 @@ impl Keyspace {
         }
     }
 
-    /// Returns the first name of the libraries with these codes, if all of them are installed.
+    /// Returns the lowest name among the libraries with these sources, if all are installed.
     fn first_installed(&self, codes: &[Bytes]) -> Option<&Bytes> {
         let wanted: BTreeSet<&[u8]> = codes.iter().map(|code| &**code).collect();
         let found: Vec<_> = self.libraries.iter().filter(|it| wanted.contains(&*it.code)).collect();

@@ -27,7 +27,6 @@ const NOT_RUN: Error =
 pub(crate) struct ScriptPubSub {
     /// `None` outside a `Begin`/`End` pair.
     answers: Option<BTreeMap<Question, Reply>>,
-    /// The number of `Begin` markers so far.
     begin_count: usize,
     unanswered: BTreeSet<Question>,
     /// The encoded size of `unanswered`.
@@ -105,7 +104,7 @@ impl ScriptPubSub {
         Err(Stopped { error: NOT_RUN, is_late: result.is_err_and(|stopped| stopped.is_late) })
     }
 
-    /// Replaces the request with unanswered queries by an error, and returns the queries as the
+    /// If a request left queries unanswered, replaces it with an error and puts the queries in the
     /// reply to its `Begin`. `original` holds the requests before their scripts were replaced.
     pub(super) fn withdraw(
         &self,

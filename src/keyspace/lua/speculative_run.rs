@@ -36,7 +36,7 @@ use crate::time::Timestamp;
 /// Maximum size of the calls that `MONITOR` shows of one script.
 const TRACE_BYTES_MAX: usize = 64 * 1024;
 
-/// With `allow-oom`, the state may exceed its limit by a quarter, or by this if it is more.
+/// With `allow-oom`, the state may exceed its limit by 25% or this many bytes, whichever is more.
 const OOM_EXCESS_MIN: u64 = 64 * 1024 * 1024;
 
 /// The result of speculatively running an entry's scripts.
@@ -59,7 +59,7 @@ impl Keyspace {
         let run = SpeculativeRun::new(interpreter, limits);
         let mut effects = Effects { speculative_run: Some(run), ..Effects::default() };
         let outcome = self.apply_with(0, entry, &mut effects);
-        // Let go of flushed data now, while the state still shares it and that frees nothing.
+        // Drop flushed data now, which is cheap while the real state still shares it.
         self.removed = Removed::default();
         let SpeculativeRun { interpreter, mut results, replacements, stopped, pubsub, .. } =
             effects.take_speculative_run();
@@ -124,7 +124,6 @@ impl Effects {
     }
 }
 
-/// Replaces each script in `requests` with its recorded effects.
 fn replace_scripts(
     requests: &Arc<[Request]>,
     outcome: &Outcome,
@@ -428,7 +427,6 @@ impl ScriptCalls<'_> {
         Ok(Reply::Integer(0))
     }
 
-    /// Applies a command, and records it if it is a write.
     fn execute(&mut self, command: Command, args: &[Bytes]) -> Result<Reply, Stopped> {
         let is_write = command.is_write();
         if is_write && self.is_read_only {
@@ -472,7 +470,6 @@ impl ScriptCalls<'_> {
         if self.bytes > limit { Err(entry_too_large(self.bytes, limit)) } else { Ok(()) }
     }
 
-    /// Returns the binding for the data that `command` writes.
     fn binding_of(&self, command: &Command) -> Binding {
         if self.binding != Binding::None || self.bindings.is_empty() {
             return self.binding;

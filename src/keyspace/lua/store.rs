@@ -1,6 +1,7 @@
 //! The Lua scripts that are stored for EVALSHA, with their limits and eviction.
 //!
-//! Invariant: scripts from `EVAL` evict loaded scripts only until they have a tenth of the store.
+//! When the store is full, `EVAL` scripts are evicted first if they take up more than a tenth of
+//! it. Otherwise scripts from `SCRIPT LOAD` are.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +11,6 @@ use bytes::Bytes;
 use crate::command::script::ScriptName;
 
 const SCRIPTS_MAX: usize = 10_000;
-/// Maximum total size of all stored scripts.
 const STORE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// A script in use is refreshed once newer scripts of this total weight have been added. This is
 /// well below the tenth of the store at which it could be evicted.

@@ -28,7 +28,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) context: Option<&'a ReadContext>,
 }
 
-/// The options of one read and the observations that it collects.
+/// The options of one read, and the misses, statistics and overdue flag that it collects.
 #[derive(Debug, Default)]
 pub(crate) struct ReadContext {
     /// The keys that were not found. `None` disables their collection.
@@ -88,10 +88,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the collection at `key`, if any.
-    ///
-    /// # Errors
-    /// Returns [`Error::WrongType`] if the key holds another type.
     pub(crate) fn collection<C: Collection + 'a>(
         &self,
         key: &[u8],
@@ -101,9 +97,6 @@ impl<'a> Reader<'a> {
 
     /// Like [`Self::collection`], but the `Arc` can be cloned and read without the state's lock.
     /// Writes are copy-on-write while such a clone exists.
-    ///
-    /// # Errors
-    /// Returns [`Error::WrongType`] if the key holds another type.
     pub(crate) fn shared<C: Collection + 'a>(
         &self,
         key: &[u8],
@@ -154,7 +147,6 @@ impl Writer<'_> {
         Reader { keyspace, database, at: keyspace.now, context: None }
     }
 
-    /// Returns a writer for another database.
     pub(crate) fn in_database(&mut self, database: u8) -> Writer<'_> {
         let Self { session, owner, waiter, .. } = *self;
         Writer { keyspace: self.keyspace, database, session, owner, waiter }
@@ -164,7 +156,6 @@ impl Writer<'_> {
         self.keyspace.clocks()
     }
 
-    /// Emits a keyspace notification.
     #[inline]
     pub(crate) fn notify(&mut self, key: &Bytes, what: What) {
         self.keyspace.notifications.emit(self.database, key, what);
@@ -266,9 +257,6 @@ impl Writer<'_> {
 
     /// Edits a value of any type in place, keeping its deadline. Returns `None` without calling
     /// `edit` if the key is not live.
-    ///
-    /// # Errors
-    /// Returns any error from `edit`.
     pub(crate) fn edit_value<R>(
         &mut self,
         key: &[u8],
@@ -343,10 +331,6 @@ impl Writer<'_> {
         Ok(result)
     }
 
-    /// Checks `size` against the maximum value length.
-    ///
-    /// # Errors
-    /// Returns [`Error::TooLong`] if it is larger.
     pub(crate) fn check_size(&self, size: u64) -> Result<(), Error> {
         let limit = self.keyspace.limits.value_max;
         if size > limit { Err(Error::TooLong { size, limit }) } else { Ok(()) }

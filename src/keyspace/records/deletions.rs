@@ -13,7 +13,6 @@ use super::shards::hash_of;
 
 pub(crate) const DELETIONS_MAX: usize = 16_384;
 
-/// The latest deletions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "StoredDeletions", into = "StoredDeletions")]
 pub(crate) struct Deletions {
@@ -43,7 +42,6 @@ impl From<StoredDeletions> for Deletions {
 }
 
 impl Deletions {
-    /// Records that `key` was deleted at `revision`.
     pub(crate) fn record(&mut self, database: u8, key: &[u8], revision: u64) {
         let hash = key_hash(database, key);
         self.order.push_back((hash, revision));
@@ -63,7 +61,6 @@ impl Deletions {
         *self = Self { forgotten_up_to: revision, ..Self::default() };
     }
 
-    /// Returns `true` if the key may have been deleted after `revision`.
     pub(crate) fn maybe_deleted_since(&self, database: u8, key: &[u8], revision: u64) -> bool {
         revision < self.forgotten_up_to || self.deleted_since(database, key, revision)
     }

@@ -20,7 +20,6 @@ use crate::keyspace::expiry::deadline::{Clocks, Deadline};
 use crate::keyspace::hashes::fields::FirstDue;
 use crate::time::Timestamp;
 
-/// The number of shards per database.
 pub(crate) const SHARDS: usize = 1024;
 
 /// A subset of a database's records. Copy-on-write per chunk.
@@ -29,7 +28,6 @@ pub(crate) type Shard = Table<Record, Text>;
 /// Keys ordered by deadline kind, then by time.
 pub(crate) type Deadlines = BTreeSet<(Deadline, Text)>;
 
-/// Keys with their records.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Database {
     /// Empty until the first key is set, then [`SHARDS`] long.
@@ -71,7 +69,6 @@ impl Database {
         Some(RecordMut { value, revision, deadline })
     }
 
-    /// Inserts a record and returns the previous one.
     pub(crate) fn insert(&mut self, key: &[u8], record: Record) -> Option<Record> {
         if self.shards.is_empty() {
             self.shards.resize_with(SHARDS, Arc::default);
@@ -122,7 +119,6 @@ impl Database {
         true
     }
 
-    /// Returns `true` if any key or field has a deadline.
     pub(crate) fn has_deadlines(&self) -> bool {
         !self.deadlines.is_empty() || !self.due_fields.is_empty()
     }
@@ -174,13 +170,10 @@ impl Database {
         Size { keys, expiring: expiring.saturating_sub(due) }
     }
 
-    /// Iterates over all keys, shard by shard.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Text, &Record)> {
         self.shards.iter().flat_map(|shard| shard.iter())
     }
 
-    /// Returns the shards, for snapshots and `SCAN`. A removal moves a shard's last key forward, so
-    /// `SCAN` walks backwards to never miss one.
     pub(crate) fn shards(&self) -> &[Arc<Shard>] {
         &self.shards
     }
@@ -206,7 +199,6 @@ impl Database {
     }
 }
 
-/// Replaces the entries of `key` in a deadline index.
 fn reindex<const N: usize>(
     deadlines: &mut Arc<Deadlines>,
     key: &[u8],

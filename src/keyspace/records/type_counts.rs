@@ -21,7 +21,6 @@ impl TypeCounts {
         }
     }
 
-    /// Returns the types with a non-zero count.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static str, usize)> {
         self.0.iter().copied().filter(|(_, count)| *count > 0)
     }

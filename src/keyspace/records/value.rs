@@ -28,7 +28,6 @@ pub(crate) enum Set {
     Members(Table<()>),
 }
 
-/// The value of a key.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Value {
     String(Text),
@@ -57,13 +56,11 @@ impl Value {
         if let Self::Hash(hash) = self { hash.first_due() } else { [None; 2] }
     }
 
-    /// Returns `true` if this is a hash whose fields have all expired.
     pub(crate) fn is_all_expired(&self, clocks: Clocks) -> bool {
         if let Self::Hash(hash) = self { hash.is_all_expired(clocks) } else { false }
     }
 }
 
-/// A value with its revision and deadline.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Record {
     pub(crate) value: Value,
@@ -86,7 +83,6 @@ impl Record {
         self.deadline = deadline.into();
     }
 
-    /// Returns `true` if the record has not expired by `clocks`.
     pub(crate) fn is_live(&self, clocks: Clocks) -> bool {
         !self.deadline().is_some_and(|deadline| clocks.has_passed(deadline))
             && !self.value.is_all_expired(clocks)
@@ -193,7 +189,6 @@ impl Set {
         }
     }
 
-    /// Returns the member at `pos`.
     pub(crate) fn at(&self, pos: usize) -> Option<Bytes> {
         match self {
             Self::Integers(integers) => integers.get(pos).map(|number| text(*number)),

@@ -19,7 +19,7 @@ use crate::keyspace::keys::dump::payload;
 use crate::keyspace::{Flags, Keyspace};
 use crate::rdb;
 
-/// A merge leaves `limit / HEADROOM_DIVISOR` free. The leader starts evicting at half of that.
+/// A merge leaves `limit / HEADROOM_DIVISOR` bytes free, twice the margin at which eviction starts.
 const HEADROOM_DIVISOR: u64 = 64;
 /// Maximum number of bytes of a name in a report.
 const DISPLAY_NAME_MAX: usize = 64;
@@ -56,8 +56,8 @@ impl Keyspace {
         limit.saturating_sub(limit / HEADROOM_DIVISOR).saturating_sub(self.footprint().total)
     }
 
-    /// Returns `true` if an item of `yielded` that was safe for the earlier state `compared` still
-    /// is.
+    /// Returns `true` if `item` of `yielded` is still safe to carry over into `self`. It was judged
+    /// safe against `compared`, an earlier state of the winner.
     pub(crate) fn admits(&self, item: &Item, yielded: &Self, compared: &Self) -> bool {
         match item {
             Item::Key(database, key) => {

@@ -25,8 +25,8 @@ pub(crate) struct Change {
 }
 
 impl Snapshot {
-    /// Returns the keys changed since `before`, or all keys without it. Walks each modified shard
-    /// and encodes each changed value in full.
+    /// Returns the keys changed since `before`, or all keys if it is `None`. Walks each modified
+    /// shard and encodes each changed value in full.
     pub(crate) fn changes<'a>(
         &'a self,
         before: Option<&'a Self>,
@@ -63,7 +63,6 @@ impl Snapshot {
         self.record(database, key).is_some()
     }
 
-    /// Returns the unexpired keys of a database.
     pub(crate) fn keys(&self, database: u8) -> impl Iterator<Item = &[u8]> {
         let clocks = self.clocks();
         let shards = (0..SHARDS).filter_map(move |at| self.shard(database, at));

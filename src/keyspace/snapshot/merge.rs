@@ -1,4 +1,4 @@
-//! Compares the state of a cluster that has yielded with that of the winner.
+//! After a split, compares the state of the side that yielded with that of the winner.
 //!
 //! Decides which changes are safe to carry over and which conflict; `carry_over.rs` turns them into
 //! requests. Invariant: a change that is not known to be safe is a conflict.
@@ -29,8 +29,7 @@ pub(crate) struct Scope {
     pub(crate) barred: u64,
 }
 
-/// The changes that the winner lacks. An item that the yielding state lacks stands for its
-/// deletion.
+/// The changes that the winner lacks. An item absent from the yielding state is a deletion.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Difference {
     pub(crate) safe: BTreeSet<Item>,
@@ -49,8 +48,8 @@ struct Comparison<'a> {
 }
 
 impl Keyspace {
-    /// Returns the changes in `scope` that `winner` lacks. Cost: O(items), and that of encoding the
-    /// changed keys that both have.
+    /// Returns the changes in `scope` that `winner` lacks. Cost: O(items), plus encoding each
+    /// changed key that exists on both sides.
     pub(crate) fn difference(&self, winner: &Self, scope: Scope) -> Difference {
         let (fork, since) = (scope.fork, scope.fork.max(scope.merged));
         let (barred, diff) = (scope.barred.max(since), Difference::default());
@@ -147,7 +146,7 @@ impl Comparison<'_> {
         differing.retain(|name, user| {
             winner.users.get(name).is_none_or(|theirs| theirs.describe(None) != user.describe(None))
         });
-        // The creator of a user must have had that permission on the winning side too.
+        // Trust new users only if their creator could have created them on the winning side too.
         let default = winner.users.default_user();
         let is_open = !needs_login(default) && default.is_unrestricted();
         let is_trusted = is_open
@@ -165,7 +164,7 @@ impl Comparison<'_> {
                 let is_new = winner.users.get(&name).is_none() && self.is_unseen(stamp.created);
                 is_new && is_trusted && needs_login(&user)
             };
-            // Nodes apply their users file themselves, unless the winner has moved on from it.
+            // Users from a file are never carried over: each node applies its own users file.
             self.add(Item::User(name), is_safe && !user.is_configured);
         }
     }

@@ -17,9 +17,9 @@
 //! last     End with the number of chunks and items before it and the digest of those chunks
 //! ```
 //!
-//! The number of the format is the feature level of the state. Format 2 lacks `Shared`, `Notify`,
-//! `LoadedScript`, `Library`, `Messages`, `Epochs`, `Claim` and the users. Format 1 ends with
-//! `Served`, and all its deadlines are of the replicated clock; it is read as level 2.
+//! The format number equals the state's feature level. Format 2 lacks `Shared`, `Notify`,
+//! `LoadedScript`, `Library`, `Messages`, `Epochs`, `Claim` and the users. Format 1 has only the
+//! variants up to `Served` and no Unix deadlines; it is read as level 2.
 
 mod carry_over;
 pub(super) mod diff;
@@ -68,36 +68,68 @@ const PIECE_MAX: usize = 256 * 1024;
 /// One step in building a keyspace. The order of the variants is the format; see the golden test.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum Item {
-    /// Begins the snapshot.
-    Start { format: u16, now: Timestamp, revision: u64 },
-    /// Begins a database.
-    Database { number: u8, swapped: u64 },
-    /// A key with a string.
-    String { key: Bytes, deadline: Option<Timestamp>, revision: u64, value: Bytes },
+    Start {
+        format: u16,
+        now: Timestamp,
+        revision: u64,
+    },
+    Database {
+        number: u8,
+        swapped: u64,
+    },
+    String {
+        key: Bytes,
+        deadline: Option<Timestamp>,
+        revision: u64,
+        value: Bytes,
+    },
     /// A key with a collection, whose elements follow.
-    Collection { key: Bytes, deadline: Option<Timestamp>, revision: u64, kind: Kind },
+    Collection {
+        key: Bytes,
+        deadline: Option<Timestamp>,
+        revision: u64,
+        kind: Kind,
+    },
     /// A member of a set of integers.
     Integer(i64),
-    /// A member of another set or an element of a list.
+    /// A member of a non-integer set, or an element of a list.
     Member(Bytes),
-    /// A field of a hash with its value.
     Field(Bytes, Bytes),
     /// Begins a structure whose encoding follows in pieces.
     Part(Part),
     /// A slice of the current part's encoding.
     Piece(Bytes),
-    /// Begins a session.
-    Session { id: SessionId, node: NodeId, placement: Placement, nonce: u64, last: u64 },
+    Session {
+        id: SessionId,
+        node: NodeId,
+        placement: Placement,
+        nonce: u64,
+        last: u64,
+    },
     /// Begins the cached replies to a batch; `count` replies follow.
-    Batch { serial: u64, count: u64 },
+    Batch {
+        serial: u64,
+        count: u64,
+    },
     /// A reply of the current batch.
     Reply(Reply),
-    /// Ends the snapshot.
-    End { chunks: u64, items: u64, digest: u64 },
+    End {
+        chunks: u64,
+        items: u64,
+        digest: u64,
+    },
     /// The ownership of a value in the current database.
-    Stake { key: Bytes, element: Option<Bytes>, stake: Stake },
+    Stake {
+        key: Bytes,
+        element: Option<Bytes>,
+        stake: Stake,
+    },
     /// A served wait and its reply, cached until the session acknowledges a serial above `after`.
-    Served { wait: WaitId, after: u64, reply: Reply },
+    Served {
+        wait: WaitId,
+        after: u64,
+        reply: Reply,
+    },
     /// A wait whose client must confirm the elements it receives.
     Confirms(WaitId),
     /// Begins an unconfirmed pop from a list; its elements follow.
@@ -110,10 +142,11 @@ pub(super) enum Item {
         deadline: Option<Timestamp>,
     },
     /// How far Unix time is ahead of the replicated clock.
-    UnixTime { offset: UnixOffset },
+    UnixTime {
+        offset: UnixOffset,
+    },
     /// The deadline of the key that follows is an instant of Unix time.
     Until,
-    /// A member of a sorted set with its score.
     Scored(Bytes, f64),
     /// Begins an unconfirmed pop from a sorted set; its members follow.
     UnconfirmedSorted {
@@ -124,25 +157,51 @@ pub(super) enum Item {
         deadline: Option<Timestamp>,
     },
     /// A popped member, with its score and former owners.
-    HeldMember { member: Bytes, score: f64, holders: BTreeSet<Owner> },
+    HeldMember {
+        member: Bytes,
+        score: f64,
+        holders: BTreeSet<Owner>,
+    },
     /// A script stored by `EVAL`. These come oldest first.
     Script(Bytes),
-    /// A hash field with a deadline.
-    Expiring { field: Bytes, value: Bytes, deadline: Timestamp, is_unix: bool },
+    Expiring {
+        field: Bytes,
+        value: Bytes,
+        deadline: Timestamp,
+        is_unix: bool,
+    },
     /// A stream's last ID, highest deleted ID and total entries added; its blocks and groups
     /// follow.
-    History { last: StreamId, deleted: StreamId, added: u64 },
+    History {
+        last: StreamId,
+        deleted: StreamId,
+        added: u64,
+    },
     /// Entries of a stream, as `streams/entry_block.rs` writes them.
-    Block { first: StreamId, added: u32, bytes: Bytes },
+    Block {
+        first: StreamId,
+        added: u32,
+        bytes: Bytes,
+    },
     /// Begins a consumer group; its consumers follow.
-    Group { name: Bytes, last: StreamId, read: Option<u64> },
+    Group {
+        name: Bytes,
+        last: StreamId,
+        read: Option<u64>,
+    },
     /// Begins a consumer; its pending entries follow.
-    Consumer { name: Bytes, seen: Timestamp, active: Option<Timestamp> },
-    /// A pending entry.
-    Pending { id: StreamId, given: Timestamp, deliveries: u64 },
+    Consumer {
+        name: Bytes,
+        seen: Timestamp,
+        active: Option<Timestamp>,
+    },
+    Pending {
+        id: StreamId,
+        given: Timestamp,
+        deliveries: u64,
+    },
     /// The mark left by the last step of a Redis bridge.
     Bridge(BridgeMark),
-    /// The shared settings.
     Shared(Box<SharedSettings>),
     /// A script stored by `SCRIPT LOAD`. These come oldest first.
     LoadedScript(Bytes),
@@ -153,16 +212,17 @@ pub(super) enum Item {
     /// A name that has an owner or a saved state.
     Claim(Bytes, Box<ClaimRecord>),
     /// The flags of keyspace notifications for all nodes.
-    Notify { flags: u16, revision: u64 },
+    Notify {
+        flags: u16,
+        revision: u64,
+    },
     /// A user of the Redis port.
     User(Bytes, Arc<User>),
     /// The digests of the users files that took effect.
     UsersFiles(Vec<u64>),
-    /// A library of Lua functions.
     Library(Box<Library>),
 }
 
-/// The representation of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Kind {
     Integers,
@@ -180,8 +240,7 @@ pub(super) enum Part {
     Waits,
 }
 
-/// The state at one instant. Cheap to take: it shares every shard with the keyspace until that is
-/// written.
+/// A copy-on-write view of the state at one instant. Cheap to take.
 #[derive(Debug)]
 pub struct Snapshot {
     level: Level,

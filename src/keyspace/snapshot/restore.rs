@@ -24,7 +24,6 @@ use crate::keyspace::waits::unconfirmed::{PoppedElements, PoppedMember, Unconfir
 use crate::keyspace::{Keyspace, Limits};
 use crate::time::Timestamp;
 
-/// The oldest format that can be read.
 const FORMAT_OLDEST: u16 = 1;
 
 /// An invalid snapshot. Discard it and request another.
@@ -71,7 +70,6 @@ const NO_DEADLINE: &str = "tells the kind of a deadline that there is not";
 #[derive(Debug)]
 pub struct Restore {
     keyspace: Keyspace,
-    /// The database being restored.
     database: Option<u8>,
     /// Whether the deadline of the next key is Unix time.
     is_unix_deadline: bool,
@@ -360,7 +358,6 @@ impl Restore {
         }
     }
 
-    /// Checks that every referenced session is open.
     fn check_sessions(&self) -> Result<(), &'static str> {
         let Keyspace { bound, unconfirmed, sessions, .. } = &self.keyspace;
         if bound.owners().keys().any(|owner| !sessions.contains_key(&owner.session)) {
@@ -377,7 +374,6 @@ impl Restore {
         Ok(())
     }
 
-    /// Moves the completed `self.partial` into the keyspace.
     fn finish_partial(&mut self) -> Result<(), &'static str> {
         match std::mem::replace(&mut self.partial, PartialItem::Nothing) {
             PartialItem::Nothing => Ok(()),

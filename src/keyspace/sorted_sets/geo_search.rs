@@ -42,7 +42,6 @@ fn along_meridian(from: Point, to: Point) -> f64 {
     EARTH_RADIUS * (to.latitude * DEGREE - from.latitude * DEGREE).abs()
 }
 
-/// A search shape and its center.
 #[derive(Clone, Copy)]
 pub(super) struct Area {
     pub(super) center: Point,
@@ -138,7 +137,6 @@ impl Area {
     }
 }
 
-/// A member inside the area.
 pub(super) struct GeoMatch {
     pub(super) member: Bytes,
     pub(super) score: f64,

@@ -15,7 +15,6 @@ use crate::keyspace::collections::rank_tree::RankTree;
 use crate::keyspace::collections::table::Table;
 use crate::keyspace::cost::footprint::{ELEMENT_COST, cost_of};
 
-/// Distinct members, each with a score.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SortedSet {
     members: Table<f64, Box<[u8]>>,
@@ -112,7 +111,6 @@ impl SortedSet {
         self.remove_rank(rank).map(|(_, score)| score)
     }
 
-    /// Removes and returns the member at `rank`.
     pub(crate) fn remove_rank(&mut self, rank: usize) -> Option<(Bytes, f64)> {
         let RankEntry { pos, .. } = self.order.remove(rank)?;
         let last = self.members.len().saturating_sub(1);
@@ -127,7 +125,6 @@ impl SortedSet {
         Some((Bytes::from(member), score))
     }
 
-    /// Returns the ranks of the members in `span`.
     pub(crate) fn ranks(&self, span: &Span) -> Range<usize> {
         let (first, end) = match span {
             Span::Ranks(first, last) => return ranks_between(*first, *last, self.len()),

@@ -1,9 +1,9 @@
 //! Sine, cosine and arc sine for distances on the earth.
 //!
-//! Stored distances must be equal on all nodes, and C libraries differ in the last bit. These
-//! functions use only the operations that IEEE 754 defines exactly. They compute with pairs of
-//! doubles and round once, which nearly always gives the bits of the GNU C library under Redis.
-//! Invariant: a change of any result needs a new feature level.
+//! Stored distances must be equal on all nodes, but C libraries differ in the last bit. These
+//! functions use only operations that IEEE 754 defines exactly. They compute in double-double
+//! precision and round once, which nearly always matches Redis on glibc. Changing any result
+//! requires a new feature level.
 
 use std::f64::consts::FRAC_PI_2;
 

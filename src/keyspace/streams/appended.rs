@@ -1,7 +1,6 @@
 //! The streams to which a log entry has appended, so that the node can wake their blocked readers.
 //!
-//! Not part of the state. Invariant: every stream with a new entry is covered, by name or by the
-//! mark for all streams.
+//! Not replicated. Invariant: each stream with a new entry is in `keys`, unless `is_any` is set.
 
 use std::collections::BTreeSet;
 

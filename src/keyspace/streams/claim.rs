@@ -19,7 +19,6 @@ use crate::time::{Timestamp, UnixOffset};
 /// Pending entries that XAUTOCLAIM scans per requested one. Source: Redis 7.2, `attempts_factor`.
 const ATTEMPTS_FACTOR: u64 = 10;
 
-/// The parameters of an XCLAIM or XAUTOCLAIM.
 struct Claim<'a> {
     consumer: &'a Bytes,
     idle_min: Duration,
@@ -30,7 +29,6 @@ struct Claim<'a> {
     now: Timestamp,
 }
 
-/// The result of claiming one entry.
 enum ClaimResult {
     /// The consumer now owns the entry and receives this reply.
     Claimed(Reply),

@@ -21,7 +21,6 @@ const fn from_rdb_id(id: rdb::StreamId) -> StreamId {
     StreamId { millis: id.millis, number: id.sequence }
 }
 
-/// Extracts the field-value pairs from an entry's reply.
 fn fields(entry: Reply) -> Vec<(Bytes, Bytes)> {
     let Reply::Array(mut parts) = entry else { return Vec::new() };
     let Some(Reply::Array(words)) = parts.pop() else { return Vec::new() };

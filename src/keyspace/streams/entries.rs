@@ -19,14 +19,12 @@ use crate::keyspace::cost::footprint::{BLOCK_COST, cost_of};
 /// Empty blocks tolerated regardless of the stream's size.
 const EMPTY_BLOCKS_MAX: usize = 64;
 
-/// A sequence of entries with increasing IDs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stream {
     blocks: Chunks<Arc<Block>>,
     /// The number of inner blocks whose entries were all deleted.
     empty_blocks: usize,
     len: usize,
-    /// The total size of all blocks.
     bytes: usize,
     /// The greatest ID ever added or set by `XSETID`.
     pub(crate) last: StreamId,
@@ -63,12 +61,10 @@ impl Stream {
         groups.fold(self.count_blocks(), usize::saturating_add)
     }
 
-    /// Iterates over the non-empty blocks.
     pub(crate) fn blocks(&self) -> impl Iterator<Item = &Arc<Block>> {
         self.blocks.iter().filter(|block| block.len > 0)
     }
 
-    /// Returns the number of non-empty blocks.
     pub(crate) fn count_blocks(&self) -> usize {
         self.blocks.len() - self.empty_blocks
     }

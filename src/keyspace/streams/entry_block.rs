@@ -1,14 +1,14 @@
 //! A block of consecutive stream entries, in a compact encoding.
 //!
-//! The field names of the first entry are stored once, for all entries with the same fields.
-//! Invariant: this file has written or checked all of a block's bytes.
+//! The first entry's field names are stored once and shared by all entries with the same fields.
+//! Invariant: a block's bytes were either encoded or validated by this module.
 //!
 //! ```text
-//! block    number of fields, those fields, entries
-//! entry    milliseconds behind the first ID of the block; number, behind the first ID's if those are 0;
-//!          bytes that follow; number of fields, or 0 for those of the block; then for each a field, unless it is of the block,
-//!          and its value
-//! text     its length, its bytes          numbers have seven bits in each byte, the lowest first
+//! block    field count | shared field names | entries
+//! entry    ms since the block's first ID | sequence (relative to the first ID's if ms is 0) |
+//!          length of the rest | field count, or 0 to use the shared names |
+//!          per field: name (unless shared), value
+//! string   length | bytes          all numbers are LEB128 varints
 //! ```
 
 use std::ops::Range;
@@ -23,7 +23,6 @@ pub(crate) const ENTRIES_MAX: u32 = 100;
 /// Maximum size of a block with more than one entry. Source: Redis 7.2, `stream-node-max-bytes`.
 const BYTES_MAX: usize = 4096;
 
-/// A run of consecutive stream entries.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Block {
     /// The ID of the first entry ever added, to which the other IDs are relative.
@@ -46,7 +45,6 @@ pub(crate) struct EntryPosition {
 }
 
 impl Block {
-    /// Creates a block with one entry.
     pub(crate) fn new(id: StreamId, fields: &[(Bytes, Bytes)]) -> Self {
         let mut bytes = Vec::new();
         put_varint(&mut bytes, fields.len() as u64);
@@ -77,14 +75,12 @@ impl Block {
         (block.len > 0 && block.len <= added).then_some(block)
     }
 
-    /// Returns `true` if an entry with `fields` must start a new block.
     pub(crate) fn is_full_for(&self, fields: &[(Bytes, Bytes)]) -> bool {
         let length = |(field, value): &(Bytes, Bytes)| field.len().saturating_add(value.len());
         let new_len = fields.iter().map(length).fold(self.bytes.len(), usize::saturating_add);
         self.added >= ENTRIES_MAX || new_len >= BYTES_MAX
     }
 
-    /// Appends an entry.
     pub(crate) fn push(&mut self, id: StreamId, fields: &[(Bytes, Bytes)]) {
         let is_same = self.has_names(fields);
         let length = |text: &Bytes| varint_len(text.len() as u64) + text.len();
@@ -155,7 +151,6 @@ impl Block {
         })
     }
 
-    /// Returns the ID of the last entry.
     pub(crate) fn last(&self) -> Option<StreamId> {
         self.entries().last().map(|entry| entry.id)
     }
@@ -171,7 +166,6 @@ impl Block {
         true
     }
 
-    /// Removes the first `count` entries.
     pub(crate) fn remove_first(&mut self, count: u32) {
         let start = self.names().map_or(0, |names| names.end);
         let last = usize::try_from(count).ok().and_then(|count| count.checked_sub(1));

@@ -23,11 +23,9 @@ pub(crate) struct Pending {
     pub(crate) consumer: u64,
     /// The time of the last delivery, by the replicated clock.
     pub(crate) delivered_at: Timestamp,
-    /// The number of deliveries so far.
     pub(crate) deliveries: u64,
 }
 
-/// A named reader within a group.
 #[derive(Clone, Debug)]
 pub(crate) struct Consumer {
     pub(crate) name: Bytes,
@@ -48,9 +46,7 @@ pub(crate) struct Group {
     pending: RankTree<Pending>,
     numbers: BTreeMap<Bytes, u64>,
     consumers: BTreeMap<u64, Consumer>,
-    /// The number of the next consumer.
     next_consumer: u64,
-    /// The total length of all consumer names.
     name_bytes: usize,
 }
 
@@ -110,7 +106,6 @@ impl Consumer {
         self.pending.len()
     }
 
-    /// Returns the pending IDs from `start` on.
     pub(crate) fn pending(&self, start: StreamId) -> impl Iterator<Item = StreamId> {
         self.pending.iter_from(self.pending.count_before(|id| *id < start))
     }
@@ -162,7 +157,6 @@ impl Group {
         self.consumers.get_mut(&number)
     }
 
-    /// Returns the name of consumer `number`.
     pub(crate) fn name(&self, number: u64) -> Bytes {
         self.consumers.get(&number).map(|consumer| consumer.name.clone()).unwrap_or_default()
     }
@@ -205,12 +199,10 @@ impl Group {
         self.pending.count_before(|pending| pending.id < id)
     }
 
-    /// Returns the pending entries from `start` on.
     pub(crate) fn pending(&self, start: StreamId) -> impl Iterator<Item = Pending> {
         self.pending.iter_from(self.rank(start))
     }
 
-    /// Returns the pending entry with this ID, if any.
     pub(crate) fn get(&self, id: StreamId) -> Option<Pending> {
         self.pending(id).next().filter(|pending| pending.id == id)
     }

@@ -20,7 +20,6 @@ pub(crate) fn help(is_info: bool) -> Reply {
     Reply::Array(lines.iter().copied().map(Reply::Status).collect())
 }
 
-/// Builds a map reply from name-value pairs.
 fn info_map<const N: usize>(info_map: [(&'static str, Reply); N]) -> Reply {
     let pair = |(name, value): (&'static str, Reply)| {
         [Reply::Bulk(Bytes::from_static(name.as_bytes())), value]

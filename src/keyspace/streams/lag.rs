@@ -15,7 +15,7 @@ pub(crate) struct History {
     first: StreamId,
     last: StreamId,
     deleted: StreamId,
-    /// Whether entries that were trimmed before a group read them count as read: from level 3 on.
+    /// Whether entries trimmed before a group read them count as read. True from level 3 on.
     skips_trimmed: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Rebuilds a stream from the items of a snapshot, and checks that they are consistent.
 //!
-//! `snapshot/mod.rs` describes their order. Invariant: the stream keeps the invariants of
-//! `entries.rs` and `group.rs`, whatever the snapshot contains.
+//! `snapshot/mod.rs` describes the order of the items. Not even a corrupt snapshot can yield a
+//! stream that breaks the invariants of `entries.rs` or `group.rs`.
 
 use std::sync::Arc;
 
@@ -11,12 +11,10 @@ use super::group::{Group, Pending};
 use crate::keyspace::records::value::{Collection, Value};
 use crate::keyspace::snapshot::Item;
 
-/// A partly restored stream.
 #[derive(Debug, Default)]
 pub(crate) struct StreamParts {
     stream: Stream,
     has_history: bool,
-    /// The group being restored, with its name.
     group: Option<(bytes::Bytes, Group)>,
     /// The number of the consumer being restored.
     consumer: Option<u64>,
@@ -62,7 +60,6 @@ impl StreamParts {
         if is_valid { Ok(None) } else { Err("holds a part of a stream twice or out of order") }
     }
 
-    /// Moves the current group, if any, into the stream.
     fn finish_group(&mut self) {
         self.consumer = None;
         if let Some((name, group)) = self.group.take() {

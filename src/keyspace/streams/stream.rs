@@ -48,7 +48,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Returns a lazy reply if the result of `command` is unbounded.
+    /// Returns a lazy reply for range reads and `XREAD`, which can return any number of entries.
     pub(crate) fn lazy_stream_reply(
         &self,
         command: &StreamCommand,

@@ -1,7 +1,7 @@
 //! Executes the commands of `command/streams/stream_group.rs`.
 //!
 //! Delegates to `read_group.rs`, `claim.rs` and `info.rs`. `group.rs` stores the pending entries.
-//! Invariant: idle times use the replicated clock, so setting a wall clock makes no entry idle.
+//! Idle times use the replicated clock, so changes to the system time do not affect them.
 
 use std::sync::Arc;
 
@@ -87,7 +87,6 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Returns the summary form of the `XPENDING` reply.
 fn pending_summary(group: &Group) -> Reply {
     let ends = group.pending(StreamId::MIN).next().zip(group.last_pending());
     let Some((first, last)) = ends else {

@@ -8,7 +8,6 @@ use crate::command::bits::{BitField, FieldStep, Overflow};
 /// Maximum bytes that a field spans: 64 bits at an unaligned offset.
 const WINDOW_BYTES: usize = 9;
 
-/// A field and the value to write to it.
 pub(crate) type FieldWrite = (BitField, i128);
 
 /// Returns the minimum string length that holds `field`.

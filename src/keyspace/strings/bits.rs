@@ -139,7 +139,6 @@ fn count_ones(bytes: &[u8]) -> i64 {
     count.sum()
 }
 
-/// Returns the position of the first bit that equals `bit`.
 fn position(bytes: &[u8], bit: bool) -> Option<usize> {
     let skip_byte = if bit { 0 } else { 0xff };
     let (words, _) = bytes.as_chunks::<8>();

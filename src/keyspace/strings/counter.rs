@@ -47,7 +47,7 @@ impl Writer<'_> {
             let sum = old.checked_add(amount).ok_or(Error::NotFinite)?.to_text();
             Ok((sum.clone(), sum))
         })?;
-        // A float share could not be subtracted exactly later, so it is never bound.
+        // Float increments are never session-bound, because they cannot be undone exactly.
         self.unbind_value(key, None);
         Ok(Reply::Bulk(sum))
     }

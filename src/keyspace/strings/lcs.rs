@@ -1,7 +1,6 @@
 //! Computes the longest common subsequence of two strings, for LCS.
 //!
-//! Works in steps, so that other tasks can run in between. Invariant: of several equally long
-//! results, it finds the one that Redis finds.
+//! Works in steps, so that other tasks can run in between. Ties are broken as in Redis.
 
 use bytes::Bytes;
 
@@ -31,7 +30,6 @@ impl Reader<'_> {
     }
 }
 
-/// Returns the number of table cells for strings of the given lengths.
 pub(crate) const fn cell_count(one: usize, two: usize) -> usize {
     one.saturating_add(1).saturating_mul(two.saturating_add(1))
 }
@@ -39,7 +37,6 @@ pub(crate) const fn cell_count(one: usize, two: usize) -> usize {
 /// A run common to both strings: its start in each, and its length.
 type MatchRun = ([usize; 2], usize);
 
-/// An incremental LCS computation.
 struct LcsSolver {
     texts: [Bytes; 2],
     output: LcsOutput,
@@ -49,7 +46,6 @@ struct LcsSolver {
     lengths: Vec<u32>,
     /// The upper-left neighbour of the next cell, saved between steps.
     diagonal: u32,
-    /// The number of cells computed so far.
     cells_done: usize,
     /// One bit per cell: whether backtracking moves in the first string rather than the second.
     directions: Vec<u64>,

@@ -1,8 +1,8 @@
 //! HyperLogLog sketches in Redis' encoding, and their cardinality estimate.
 //!
-//! A header of 16 bytes is followed by 16,384 registers. A dense value has six bits for each; a
-//! sparse one has runs of equal registers. Invariants: the same commands give the same bytes as in
-//! Redis; any bytes give a result or an error. Source: Redis 7.2, `hyperloglog.c`.
+//! A 16-byte header is followed by 16,384 registers, either six bits each (dense) or run-length
+//! encoded (sparse). The same commands produce the same bytes as in Redis, and corrupt input never
+//! causes a panic. Source: Redis 7.2, `hyperloglog.c`.
 
 use bytes::Bytes;
 
@@ -24,8 +24,7 @@ const REGISTERS: usize = 1 << INDEX_BITS;
 const RANK_MAX: usize = 51;
 const DENSE_LEN: usize = HEADER_LEN + REGISTERS * 6 / 8;
 
-/// A sparse value becomes dense when it would grow beyond this. Source: Redis 7.2,
-/// `hll-sparse-max-bytes`.
+/// Size in bytes above which a sparse value turns dense (Redis 7.2's `hll-sparse-max-bytes`).
 const SPARSE_LEN_MAX: usize = 3000;
 /// Limits of a non-zero run in the sparse encoding.
 const RUN_VALUE_MAX: u8 = 32;
@@ -67,7 +66,7 @@ impl Run {
     }
 }
 
-/// A HyperLogLog with a valid header and, if dense, length. Sparse runs may still be corrupt.
+/// A HyperLogLog whose header and dense length are checked. Sparse runs may still be corrupt.
 pub(super) struct Sketch<B>(B);
 
 impl<B: AsRef<[u8]>> Sketch<B> {
@@ -90,6 +89,7 @@ impl<B: AsRef<[u8]>> Sketch<B> {
     /// Returns the estimate cached in the header, unless it is stale.
     pub(super) fn cached(&self) -> Option<i64> {
         let count = i64::from_le_bytes(*self.0.as_ref()[..HEADER_LEN].last_chunk()?);
+        // `STALE_BIT` is the sign bit.
         (count >= 0).then_some(count)
     }
 }
@@ -123,7 +123,7 @@ impl Sketch<Vec<u8>> {
         self.raise(index, u8::try_from(zeros + 1).expect("a hash has 64 bits"))
     }
 
-    /// Raises each register to that of `union`. With `is_dense`, the result is dense in any case.
+    /// Merges `union` into this sketch. `is_dense` forces the dense encoding.
     pub(super) fn raise_all(&mut self, union: &Registers, is_dense: bool) -> Result<(), Error> {
         if is_dense {
             self.make_dense()?;
@@ -180,7 +180,7 @@ impl Sketch<Vec<u8>> {
         Ok(Some(true))
     }
 
-    /// Merges adjacent equal runs from `at` on. Stops after five steps to match Redis' bytes.
+    /// Merges adjacent equal runs from `at` on. Stops after five steps, as Redis does.
     fn join_runs(&mut self, mut at: usize) {
         for _ in 0..5 {
             let Some((run, next)) = Run::read(&self.0, at) else { return };
@@ -222,7 +222,7 @@ impl Default for Registers {
 }
 
 impl Registers {
-    /// Raises each register to that of a sketch.
+    /// Merges `sketch` in, keeping the maximum of each register.
     pub(super) fn absorb<B: AsRef<[u8]>>(&mut self, sketch: &Sketch<B>) -> Result<(), Error> {
         let bytes = &sketch.0.as_ref()[HEADER_LEN..];
         if sketch.is_dense() {
@@ -263,7 +263,7 @@ impl Registers {
     }
 }
 
-/// The correction for the share of registers that are zero.
+/// Ertl's correction for empty registers. `share` is the fraction of registers that are zero.
 fn sigma(mut share: f64) -> f64 {
     if share == 1.0 {
         return f64::INFINITY;
@@ -279,7 +279,7 @@ fn sigma(mut share: f64) -> f64 {
     }
 }
 
-/// The correction for the registers that are full, from the share of the others.
+/// Ertl's correction for saturated registers. `share` is the fraction that are not saturated.
 fn tau(mut share: f64) -> f64 {
     if share == 0.0 || share == 1.0 {
         return 0.0;

@@ -1,6 +1,6 @@
 //! Executes the commands of `command/strings/string.rs`.
 //!
-//! Invariant: no stored value exceeds the limit.
+//! Invariant: no stored string exceeds the value size limit.
 
 use bytes::{Bytes, BytesMut};
 
@@ -46,7 +46,6 @@ impl Reader<'_> {
         }
     }
 
-    /// Returns `true` if `key` satisfies an `NX` or `XX` condition.
     pub(super) fn meets(&self, key: &[u8], condition: Condition) -> bool {
         match condition {
             Condition::Always => true,
@@ -55,10 +54,6 @@ impl Reader<'_> {
         }
     }
 
-    /// Returns the string at `key`, if any.
-    ///
-    /// # Errors
-    /// Returns [`Error::WrongType`] if the key holds another type.
     pub(crate) fn text(&self, key: &[u8]) -> Result<Option<&Text>, Error> {
         match self.record(key).map(|record| &record.value) {
             None => Ok(None),
@@ -133,8 +128,7 @@ impl Writer<'_> {
                 Lifetime::Keep => self.reader().record(key).and_then(|record| record.deadline()),
                 Lifetime::Until(expiry) => Some(self.clocks().deadline(expiry)),
             };
-            // With a past deadline nothing is stored. Redis stores the key briefly, so emit its
-            // events.
+            // An already expired value is not stored, but emits the same events as in Redis.
             let is_due = deadline.is_some_and(|deadline| self.clocks().has_passed(deadline));
             if is_due && self.reader().record(key).is_none() {
                 self.remove(key);

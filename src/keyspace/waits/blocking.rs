@@ -1,7 +1,7 @@
 //! Executes the commands of `command/blocking.rs`, and serves blocked clients.
 //!
 //! `wait.rs` keeps the waiting clients in order, and `unconfirmed.rs` holds popped elements until
-//! they are confirmed. Invariant: a client that is not served has changed nothing.
+//! they are confirmed. Invariant: a failed attempt to serve a client changes nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

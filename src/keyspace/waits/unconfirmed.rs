@@ -1,7 +1,7 @@
 //! Elements from blocking pops that their clients have not confirmed yet.
 //!
-//! If the client or its session ends first, they return to their list or sorted set. Invariant:
-//! held elements belong to an open session, so its end returns them.
+//! If the client disconnects or its session ends first, they return to their list or sorted set.
+//! Invariant: held elements always belong to an open session, so none is held forever.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,12 +40,11 @@ pub(crate) enum PoppedElements {
     Members(Arc<[PoppedMember]>),
 }
 
-/// A member popped from a sorted set.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PoppedMember {
     pub(crate) member: Bytes,
     pub(crate) score: f64,
-    /// The member's owners; empty if unbound. Once the last owner ends, it is not requeued.
+    /// The member's owners; empty if unbound. The member is dropped when its last owner ends.
     pub(crate) holders: BTreeSet<Owner>,
 }
 
@@ -57,7 +56,6 @@ impl PoppedElements {
         }
     }
 
-    /// Returns the sessions of all owners of these elements.
     pub(crate) fn holders(&self) -> impl Iterator<Item = SessionId> {
         let members = if let Self::Members(members) = self { &members[..] } else { &[] };
         members.iter().flat_map(|member| &member.holders).map(|owner| owner.session)
@@ -73,7 +71,6 @@ impl Keyspace {
         self.unconfirmed.len()
     }
 
-    /// Requeues the unconfirmed elements of all clients of `session`.
     pub(in crate::keyspace) fn requeue_session(&mut self, session: SessionId) {
         let (first, last) = (0, u64::MAX);
         let ids = WaitId { session, number: first }..=WaitId { session, number: last };
@@ -94,7 +91,7 @@ impl Keyspace {
         counts.fold(0, usize::saturating_add)
     }
 
-    /// Drops held members whose owners have all ended, as their sorted set would have done.
+    /// Drops held members whose owners have all ended, just as if they were still in their set.
     pub(in crate::keyspace) fn release_held(&mut self, is_gone: impl Fn(&Owner) -> bool) {
         for popped in self.unconfirmed.values_mut() {
             if let PoppedElements::Members(members) = &mut popped.held

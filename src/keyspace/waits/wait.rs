@@ -16,7 +16,6 @@ use crate::ids::{SessionId, WaitId};
 /// A database number and a key.
 pub(crate) type WaitKey = (u8, Bytes);
 
-/// One waiting client.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Wait {
     pub(crate) database: u8,
@@ -26,7 +25,6 @@ pub(crate) struct Wait {
     pub(crate) confirms: bool,
 }
 
-/// All waiting clients.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "StoredWaits", into = "StoredWaits")]
 pub(crate) struct Waits {
@@ -82,7 +80,6 @@ impl Waits {
         self.waits.insert(id, wait);
     }
 
-    /// Removes a wait from all its queues, and returns it if it was pending.
     pub(crate) fn remove(&mut self, id: WaitId) -> Option<Wait> {
         let wait = self.waits.remove(&id)?;
         self.consumers -= usize::from(wait.command.is_group_read());
@@ -113,7 +110,6 @@ impl Waits {
         wait.map(|wait| wait.confirms = true).is_some()
     }
 
-    /// Returns the waits whose clients confirm receipt.
     pub(crate) fn confirming(&self) -> impl Iterator<Item = WaitId> + Send {
         self.waits.iter().filter(|(_, wait)| wait.confirms).map(|(id, _)| *id)
     }
@@ -153,7 +149,6 @@ impl Waits {
         }
     }
 
-    /// Dequeues the next ready key.
     pub(crate) fn next_ready(&mut self) -> Option<WaitKey> {
         let wait_key = self.ready.pop_front()?;
         self.is_ready.remove(&wait_key);
@@ -175,7 +170,6 @@ impl Waits {
         all.copied().filter(|id| self.group_read(*id).is_some()).collect()
     }
 
-    /// Returns the arguments of wait `id` if it is an `XREADGROUP`.
     pub(crate) fn group_read(&self, id: WaitId) -> Option<&GroupRead> {
         match &self.waits.get(&id)?.command {
             BlockingCommand::ReadGroup { read, .. } => Some(read),
@@ -190,7 +184,6 @@ impl Waits {
         self.waits.contains_key(&id)
     }
 
-    /// Returns the session of each wait.
     pub(crate) fn sessions(&self) -> impl Iterator<Item = SessionId> {
         self.waits.keys().map(|id| id.session)
     }

@@ -11,18 +11,17 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct BridgeConfig {
-    /// `redis://[[user][:password]@]host[:port]`, or `rediss://` for TLS. Default none: there is no
-    /// bridge.
+    /// `redis://[[user][:password]@]host[:port]`, or `rediss://` for TLS. Default: no bridge.
     pub url: Option<String>,
-    /// Whether the cluster is copied to the Redis, and not the reverse. Default false.
+    /// Whether to copy from the cluster to Redis, instead of from Redis. Default `false`.
     pub write_back: bool,
     /// A file with the password, in place of the one in the URL.
     pub password_file: Option<PathBuf>,
     /// A PEM file with the authorities that are trusted. Default: those of the system.
     pub authorities_file: Option<PathBuf>,
-    /// A PEM file with the certificate, for a Redis that asks its clients for one.
+    /// A PEM file with the client certificate, if Redis requires one.
     pub certificate_file: Option<PathBuf>,
-    /// A PEM file with the key of that certificate.
+    /// A PEM file with the private key for `certificate_file`.
     pub key_file: Option<PathBuf>,
 }
 

@@ -1,7 +1,7 @@
 //! One table of the file, read into two structs.
 //!
-//! Programs build the released port settings with struct literals, so new keys go into a second
-//! struct. Invariant: an error in either part is reported with its line.
+//! Adding a field to the published port settings would break users' struct literals, so new keys go
+//! into a second struct. Invariant: an error in either part is reported with its line.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -34,8 +34,8 @@ use crate::pubsub;
 use crate::scripts;
 use crate::transport::{self, Credentials, Secret};
 
-/// The settings of a node, without its ports. [`Ports::read`](crate::adapters::Ports::read) reads a
-/// file with them.
+/// The settings of a node, without its ports. Use [`Ports::read`](crate::adapters::Ports::read) for
+/// a file that also configures ports.
 pub type Config = File<Unread, Unread>;
 
 /// A complete configuration, generic over the tables of the Redis port (`R`) and HTTP port (`H`).
@@ -117,7 +117,7 @@ where
     }
 }
 
-/// Replaces what `bytesize` says that it expects with the forms of a size.
+/// Replaces the vague "expected ..." in a `bytesize` error with examples of valid sizes.
 fn explain_size(message: &str) -> String {
     const SIZE: &str = "a size such as \"512 KiB\", \"64 MiB\" or \"2 GB\", or a number of bytes";
     let vague = ["parsable string", "integer overflow", "an integer or string"];

@@ -19,12 +19,12 @@ use crate::membership::Resolver;
 use crate::time::duration_text;
 use crate::transport::Secret;
 
-/// The `[cluster]` table. The cluster's values override those in [`ClusterConfig::shared`].
+/// The `[cluster]` table. For the settings in [`ClusterConfig::shared`], a running cluster's values
+/// take precedence.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterConfig {
-    /// The name of the cluster. Nodes of clusters with different names refuse each other. Default
-    /// `quorate`.
+    /// The cluster's name. Nodes of different clusters refuse each other. Default `quorate`.
     pub id: Label,
     /// The file with the shared secret, as written by `quorate keygen`. Default: a random secret,
     /// so no other node can join.
@@ -70,8 +70,9 @@ pub struct ClusterConfig {
     /// leader dies; lower values mistake a pause for a death.
     #[serde(with = "duration_text")]
     pub election_timeout_min: Duration,
-    /// The maximum of the randomized election timeout, and how long a follower stays loyal to its
-    /// leader. Default 400 ms. Higher values mean fewer split votes but slower elections.
+    /// The maximum of the randomized election timeout. A follower also refuses other candidates for
+    /// this long after hearing from its leader. Default 400 ms. Higher values mean fewer split
+    /// votes but slower elections.
     #[serde(with = "duration_text")]
     pub election_timeout_max: Duration,
     /// How long a process may be silent before its session expires. Default 2 s. Higher values
@@ -163,8 +164,8 @@ impl ClusterConfig {
     /// the voters grow to `voters_max`, and the program skips default ports that are in use.
     pub const FLEET: u16 = 0;
 
-    /// The `voter_replace_after` that adapts: a second after `session_timeout` if a spare node can
-    /// take the vote, and otherwise 10 s.
+    /// The adaptive value of `voter_replace_after`: 10 s, shortened to `session_timeout` plus 1 s
+    /// if a spare node can take the vote.
     pub const REPLACE_AUTO: Duration = Voting::REPLACE_AUTO;
 
     /// Returns `true` if `bootstrap_expect` is [`ClusterConfig::FLEET`].
@@ -248,8 +249,7 @@ pub struct NodeConfig {
     /// must be on a local disk, shared by the host's processes, and writable only by their user.
     /// Default: `quorate-<user id>` in the temporary directory.
     pub lock_dir: Option<PathBuf>,
-    /// A backup to bootstrap the cluster from. Not a TOML key, since that file is read at every
-    /// start.
+    /// A backup to bootstrap the cluster from. Not a TOML key, or it would apply at every start.
     #[serde(skip)]
     pub restore: Option<PathBuf>,
     /// This node's PEM certificate chain, used instead of a secret. Requires `key_file` and

@@ -16,7 +16,7 @@ const SCHEME: &str = "quorate://";
 const SYNTAX_HINT: &str = "the form is quorate://SECRET@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value], and `quorate keygen --url HOST` makes one";
 const OPTIONS: &str = "lost_majority, lost_majority_after, join_only, vote, voters, zone, advertise, keep_state, bootstrap_wait";
 const HOSTS_MAX: usize = 256;
-/// Errors do not quote longer input, which may be a misplaced secret.
+/// Longer input is not quoted in errors, because it may be a misplaced secret.
 const QUOTED_LEN_MAX: usize = 40;
 
 /// A URL that lets processes on many machines find each other.

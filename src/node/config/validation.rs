@@ -12,7 +12,6 @@ pub(crate) const FRAME_MARGIN: ByteSize = ByteSize::mib(1);
 
 const LUA_MEMORY_MIN: ByteSize = ByteSize::mib(1);
 
-/// The longest name of a host or zone.
 const LABEL_MAX: usize = 255;
 const LABEL_FORM: &str = "at most 255 bytes without control characters";
 

@@ -25,11 +25,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const INBOUND_WAIT: Duration = Duration::from_secs(2);
 /// How long a seed must be silent, and any cluster absent, before a node bootstraps.
 const SEED_TIMEOUT: Duration = Duration::from_secs(5);
-/// A node that has left replies "busy" for as long as its process runs, so this wait is bounded.
+/// How long to wait for a busy seed. A node that has left replies "busy" until its process exits.
 const BUSY_SEED_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a node waits for a higher-ranked node to bootstrap.
 const DEFER_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long an empty node waits for a silent address of a DNS name, unless the URL says otherwise.
+/// Default for the URL's `bootstrap_wait`: how long an empty node waits for silent DNS addresses.
 const BOOTSTRAP_WAIT: Duration = Duration::from_secs(300);
 /// A provisional cluster becomes established once most seeds have been members for this long.
 const ESTABLISHED_AFTER: Duration = Duration::from_secs(600);
@@ -65,7 +65,6 @@ impl BootstrapMode {
     }
 }
 
-/// Returns the other members that are alive and not leaving.
 fn candidates(node: &Node, view: &View) -> Vec<Candidate> {
     let is_active =
         |it: &&Member| it.alive && it.id != node.0.id && it.facts.state != State::Leaving;
@@ -85,8 +84,8 @@ fn candidates(node: &Node, view: &View) -> Vec<Candidate> {
 
 /// Returns `true` once every seed has replied or timed out.
 pub(super) fn are_seeds_settled(table: &SeedTable, others: &[Candidate], is_fleet: bool) -> bool {
-    // A new seed may still be dialled by members. One long-running seed suffices, so that a large
-    // start is not held up.
+    // Give existing members time to dial a seed that has only just appeared. Skip that wait if
+    // another seed has been up for a while, so that starting a large fleet is not held up.
     let answering = table.contacts.values().filter(|it| matches!(it.outcome, DialOutcome::Node(_)));
     let ages =
         answering.filter(|it| matches!(it.origin, Origin::Seed(_))).map(|it| it.since.elapsed());
@@ -105,7 +104,7 @@ pub(super) fn are_seeds_settled(table: &SeedTable, others: &[Candidate], is_flee
         all.keys().all(|it| table.contacts.contains_key(it))
     };
     table.resolved.as_ref().is_some_and(is_listed)
-        // On a busy node, a first dial can wait long for its turn.
+        // On a busy node, the first dial may still be queued.
         && table.contacts.values().all(|contact| contact.last_dial.is_some())
         && table.contacts.values().all(|contact| is_settled(&contact.outcome, contact.since))
         && table.unresolved.values().all(|(_, since)| since.elapsed() >= SEED_TIMEOUT)
@@ -118,11 +117,9 @@ pub(super) fn has_seed(table: &SeedTable) -> bool {
         || seeds.any(|it| matches!(it.outcome, DialOutcome::ThisNode | DialOutcome::Node(_)))
 }
 
-/// The state of the join and bootstrap loop.
 struct JoinLoop<'a> {
     node: &'a Node,
     mode: BootstrapMode,
-    /// The backup to restore, if any.
     backup: Option<Backup>,
     started: Instant,
     /// The earliest time at which this node may bootstrap.
@@ -223,8 +220,7 @@ impl JoinLoop<'_> {
         is_settled
     }
 
-    /// Returns the origin that a new cluster would have, or `None` if the seeds forbid one, and any
-    /// problem to report.
+    /// Returns a new cluster's origin (`None` if the seeds forbid one), and a problem to report.
     fn evaluate_seeds(
         &mut self,
         others: &[Candidate],
@@ -297,8 +293,7 @@ impl JoinLoop<'_> {
         origin
     }
 
-    /// Returns `true` if this node ranks first (highest index, then lowest id) or has deferred too
-    /// long.
+    /// Returns `true` if this node ranks first (highest index, lowest id) or has waited too long.
     fn should_bootstrap(&self, view: &View, others: &[Candidate]) -> bool {
         let rank =
             |id| Some((facts::read::<u64>(&view.get(&id)?.facts, STORED_INDEX)?, Reverse(id)));

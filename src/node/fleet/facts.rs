@@ -16,7 +16,8 @@ const VOTE: &str = "vote";
 const BOOT: &str = "boot";
 /// In milliseconds; see [`NodeTraits::distance`].
 const DISTANCE: &str = "distance";
-/// The last log index that a node's machine remembers. Also set by any node that may bootstrap.
+/// The last log index stored on a node's machine. Every node that may bootstrap sets this, to zero
+/// if it has no state.
 pub(super) const STORED_INDEX: &str = "founds";
 /// The log index of a cluster's initial state, set by the node that bootstrapped it.
 pub(super) const START_INDEX: &str = "began";
@@ -64,7 +65,6 @@ fn traits(facts: &Facts) -> Option<NodeTraits> {
     })
 }
 
-/// Forwards the members' gossiped traits to consensus.
 pub(super) fn forward_traits(node: &Node, view: &View) {
     let all = view.values().filter_map(|it| Some((it.id, traits(&it.facts)?)));
     node.0.consensus.set_traits(all.collect());

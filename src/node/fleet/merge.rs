@@ -106,7 +106,6 @@ async fn run_blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.ok()
 }
 
-/// The two states that a merge compares.
 struct MergeInputs {
     yielded: Keyspace,
     winner: Keyspace,
@@ -115,9 +114,9 @@ struct MergeInputs {
 /// Merges `branch`, returning once all its changes are in the state or in a file.
 pub(super) async fn merge(node: &Node, branch: &DivergedState) {
     let (formation, revision) = (branch.formation, branch.keyspace.revision());
-    // The users file of this node takes effect first, so that its users do not conflict.
+    // Let this node's users file take effect first, so that its users do not count as conflicts.
     let _timed_out = node.await_users(node.0.consensus.deadline()).await;
-    // A claim would raise the feature level, after which the fleet cannot be rolled back.
+    // The marker is a claim. Below level 3 it would raise the level, and prevent a rollback.
     let has_marker = !branch.is_replaced && node.level() >= Level::V0_3;
     let marker = if has_marker { Marker::acquire(node, formation).await } else { None };
     let (merged, begun) = if has_marker { Marker::read(node, formation) } else { (0, 0) };
@@ -263,7 +262,7 @@ async fn apply_claim(
     expected: Option<Bytes>,
     state: Option<Bytes>,
 ) -> Result<bool, ClaimError> {
-    // If the deletion does not happen, the saved state must keep a normal retention.
+    // When deleting, use the default retention in case the deletion fails and the state stays.
     let keep = if state.is_some() { keep } else { Claim::KEEP };
     let claim = node.claim_keeping(name, keep).await?;
     let Some(claim) = claim.filter(|it| it.saved() == expected.as_ref()) else { return Ok(false) };

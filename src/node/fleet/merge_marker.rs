@@ -34,7 +34,7 @@ fn parse(saved: &[u8]) -> Option<(u64, u64)> {
 }
 
 impl Marker {
-    /// Waits for the marker. Returns `None` if the state is full, or if another node keeps it.
+    /// Acquires the marker. Returns `None` if the state is full or another node holds it too long.
     pub(super) async fn acquire(node: &Node, formation: FormationId) -> Option<Self> {
         let deadline = Instant::now() + ACQUIRE_TIMEOUT;
         let fits = || {

@@ -44,14 +44,13 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Returns how long the processes before this one have waited for a newer copy.
     fn waited(&self) -> Duration;
 
-    /// Returns how long an empty node waits for a silent address of a DNS name, if the URL says.
+    /// Returns the URL's `bootstrap_wait`: how long an empty node waits for silent DNS addresses.
     fn bootstrap_wait(&self) -> Option<Duration>;
 
     /// Called once the node is in sync, before it serves.
     async fn admit(&self, node: &Node);
 }
 
-/// State shared by the fleet tasks.
 #[derive(Debug)]
 pub(super) struct Fleet {
     pub(super) machine: Option<Arc<dyn Machine>>,
@@ -72,7 +71,6 @@ pub(super) async fn run(node: &Node) {
     tokio::join!(seeds::run(node), facts::run(node), problems::run(node));
 }
 
-/// Notifies the node's machine that the node is in sync.
 pub(super) async fn admit(node: &Node) {
     if let Some(machine) = &node.0.fleet.machine {
         machine.admit(node).await;
@@ -87,7 +85,7 @@ impl Node {
         let members = view.values().filter(|it| it.facts.formation == Some(history.formation));
         let start_index =
             members.filter_map(|member| facts::read(&member.facts, facts::START_INDEX)).max();
-        // Up to release 0.3.0, only the index shows that a cluster continues a copy.
+        // Releases up to 0.3.0 record no ancestry, so compare indexes to detect a continuation.
         let is_continued = copy.formation().lineage != history.formation.lineage
             && copy.history.diverged_at(&history).is_none()
             && copy.position.index <= start_index.unwrap_or_else(|| consensus.applied_index());

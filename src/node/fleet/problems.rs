@@ -24,7 +24,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(7);
 const RELOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a one-off incident stays in the status.
 const INCIDENT_RETENTION: Duration = Duration::from_secs(3600);
-/// Number of polls for which a node must be late before that is reported.
+/// Number of polls that must find this node starved of CPU before that is reported.
 const LATE_POLLS: u32 = 4;
 const PROBLEMS_MAX: usize = 32;
 const SPLIT_PREFIX: &str = "a split";
@@ -40,7 +40,6 @@ pub(super) struct Problems {
 }
 
 impl Node {
-    /// Returns human-readable descriptions of the current problems.
     pub(in crate::node) fn problems(&self) -> Vec<String> {
         let Problems { active, last_incident, .. } = &self.0.fleet.problems;
         let mut all: Vec<_> = active.lock().values().map(|(text, _)| text.clone()).collect();
@@ -160,7 +159,7 @@ fn link_problems(node: &Node, down_since: &mut BTreeMap<NodeId, Instant>) -> Vec
     persistent.map(describe).collect()
 }
 
-/// Reports a lasting lack of processor time. `late_polls` rises while the node is late.
+/// Reports lasting CPU starvation. `late_polls` counts up while starved, and down otherwise.
 fn load_problem(node: &Node, late_polls: &mut u32) -> Option<(String, String)> {
     let is_late = node.0.transport.load().slowdown() > 1;
     *late_polls =

@@ -23,7 +23,7 @@ use crate::transport::{BUSY, Error, LinkInfo};
 const DIAL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between DNS lookups until the node joins a cluster.
 const JOIN_RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
-/// Applies to an address that refused the connection or belongs to this node.
+/// Delay before redialling an address that refused the connection or belongs to this node.
 const REDIAL_DELAY: Duration = Duration::from_secs(5);
 
 const BUSY_REDIAL_DELAY: Duration = Duration::from_millis(600);
@@ -49,7 +49,6 @@ pub(super) enum Origin {
     Caller(String, SocketAddr),
 }
 
-/// The dial state of one address.
 #[derive(Clone, Debug)]
 pub(super) struct Contact {
     pub(super) origin: Origin,
@@ -110,7 +109,6 @@ impl Contact {
     }
 }
 
-/// Resolves and dials the seeds until the node leaves.
 pub(super) async fn run(node: &Node) {
     tokio::select! {
         () = resolve_loop(node) => {}

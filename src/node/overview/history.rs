@@ -102,7 +102,6 @@ impl History {
         self.change_count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Records an event at the current time.
     pub(crate) fn record(&self, kind: Kind, about: String, text: String) {
         self.push(&self.entries, Entry::new(self.now().as_millis(), kind, about, text));
     }
@@ -117,8 +116,8 @@ impl History {
         self.push(&self.moves, moved);
     }
 
-    /// Calls `revise` on each recent event about a node, with its id. The closure returns `true` on
-    /// a change.
+    /// Calls `revise` with the node id of each recent join or exit, and the event itself. `revise`
+    /// returns `true` if it changed the event.
     pub(super) fn revise(&self, revise: impl Fn(&str, &mut Happening) -> bool) {
         let now = self.now().as_millis();
         let mut entries = self.entries.lock();
@@ -130,7 +129,6 @@ impl History {
         }
     }
 
-    /// Returns `true` if a retained event has this key.
     pub(crate) fn contains(&self, about: &str) -> bool {
         self.entries.lock().iter().any(|it| it.happening.about == about)
     }

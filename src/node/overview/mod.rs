@@ -104,7 +104,6 @@ impl Node {
         history::merge(all)
     }
 
-    /// Concatenates the lists that the nodes return for `query`.
     async fn gather<T: DeserializeOwned>(&self, query: &'static [u8]) -> Vec<T> {
         let answers = self.query_all(query).await.into_iter();
         answers
@@ -159,7 +158,6 @@ impl Node {
     }
 }
 
-/// Answers other nodes' queries until the node stops.
 pub(super) async fn serve(node: Node) {
     // Peers can find the responder only once they are linked to this node.
     node.ready().await;

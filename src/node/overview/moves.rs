@@ -12,7 +12,7 @@ use super::history::{Entry, Kind};
 /// The claim prefix for rooms. Must match `PREFIX` in `bindings/node/lib/colyseus/match.cjs`.
 pub(in crate::node) const ROOM_PREFIX: &str = "room:";
 
-/// Consecutive moves from one process with at most this gap form one event.
+/// Moves from one process form a single event if they are at most this far apart.
 const SERIES_GAP_MS: u64 = 10_000;
 const LISTED_OWNERS_MAX: usize = 2;
 

@@ -9,7 +9,6 @@ use crate::ids::NodeId;
 use crate::keyspace::Owner;
 use crate::node::Node;
 
-/// The owner of a bound field or member.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ElementOwner {
     pub(crate) node: NodeId,
@@ -25,8 +24,7 @@ fn owner_name(sessions: &SessionPeers, owner: Owner) -> String {
 }
 
 impl Node {
-    /// Counts the bound parts of a key (itself, fields or members) by owner name. Empty if none is
-    /// bound.
+    /// Counts the bound parts of a key (itself, fields or members) by owner name.
     #[must_use]
     #[doc(hidden)]
     pub fn owners_of_key(&self, database: u8, key: &[u8]) -> BTreeMap<String, usize> {

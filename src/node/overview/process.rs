@@ -15,7 +15,6 @@ const PID_FACT: &str = "pid";
 const TITLE_FACT: &str = "process";
 const TITLE_MAX: usize = 63;
 
-/// The process of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Process {
     pub(crate) name: String,
@@ -23,7 +22,6 @@ pub(crate) struct Process {
     pub(crate) life: ProcessState,
 }
 
-/// A process's state, as known to this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum ProcessState {
@@ -37,7 +35,6 @@ pub(crate) enum ProcessState {
     Died,
 }
 
-/// Returns the gossip facts that describe this process.
 pub(in crate::node) fn process_facts() -> impl Iterator<Item = (String, String)> {
     let title = title(|name| std::env::var(name).ok());
     let facts = [(PID_FACT, Some(std::process::id().to_string())), (TITLE_FACT, title)];
@@ -68,8 +65,7 @@ pub(super) fn display_name(member: &Member) -> String {
 }
 
 impl Node {
-    /// Returns the processes known to gossip, including those that ended within
-    /// `membership.dead_grace`.
+    /// Returns the processes known to gossip, which keeps dead ones for `membership.dead_grace`.
     pub(crate) fn processes(&self) -> BTreeMap<NodeId, Process> {
         let dead = self.0.consensus.dead().borrow().clone();
         let process = |member: &Member| {

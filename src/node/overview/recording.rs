@@ -1,4 +1,4 @@
-//! Converts a node's observations into history events.
+//! Records joins, exits, leader changes and problems in the node's history.
 //!
 //! Invariant: nodes that see the same event give it the same `about`, the key for merging
 //! histories.
@@ -22,7 +22,6 @@ fn truncated_name(name: &[u8]) -> String {
     String::from_utf8_lossy(name).chars().take(100).collect()
 }
 
-/// Returns the text for a process that joined or ended.
 fn event_text(kind: Kind, name: &str) -> String {
     match kind {
         Kind::Died => format!("{name} died"),
@@ -64,7 +63,6 @@ impl Node {
         });
     }
 
-    /// Records an application event in the history.
     pub(in crate::node) fn record_event(&self, event: &Event) {
         let own_name = || self.name_of(self.0.id);
         let halted_key = format!("halted {}", self.0.id);
@@ -123,7 +121,6 @@ impl Node {
         });
     }
 
-    /// Records that a claim's saved state was discarded.
     pub(in crate::node) fn record_discarded_state(&self, name: &[u8]) {
         let name = truncated_name(name);
         let text = format!(
@@ -151,7 +148,7 @@ impl Node {
         if self.phase() != Phase::Ready {
             return;
         }
-        // A process that replaces its session has stalled, and records that itself.
+        // Skip a process that only replaced its session after a stall. It records that itself.
         let view = self.0.membership.view();
         let is_same_process = |peer: &SessionPeer| {
             [before, after].iter().all(|all| all.values().any(|it| it.node == peer.node))
@@ -172,7 +169,6 @@ impl Node {
         }
     }
 
-    /// Records that the cluster continues in a new formation.
     pub(in crate::node) fn record_formation(&self, formation: FormationId) {
         let why =
             self.0.consensus.status().origin.unwrap_or_else(|| "another node began it".to_owned());

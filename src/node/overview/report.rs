@@ -16,14 +16,12 @@ const UNHEALTHY_LINKS_MAX: usize = 10;
 const SLOW_SUBSCRIBERS_MAX: usize = 5;
 const CHANNEL_CHARS_MAX: usize = 100;
 
-/// One node's health and statistics.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     name: String,
     version: &'static str,
     state: State,
     reason: Option<String>,
-    /// How long the embedding program has been stalled.
     stalled_ms: Option<u64>,
     /// The report's time in Unix milliseconds, by the node's clock.
     at_ms: u64,

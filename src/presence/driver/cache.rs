@@ -108,7 +108,6 @@ impl Cache {
         }
     }
 
-    /// Drops the entries beyond `CACHE_BYTES_MAX`.
     fn trim(&mut self) {
         let mut total = 0usize;
         let fits = |entry: &&Entry| {

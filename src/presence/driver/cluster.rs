@@ -1,4 +1,4 @@
-//! The driver over the cluster: rows are bound to their process, and read from this node's memory.
+//! The cluster driver: rows are bound to their process and read from this node's memory.
 //!
 //! Maps a driver's calls to commands, and knows which are safe to repeat. Invariant: every row is
 //! bound to the node's session, so a dead process's rows disappear in one step.
@@ -38,8 +38,8 @@ const REMOVE_BATCH_BYTES: usize = 512 * 1024;
 /// `processId` matches, and otherwise returns `false`.
 ///
 /// Calls for one room take effect in the order in which their futures are first polled, and a read
-/// sees all writes that began before it. While there is no leader, calls are retried for
-/// [`Config::patience`].
+/// sees all writes that began before it. While there is no leader, calls are retried until
+/// [`Config::patience`] runs out.
 #[derive(Clone)]
 pub struct ClusterDriver {
     node: Node,
@@ -96,9 +96,9 @@ impl ClusterDriver {
         Err(Error::Contended { room_id: room_id.to_owned(), tries: ATTEMPTS_MAX })
     }
 
-    /// Returns `true` if the Colyseus process `process_id` is another member of the cluster: it has
-    /// rooms that are bound to another node, and may still listen for calls. Its rooms then go by
-    /// themselves if it dies. Cost: O(rooms), and a query to each peer.
+    /// Returns `true` if the Colyseus process `process_id` is another cluster member: its rooms are
+    /// bound to another node, and it may still be listening for calls. Such rooms need no cleanup,
+    /// since they are removed when the process dies. Cost: O(rooms), and a query to each peer.
     ///
     /// # Errors
     /// As [`Driver::query`].
@@ -172,7 +172,6 @@ impl ClusterDriver {
         self.execute(budget, Retry::Allowed, Operation::new(0, command.into())).await
     }
 
-    /// Executes a write that is bound to this process.
     async fn write(
         &self,
         budget: &mut RetryBudget,
@@ -392,7 +391,7 @@ impl Driver for ClusterDriver {
             let _guard = self.order.begin("");
             let count = self.remove_all(budget, &rows).await?;
             removed = removed.saturating_add(count);
-            // Otherwise some rows changed meanwhile, so scan again.
+            // A lower count means that some rows changed meanwhile, which needs another scan.
             if count >= rows.len() {
                 break;
             }

@@ -47,16 +47,16 @@ impl Conditions {
         self.0.iter().find_map(|(field, value)| value.text().filter(|_| field == "roomId"))
     }
 
-    /// Returns a substring of every row that meets the `name` condition. Returns `None` without
-    /// that condition, or if the name might be escaped.
+    /// Returns JSON text that every row matching the `name` condition must contain. Returns `None`
+    /// if there is no such condition, or if JSON might escape the name.
     pub(super) fn name_needle(&self) -> Option<String> {
         let name = self.0.iter().find(|(field, _)| field == "name")?.1.text()?;
         let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c));
         is_plain.then(|| format!("\"name\":\"{name}\""))
     }
 
-    /// Returns the bits set in [`Row::bloom`] of every matching row. Relies on no default being a
-    /// string.
+    /// Returns the bits that every matching row has in its [`Row::bloom`]. Correct only because
+    /// `default_of` never returns a string.
     pub(super) fn bloom(&self) -> u128 {
         self.0.iter().fold(0, |bits, (_, wanted)| bits | wanted.bloom())
     }
@@ -126,7 +126,6 @@ impl Sort {
         }
     }
 
-    /// The first of the rows in this order.
     pub(super) fn first<'a>(&self, mut rows: impl Iterator<Item = &'a Row>) -> Option<&'a Row> {
         if self.0.is_empty() {
             return rows.next();
@@ -134,7 +133,6 @@ impl Sort {
         rows.reduce(|first, row| if self.is_after(first, row) { row } else { first })
     }
 
-    /// Returns `true` if `one` sorts after `other`.
     fn is_after(&self, one: &Row, other: &Row) -> bool {
         for (field, order) in &self.0 {
             let (one, other) = (sort_key(one, field), sort_key(other, field));

@@ -26,8 +26,7 @@ pub use self::local::LocalDriver;
 pub use self::redis::RedisDriver;
 pub use self::row::{Listing, Row};
 
-/// The hash from room to row, in Redis and in the cluster alike.
-/// Source: `@colyseus/redis-driver` 0.14 to 0.18.
+/// The hash of listings by room id. Source: `@colyseus/redis-driver` 0.14 to 0.18.
 pub const ROOMS_KEY: &str = "roomcaches";
 
 /// The room listings of all processes, modelled on the matchmaker driver of Colyseus 0.18.
@@ -59,7 +58,7 @@ pub trait Driver: Debug + Send + Sync {
     /// Fails if the listings cannot be read.
     async fn find_by_ids(&self, room_ids: &[String]) -> Result<BTreeMap<String, Row>, Error>;
 
-    /// Lists a room unless its id exists. Returns `true` for exactly one of any concurrent callers.
+    /// Adds a room unless its id is taken. Of several concurrent callers, only one gets `true`.
     ///
     /// # Errors
     /// Fails if the write is not confirmed; see [`Error::effect_is_none`].
@@ -71,8 +70,7 @@ pub trait Driver: Debug + Send + Sync {
     /// Fails if the write is not confirmed; see [`Error::effect_is_none`].
     async fn persist(&self, row: &Row) -> Result<bool, Error>;
 
-    /// Sets and increments fields of a room. Returns the new row, or `None` if the room is not
-    /// listed.
+    /// Sets and increments fields of a room. Returns the new row, or `None` if it is not listed.
     ///
     /// # Errors
     /// Fails if the write is not confirmed; see [`Error::effect_is_none`].

@@ -30,7 +30,6 @@ pub(super) struct WriteGuard<'a> {
 }
 
 impl WriteOrder {
-    /// Registers a write to a room.
     pub(super) fn begin(&self, room_id: &str) -> WriteGuard<'_> {
         let mut state = self.state.lock();
         state.last = state.last.saturating_add(1);

@@ -34,7 +34,6 @@ impl RedisDriver {
         Self { presence: Arc::new(presence) }
     }
 
-    /// Returns the matching rows, skipping invalid ones.
     async fn rows(&self, conditions: &Conditions) -> Result<Vec<Row>, Error> {
         let pairs = self.presence.hgetall(ROOMS_KEY).await?;
         // A substring search rules out rows without parsing them.

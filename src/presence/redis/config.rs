@@ -22,15 +22,13 @@ pub struct RedisConfig {
     /// Server URLs: `redis://[user[:password]@]host[:port][/database]`, or `rediss://…` for TLS.
     /// Default `redis://127.0.0.1:6379`. Several are allowed only as seed nodes with `is_cluster`.
     pub servers: Vec<String>,
-    /// Whether `servers` belong to a Redis Cluster, where a call's keys must share a slot. Default
-    /// false.
+    /// Whether this is a Redis Cluster, where a call's keys must share a slot. Default false.
     pub is_cluster: bool,
     /// The user, if it is not in the address. Default none. Older servers know only passwords.
     pub username: Option<String>,
     /// The password, if it is not in the address. Default none.
     pub password: Option<String>,
-    /// The database, if it is not in the address. Default none, which is 0. A Redis Cluster has
-    /// only 0.
+    /// The database, if it is not in the address. Default 0, the only one in a Redis Cluster.
     pub database: Option<u16>,
     /// The CA certificate in PEM format. Requires `rediss://`. Defaults to the system's trust
     /// store.
@@ -104,7 +102,6 @@ impl RedisConfig {
         self.servers.iter().map(|address| self.client(address)).collect()
     }
 
-    /// Returns a cluster client if `is_cluster` is set.
     pub(super) fn cluster(&self) -> Result<Option<ClusterClient>, Error> {
         if !self.is_cluster {
             return Ok(None);

@@ -55,7 +55,6 @@ impl RedisConnection {
         Outcome::new(sent.map(|values| values.into_iter().next().unwrap_or_default()))
     }
 
-    /// Sends `calls` in order and returns their outcomes.
     pub(super) async fn send_all(mut self, calls: &[&Asked]) -> Vec<Outcome> {
         let mut outcomes = Vec::with_capacity(calls.len());
         // A cluster pipeline could span servers, so send those commands one by one.
@@ -72,7 +71,6 @@ impl RedisConnection {
         outcomes
     }
 
-    /// Pipelines commands that are not transactions.
     async fn send_pipeline(&mut self, many: &[&Asked]) -> Vec<Outcome> {
         let mut pipeline = Pipeline::with_capacity(many.len());
         for call in many {

@@ -7,10 +7,9 @@ use redis::{Cmd, ErrorKind, Pipeline, RedisError, ServerError, Value};
 
 use crate::command::{Error, Reply};
 
-/// Codes of temporary errors, after which the command had no effect.
+/// Codes of transient errors, which guarantee that the command had no effect.
 const TRANSIENT_CODES: &[&str] = &["LOADING", "CLUSTERDOWN", "TRYAGAIN", "MASTERDOWN"];
 
-/// The outcome of sending a command.
 #[derive(Debug)]
 pub(super) enum Outcome {
     /// The server replied, possibly with an error.
@@ -22,7 +21,6 @@ pub(super) enum Outcome {
 }
 
 impl Outcome {
-    /// Classifies a result of the `redis` crate.
     pub(super) fn new(result: Result<Value, RedisError>) -> Self {
         let text = match result {
             Ok(Value::ServerError(error)) => refusal(&error),
@@ -84,7 +82,6 @@ pub(super) fn command(words: &[Bytes]) -> Cmd {
     command
 }
 
-/// Several commands between MULTI and EXEC.
 pub(super) fn transaction(commands: &[Vec<Bytes>]) -> Pipeline {
     let mut pipeline = Pipeline::with_capacity(commands.len());
     pipeline.atomic();

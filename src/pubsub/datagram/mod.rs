@@ -1,8 +1,8 @@
 //! Unreliable messages: one QUIC datagram each, for data that the next message replaces.
 //!
 //! ```text
-//! publish_unreliable ──► listeners of this node
-//!           └──► numbered for each peer ──► datagram ~~ may be lost ~~► track: newer than all before? ──► listeners there
+//! publish_unreliable ──► local subscribers
+//!           └──► numbered per peer ──► datagram (lossy) ──► drop if stale ──► peer's subscribers
 //! ```
 //!
 //! Nothing is sent again, and losses are only counted. Invariant: for one publisher and channel, no
@@ -29,7 +29,6 @@ use crate::transport::{Class, Datagram, Datagrams, Peer};
 /// Maximum number of datagrams processed per lock acquisition.
 const BATCH_MAX: usize = 64;
 
-/// Counters of the datagrams for one peer.
 #[derive(Debug, Default)]
 pub(super) struct SendCounters {
     /// The next sequence number.
@@ -70,7 +69,6 @@ impl UnreliableReport {
     }
 }
 
-/// A peer to send an unreliable message to.
 struct Target {
     peer: Peer,
     peer_stream: u64,
@@ -113,7 +111,6 @@ impl Hub {
         Ok(reached)
     }
 
-    /// Delivers incoming datagrams until pub/sub stops.
     pub(super) async fn receive(self: Arc<Self>, mut inbox: Datagrams) {
         let mut stopped = pin!(self.stopped());
         let mut batch = Vec::new();
@@ -133,7 +130,6 @@ impl Hub {
 }
 
 impl State {
-    /// Returns the peers that have not pruned `channel`.
     fn targets(&mut self, kind: Kind, channel: &[u8]) -> Vec<Target> {
         let pruners = self.interest.pruners(kind, channel);
         let is_pruner = |id: &crate::ids::NodeId| pruners.binary_search(id).is_ok();
@@ -148,7 +144,6 @@ impl State {
         self.peer_streams.iter().filter(|(id, _)| !is_pruner(id)).map(target).collect()
     }
 
-    /// Delivers a peer's datagram unless it is stale.
     fn receive_unreliable(&mut self, datagram: Datagram) {
         let Datagram { remote, class, body } = datagram;
         // Without a peer stream there is no state to order the sender's messages by.

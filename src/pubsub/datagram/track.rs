@@ -26,12 +26,11 @@ pub(crate) struct SequenceTracker {
     /// The inverse of `newest`, used to evict the oldest channel.
     channels: BTreeMap<u64, (Kind, Bytes)>,
     channels_max: usize,
-    /// Lowest number accepted on an untracked channel, which may have been evicted.
+    /// Lowest number accepted for an untracked channel, in case a newer number was evicted.
     floor: u64,
     pub(crate) counts: Counts,
 }
 
-/// Receive counters for one publisher.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) received: u64,

@@ -26,7 +26,6 @@ pub(crate) struct Source {
     pub(crate) peer_stream: u64,
 }
 
-/// A decoded unreliable message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UnreliableMessage {
     pub(crate) source: Source,
@@ -60,7 +59,6 @@ pub(super) fn encode(
     bytes
 }
 
-/// Decodes a message, or returns `None` if it is malformed.
 pub(super) fn decode(mut bytes: Bytes) -> Option<UnreliableMessage> {
     let source =
         Source { generation: bytes.try_get_u64().ok()?, peer_stream: bytes.try_get_u64().ok()? };

@@ -25,7 +25,6 @@ pub(crate) struct ReturnPath {
 }
 
 impl ReturnPath {
-    /// Creates a return path that can queue `capacity` bytes.
     pub(crate) fn new(capacity: u64) -> Self {
         Self { outbox: Arc::new(Outbox::new(capacity)), graft_queued: Notify::new() }
     }
@@ -48,7 +47,6 @@ pub(crate) enum ProtocolError {
     NoSpace,
 }
 
-/// Validates the names in a peer's prune or graft.
 pub(crate) fn check_names(names: &[Name], limit: u64) -> Result<(), ProtocolError> {
     if names.len() > wire::NAMES_MAX {
         return Err(ProtocolError::TooManyNames { found: names.len() });
@@ -115,14 +113,12 @@ impl State {
         let _outcome = self.execute(actions);
     }
 
-    /// Reports a gap in a publisher's messages to every subscriber.
     pub(crate) fn report_gap(&self, publisher: NodeId, gap: Option<Gap>) {
         let Some(Gap { count }) = gap else { return };
         let cause = Cause::Link { publisher };
         self.table.active().for_each(|listener| listener.queue.report_loss(cause, count));
     }
 
-    /// Registers a publisher's new incoming stream.
     pub(crate) fn open(
         &mut self,
         publisher: NodeId,
@@ -215,7 +211,6 @@ impl State {
         }
     }
 
-    /// Returns `true` if any local subscription matches `channel`.
     fn is_wanted(&self, kind: Kind, channel: &[u8]) -> bool {
         let mut is_wanted = false;
         self.table.matching(kind, channel, |_| is_wanted = true);

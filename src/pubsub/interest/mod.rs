@@ -5,12 +5,12 @@
 //! subscriber is told that a stream broke.
 //!
 //! ```text
-//!  publisher                                                      listener
+//!  publisher                                                      subscribing node
 //!  message ───────────────────────────────────────────────────►   no subscriber wants it, for the n-th time
-//!          ◄───────────────────────────────────────── Prune ───   noted first, then said
-//!  withholds it …                                                 subscribe: it is noted, so
+//!          ◄───────────────────────────────────────── Prune ───   recorded first, then sent
+//!  withholds it …                                                 subscribe finds the record, so
 //!          ◄─────────────────────────────────────── Graft id ──   wait
-//!  forgets the prune ──────── Grafted id ─────────────────────►   the note goes, the subscribe resolves
+//!  forgets the prune ──────── Grafted id ─────────────────────►   record removed, subscribe resolves
 //! ```
 //!
 //! Why it holds:
@@ -56,26 +56,50 @@ pub(super) enum Event<'a> {
     /// A QUIC stream to this peer is about to begin or has ended, or the peer is unlinked.
     PeerReset(NodeId),
     /// A peer has no subscribers for these channels.
-    Pruned { peer: NodeId, names: Vec<Name> },
+    Pruned {
+        peer: NodeId,
+        names: Vec<Name>,
+    },
     /// A peer wants these channels again.
-    GraftRequested { peer: NodeId, id: u64, names: &'a [Name] },
+    GraftRequested {
+        peer: NodeId,
+        id: u64,
+        names: &'a [Name],
+    },
     /// A new stream from this publisher has superseded all earlier ones.
     Opened(NodeId),
     /// The publisher's newest stream has ended. A clean end means that it has stopped publishing.
-    Closed { publisher: NodeId, is_clean: bool },
+    Closed {
+        publisher: NodeId,
+        is_clean: bool,
+    },
     /// A publisher whose stream has ended will not open another one.
     Forgotten(NodeId),
     /// A message from this publisher reached no subscriber.
-    Unwanted { publisher: NodeId, kind: Kind, channel: &'a [u8] },
+    Unwanted {
+        publisher: NodeId,
+        kind: Kind,
+        channel: &'a [u8],
+    },
     /// Like `Unwanted`, but a distant publisher is waiting for the count, so prune immediately.
-    UnwantedUrgent { publisher: NodeId, kind: Kind, channel: &'a [u8] },
+    UnwantedUrgent {
+        publisher: NodeId,
+        kind: Kind,
+        channel: &'a [u8],
+    },
     /// A publisher has acknowledged a graft.
-    Acknowledged { publisher: NodeId, id: u64 },
+    Acknowledged {
+        publisher: NodeId,
+        id: u64,
+    },
     /// A local subscription has been added to the table.
-    Subscribed { subscriber: SubscriberId, kind: Kind, name: &'a [u8] },
+    Subscribed {
+        subscriber: SubscriberId,
+        kind: Kind,
+        name: &'a [u8],
+    },
     /// The wait for this ticket was cancelled.
     Cancelled(Ticket),
-    /// A subscriber was dropped.
     Dropped(SubscriberId),
 }
 
@@ -98,7 +122,6 @@ pub(super) enum Action {
     Refuse { publisher: NodeId, id: u64 },
 }
 
-/// The pruning threshold and the size limits of the prune tables.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     /// Number of unwanted messages that triggers a prune. Zero disables pruning.
@@ -116,7 +139,6 @@ impl Limits {
     }
 }
 
-/// Pruning statistics for one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PruneStats {
     /// Channels that the peer has pruned at this node.

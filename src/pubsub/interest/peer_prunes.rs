@@ -18,7 +18,6 @@ const EVICTION_SCAN_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct PeerPrunes {
     channels: IndexMap<Name, Pruners>,
-    /// How many channels each peer has pruned.
     counts: BTreeMap<NodeId, u64>,
     /// The sum of `counts`.
     pruned: usize,
@@ -28,7 +27,6 @@ pub(super) struct PeerPrunes {
     clock_hand: usize,
 }
 
-/// The peers that have pruned one channel.
 #[derive(Debug)]
 struct Pruners {
     /// Sorted and never empty.
@@ -105,7 +103,6 @@ impl PeerPrunes {
         self.decrement(peer, 1);
     }
 
-    /// Removes all prunes of a peer.
     pub(super) fn clear(&mut self, peer: NodeId) {
         let Some(count) = self.counts.get(&peer).copied() else { return };
         let bytes = &mut self.bytes;
@@ -129,12 +126,10 @@ impl PeerPrunes {
         }
     }
 
-    /// Returns how many channels a peer has pruned.
     pub(super) fn count(&self, peer: NodeId) -> u64 {
         self.counts.get(&peer).copied().unwrap_or(0)
     }
 
-    /// Asserts that the cached totals are correct and within the limits.
     #[cfg(test)]
     pub(super) fn check(&self, limits: Limits) {
         let pruned: usize = self.channels.values().map(|pruners| pruners.peers.len()).sum();

@@ -15,7 +15,7 @@ use crate::pubsub::Kind;
 use crate::pubsub::peers::wire;
 use crate::pubsub::subscribers::table::SubscriberId;
 
-/// A prune is resent after this many times `prune_after` messages, in case it was evicted.
+/// Resend a prune every `prune_after` × this many messages, in case the publisher evicted it.
 const PRUNE_RESEND_FACTOR: u32 = 64;
 /// A full table evicts one in this many of its records.
 const EVICTION_DIVISOR: usize = 64;
@@ -25,7 +25,6 @@ const EVICTION_DIVISOR: usize = 64;
 pub(super) struct PruneTable {
     channels: BTreeMap<Bytes, Vec<PruneRecord>>,
     sharded: BTreeMap<Bytes, Vec<PruneRecord>>,
-    /// Total number of records.
     len: usize,
     /// Total length of the distinct channel names.
     bytes: u64,
@@ -55,7 +54,7 @@ struct Publisher {
     prunes: u64,
     /// Number of grafts sent to this publisher.
     grafts: u64,
-    /// Subscribers of channels left pruned by a broken stream, due a loss report on reconnect.
+    /// Subscribers owed a loss report on reconnect, because a broken stream prevented their graft.
     to_notify: BTreeSet<SubscriberId>,
 }
 
@@ -87,8 +86,7 @@ impl PruneTable {
         self.last_number
     }
 
-    /// Clears a publisher's prunes, since a new stream withholds nothing, and reports possible
-    /// losses.
+    /// Clears a publisher's prunes, as a new stream withholds nothing, and reports any losses.
     pub(super) fn on_opened(&mut self, publisher: NodeId) -> Vec<Action> {
         self.remove_records(publisher);
         let mut actions = Vec::new();
@@ -284,7 +282,6 @@ impl PruneTable {
         actions
     }
 
-    /// Returns the records whose channel matches a subscription.
     fn matching(&self, kind: Kind, name: &[u8]) -> Vec<(Name, PruneRecord)> {
         let expand = |kind: Kind, channel: &Bytes, records: &[PruneRecord]| {
             let pairs = records.iter().map(|record| ((kind, channel.clone()), *record));
@@ -370,7 +367,6 @@ impl PruneTable {
         self.grafts.iter().find(|(_, graft)| graft.publisher == publisher).map(|(id, _)| *id)
     }
 
-    /// Sets or clears the pending graft of a record.
     fn set_graft(&mut self, publisher: NodeId, (kind, channel): &Name, graft: Option<u64>) {
         let records = self.map_mut(*kind).get_mut(channel).into_iter().flatten();
         records
@@ -415,21 +411,18 @@ impl PruneTable {
         }
     }
 
-    /// Returns `true` if a publisher may withhold a channel.
     #[cfg(test)]
     pub(super) fn has(&self, publisher: NodeId, kind: Kind, channel: &[u8]) -> bool {
         let records = self.map(kind).get(channel);
         records.is_some_and(|records| records.iter().any(|record| record.publisher == publisher))
     }
 
-    /// Returns `true` if no graft, ticket or loss report is pending.
     #[cfg(test)]
     pub(super) fn is_idle(&self) -> bool {
         let must_notify = self.publishers.values().any(|entry| !entry.to_notify.is_empty());
         self.grafts.is_empty() && self.tickets.is_empty() && !must_notify
     }
 
-    /// Asserts that the cached totals are correct and within the limits.
     #[cfg(test)]
     pub(super) fn check(&self, limits: Limits) {
         let spaces = || self.channels.iter().chain(&self.sharded);

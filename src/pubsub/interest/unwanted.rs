@@ -26,7 +26,6 @@ struct Slot {
 }
 
 impl UnwantedCounter {
-    /// Increments a counter and returns its new value.
     pub(super) fn count(&mut self, publisher: NodeId, kind: Kind, channel: &[u8]) -> u32 {
         if self.rows.is_empty() {
             self.rows = vec![[Slot::default(); SLOTS_PER_ROW]; ROWS];

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use super::wire::Hello;
 use crate::ids::NodeId;
 
-/// The incoming streams by publisher.
 #[derive(Debug, Default)]
 pub(crate) struct InboundStreams(BTreeMap<NodeId, InboundStream>);
 
@@ -26,7 +25,6 @@ impl StreamId {
     }
 }
 
-/// The receive state for one publisher.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InboundStream {
     stream: StreamId,
@@ -36,7 +34,6 @@ pub(crate) struct InboundStream {
     is_clean: bool,
     /// The expected sequence number of the next message.
     expected: u64,
-    /// Number of messages received.
     pub(crate) received: u64,
     /// Number of messages known to be lost.
     pub(crate) missed: u64,
@@ -50,11 +47,9 @@ pub(crate) struct Gap {
 }
 
 impl Gap {
-    /// A gap of unknown size.
     pub(crate) const UNKNOWN: Self = Self { count: None };
 }
 
-/// The reason to stop reading a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SequenceError {
     #[error("a newer stream has taken its place")]

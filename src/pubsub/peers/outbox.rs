@@ -47,7 +47,7 @@ struct QueuedFrames {
     /// One past the last sequence number that was sent or reported to the receiver as lost.
     announced: u64,
     dropped: u64,
-    /// Messages, and total bytes of all frames, handed to the writer.
+    /// Number of messages handed to the writer.
     sent: u64,
     sent_bytes: u64,
 }
@@ -65,7 +65,6 @@ impl Entry {
     }
 }
 
-/// An outbox's current size and lifetime counters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OutboxStats {
     pub(crate) bytes: u64,
@@ -94,7 +93,6 @@ impl Outbox {
         }
     }
 
-    /// Queues one message. Returns `false` if it was dropped.
     #[cfg(test)]
     fn push_message(&self, frame: Bytes) -> bool {
         self.push_messages(&[frame]) == 1

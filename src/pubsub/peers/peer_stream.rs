@@ -45,12 +45,10 @@ pub(crate) struct Links {
     pub(crate) generation: u64,
 }
 
-/// The state of an outgoing peer stream.
 #[derive(Debug)]
 pub(crate) struct PeerStream {
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) address: SocketAddr,
-    /// Whether a stream is open.
     pub(crate) is_up: bool,
     /// Whether a query to the peer timed out and the peer has not replied since.
     pub(crate) is_silent: bool,
@@ -69,14 +67,14 @@ pub(crate) struct PeerStream {
     pub(crate) number: u64,
     /// The position of the last [`Control::Behind`].
     log_fence: u64,
-    /// State of the unreliable messages to and from the peer.
+    /// Counters of the unreliable messages sent to the peer.
     pub(crate) datagrams: Arc<datagram::SendCounters>,
     pub(crate) tracker: datagram::SequenceTracker,
     task: Option<JoinHandle<()>>,
 }
 
 impl PeerStream {
-    /// Orders all later frames after the log's messages up to `position`.
+    /// Makes the peer deliver the log's messages up to `position` before any later frame.
     pub(crate) fn fence_after(&mut self, position: u64) {
         if self.log_fence != position && self.outbox.push_control(&Control::Behind { position }) {
             self.log_fence = position;
@@ -95,7 +93,6 @@ impl PeerStream {
         self.outbox.finish();
     }
 
-    /// Returns `true` if the peer can be expected to reply.
     pub(crate) const fn is_responsive(&self) -> bool {
         self.is_up && !self.is_silent && !self.is_dead
     }
@@ -161,7 +158,6 @@ impl Hub {
         Some(outbox)
     }
 
-    /// Ends a peer stream.
     pub(crate) fn unlink(&self, peer: NodeId) {
         self.state().unlink(peer);
     }
@@ -321,7 +317,6 @@ async fn run_stream(hub: &Arc<Hub>, peer: NodeId, outbox: &Arc<Outbox>) -> Resul
     result.map_err(|reason| StreamError { was_up: true, reason })
 }
 
-/// Writes the outbox until it ends.
 async fn write(
     sender: &mut FrameSender,
     hello: Hello,
@@ -340,7 +335,6 @@ async fn write(
     Ok(())
 }
 
-/// Reads the peer's answers until the stream ends.
 async fn read(
     receiver: &mut FrameReceiver,
     hub: &Hub,
@@ -375,7 +369,6 @@ async fn read(
 }
 
 impl Hub {
-    /// Handles a control frame from the return path of a peer stream.
     fn handle_control(
         &self,
         peer: NodeId,

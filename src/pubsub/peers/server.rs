@@ -23,12 +23,11 @@ use crate::transport::{FrameReceiver, FrameSender, Inbound, Remote};
 /// Capacity of a return path in bytes, raised if needed to fit two maximum-size messages.
 const RETURN_PATH_CAPACITY: u64 = 32 * 1024 * 1024;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
-/// Above this round-trip time, a single counted message without subscribers triggers a prune.
+/// Above this round-trip time, prune at the first unwanted message whose publisher awaits a count.
 const DISTANT_RTT: Duration = Duration::from_millis(25);
 /// Maximum number of buffered frames added to a batch, which is processed under one lock.
 const BATCH_MAX: usize = 128;
 
-/// The reason an incoming stream was dropped.
 #[derive(Debug, thiserror::Error)]
 enum ServeError {
     #[error(transparent)]
@@ -64,7 +63,6 @@ impl ServeError {
     }
 }
 
-/// Serves one incoming stream until it ends.
 pub(crate) async fn serve(hub: Arc<Hub>, inbound: Inbound) {
     let Inbound { remote, mut sender, mut receiver, .. } = inbound;
     let capacity = RETURN_PATH_CAPACITY.max(hub.config.message_max.as_u64().saturating_mul(2));
@@ -153,7 +151,6 @@ struct FrameBatch {
 }
 
 impl FrameBatch {
-    /// Returns `true` if a message belongs to the run.
     fn continues_run(&self, publication: &Publication) -> bool {
         self.run.first().is_none_or(|first| {
             (first.kind, &first.channel) == (publication.kind, &publication.channel)
@@ -351,7 +348,6 @@ impl Drop for Reader<'_> {
 }
 
 impl State {
-    /// Completes the attach request that `peer` has confirmed.
     fn complete_attach(&mut self, id: u64, peer: NodeId) {
         if self.pending_attaches.get(&id).is_some_and(|(target, _)| *target == peer)
             && let Some((_, done)) = self.pending_attaches.remove(&id)

@@ -22,7 +22,6 @@ const MESSAGE: u8 = 0;
 const CONTROL: u8 = 1;
 const CHANNEL: u8 = 0;
 const SHARDED: u8 = 1;
-/// Size of a message frame's fixed header.
 const HEADER_LEN: usize = 1 + 1 + 8 + 8 + 4;
 /// Maximum size of a control frame, which also bounds the allocations for decoding it.
 const CONTROL_MAX: usize = 1024 * 1024;
@@ -31,14 +30,11 @@ pub(crate) const CHUNK_BYTES: usize = 256 * 1024;
 /// Maximum number of names in one prune or graft.
 pub(crate) const NAMES_MAX: usize = CHUNK_BYTES / 8 + 2;
 
-/// A decoded frame of a peer stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
     Message(Publication),
     Control(Control),
-    /// A request to a responder.
     Request(frame::Request),
-    /// A responder's reply.
     Reply(frame::Reply),
 }
 
@@ -58,37 +54,70 @@ pub(crate) struct Publication {
 /// return path; the publisher sends all others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Control {
-    /// The first frame of a stream.
     Hello(Hello),
     /// The following messages are numbered consecutively from `first`.
-    Run { first: u64 },
+    Run {
+        first: u64,
+    },
     /// Asks the receiver to open a peer stream back and send [`Control::Attached`] on it.
-    Attach { id: u64 },
+    Attach {
+        id: u64,
+    },
     /// Confirms that the sender's later messages will arrive on this peer stream.
-    Attached { id: u64 },
+    Attached {
+        id: u64,
+    },
     /// A query about the receiver's subscriptions.
-    Query { id: u64, question: Question },
+    Query {
+        id: u64,
+        question: Question,
+    },
     /// Pairs of count id and number of subscriptions reached, one per message.
     Counts(Vec<(u64, u64)>),
     /// One chunk of the answer to a query.
-    Answer { id: u64, answer: Answer, is_last: bool },
+    Answer {
+        id: u64,
+        answer: Answer,
+        is_last: bool,
+    },
     /// Asks whether the receiver has a responder for `channel`.
-    Seek { id: u64, channel: Bytes },
-    /// The reply to [`Control::Seek`].
-    SeekReply { id: u64, has_responder: bool },
+    Seek {
+        id: u64,
+        channel: Bytes,
+    },
+    SeekReply {
+        id: u64,
+        has_responder: bool,
+    },
     /// There will be no reply to a request.
-    Refused { id: u64, refusal: frame::Refusal },
+    Refused {
+        id: u64,
+        refusal: frame::Refusal,
+    },
     /// Asks the publisher to stop sending these channels.
-    Prune { names: Vec<Name> },
+    Prune {
+        names: Vec<Name>,
+    },
     /// Asks the publisher to resume sending these channels and to acknowledge that.
-    Graft { id: u64, names: Vec<Name> },
+    Graft {
+        id: u64,
+        names: Vec<Name>,
+    },
     /// Acknowledges a graft. Valid only on the stream `attempt`, on which the graft arrived.
-    Grafted { attempt: u64, id: u64 },
+    Grafted {
+        attempt: u64,
+        id: u64,
+    },
     /// Later frames must wait for the log's messages up to `position`. Needs feature level 3.
-    Behind { position: u64 },
-    /// The next message on `channel` is a call whose reply on `reply` only the sender needs. Not
+    Behind {
+        position: u64,
+    },
+    /// The next message on `channel` is a call: route its answer on `reply` to the sender only. Not
     /// supported by release 0.2.0.
-    ReplyTo { channel: Bytes, reply: Bytes },
+    ReplyTo {
+        channel: Bytes,
+        reply: Bytes,
+    },
 }
 
 /// The first frame of each QUIC stream of a peer stream.
@@ -115,16 +144,13 @@ pub(crate) enum Question {
     Receivers { names: Vec<Name> },
 }
 
-/// The answer to a [`Question`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    /// Answers [`Question::Names`].
     Names(Vec<Bytes>),
     /// Answers [`Question::Counts`] or [`Question::Receivers`], in the order asked.
     Counts(Vec<u64>),
 }
 
-/// An error in decoding a frame.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("message frame of {0} bytes is cut short")]
@@ -137,7 +163,6 @@ pub(crate) enum Error {
     Malformed(#[from] codec::Error),
 }
 
-/// Encodes a single message.
 #[cfg(test)]
 pub(crate) fn message(
     kind: Kind,
@@ -170,7 +195,6 @@ pub(crate) fn messages<'a>(
     sizes.map(|size| buffer.split_to(size)).collect()
 }
 
-/// Encodes a control frame.
 pub(crate) fn control(control: &Control) -> Bytes {
     let mut frame = BytesMut::with_capacity(32);
     frame.put_u8(CONTROL);
@@ -178,7 +202,6 @@ pub(crate) fn control(control: &Control) -> Bytes {
     frame.freeze()
 }
 
-/// Decodes one frame.
 pub(crate) fn decode(mut frame: Bytes) -> Result<Frame, Error> {
     let size = frame.len();
     match frame.try_get_u8().map_err(|_| Error::Truncated(size))? {

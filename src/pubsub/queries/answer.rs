@@ -1,8 +1,7 @@
 //! Answers queries about this node's subscribers.
 //!
-//! Builds a long answer in steps, so that it does not delay messages. Invariants: the lock is held
-//! for a bounded number of names at a time; a name that has a subscriber throughout is in the
-//! answer.
+//! Builds a long answer in steps and releases the lock between them, so that messages keep flowing.
+//! A name that stays subscribed during the whole query is always included.
 
 use bytes::Bytes;
 

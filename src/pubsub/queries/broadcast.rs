@@ -1,5 +1,4 @@
-//! Sends a query to all nodes and waits for the answers. Also asks a member to open its peer
-//! stream.
+//! Broadcasts queries and collects the answers. Also asks members to open their peer streams.
 //!
 //! Every query has a deadline, and dropping a query removes its state.
 
@@ -46,8 +45,7 @@ impl Hub {
         (names, answers.is_complete)
     }
 
-    /// Returns the cluster-wide number of direct subscribers of each channel. With `only`, no
-    /// other peer is queried.
+    /// Counts each channel's direct subscribers on this node and on all peers, or just on `only`.
     pub(crate) async fn subscriber_counts(
         self: &Arc<Self>,
         kind: Kind,

@@ -101,7 +101,6 @@ impl<A> Collector<A> {
         self.queries.remove(&id).map(|query| (query.sum, query.remaining))
     }
 
-    /// Returns the number of queries in flight.
     pub(crate) fn len(&self) -> usize {
         self.queries.len()
     }

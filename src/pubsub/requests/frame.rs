@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! request   0x02 | attempt u64 | id u64 | channel length u32 | channel | payload          big-endian
-//! reply     0x03 | id u64 | payload                                      on the way back
+//! reply     0x03 | id u64 | payload                                      on the return path
 //! ```
 //!
 //! Invariants: no bytes from a peer cause a panic; decoded data shares its frame's memory.
@@ -10,15 +10,13 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-/// The first byte of a request.
 pub(in crate::pubsub) const REQUEST: u8 = 2;
-/// The first byte of a reply.
 pub(in crate::pubsub) const REPLY: u8 = 3;
 
 /// A request on its way to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::pubsub) struct Request {
-    /// The stream that the request was queued for. On any other, the sender has already failed it.
+    /// The QUIC stream this was queued for. If it arrives on another, the sender has failed it.
     pub(in crate::pubsub) attempt: u64,
     /// The id that the reply must carry.
     pub(in crate::pubsub) id: u64,
@@ -45,7 +43,6 @@ pub(in crate::pubsub) enum Refusal {
     TooLarge { size: u64, limit: u64 },
 }
 
-/// Encodes a request.
 pub(in crate::pubsub) fn request(attempt: u64, id: u64, channel: &[u8], payload: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(1 + 8 + 8 + 4 + channel.len() + payload.len());
     frame.put_u8(REQUEST);
@@ -57,7 +54,6 @@ pub(in crate::pubsub) fn request(attempt: u64, id: u64, channel: &[u8], payload:
     frame.freeze()
 }
 
-/// Encodes a reply.
 pub(in crate::pubsub) fn reply(id: u64, payload: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(1 + 8 + payload.len());
     frame.put_u8(REPLY);

@@ -12,7 +12,6 @@ use tokio::sync::Notify;
 
 use crate::pubsub::peers::outbox::Outbox;
 
-/// Requests that wait for a responder.
 #[derive(Debug)]
 pub(super) struct Inbox {
     pub(super) channel: Bytes,
@@ -37,10 +36,14 @@ pub(super) struct QueuedRequest {
 /// The sender of a request, to which the reply goes.
 #[derive(Clone, Debug)]
 pub(super) enum Origin {
-    /// A caller on this node.
-    Local { id: u64 },
+    Local {
+        id: u64,
+    },
     /// A peer, reached through the return path of the stream that carried the request.
-    Peer { outbox: Arc<Outbox>, id: u64 },
+    Peer {
+        outbox: Arc<Outbox>,
+        id: u64,
+    },
 }
 
 impl Inbox {

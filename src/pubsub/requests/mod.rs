@@ -1,9 +1,9 @@
 //! Request/reply: each request goes to one responder somewhere in the cluster.
 //!
 //! ```text
-//! request ──► asking ──► peer stream ──► responders ──► inbox ──► Responder::next
+//! request ──► pending ─► peer stream ──► responders ──► inbox ──► Responder::next
 //!                ▲                                                       │
-//!                └──────── way back of that stream ◄──────────── Request::reply
+//!                └────── return path of that stream ◄─────────── Request::reply
 //! ```
 //!
 //! `pending`, `responders` and `routes` make the decisions without I/O, and this file executes
@@ -48,7 +48,6 @@ const OVERHEAD: u64 = 256;
 /// Bytes of the return path that are reserved for control frames.
 const CONTROL_RESERVE: u64 = 256 * 1024;
 
-/// The requests and responders of this node.
 pub(super) struct Requests {
     pending: PendingRequests,
     responders: Responders,
@@ -123,7 +122,6 @@ impl Drop for RequestHandle {
 }
 
 impl Hub {
-    /// Sends a request to one responder and waits for its reply.
     pub(super) async fn request(
         self: &Arc<Self>,
         channel: &[u8],
@@ -168,7 +166,6 @@ impl Hub {
         Ok(RequestHandle { hub: Arc::clone(self), id, reply })
     }
 
-    /// Registers a responder for `channel`.
     pub(super) fn respond(self: &Arc<Self>, channel: &[u8]) -> Result<Responder, Error> {
         let mut state = self.state();
         if state.is_stopped {
@@ -243,7 +240,6 @@ impl State {
         }
     }
 
-    /// Sends a refusal to the request's origin.
     fn reject(&mut self, origin: Origin, refusal: Refusal) {
         match origin {
             Origin::Local { id } => {
@@ -273,7 +269,6 @@ impl State {
         self.update_requests(Event::Refused { site: ResponderSite::Peer(peer), id, refusal });
     }
 
-    /// Ends all requests and responders.
     pub(super) fn stop_requests(&mut self) {
         self.update_requests(Event::Stopped);
         for (responder, inbox) in std::mem::take(&mut self.requests.inboxes) {
@@ -285,8 +280,7 @@ impl State {
     }
 }
 
-/// Sends a refusal to a peer. If even that does not fit, breaks the stream so that the peer learns
-/// that replies were lost.
+/// Sends a refusal. If it does not fit, breaks the stream so that the peer notices the loss.
 fn refuse(outbox: &Outbox, id: u64, refusal: Refusal) {
     if !outbox.push_control(&Control::Refused { id, refusal }) {
         outbox.discard();

@@ -1,10 +1,10 @@
 //! State machine that routes and completes this node's pending requests, without I/O.
 //!
 //! ```text
-//! Asked ──► Here ──none here──► (route) ──► Sent ──reply, refusal, end of the link──► End
+//! Asked ──► Local ──none──────► (route) ──► Sent ──reply, refusal, link lost──► End
 //!                    │                       │ ▲
 //!                    └──► Seeking ◄──none────┘ │
-//!                           │  └──"here"───────┘         all said none: End
+//!                           │  └──found────────┘         no peer has one: End
 //!                           └──► …
 //! ```
 //!
@@ -24,7 +24,6 @@ use crate::pubsub::Config;
 /// Per-request overhead counted against the byte limit.
 const OVERHEAD: u64 = 256;
 
-/// Limits on the requests in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) requests: u64,
@@ -37,7 +36,6 @@ impl Limits {
     }
 }
 
-/// The location of a responder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::pubsub) enum ResponderSite {
     Local,
@@ -48,26 +46,48 @@ pub(in crate::pubsub) enum ResponderSite {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::pubsub) enum Event {
     /// A local caller has made a request.
-    Asked { id: u64, channel: Bytes, payload: Bytes },
-    /// The caller has stopped waiting.
-    Cancelled { id: u64 },
+    Asked {
+        id: u64,
+        channel: Bytes,
+        payload: Bytes,
+    },
+    Cancelled {
+        id: u64,
+    },
     /// A peer reports whether it has a responder for a request's channel.
-    SeekReply { peer: NodeId, id: u64, has_responder: bool },
-    /// The responder has replied.
-    Replied { site: ResponderSite, id: u64, payload: Bytes },
-    /// The request was refused.
-    Refused { site: ResponderSite, id: u64, refusal: Refusal },
+    SeekReply {
+        peer: NodeId,
+        id: u64,
+        has_responder: bool,
+    },
+    Replied {
+        site: ResponderSite,
+        id: u64,
+        payload: Bytes,
+    },
+    Refused {
+        site: ResponderSite,
+        id: u64,
+        refusal: Refusal,
+    },
     /// A request could not be queued for the peer.
-    LinkFull { peer: NodeId, id: u64, waiting: u64, limit: u64 },
+    LinkFull {
+        peer: NodeId,
+        id: u64,
+        waiting: u64,
+        limit: u64,
+    },
     /// This peer is linked, but its peer stream is not up yet.
     Linked(NodeId),
     /// The peer stream is up; `attempt` names its QUIC stream.
-    Up { peer: NodeId, attempt: u64 },
+    Up {
+        peer: NodeId,
+        attempt: u64,
+    },
     /// The stream has ended, and its outstanding replies are lost.
     Down(NodeId),
     /// The peer is no longer a member.
     Unlinked(NodeId),
-    /// This node is stopping.
     Stopped,
 }
 
@@ -75,16 +95,31 @@ pub(in crate::pubsub) enum Event {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     /// Hand the request to a responder of this node, or refuse it.
-    Dispatch { id: u64, channel: Bytes, payload: Bytes },
+    Dispatch {
+        id: u64,
+        channel: Bytes,
+        payload: Bytes,
+    },
     /// Ask a peer whether it has a responder.
-    Seek { peer: NodeId, id: u64, channel: Bytes },
+    Seek {
+        peer: NodeId,
+        id: u64,
+        channel: Bytes,
+    },
     /// Send the request to a peer.
-    Send { peer: NodeId, attempt: u64, id: u64, channel: Bytes, payload: Bytes },
-    /// Deliver the result to the caller.
-    End { id: u64, result: Result<Bytes, RequestError> },
+    Send {
+        peer: NodeId,
+        attempt: u64,
+        id: u64,
+        channel: Bytes,
+        payload: Bytes,
+    },
+    End {
+        id: u64,
+        result: Result<Bytes, RequestError>,
+    },
 }
 
-/// This node's requests in flight.
 #[derive(Debug)]
 pub(super) struct PendingRequests {
     limits: Limits,
@@ -289,7 +324,6 @@ impl PendingRequests {
         self.fail_if_exhausted(id)
     }
 
-    /// Ends a request when no peer is left to ask.
     fn fail_if_exhausted(&mut self, id: u64) -> Vec<Action> {
         let is_exhausted = |request: &Request| matches!(&request.stage, Stage::Seeking(remaining) if remaining.is_empty());
         if !self.requests.get(&id).is_some_and(is_exhausted) {
@@ -309,7 +343,6 @@ impl PendingRequests {
         self.requests.iter().filter_map(seek).collect()
     }
 
-    /// Fails the requests that were sent to `peer`.
     fn on_disconnected(&mut self, peer: NodeId) -> Vec<Action> {
         self.routes.forget(peer);
         let stage = Stage::Sent(ResponderSite::Peer(peer));

@@ -15,7 +15,6 @@ use crate::pubsub::{Config, Error};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ResponderId(u64);
 
-/// Limits on the number of responders and on each one's load.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) name: u64,
@@ -35,7 +34,6 @@ impl Limits {
     }
 }
 
-/// The result of choosing a responder for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Choice {
     /// The chosen responder. The request has been added to its load.
@@ -49,7 +47,6 @@ pub(super) enum Choice {
     NoResponder,
 }
 
-/// The responders of this node.
 #[derive(Debug)]
 pub(super) struct Responders {
     limits: Limits,
@@ -78,10 +75,6 @@ impl Responders {
         Self { limits, channels: IndexMap::new(), loads: BTreeMap::new(), last_id: 0 }
     }
 
-    /// Adds a responder.
-    ///
-    /// # Errors
-    /// Fails if the name is too long or there are too many responders.
     pub(super) fn open(&mut self, channel: &[u8]) -> Result<ResponderId, Error> {
         let (size, limit) = (channel.len() as u64, self.limits.name);
         if size > limit {
@@ -99,7 +92,6 @@ impl Responders {
         Ok(id)
     }
 
-    /// Removes a responder and its load.
     pub(super) fn close(&mut self, responder: ResponderId) {
         let Some(load) = self.loads.remove(&responder) else { return };
         let Some(group) = self.channels.get_mut(&load.channel) else { return };
@@ -109,7 +101,6 @@ impl Responders {
         }
     }
 
-    /// Returns `true` if a channel has a responder on this node.
     pub(super) fn has(&self, channel: &[u8]) -> bool {
         self.channels.contains_key(channel)
     }
@@ -136,7 +127,6 @@ impl Responders {
         busy
     }
 
-    /// Subtracts an answered request from a responder's load.
     pub(super) fn release(&mut self, responder: ResponderId, size: u64) {
         if let Some(load) = self.loads.get_mut(&responder) {
             load.requests = load.requests.saturating_sub(1);

@@ -7,7 +7,6 @@ use indexmap::IndexMap;
 
 use crate::ids::NodeId;
 
-/// Maximum number of cached routes.
 const COUNT_MAX: usize = 16_384;
 /// Maximum total size of the cached channel names.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -28,7 +27,6 @@ struct Route {
 }
 
 impl Routes {
-    /// Returns the node that last had a responder.
     pub(super) fn get(&mut self, channel: &[u8]) -> Option<NodeId> {
         let route = self.by_channel.get_mut(channel)?;
         self.last_use += 1;
@@ -39,7 +37,6 @@ impl Routes {
         Some(route.node)
     }
 
-    /// Remembers that a node has a responder.
     pub(super) fn insert(&mut self, channel: &Bytes, node: NodeId) {
         self.remove(channel);
         self.last_use += 1;
@@ -53,7 +50,6 @@ impl Routes {
         }
     }
 
-    /// Removes the route for `channel` if it leads to `node`.
     pub(super) fn invalidate(&mut self, channel: &[u8], node: NodeId) {
         if self.by_channel.get(channel).is_some_and(|route| route.node == node) {
             self.remove(channel);
@@ -67,7 +63,6 @@ impl Routes {
         }
     }
 
-    /// Forgets every route to a node.
     pub(super) fn forget(&mut self, node: NodeId) {
         let (by_use, bytes) = (&mut self.by_use, &mut self.bytes);
         self.by_channel.retain(|channel, route| {

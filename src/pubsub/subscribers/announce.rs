@@ -33,7 +33,6 @@ impl PubSub {
         state.table.active().for_each(|listener| listener.queue.report_loss(Cause::Links, count));
     }
 
-    /// Checks a message against the size limits.
     pub(crate) fn check(&self, draft: &Draft) -> Result<(), Error> {
         self.hub().check(&draft.channel, &draft.payload)
     }

@@ -1,9 +1,8 @@
 //! Queued messages in arrival order, some of which may be dropped or replaced.
 //!
-//! Tracks their size but enforces no limit. `strict` holds undroppable and `loose` droppable
-//! messages; the next message is the older of the two fronts. `latest` indexes exactly the
-//! replaceable messages. Replacing one leaves an empty slot, and empty slots never outnumber
-//! messages by more than a few.
+//! Tracks their size but enforces no limit. `strict` holds the undroppable messages and `loose` the
+//! droppable ones; `pop` takes the older of the two fronts. `latest` indexes the replaceable
+//! messages. Replacing one leaves an empty slot, and `loose` is compacted once it is mostly empty.
 //!
 //! ```text
 //! push_strict ──► strict ─┐
@@ -168,7 +167,6 @@ impl Backlog {
         }
     }
 
-    /// Returns the oldest message without removing it.
     pub(crate) fn front(&mut self) -> Option<&QueuedMessage> {
         let entry = match self.is_loose_next()? {
             true => self.loose.front()?.entry.as_ref(),
@@ -177,7 +175,6 @@ impl Backlog {
         entry.map(|entry| &entry.queued)
     }
 
-    /// Removes and returns the oldest message.
     pub(crate) fn pop(&mut self) -> Option<Message> {
         let queued = match self.is_loose_next()? {
             true => self.pop_loose(),
@@ -236,12 +233,10 @@ impl Backlog {
         }
     }
 
-    /// Returns `true` if the backlog is non-empty and holds only undroppable messages.
     pub(crate) fn is_strict(&self) -> bool {
         self.loose.is_empty() && !self.strict.is_empty()
     }
 
-    /// Returns the number of queued messages.
     pub(crate) fn len(&self) -> usize {
         (self.strict.len() + self.loose.len()).saturating_sub(self.gaps)
     }

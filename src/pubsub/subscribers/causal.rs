@@ -62,18 +62,14 @@ pub(crate) struct CausalGate {
     timed_out: Mutex<Option<(u64, u64)>>,
 }
 
-/// The decision for the message at the head of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Deliver the message: no wait is needed.
     Deliver,
     /// Deliver the message although the local state is still behind it.
     DeliverAhead,
-    /// Hold the message back.
     Wait(Wait),
 }
 
-/// The log position to wait for, and the deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wait {
     position: u64,

@@ -14,7 +14,6 @@ use crate::pubsub::{Kind, Message, Policy};
 /// Smaller payloads are copied, so that they do not pin a much larger receive buffer.
 const COPY_MAX: usize = 16 * 1024;
 
-/// A borrowed message that is being delivered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MessageRef<'a> {
     pub(crate) channel: &'a [u8],

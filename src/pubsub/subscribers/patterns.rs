@@ -33,7 +33,6 @@ type Group<L> = BTreeMap<Bytes, Listeners<L>>;
 /// per byte for infixes, and one glob match per candidate or unanchored pattern.
 #[derive(Debug)]
 pub(crate) struct Patterns<L> {
-    /// The anchor of each pattern.
     anchors: IndexMap<Bytes, Anchor>,
     prefixes: AnchorIndex<L>,
     suffixes: AnchorIndex<L>,
@@ -72,7 +71,7 @@ impl<L> Default for Patterns<L> {
 }
 
 impl<L> Patterns<L> {
-    /// Adds a listener. `pattern` is kept as it is, so it should own its bytes.
+    /// Adds a listener. `pattern` is stored without copying, so it should not pin a larger buffer.
     pub(crate) fn insert(&mut self, pattern: Bytes, subscriber: SubscriberId, listener: L) {
         let placement = match self.anchors.get(&pattern) {
             Some(placement) => placement.clone(),
@@ -103,7 +102,6 @@ impl<L> Patterns<L> {
         }
     }
 
-    /// Returns the patterns that match `channel`, with their listeners.
     pub(crate) fn matching<'a>(
         &'a self,
         channel: &'a [u8],
@@ -131,12 +129,10 @@ impl<L> Patterns<L> {
         self.groups(channel).map(BTreeMap::len).sum()
     }
 
-    /// Returns every pattern.
     pub(crate) fn names(&self) -> impl ExactSizeIterator<Item = &Bytes> {
         self.anchors.keys()
     }
 
-    /// Returns `true` if no patterns and no index entries remain.
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
         let indexes = [&self.prefixes, &self.suffixes, &self.infixes];
@@ -219,7 +215,6 @@ impl<L> Default for AnchorIndex<L> {
 }
 
 impl<L> AnchorIndex<L> {
-    /// Returns the group for `anchor`, creating it if needed.
     fn get_or_insert(&mut self, anchor: &[u8]) -> &mut Group<L> {
         if !self.groups.contains_key(anchor) {
             *self.lengths.entry(anchor.len()).or_default() += 1;

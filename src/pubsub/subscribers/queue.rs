@@ -1,8 +1,8 @@
 //! The bounded queue between publishers and one subscriber.
 //!
-//! Enforces the limits and the overflow policy. Invariants: the queue never exceeds the hard limit;
-//! each message has exactly one outcome: it is received, reported lost, counted as replaced, or it
-//! ends the queue; a push never waits and takes amortised O(1) steps.
+//! Enforces the limits and the overflow policy. The queue never exceeds the hard limit, and a push
+//! never waits and takes amortised O(1) time. Each message has exactly one outcome: it is received,
+//! reported lost, counted as replaced, or it overflows the queue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,7 +30,6 @@ pub(crate) struct Queue {
     totals: Arc<Totals>,
 }
 
-/// Decrements the number of waiting receivers on drop.
 struct WaiterGuard<'a>(&'a Queue);
 
 impl Drop for WaiterGuard<'_> {
@@ -41,7 +40,6 @@ impl Drop for WaiterGuard<'_> {
     }
 }
 
-/// The result of polling the queue.
 enum Next {
     Delivery(Delivery),
     /// The head message is waiting for the local state, which blocks the queue.
@@ -102,7 +100,6 @@ impl Totals {
     }
 }
 
-/// Adds to a subscriber's own counter and to the node's.
 fn add_count(local: &mut u64, total: &AtomicU64, amount: u64) {
     *local = local.saturating_add(amount);
     total.fetch_add(amount, Ordering::Relaxed);
@@ -136,7 +133,6 @@ impl Queue {
         Self { limits, gate, inner, readable, end_changed, totals }
     }
 
-    /// Appends a message as [`Queue::push_all`] does.
     #[cfg(test)]
     pub(crate) fn push(&self, policy: Policy, message: Message) -> PushOutcome {
         let mut result = PushOutcome::Ended;
@@ -152,7 +148,7 @@ impl Queue {
         mut report: impl FnMut(PushOutcome),
     ) {
         let mut inner = self.inner.lock();
-        // The receiver was already woken for the queued messages, and this push keeps the head.
+        // No wakeup is needed if messages are already queued and this push cannot change the head.
         let is_notified = policy == Policy::Disconnect && inner.backlog.is_strict();
         for message in messages {
             let queued = QueuedMessage { due: self.gate.due(message.position), message };
@@ -362,7 +358,6 @@ impl Queue {
         Ok(Next::Delivery(Delivery::Message(message)))
     }
 
-    /// Waits for the next message or loss report.
     pub(crate) async fn receive(&self) -> Result<Delivery, Error> {
         loop {
             let next = self.next(true)?;
@@ -383,7 +378,6 @@ impl Queue {
         }
     }
 
-    /// Enables or disables causal delivery.
     pub(crate) fn set_causal(&self, is_causal: bool) {
         self.gate.set_causal(is_causal);
         self.readable.notify_one();

@@ -1,7 +1,6 @@
 //! The subscriptions of all local subscribers, and their limits.
 //!
-//! Invariant: a subscription is in its subscriber's set exactly if the subscriber is listed under
-//! that name.
+//! Invariant: the index by subscriber and the index by name always hold the same subscriptions.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +27,6 @@ pub(crate) struct Match<'a, L> {
     pub(crate) name: &'a Bytes,
 }
 
-/// Limits on name length and on the number of subscriptions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) name: u64,
@@ -84,7 +82,6 @@ pub(crate) struct Table<L> {
     sharded: IndexMap<Bytes, Listeners<L>>,
     pub(crate) patterns: Patterns<L>,
     subscribers: BTreeMap<SubscriberId, SubscriberEntry<L>>,
-    /// Total number of subscriptions.
     pub(crate) count: usize,
     last_id: u64,
 }
@@ -111,7 +108,6 @@ impl<L: Clone> Table<L> {
         id
     }
 
-    /// Removes a subscriber and its subscriptions, and returns its listener.
     pub(crate) fn remove(&mut self, subscriber: SubscriberId) -> Option<L> {
         let entry = self.subscribers.remove(&subscriber)?;
         self.count -= entry.count();
@@ -217,18 +213,15 @@ impl<L: Clone> Table<L> {
         }
     }
 
-    /// Returns a subscriber's subscribed names of one kind.
     pub(crate) fn subscriptions(&self, subscriber: SubscriberId, kind: Kind) -> Vec<Bytes> {
         let entry = self.subscribers.get(&subscriber);
         entry.map_or_else(Vec::new, |entry| entry.names(kind).iter().cloned().collect())
     }
 
-    /// Returns a subscriber's number of subscriptions of one kind.
     pub(crate) fn count_of(&self, subscriber: SubscriberId, kind: Kind) -> usize {
         self.subscribers.get(&subscriber).map_or(0, |entry| entry.names(kind).len())
     }
 
-    /// Returns every name of one kind that has a subscriber.
     pub(crate) fn names(&self, kind: Kind) -> Box<dyn ExactSizeIterator<Item = &Bytes> + '_> {
         match kind {
             Kind::Channel => Box::new(self.channels.keys()),
@@ -256,7 +249,6 @@ impl<L: Clone> Table<L> {
         channels.get(channel).map_or(0, BTreeMap::len)
     }
 
-    /// Returns how many different names of one kind have a subscriber.
     pub(crate) fn name_count(&self, kind: Kind) -> usize {
         match kind {
             Kind::Channel => self.channels.len(),
@@ -265,7 +257,6 @@ impl<L: Clone> Table<L> {
         }
     }
 
-    /// Returns the listener of each subscriber with a subscription that satisfies `predicate`.
     pub(crate) fn listeners_where(
         &self,
         predicate: impl Fn(Kind, &[u8]) -> bool,
@@ -287,7 +278,6 @@ impl<L: Clone> Table<L> {
         self.subscribers.values().filter(|entry| entry.count() > 0).map(|entry| &entry.listener)
     }
 
-    /// Returns the listener of every subscriber.
     pub(crate) fn all(&self) -> impl Iterator<Item = &L> {
         self.subscribers.values().map(|entry| &entry.listener)
     }

@@ -61,7 +61,6 @@ impl Admission {
     }
 }
 
-/// Extracts the user name and the password from `Basic` credentials.
 pub(in crate::adapters::http) fn basic_credentials(
     credentials: &str,
 ) -> Option<(Vec<u8>, Vec<u8>)> {
@@ -72,13 +71,11 @@ pub(in crate::adapters::http) fn basic_credentials(
     scheme.eq_ignore_ascii_case("basic").then(|| (user.to_vec(), password.to_vec()))
 }
 
-/// Returns the response that asks for credentials.
 pub(in crate::adapters::http) fn challenge(text: &'static str) -> Response {
     let scheme = [(header::WWW_AUTHENTICATE, "Basic realm=\"quorate\", charset=\"UTF-8\"")];
     (StatusCode::UNAUTHORIZED, scheme, text).into_response()
 }
 
-/// Middleware that rejects unauthorized requests.
 pub(super) async fn admit(
     State(admission): State<Admission>,
     ConnectInfo(caller): ConnectInfo<Caller>,

@@ -14,7 +14,6 @@ use crate::command::entry::DATABASES;
 use crate::command::{Command, Operation, Reply, Request};
 use crate::node::{Consistency, Node};
 
-/// The command that returns the length of each type.
 const LENGTH_COMMANDS: [(&str, &str); 6] = [
     ("string", "STRLEN"),
     ("list", "LLEN"),
@@ -24,7 +23,6 @@ const LENGTH_COMMANDS: [(&str, &str); 6] = [
     ("stream", "XLEN"),
 ];
 
-/// A key of one database.
 #[derive(Debug, Serialize)]
 struct Key {
     database: u8,

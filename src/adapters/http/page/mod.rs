@@ -1,9 +1,9 @@
-//! The page that shows the cluster: its files, and the data behind it.
+//! The cluster status page: its static assets and JSON endpoints.
 //!
 //! ```text
-//! GET /                         the page; its parts lie under /page/
-//! GET /page/cluster             all nodes at one glance, as JSON
-//! GET /page/history             what has happened of late
+//! GET /                         the page; its assets are under /page/
+//! GET /page/cluster             a summary of all nodes, as JSON
+//! GET /page/history             recent events
 //! GET /page/rooms/FROM[/FIND]   one page of the Colyseus rooms that match FIND
 //! GET /page/key/NAME            one key: type, expiry, owners
 //! ```
@@ -72,7 +72,6 @@ pub(super) fn router(node: Node, password: Option<Password>) -> Router {
         .layer(map_response(add_security_headers))
 }
 
-/// Returns `true` if `path` names a static file of the page.
 pub(super) fn is_asset(path: &str) -> bool {
     FILES.iter().any(|(file, ..)| path.strip_prefix("/page/") == Some(*file))
 }

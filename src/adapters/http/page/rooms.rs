@@ -21,7 +21,7 @@ use crate::node::{Consistency, Node};
 const ROOMS_KEY: &[u8] = b"roomcaches";
 /// The hash with one field per Colyseus process, even if the process has no rooms.
 const PROCESSES_KEY: &[u8] = b"roomcount";
-/// The hash in which `quorate/colyseus` says why a room cannot move.
+/// The hash in which `quorate/colyseus` records why a room cannot migrate.
 const OBSTACLES_KEY: &[u8] = b"colyseus:unmovable";
 
 /// Maximum number of rooms, and of groups, per response.
@@ -78,7 +78,6 @@ struct Group {
 struct Obstacle {
     reason: String,
     rooms: u64,
-    /// The id of one affected room.
     example: String,
 }
 
@@ -126,7 +125,7 @@ impl Owners {
     }
 }
 
-/// The name of the process that holds the row of a room.
+/// Returns the name of the live process that hosts `room`, if any.
 pub(super) fn process_of(node: &Node, room: &[u8]) -> Option<String> {
     if Owners::read(node).is_gone(room) {
         return None;

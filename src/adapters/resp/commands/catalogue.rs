@@ -140,7 +140,7 @@ fn keys(connection: &mut Connection, words: &[Bytes]) {
     let Some(spec) = table::row_of(request) else {
         return connection.error("ERR Invalid command specified");
     };
-    // A shard channel has a slot, but is no key.
+    // Shard channels occupy key positions in the table, but are not keys.
     if (spec.keys.0 == 0 && !spec.has("movablekeys")) || spec.group == "pubsub" {
         return connection.error("ERR The command has no key arguments");
     }

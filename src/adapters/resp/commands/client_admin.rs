@@ -86,7 +86,6 @@ async fn lines(clients: &[Arc<ClientHandle>], budget: &mut TimeSlice) -> String 
     lines
 }
 
-/// Returns the local clients that match the arguments of CLIENT LIST.
 fn matching_clients(
     registry: &Registry,
     words: &[Bytes],
@@ -235,6 +234,7 @@ async fn kill(connection: &mut Connection, words: &[Bytes]) {
     let is_found = !clients.is_empty() && (filter.id.is_some() || filter.address.is_some());
     clients.retain(|client| !(filter.skips_me && client.id == connection.handle.id));
     clients.iter().for_each(|client| kill_client(connection, client));
+    // Each client killed on another port adds one byte, a newline, to the reply.
     let others =
         if is_found { 0 } else { query_other_ports(&connection.shared, words).await.len() };
     match (words.len(), clients.len() + others) {

@@ -1,9 +1,8 @@
-//! CLUSTER, ASKING, READONLY, READWRITE: presents all nodes as one Redis Cluster if `resp.cluster`
-//! is set.
+//! The CLUSTER commands, which present the nodes as one Redis Cluster if `resp.cluster` is set.
 //!
-//! No data moves. Every node has all keys and accepts any command, so no client is redirected
-//! (MOVED, ASK). Invariant: the slots are spread evenly and in order over the serving nodes, in the
-//! same way on every node. Source: Redis 7.0.15, recorded.
+//! Every node has all keys and accepts any command, so no client is redirected (MOVED, ASK). The
+//! slots are divided evenly among the serving nodes, in the same order on every node. Reply formats
+//! were recorded from Redis 7.0.15.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

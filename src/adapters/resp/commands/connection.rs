@@ -146,7 +146,6 @@ fn parse_name(name: &[u8]) -> Result<String, &'static str> {
     printable(name).ok_or("ERR Client names cannot contain spaces, newlines or special characters.")
 }
 
-/// Returns `text` if it is short enough and contains only visible ASCII.
 pub(super) fn printable(text: &[u8]) -> Option<String> {
     const LEN_MAX: usize = 1024;
     let is_valid = text.len() <= LEN_MAX && text.iter().all(u8::is_ascii_graphic);

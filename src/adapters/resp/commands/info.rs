@@ -1,7 +1,7 @@
 //! INFO: the sections and fields that clients and tools read.
 //!
-//! Invariants: INFO replies at once even without a leader, because clients send it on connect; a
-//! constant zero means the event never happens here; unmeasured fields are omitted. Source:
+//! INFO replies at once even without a leader, because clients send it on connect. A field is
+//! hard-coded to zero only if the event cannot happen here; unmeasured fields are omitted. Source:
 //! <https://redis.io/commands/info>, Redis 7.2.
 
 use std::fmt::Display;
@@ -20,7 +20,6 @@ use crate::pubsub::QueueReport;
 
 pub(super) const ROWS: &[PortCommand] = &[PortCommand::now("info", 0, info)];
 
-/// A section's name and writer.
 type Section = (&'static str, fn(&Connection, &mut Fields));
 
 const SECTIONS: &[Section] = &[
@@ -39,7 +38,6 @@ const SECTIONS: &[Section] = &[
     ("Quorate", quorate),
 ];
 
-/// A builder for the INFO text.
 struct Fields(String);
 
 impl Fields {
@@ -185,7 +183,6 @@ fn stats(connection: &Connection, fields: &mut Fields) {
     fields.add("tracking_total_prefixes", prefixes);
 }
 
-/// Formats a quotient with two decimals.
 fn format_ratio(dividend: u64, divisor: u64) -> String {
     let hundredths = u128::from(dividend) * 100 / u128::from(divisor.max(1));
     format!("{}.{:02}", hundredths / 100, hundredths % 100)

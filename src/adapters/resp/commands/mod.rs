@@ -34,7 +34,7 @@ use crate::pubsub::Kind;
 pub(super) const PRE_AUTH: u8 = 1;
 /// May run on a subscribed RESP2 connection.
 pub(super) const SUBSCRIBER: u8 = 2;
-/// Runs at once inside MULTI.
+/// Runs immediately inside MULTI instead of being queued.
 pub(super) const UNQUEUED: u8 = 4;
 
 /// Accepts any number of words, because the handler yields while processing them.
@@ -50,11 +50,9 @@ pub(super) struct PortCommand {
 
 #[derive(Clone, Copy)]
 pub(super) enum Handler {
-    /// Replies without waiting.
     Immediate(fn(&mut Connection, &[Bytes])),
     /// May wait, typically for the node.
     Async(for<'a> fn(&'a mut Connection, &'a [Bytes]) -> BoxFuture<'a, ()>),
-    /// Publishes a message of this kind.
     Publish(Kind),
     /// Sends a request to a responder, and blocks until its reply.
     Request,
@@ -111,22 +109,18 @@ fn rows() -> &'static hashbrown::HashMap<&'static str, &'static PortCommand> {
     ROWS.get_or_init(|| GROUPS.iter().copied().flatten().map(|row| (row.name, row)).collect())
 }
 
-/// Finds a command or subcommand by its name in the table of commands.
 pub(super) fn find(name: &str) -> Option<&'static PortCommand> {
     rows().get(name).copied()
 }
 
-/// Returns the word at `at`, or an empty slice.
 fn word(words: &[Bytes], at: usize) -> &[u8] {
     words.get(at).map_or(&[], |word| word)
 }
 
-/// Compares `word` to `keyword`, ignoring ASCII case.
 const fn is(word: &[u8], keyword: &str) -> bool {
     word.eq_ignore_ascii_case(keyword.as_bytes())
 }
 
-/// Writes a HELP reply.
 fn help(connection: &mut Connection, lines: &[&str]) {
     let mut reply = connection.reply();
     reply.array(lines.len());

@@ -52,7 +52,6 @@ pub(super) const ROWS: &[PortCommand] = &[
 /// Channels per NUMSUB query to the other nodes.
 const NUMSUB_BATCH_LEN: usize = 4_096;
 
-/// Returns the subscribe and unsubscribe command names for `kind`.
 const fn command_names(kind: Kind) -> (&'static str, &'static str) {
     match kind {
         Kind::Channel => ("subscribe", "unsubscribe"),

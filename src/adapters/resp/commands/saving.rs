@@ -47,12 +47,11 @@ pub(in crate::adapters::resp) struct SyncOptions {
     /// `rdb-only`: the client wants no replication stream after the file.
     is_file_only: bool,
     is_filtered: bool,
-    /// Whether the filter lets functions pass.
+    /// Whether `rdb-filter-only` asked for functions.
     has_functions: bool,
 }
 
 impl SyncOptions {
-    /// Applies the options of one REPLCONF.
     fn with(mut self, words: &[Bytes]) -> Result<Self, Error> {
         let (pairs, []) = words.as_chunks::<2>() else { return Err(Error::Syntax) };
         for [option, value] in pairs {
@@ -149,13 +148,12 @@ async fn save_in_background(connection: &mut Connection, words: &[Bytes]) {
     }
 }
 
-/// The folder or the name of the file, for CONFIG GET. Empty if the node has no folder.
+/// Returns the directory or name of the RDB file for CONFIG GET, or `""` if there is no path.
 pub(super) fn path_part(shared: &Shared, part: fn(&Path) -> Option<&Path>) -> String {
     let dumps = shared.backend.dumps();
     dumps.path.as_deref().and_then(part).map(|it| it.display().to_string()).unwrap_or_default()
 }
 
-/// The fields of INFO about RDB files.
 pub(super) fn fields(shared: &Shared) -> [(&'static str, String); 8] {
     let report = shared.backend.dumps().status();
     let seconds = |time: Option<Duration>| {
@@ -176,7 +174,6 @@ pub(super) fn fields(shared: &Shared) -> [(&'static str, String); 8] {
 }
 
 impl Connection {
-    /// Returns `true` if the command must be answered with an RDB file.
     pub(in crate::adapters::resp) fn expects_rdb(&self, row: &PortCommand) -> bool {
         let SyncOptions { supports_eof, is_file_only, is_filtered, has_functions } =
             self.sync_options;

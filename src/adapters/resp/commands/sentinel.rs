@@ -1,7 +1,7 @@
 //! SENTINEL: tells clients which node to use, as Redis Sentinel does, but on the data port.
 //!
 //! `discovery.rs` chooses the node. Invariant: the named master accepts writes, and reports itself
-//! as master (ROLE, INFO). Source: Redis 7.0.15, recorded.
+//! as master (ROLE, INFO). Reply formats were recorded from Redis 7.0.15.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -85,8 +85,8 @@ async fn address(connection: &mut Connection, words: &[Bytes]) {
 /// Lists the master under every name that clients have queried.
 ///
 /// `StackExchange.Redis` sends this to every server after CONFIG GET, and treats any that answers
-/// as a Sentinel without data. Real Sentinels lack CONFIG GET, so a client that has used it gets a
-/// data server's error.
+/// as a Sentinel without data. Real Sentinels lack CONFIG GET, so a client that has used it gets
+/// "unknown command", as it would from a plain Redis.
 async fn masters(connection: &mut Connection, words: &[Bytes]) {
     if connection.has_read_config {
         return connection.error(&unknown_command(words));

@@ -35,7 +35,6 @@ pub(super) const ROWS: &[PortCommand] = &[
 /// A parameter's name, getter and setter.
 struct Parameter(&'static str, fn(&Shared) -> String, Setter);
 
-/// How CONFIG SET treats a parameter.
 enum Setter {
     /// Accepts any value that this function parses.
     Parse(fn(&str) -> Result<Change, String>),
@@ -58,8 +57,8 @@ const PROTECTED: Setter = Setter::Fixed("can't set protected config");
 const STORAGE: Setter =
     Setter::Fixed("what is kept on disk is set by data_dir in the configuration file");
 
-/// In Redis, the time after which a script can be killed. It never ends a script, so it must not
-/// change `scripts.time_max`. Here `SCRIPT KILL` works at any time.
+/// In Redis, the time after which `SCRIPT KILL` is allowed; here it is always allowed. Not mapped
+/// to `scripts.time_max`, because Redis does not abort a script at this threshold.
 const BUSY_THRESHOLD: &str = "busy-reply-threshold";
 const SET_BUSY_THRESHOLD: Setter = Setter::Parse(|value| match number(value)? {
     millis @ 0.. => Ok(Change::Inert(BUSY_THRESHOLD, millis.to_string())),
@@ -213,8 +212,7 @@ fn number(value: &str) -> Result<i64, String> {
     number.ok_or_else(|| "argument couldn't be parsed into an integer".to_owned())
 }
 
-/// Limits by class of clients: hard bytes, soft bytes, seconds above soft; 0 is none. There are no
-/// replicas.
+/// Formats `class hard-bytes soft-bytes soft-seconds` for each client class; 0 means no limit.
 fn output_limits(shared: &Shared) -> String {
     let QueueLimits { hard, soft, soft_time } = shared.config.queue_limits();
     format!(
@@ -310,7 +308,7 @@ fn parse_size(text: &str) -> Option<u64> {
 /// Changes cluster-wide settings. On failure, writes the error and returns `false`.
 async fn set_shared(connection: &mut Connection, changes: Vec<(Setting, u64)>) -> bool {
     let backend = &connection.shared.backend;
-    // A cluster without a limit may have no shared settings yet.
+    // Skip a no-op reset to the defaults: the feature level may not allow shared settings yet.
     let is_default = changes.iter().all(|(_, value)| *value == 0);
     let has_none = || {
         backend.usage().limit.is_none() && backend.eviction_policy() == EvictionPolicy::NoEviction
@@ -367,7 +365,7 @@ async fn set(connection: &mut Connection, words: &[Bytes]) {
             Some(Ok(change)) => changes.extend(change),
         }
     }
-    // The changes that can fail go first.
+    // Apply the fallible changes first, so that an error leaves the local settings untouched.
     let as_shared = |change: &Change| {
         if let Change::Shared(setting, value) = change { Some((*setting, *value)) } else { None }
     };

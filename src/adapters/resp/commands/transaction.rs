@@ -1,8 +1,8 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH.
 //!
-//! `admit.rs` queues the commands, and `resp/transaction.rs` splits the queue. Invariants: all
-//! keyspace commands of one EXEC take effect in one step, before the port's own commands run; each
-//! reply has its command's position.
+//! `admit.rs` queues the commands, and `resp/transaction.rs` splits the queue. All keyspace
+//! commands of an EXEC run atomically, before the port's own commands. The replies are still in
+//! queue order.
 
 use std::vec::IntoIter;
 
@@ -27,7 +27,6 @@ pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::now("unwatch", 0, unwatch),
 ];
 
-/// How many keys one connection may watch.
 const WATCHED_MAX: usize = 65_536;
 
 fn multi(connection: &mut Connection, _: &[Bytes]) {
@@ -170,7 +169,7 @@ async fn try_exec(connection: &mut Connection) {
     write_replies(connection, slots, replies, redis_replies, counts).await;
 }
 
-/// Writes the array of EXEC, and runs the port's own commands in their places.
+/// Writes EXEC's reply array, running each port command when its slot is reached.
 async fn write_replies(
     connection: &mut Connection,
     slots: Vec<Slot>,

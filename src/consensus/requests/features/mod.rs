@@ -24,17 +24,15 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::{NodeId, Placement};
 use crate::time::Timestamp;
 
-/// How long a refusal to raise the level is cached.
 const REFUSAL_TTL: Duration = Duration::from_secs(1);
-/// How long the leader may take to raise the level.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Progress towards the next feature level.
 #[derive(Debug, Default)]
 pub(crate) struct Features {
-    /// Cluster time since which all members support a higher level. The log cannot hold this yet,
-    /// so the members pass it from leader to leader.
+    /// Cluster time since which all members support a higher level. The current level's log format
+    /// cannot store it, so each member keeps a copy for the next leader.
     since: Mutex<Option<Timestamp>>,
     /// Nodes that are about to join, according to gossip.
     arriving: Mutex<Vec<(NodeId, Placement)>>,

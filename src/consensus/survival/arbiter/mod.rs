@@ -1,7 +1,7 @@
 //! Decides what survivors do when this machine's locks show that the majority is gone. Pure.
 //!
-//! This is the quick path for voters of one machine, and the one that release 0.2.0 shares. Where
-//! it halts, `decision` takes over. Invariant: survivors continue only if all living nodes have
+//! This is the fast path for voters on one machine, and is compatible with release 0.2.0. If it
+//! halts, `decision` takes over. Invariant: survivors continue only if all live nodes have
 //! promised, and the dead cannot have moved the votes elsewhere while this node was cut off.
 
 use std::cmp::Reverse;
@@ -12,16 +12,15 @@ use crate::consensus::replica::raft::LogId;
 use crate::host::{Claim, Evidence};
 use crate::ids::NodeId;
 
-/// Maximum time that a survivor may have been cut off before the others died. Within this time, the
-/// votes cannot have moved to nodes that it does not know.
+/// A survivor that was cut off for longer before the others died must not continue, because the
+/// votes may have moved to nodes that it does not know.
 pub(crate) const ISOLATION_MAX: Duration = Duration::from_secs(5);
 
 /// A stricter limit for fleets, where nodes join and leave.
 const FLEET_ISOLATION_MAX: Duration = Duration::from_secs(2);
-/// How long the survivor waits for entries that another node has.
+/// How long the chosen survivor waits to fetch newer entries from another node.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A node's reply to a survey.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SurveyAnswer {
     /// The node has not been asked recently.
@@ -36,7 +35,6 @@ pub(crate) enum SurveyAnswer {
     Promised { last: Option<LogId> },
 }
 
-/// The known status of another node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerStatus {
     pub(crate) evidence: Evidence,
@@ -63,9 +61,7 @@ pub(crate) struct View {
     pub(crate) is_current: bool,
     /// Time without a leader before the majority was found dead. `None` if there never was one.
     pub(crate) isolated_for: Option<Duration>,
-    /// This node's last log id.
     pub(crate) last: Option<LogId>,
-    /// Whether this node keeps its data on disk.
     pub(crate) is_durable: bool,
     /// Time without a leader. At `silence_max`, one of two voters may take over.
     pub(crate) silence: Duration,
@@ -81,7 +77,6 @@ pub(crate) struct View {
     pub(crate) has_promised: bool,
 }
 
-/// The arbiter's decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     /// No recovery is needed.
@@ -90,7 +85,7 @@ pub(crate) enum Action {
     Halt(String),
     /// Survey these live nodes.
     Ask(Vec<NodeId>),
-    /// Wait for this node, which has the best log, to start the next formation.
+    /// Wait for the given node, which has the newest log, to start the next formation.
     Await(NodeId),
     /// Request promises from these nodes.
     Collect(Vec<NodeId>),
@@ -116,12 +111,10 @@ impl View {
         self.claim.is_some() || self.configurations.iter().any(|set| are_dead_a_quorum(self, set))
     }
 
-    /// Returns the union of all voter sets.
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
         self.configurations.iter().flatten().copied().collect()
     }
 
-    /// The voters that are proven dead.
     pub(crate) fn dead(&self) -> BTreeSet<NodeId> {
         self.voters().into_iter().filter(|id| is_dead(self, *id)).collect()
     }

@@ -18,7 +18,6 @@ use crate::consensus::replica::history::{History, Origin};
 use crate::consensus::replica::record::{Kind, Record, newest};
 use crate::ids::{NodeId, Placement};
 
-/// A node and its reply to a probe.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) node: NodeId,
@@ -40,13 +39,12 @@ pub(crate) struct View {
     /// Live nodes that have records of a cluster but did not reply in time.
     pub(crate) late: Vec<Placement>,
     pub(crate) silent_seeds: Vec<SocketAddr>,
-    /// Whether this node has waited for `keep_state`.
+    /// Whether this node has waited longer than the `keep_state` setting.
     pub(crate) is_expired: bool,
     /// Whether the operator allows continuing without proof.
     pub(crate) is_forced: bool,
 }
 
-/// A node's next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// Stay with the current leader.
@@ -79,7 +77,7 @@ pub(crate) fn decide(view: &View) -> Verdict {
         return Verdict::Wait(Wait::Machines { missing: view.late.clone(), is_running: false });
     }
     let mut records: Vec<_> = view.records().filter(|it| view.may_enter(&it.history)).collect();
-    // Try the lineages from best to worst, skipping those without a surviving copy.
+    // Try the lineages in rank order, skipping those without a surviving copy.
     while let Some(top) = newest(records.iter().copied().filter(|it| it.has_position())) {
         let lineage = top.formation().lineage;
         let related: Vec<_> =
@@ -221,7 +219,8 @@ impl View {
         self.peers().any(|it| it.node == node)
     }
 
-    /// Returns whether this node may go to `history`. A pinned node leaves only an obsolete branch.
+    /// Returns `true` if this node may join `history`. A pinned node leaves its branch only for a
+    /// history that replaces it.
     fn may_enter(&self, history: &History) -> bool {
         let ours = self.local.report.history();
         !self.local.report.is_pinned
@@ -229,7 +228,7 @@ impl View {
             || history.replaces(&ours)
     }
 
-    /// Returns the best cluster that has a leader, as one of its members reports it.
+    /// Returns a member's report of the highest-ranked cluster that has a leader.
     fn serving(&self) -> Option<&Report> {
         let reports = self.others.iter().map(|it| &it.report);
         let serving = reports.filter(|it| it.leader.is_some() && self.may_enter(&it.history()));
@@ -279,8 +278,8 @@ impl View {
         is_later || record.compare(base).is_ge() || base.position.voters.is_empty()
     }
 
-    /// Returns `true` if a holder has replied, or has died on a machine that reports for it. `kind`
-    /// is the kind of the record that lists the holder.
+    /// Returns `true` if a holder has replied, or is dead and its machine has reported any copy
+    /// that it left. `kind` is the kind of the record that lists the holder.
     fn accounts_for(&self, (node, placement): &(NodeId, Placement), kind: Kind) -> bool {
         if self.has_replied(*node) {
             return true;
@@ -299,8 +298,8 @@ impl View {
             // The holder may have left a journal, which only its machine can report.
             return is_back || !self.local.report.keeps_journals;
         }
-        // The holder's boot id is unknown after a full stop, and to a node that joined a halted
-        // fleet.
+        // After a full stop, or on joining a halted fleet, the holder's boot id is unknown, so a
+        // reboot cannot prove its death.
         let are_all_new =
             self.local.report.keeps_journals && self.peers().all(|it| !it.report.is_current);
         is_back && (kind != Kind::Log || are_all_new) && !self.living.contains(node)

@@ -8,11 +8,9 @@ use std::net::SocketAddr;
 
 use crate::ids::{NodeId, Placement};
 
-/// Maximum number of machines listed in a message.
 const LISTED_MAX: usize = 5;
 const RECOVER_HINT: &str = "If they are gone for good, run `quorate recover`";
 
-/// Why a node does not serve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Wait {
     /// Enough voters run to elect a leader.

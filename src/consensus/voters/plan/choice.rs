@@ -8,14 +8,14 @@ use std::cmp::Reverse;
 use super::view::{Liveness, Nodes, View};
 use crate::ids::NodeId;
 
-/// Returns the largest odd number up to both `live` and `target`. Two nodes both vote, so that
-/// acknowledged writes survive the death of either.
+/// Returns the largest odd number up to `min(live, target)`. The exception is two: both nodes vote,
+/// so that acknowledged writes survive the death of either.
 pub(super) const fn voter_count(live: usize, target: usize) -> usize {
     let limit = if live < target { live } else { target };
     if limit <= 2 { limit } else { limit - (limit + 1) % 2 }
 }
 
-/// Returns the best voter set drawn from `current` and `candidates`; `current` if none is better.
+/// Returns the desired voter set, drawn from `current` and `candidates`. May equal `current`.
 pub(super) fn goal(view: &View, current: &Nodes, candidates: &Nodes) -> Nodes {
     let is_leaving = current.iter().any(|id| view.is_leaving(*id));
     let goal = goal_keeping(view, current, candidates, Liveness::Silent);
@@ -79,8 +79,7 @@ fn choose(view: &View, staying: &Nodes, candidates: &Nodes, size: usize) -> Node
     chosen
 }
 
-/// Ranks candidates by distance, shared zones and hosts, log progress and age, and returns the
-/// best.
+/// Picks the next voter by distance, then shared zones and hosts, log progress and age.
 pub(super) fn best_candidate(view: &View, chosen: &Nodes, candidates: &Nodes) -> Option<NodeId> {
     let free = candidates.difference(chosen).copied();
     free.min_by_key(|id| {
@@ -145,7 +144,7 @@ fn colocation(view: &View, id: NodeId, others: &Nodes) -> (usize, usize) {
     })
 }
 
-/// Counts the ordered pairs of voters that share a zone, and a host. Lower is better.
+/// Counts the ordered pairs of voters that share a zone, and those that share a host.
 pub(super) fn crowding(view: &View, voters: &Nodes) -> (usize, usize) {
     voters
         .iter()

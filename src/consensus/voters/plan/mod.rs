@@ -17,7 +17,6 @@ use crate::ids::NodeId;
 /// How long a leaving voter waits for an available replacement to become ready.
 const REPLACEMENT_WAIT: Duration = Duration::from_secs(1);
 
-/// The voter manager's next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// No change is needed or possible.
@@ -45,7 +44,6 @@ fn decide(step: Step, reason: impl Into<String>) -> Decision {
     Decision { step, reason: reason.into() }
 }
 
-/// Returns the next step for `view`.
 pub(super) fn plan(view: &View) -> Decision {
     let (Some(current), Some(last)) = (view.configs.first(), view.configs.last()) else {
         return decide(Step::Idle, "there is no group yet");
@@ -184,7 +182,8 @@ fn step_towards(view: &View, current: &Nodes, goal: Nodes, reason: &str) -> Deci
     if !view.has_quorum(&goal) {
         return decide(Step::Idle, format!("{reason}, but too few of them answer"));
     }
-    // Two voters need each other, so the crash of a bad release would halt a healthy node.
+    // With two voters, either one's crash halts the cluster. So a new node, which may run a bad
+    // release, must first stay up for a while.
     let is_unproven = |id| view.nodes.get(id).is_some_and(|node| node.is_unproven);
     let is_second = current.len() == 1 && goal.len() == 2 && !view.is_leaving(view.leader);
     if is_second && added.iter().any(is_unproven) {
@@ -197,7 +196,6 @@ fn join_ids(nodes: &Nodes) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns a human-readable reason for changing the voters from `current` to `goal`.
 fn reason(view: &View, current: &Nodes, goal: &Nodes) -> String {
     let mut parts = Vec::new();
     for removed in current.difference(goal) {

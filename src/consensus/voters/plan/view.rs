@@ -9,12 +9,11 @@ use crate::ids::{NodeId, SessionId};
 
 /// A node that is silent for longer does not count towards a quorum.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Delay before a drain moves a vote. Processes that are stopped together learn of each other's
-/// drains within it, so leadership does not bounce between them.
+/// Delay before a draining node loses its vote. Lets processes that are stopped together learn of
+/// each other's drains, so that leadership does not bounce between them.
 const DRAIN_DELAY: Duration = Duration::from_millis(250);
 pub(crate) type Nodes = BTreeSet<NodeId>;
 
-/// A node as the leader sees it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeView {
     /// The node's host, or empty if unknown.
@@ -26,7 +25,6 @@ pub(crate) struct NodeView {
     pub(crate) is_proven_dead: bool,
     /// Time since the node announced its leave.
     pub(crate) leaving: Option<Duration>,
-    /// Time since the node started draining.
     pub(crate) draining: Option<Duration>,
     /// Whether the node is new to a single-voter fleet and no lock file would prove its crash.
     pub(crate) is_unproven: bool,
@@ -54,13 +52,11 @@ pub(crate) struct View {
     pub(crate) leader: NodeId,
     /// The voter sets: one normally, or the old and the new one in a joint configuration.
     pub(crate) configs: Vec<Nodes>,
-    /// Non-voting Raft members.
     pub(crate) learners: Nodes,
     /// Every known node, voters and learners included.
     pub(crate) nodes: BTreeMap<NodeId, NodeView>,
     /// Live in-memory voters on this host. Empty until a voter has been silent for `replace_after`.
     pub(crate) neighbours: Nodes,
-    /// The desired number of voters.
     pub(crate) target: usize,
     /// How long a voter may be silent before it is replaced.
     pub(crate) replace_after: Duration,
@@ -157,7 +153,6 @@ impl View {
         voters.iter().chain(&self.learners).find(is_moved).copied()
     }
 
-    /// Returns `true` if the learner `id` can be removed.
     pub(crate) fn is_unneeded(&self, id: NodeId, wanted: &Nodes) -> bool {
         let Some(node) = self.nodes.get(&id).filter(|_| !wanted.contains(&id)) else {
             return false;
