@@ -4,11 +4,10 @@
 //! so no Redis command sees them. Invariants: a name has at most one owner; only that owner changes
 //! its state; each epoch is greater than all earlier ones.
 //!
-//! An epoch is a time in microseconds. It therefore also grows when the log is not continuous:
-//! across a recovery that loses entries, and when nodes join another cluster. If clocks differ
-//! too much for that, the nodes that know a higher epoch raise the last one.
+//! Epochs are based on the time in microseconds, so they keep growing even when a recovery loses
+//! log entries or nodes join another cluster. If clock skew defeats that, a node that has seen a
+//! higher epoch sends `RaiseEpochs`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Keyspace;
+use super::collections::sorted_map::SortedMap;
 use super::cost::footprint::{CLAIM_COST, Footprint, cost_of};
 use super::edits::{Item, Stamp, Tombstone};
 use crate::command::{ClaimCommand, Error, Reply};
@@ -24,14 +24,13 @@ use crate::time::Timestamp;
 
 /// Saved state is discarded after this many consecutive owners have failed with it.
 pub(crate) const FAILURES_MAX: u8 = 5;
-/// An owner has failed if its session ends within this time, and it has not saved.
+/// An owner counts as failed if its session ends this soon after a takeover, without a save.
 const PROBATION: Duration = Duration::from_secs(60);
 /// Keeps epochs exact in JavaScript until the year 2255.
 const EPOCHS_PER_MILLISECOND: u64 = 1000;
 /// Maximum number of vacant names that one entry removes.
 const EXPIRED_PER_ENTRY: usize = 1000;
 
-/// The epoch generator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Epochs {
     last: u64,
@@ -49,7 +48,6 @@ impl Epochs {
     }
 }
 
-/// Whether a name has an owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Ownership {
     Owned { session: SessionId, since: Timestamp },
@@ -89,11 +87,11 @@ impl ClaimRecord {
 pub struct Claims {
     pub(super) epochs: Epochs,
     /// Each claim with its key in `vacant`, which is only meaningful while it is vacant.
-    names: BTreeMap<Bytes, (ClaimRecord, u64)>,
-    owned: BTreeSet<(SessionId, Bytes)>,
-    due: BTreeSet<(Timestamp, Bytes)>,
+    names: SortedMap<Bytes, (ClaimRecord, u64)>,
+    owned: SortedMap<(SessionId, Bytes)>,
+    due: SortedMap<(Timestamp, Bytes)>,
     /// Vacant names by sequence number. The numbers are local to this node.
-    vacant: BTreeMap<u64, Bytes>,
+    vacant: SortedMap<u64, Bytes>,
     last_vacancy: u64,
     bytes: u64,
 }
@@ -111,13 +109,12 @@ impl Claims {
         self.epochs.last
     }
 
-    /// Returns the state last saved for `name`.
     pub(crate) fn saved(&self, name: &[u8]) -> Option<Bytes> {
         self.get(name)?.saved.clone()
     }
 
     pub(crate) fn owned_by(&self, session: SessionId) -> impl Iterator<Item = &Bytes> {
-        let from = self.owned.range((session, Bytes::new())..);
+        let from = self.owned.iter_from((session, Bytes::new())).map(|(key, ())| key);
         from.take_while(move |(owner, _)| *owner == session).map(|(_, name)| name)
     }
 
@@ -133,7 +130,7 @@ impl Claims {
 
     /// Returns the still vacant names whose sequence number is greater than `after`.
     pub(crate) fn vacant(&self, after: u64) -> impl Iterator<Item = (u64, &Bytes)> {
-        self.vacant.range(after.saturating_add(1)..).map(|(number, name)| (*number, name))
+        self.vacant.iter_from(after.saturating_add(1)).map(|(number, name)| (*number, name))
     }
 
     pub(super) const fn footprint(&self) -> u64 {
@@ -141,11 +138,11 @@ impl Claims {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Timestamp> {
-        self.due.first().map(|(until, _)| *until)
+        self.due.keys().next().map(|(until, _)| *until)
     }
 
     pub(super) fn sessions(&self) -> impl Iterator<Item = SessionId> {
-        self.owned.iter().map(|(session, _)| *session)
+        self.owned.keys().map(|(session, _)| *session)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Bytes, &ClaimRecord)> {
@@ -156,10 +153,9 @@ impl Claims {
         self.names.get(name).map(|(claim, _)| claim)
     }
 
-    /// Validates and inserts a claim from a snapshot.
     pub(super) fn restore(&mut self, name: Bytes, claim: ClaimRecord) -> Result<(), &'static str> {
         let is_empty = claim.session().is_none() && claim.saved.is_none();
-        if is_empty || claim.epoch > self.epochs.last || self.names.contains_key(&name) {
+        if is_empty || claim.epoch > self.epochs.last || self.get(&name).is_some() {
             return Err("holds a claim that cannot be");
         }
         self.insert(name, claim);
@@ -170,13 +166,13 @@ impl Claims {
     fn insert(&mut self, name: Bytes, claim: ClaimRecord) {
         match claim.ownership {
             Ownership::Owned { session, .. } => {
-                self.owned.insert((session, name.clone()));
+                self.owned.insert((session, name.clone()), ());
             }
             Ownership::Vacant { .. } if claim.saved.is_none() => return,
             Ownership::Vacant { until } => {
                 self.last_vacancy = self.last_vacancy.saturating_add(1);
                 self.vacant.insert(self.last_vacancy, name.clone());
-                self.due.insert((until, name.clone()));
+                self.due.insert((until, name.clone()), ());
             }
         }
         self.bytes = self.bytes.saturating_add(claim.footprint(&name));
@@ -184,14 +180,16 @@ impl Claims {
     }
 
     fn remove(&mut self, name: &[u8]) -> Option<(Bytes, ClaimRecord)> {
-        let (name, (claim, number)) = self.names.remove_entry(name)?;
+        let (name, (claim, number)) = self.names.remove(name)?;
         match claim.ownership {
-            Ownership::Owned { session, .. } => self.owned.remove(&(session, name.clone())),
+            Ownership::Owned { session, .. } => {
+                self.owned.remove(&(session, name.clone()));
+            }
             Ownership::Vacant { until } => {
                 self.vacant.remove(&number);
-                self.due.remove(&(until, name.clone()))
+                self.due.remove(&(until, name.clone()));
             }
-        };
+        }
         self.bytes = self.bytes.saturating_sub(claim.footprint(&name));
         Some((name, claim))
     }
@@ -309,7 +307,6 @@ impl Keyspace {
         Ok(Reply::Array(reply))
     }
 
-    /// Frees the names of a session that has ended.
     pub(super) fn vacate_claims(&mut self, session: SessionId) {
         let (names, now): (Vec<_>, _) =
             (self.claims.owned_by(session).cloned().collect(), self.now);
@@ -325,10 +322,9 @@ impl Keyspace {
         }
     }
 
-    /// Removes expired vacant names.
     pub(super) fn remove_due_claims(&mut self) {
         for _ in 0..EXPIRED_PER_ENTRY {
-            let due = self.claims.due.first().filter(|(until, _)| *until <= self.now);
+            let due = self.claims.due.keys().next().filter(|(until, _)| *until <= self.now);
             let Some((_, name)) = due.cloned() else { return };
             Arc::make_mut(&mut self.claims).remove(&name);
         }

@@ -4,6 +4,7 @@ pub(super) mod chunks;
 pub(super) mod index;
 pub(super) mod rank_tree;
 pub(super) mod sample;
+pub(super) mod sorted_map;
 pub(super) mod table;
 pub(super) mod text;
 pub(super) mod walk;
