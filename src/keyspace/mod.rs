@@ -24,6 +24,7 @@ mod lists;
 mod lua;
 mod messages;
 mod notifications;
+mod protected;
 mod random;
 mod read;
 mod records;
@@ -52,7 +53,7 @@ pub(crate) use self::changes::Changes;
 pub use self::claims::Claims;
 pub(crate) use self::claims::FAILURES_MAX;
 pub(crate) use self::cluster::SharedSettings;
-pub(crate) use self::cost::footprint::{AllKeys, KeySize, is_reserved};
+pub(crate) use self::cost::footprint::{AllKeys, KeySize};
 use self::cost::quota::Allowance;
 pub use self::cost::quota::Usage;
 use self::eviction::Eviction;
@@ -64,6 +65,7 @@ use self::lua::store::ScriptStore;
 pub(crate) use self::messages::{LoggedMessage, MessageCount};
 use self::notifications::Notifications;
 pub use self::notifications::{Flags, Notification, UnknownFlag, What};
+pub(crate) use self::protected::{may_need_protection, reserve_group};
 pub use self::read::Seen;
 use self::records::access::Writer;
 pub use self::records::deferred_drop::Removed;
@@ -483,8 +485,11 @@ impl Keyspace {
         if let Some(reply) = self.guard(request, effects) {
             return reply;
         }
+        let is_granted = self.grants_reserve(request, effects);
         let reply = match request {
-            Request::One(operation) => self.operation(session, session, operation, effects),
+            Request::One(operation) => self
+                .apply_protected(session, (0, operation), is_granted, effects)
+                .unwrap_or_else(|| self.operation(session, session, operation, effects)),
             Request::Transaction { watched, operations } => {
                 if let [Operation { command: Command::Bridge(mark), .. }, rest @ ..] = &**operations
                 {
@@ -493,12 +498,16 @@ impl Keyspace {
                 if self.is_any_changed(watched) {
                     return Reply::NilArray;
                 }
-                if let Err(error) = self.check_transaction(operations) {
+                if !is_granted && let Err(error) = self.check_transaction(operations) {
                     return error.into();
                 }
                 self.with_allowance(Allowance::Admitted, |state| {
-                    let apply = |operation| state.operation(session, None, operation, effects);
-                    Reply::Array(operations.iter().map(apply).collect())
+                    let apply = |(index, operation)| {
+                        state
+                            .apply_protected(session, (index, operation), is_granted, effects)
+                            .unwrap_or_else(|| state.operation(session, None, operation, effects))
+                    };
+                    Reply::Array(operations.iter().enumerate().map(apply).collect())
                 })
             }
         };

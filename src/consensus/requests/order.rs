@@ -2,13 +2,13 @@
 //!
 //! The leader runs a script once and logs its effects. The script must see every earlier entry,
 //! committed or not, so it runs on a fork that is ahead of the state that readers see. Invariants:
-//! entries are proposed one at a time, in the order of their stamps; a script's effects are
-//! accepted only by the log that the fork has followed from its start.
+//! entries are proposed one at a time, in timestamp order; a script's effects are logged only if
+//! the fork still matches the log.
 //!
 //! ```text
-//! first script   an entry of the leader's own is applied here ─► fork the state
+//! first script   wait until all proposed entries are applied ─► fork the state
 //! each entry     stamp ─► apply to the fork, and run its scripts there ─► propose
-//! each script    does the log have as many entries as the fork?
+//! each script    check that the fork and the log end at the same entry
 //! no script for a while, another leader, a refused entry, a stopped script ─► drop the fork
 //! ```
 
@@ -28,10 +28,10 @@ use crate::command::{Action, Command, Entry, Request};
 use crate::consensus::replica::long_entry::{LONG_EFFORT, run_blocking};
 use crate::consensus::replica::raft::{Proposal, Types};
 use crate::consensus::replica::wire::{Answer, Call};
-use crate::keyspace::{Keyspace, Rehearsed, ScriptLimits};
+use crate::keyspace::{Keyspace, Rehearsed, ScriptLimits, may_need_protection};
 use crate::scripts::{self, Engine};
 
-/// How long the fork is kept without a script. Meanwhile every entry is applied twice.
+/// How long to keep the fork after the last script. Meanwhile every entry is applied twice.
 const FORK_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
 /// Maximum age of the fork. The older it is, the less memory it shares with the state.
 const FORK_AGE_MAX: Duration = Duration::from_secs(2);
@@ -44,12 +44,9 @@ pub(super) type Outcome = openraft::type_config::alias::OneshotReceiverOf<
     Result<Response, ClientWriteError<Types>>,
 >;
 
-/// Why an entry was not proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProposeError {
-    /// Another node leads.
     NotLeader,
-    /// The engine has stopped.
     Stopped,
 }
 
@@ -81,7 +78,7 @@ impl Requests {
     /// Runs any scripts in `action`, then proposes it after all earlier proposals.
     pub(super) async fn append(&self, action: Action) -> Result<Outcome, ProposeError> {
         let mut order = self.order.state.lock().await;
-        if has_scripts(&action) {
+        if has_scripts(&action) || self.needs_protection(&order, &action) {
             let appended = self.append_scripts(&mut order, action).await;
             self.order.script_timer.end();
             return appended;
@@ -94,7 +91,18 @@ impl Requests {
         written
     }
 
-    /// Takes the fork and applies `entry` to it. Drops it instead if it is idle or cannot follow.
+    /// Returns `true` if `action` must run on the fork, for the rules of `keyspace/protected.rs`.
+    fn needs_protection(&self, order: &SequencerState, action: &Action) -> bool {
+        let Action::Batch { requests, .. } = action else { return false };
+        let is_needed = |keyspace: &Keyspace| keyspace.needs_protection(requests);
+        // Ask the fork too: a server's registration may be acknowledged before it is applied here.
+        may_need_protection(requests)
+            && (order.fork.as_ref().is_some_and(|fork| is_needed(&fork.keyspace))
+                || self.replica.state.with(is_needed))
+    }
+
+    /// Takes the fork and applies `entry` to it. Drops the fork instead if it is idle, or if
+    /// `entry` is long or opens a session.
     fn advance_fork(&self, order: &mut SequencerState, entry: &Entry) -> Option<SpeculativeFork> {
         let mut fork = order.fork.take()?;
         // A session's id is the index of its entry, which only the log assigns.

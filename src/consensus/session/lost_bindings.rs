@@ -16,7 +16,7 @@ use crate::command::{
     StringCommand, sorted_set,
 };
 use crate::ids::{NodeId, SessionId};
-use crate::keyspace::{Keyspace, Owner, Taken, TakenWhat, is_reserved};
+use crate::keyspace::{Keyspace, Owner, Taken, TakenWhat, reserve_group};
 
 /// An item of bound state and its client, or 0 for the node itself.
 pub(crate) type BoundItem = (u64, Taken);
@@ -30,7 +30,6 @@ pub(crate) struct Renewal {
     pub(crate) lost: Vec<Taken>,
 }
 
-/// Bound state that was lost and is not yet restored.
 #[derive(Debug, Default)]
 pub(crate) struct LostBindings {
     /// Sessions of this process whose end has not been applied here.
@@ -94,15 +93,15 @@ impl LostBindings {
         self.to_restore.extend(items);
     }
 
-    /// Forgets an unconfirmed batch that was applied. Its session's end returns the items again.
+    /// Forgets an unconfirmed batch that was applied. `session_ended` requeues its items later.
     pub(crate) fn batch_applied(&mut self, session: SessionId, serial: u64) {
         if !self.unconfirmed.is_empty() {
             self.unconfirmed.retain(|(of, at, _)| (*of, *at) != (session, serial));
         }
     }
 
-    /// Returns transactions that restore the state of this node and its live clients. Each has at
-    /// most `bytes_max`, unless a single item is larger.
+    /// Returns transactions that restore the bound state of this node and its live clients. Each
+    /// fits in `bytes_max`, unless a single item is larger.
     pub(crate) fn plan(
         &mut self,
         is_alive: impl Fn(u64) -> bool,
@@ -118,11 +117,12 @@ impl LostBindings {
         }
         let mut plan: Vec<(Vec<Operation>, Vec<BoundItem>)> = Vec::new();
         // A full state refuses a whole transaction, so separate the keys that may use the reserve.
-        items.sort_by_key(|(_, item)| !is_reserved(&item.key));
-        let (mut bytes, mut was_reserved) = (0usize, false);
+        items.sort_by_cached_key(|(_, item)| reserve_group(&item.key));
+        let (mut bytes, mut last_group) = (0usize, None);
         for (client, item) in items {
-            let is_alike = was_reserved == is_reserved(&item.key);
-            was_reserved = is_reserved(&item.key);
+            let group = Some(reserve_group(&item.key));
+            let is_alike = last_group == group;
+            last_group = group;
             let operation = restore_operation(client, &item);
             bytes = bytes.saturating_add(codec::size_of(&operation));
             match plan.last_mut().filter(|_| is_alike && bytes <= bytes_max) {
@@ -222,7 +222,6 @@ fn restore_operation(client: u64, item: &Taken) -> Operation {
     Operation { database: item.database, binding, command }
 }
 
-/// Returns `true` if `reply` shows that the item was restored.
 fn is_restored(what: &TakenWhat, reply: &Reply) -> bool {
     match what {
         TakenWhat::Key { .. } => *reply == Reply::Ok,

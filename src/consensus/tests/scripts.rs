@@ -19,17 +19,17 @@ fn eval(script: &str, argument: &str) -> Request {
     Request::One(Operation::new(0, Command::parse(&words).unwrap()))
 }
 
-async fn submit(node: &TestNode, request: Request) -> Reply {
+pub(super) async fn submit(node: &TestNode, request: Request) -> Reply {
     timeout(TEST_TIMEOUT, node.consensus.submit(vec![request])).await.unwrap().unwrap().remove(0)
 }
 
-async fn three_voters(network: &MemoryNetwork) -> [TestNode; 3] {
+pub(super) async fn three_voters(network: &MemoryNetwork) -> [TestNode; 3] {
     let nodes = [node(network, 1).await, node(network, 2).await, node(network, 3).await];
     form(&nodes).await;
     nodes
 }
 
-async fn until_equal(nodes: &[TestNode]) {
+pub(super) async fn until_equal(nodes: &[TestNode]) {
     let applied = |node: &TestNode| node.consensus.status().applied;
     until("the same position", || nodes.iter().all(|node| applied(node) == applied(&nodes[0])))
         .await;

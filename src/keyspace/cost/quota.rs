@@ -52,7 +52,6 @@ pub(crate) enum Allowance {
     Unlimited,
 }
 
-/// Returns the error in `reply` if it is an out-of-memory error.
 pub(crate) fn oom_error(reply: &Reply) -> Option<&Error> {
     let Reply::Error(error @ Error::Text(text)) = reply else { return None };
     text.starts_with(OOM).then_some(error)
@@ -60,6 +59,14 @@ pub(crate) fn oom_error(reply: &Reply) -> Option<&Error> {
 
 const fn with_margin(limit: u64) -> u64 {
     limit.saturating_add(limit / MARGIN_DIVISOR)
+}
+
+/// Returns the space that `operations` need, judging by their arguments alone.
+pub(in crate::keyspace) fn growth_of_all(operations: &[Operation]) -> Footprint {
+    let sizes = operations.iter().map(|Operation { binding, command, .. }| {
+        Growth { state: None, is_bound: *binding != Binding::None }.added(command)
+    });
+    sizes.sum()
 }
 
 impl Keyspace {
@@ -99,10 +106,7 @@ impl Keyspace {
         &self,
         operations: &[Operation],
     ) -> Result<(), Error> {
-        let sizes = operations.iter().map(|Operation { binding, command, .. }| {
-            Growth { state: None, is_bound: *binding != Binding::None }.added(command)
-        });
-        self.check_growth(sizes.sum(), |limit| limit)
+        self.check_growth(growth_of_all(operations), |limit| limit)
     }
 
     /// Fails if `needed` would grow the state beyond `ceiling(limit)`.
@@ -152,12 +156,10 @@ impl Writer<'_> {
         self.keyspace.check_growth(Growth::moved(self.reader(), command), with_margin)
     }
 
-    /// Checks that a string of `length` bytes fits under `key`.
     pub(crate) fn check_text(&self, key: &[u8], length: u64) -> Result<(), Error> {
         self.keyspace.check_growth(self.growth().text(key, length), |limit| limit)
     }
 
-    /// Checks that `value` fits under `key`.
     pub(crate) fn check_value(&self, key: &[u8], value: &Value) -> Result<(), Error> {
         let (growth, size) = (self.growth(), value.footprint());
         let can_be_bound = matches!(value, Value::Set(_) | Value::Sorted(_) | Value::Hash(_));

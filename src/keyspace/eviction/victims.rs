@@ -22,18 +22,16 @@ use crate::keyspace::records::shards::Database;
 use crate::keyspace::records::value::Record;
 use crate::time::Timestamp;
 
-/// Keys that the leader samples per victim. Each round is clamped to the bounds below.
+/// Keys that the leader samples per victim. A round's total is clamped to the bounds below.
 const SAMPLES_PER_VICTIM: u64 = 10;
 const SAMPLES_MIN: u64 = 64;
 const SAMPLES_MAX: u64 = 32_768;
 
-/// Maximum sampling rounds in [`Keyspace::choose_victims`].
 const ROUNDS_MAX: usize = 16;
 
 /// Keys probed per wanted volatile key before falling back to the deadline index.
 const PROBES_PER_VOLATILE: usize = 16;
 
-/// A key with its database and its record.
 type Candidate<'a> = (u8, &'a Text, &'a Record);
 
 /// Iterates over all keys from a random start. Sharding by hash makes neighbours unrelated.
@@ -54,7 +52,6 @@ fn by_deadline(db: &Database) -> [impl Iterator<Item = (&Text, &Record)>; 2] {
 }
 
 impl Keyspace {
-    /// Returns all keys that may be evicted.
     pub(super) fn evictable(&self) -> impl Iterator<Item = Candidate<'_>> {
         let is_volatile = self.eviction_policy().is_volatile();
         let keys = (0_u8..).zip(&self.databases).flat_map(move |(number, db)| {
@@ -115,12 +112,13 @@ impl Keyspace {
             }
             let count = ((wanted - freed) / mean_size).saturating_mul(SAMPLES_PER_VICTIM);
             let count = usize::try_from(count.clamp(SAMPLES_MIN, SAMPLES_MAX)).unwrap_or(0);
-            let mut sample = self.sample(count, random.bits(), &|key| chosen.contains(key));
+            let is_spared = |key: &[u8]| chosen.contains(key) || self.is_adapter_key(key);
+            let mut sample = self.sample(count, random.bits(), &is_spared);
             if sample.is_empty() {
                 break;
             }
             sample.sort_by_cached_key(|it| (self.eviction_rank(it, &mut random), it.2.revision));
-            // Use only the coldest fifth. If that is too little, a fresh sample is better.
+            // Take only the coldest fifth: a fresh sample yields colder keys than the rest would.
             for (database, key, record) in sample.into_iter().take(count / 5) {
                 if freed < wanted {
                     freed = freed.saturating_add(record.footprint(key));
@@ -153,7 +151,6 @@ impl Keyspace {
         }
     }
 
-    /// Returns `true` if the victim still exists unchanged.
     pub(crate) fn still_has(&self, victim: &Victim) -> bool {
         self.live(victim.database, &victim.key).is_some_and(|it| it.revision == victim.revision)
     }
@@ -165,7 +162,7 @@ impl Keyspace {
             let reader =
                 Reader { keyspace: self, database: *database, at: self.now, context: None };
             let growth = Growth { state: Some(reader), is_bound: *binding != Binding::None };
-            // These commands are charged by result, which is usually about their own size.
+            // `Growth` omits these commands' results, so approximate them by the encoded size.
             let is_opaque =
                 matches!(command, Command::Script(_) | Command::Key(KeyCommand::Restore { .. }));
             let extra = if is_opaque { KEY_COST + codec::size_of(command) as u64 } else { 0 };
