@@ -56,7 +56,7 @@ pub struct Status {
     pub waiting: usize,
     /// Why there is no leader, if that is known.
     pub halted: Option<String>,
-    /// The reason for the last new formation, if this node started it.
+    /// Why the current formation was started, if this node started it.
     pub origin: Option<String>,
     /// Entries and bytes in this node's log.
     pub log: (usize, usize),
@@ -106,6 +106,11 @@ impl Consensus {
     #[must_use]
     pub fn usage(&self) -> Usage {
         self.shared.replica.state.with(Keyspace::usage)
+    }
+
+    /// Returns the largest state that this node has memory for.
+    pub(crate) fn own_capacity(&self) -> u64 {
+        self.shared.requests.own_capacity()
     }
 
     /// The largest state that the smallest member can hold.

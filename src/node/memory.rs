@@ -59,6 +59,7 @@ impl Node {
 /// Warns while the state is nearly full, and when its limit is more than a member can hold.
 pub(super) async fn watch(node: Node) {
     let (mut warned_at, mut last_configured) = (None::<Instant>, 0);
+    let mut was_short = false;
     while node.phase() != Phase::Leaving && node.0.failure.borrow().is_none() {
         beat::next(POLL_INTERVAL).await;
         let usage = node.usage();
@@ -70,6 +71,14 @@ pub(super) async fn watch(node: Node) {
             tracing::warn!(
                 "cluster.state_max is {state_max}, but the smallest member has memory for a state of {capacity}; it may run out of memory"
             );
+        }
+        let own = node.consensus().own_capacity();
+        let is_short = own < usage.used.min(capacity);
+        if !std::mem::replace(&mut was_short, is_short) && is_short {
+            let (used, own) = (ByteSize(usage.used), ByteSize(own));
+            let text = format!("the state has {used}, but this process has memory for {own}");
+            tracing::warn!("{text}; it may run out of memory");
+            node.record_trouble("state size", text);
         }
         let is_due = warned_at.is_none_or(|at| at.elapsed() >= WARN_INTERVAL);
         // A cache is meant to be full.

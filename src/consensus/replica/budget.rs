@@ -4,11 +4,25 @@
 //! Invariant: the result depends on limits and never on free memory, so it changes only when a
 //! member joins or leaves.
 
+use bytesize::ByteSize;
 use serde::{Deserialize, Serialize};
 
 /// The state gets a quarter of a process's memory. A snapshot's receiver holds two states, and its
 /// sender may hold a log as large as the state. The rest is for buffers and the application.
 const MEMORY_PER_STATE: u64 = 4;
+
+/// Adds an eighth, to allow for new writes and small memory differences between machines.
+pub(crate) const fn with_headroom(bytes: u64) -> u64 {
+    bytes.saturating_add(bytes / 8)
+}
+
+/// The state's size and limit in bytes, as reported to a joining node.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Demand {
+    pub(crate) used: u64,
+    /// The largest state that the members have memory for.
+    pub(crate) capacity: u64,
+}
 
 /// A node's memory limits in bytes. A limit is `None` if the system does not report it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,15 +31,14 @@ pub(crate) struct Budget {
     pub(crate) process: Option<u64>,
     /// The lowest cgroup limit, and the maximum number of processes that share it.
     pub(crate) group: Option<(u64, u64)>,
-    /// The machine's total memory.
     pub(crate) machine: Option<u64>,
     /// Memory reserved for the log.
     pub(crate) log: u64,
 }
 
 impl Budget {
-    /// The largest state with `nodes` nodes on the machine, in whole MiB; `u64::MAX` if no limit is
-    /// known.
+    /// Returns the state limit for one of `nodes` on this machine, rounded down to a MiB, or
+    /// `u64::MAX` if no memory limit is known.
     pub(crate) fn state_max(self, nodes: usize) -> u64 {
         // Round up to a power of two, so that most joins and leaves need no new log entry.
         let share = |bytes: u64, nodes: u64| bytes / nodes.max(1).next_power_of_two();
@@ -37,6 +50,20 @@ impl Budget {
         };
         let state = (memory - self.log.min(memory / 2)) / MEMORY_PER_STATE;
         (state >> 20).max(1) << 20
+    }
+
+    /// Fails if a newcomer, as one of `nodes` on its machine, cannot hold the state.
+    ///
+    /// Lenient, so that a full state cannot block a rolling deploy: a node with as much memory as
+    /// the members always passes, even while the number of processes on its machine is doubled.
+    pub(crate) fn check(self, nodes: usize, demand: Demand) -> Result<(), String> {
+        if with_headroom(self.state_max(nodes.div_ceil(2))) >= demand.used.min(demand.capacity) {
+            return Ok(());
+        }
+        let (used, own) = (ByteSize(demand.used), ByteSize(self.state_max(nodes)));
+        Err(format!(
+            "the cluster's state has {used}, but this process has memory for a state of {own}; give it more memory, or delete keys"
+        ))
     }
 }
 
@@ -58,5 +85,12 @@ mod tests {
         assert_eq!(mib(Budget { process: Some(64 * MIB), ..machine }, 0), 8);
         assert_eq!(mib(Budget { process: Some(0), ..machine }, 1), 1);
         assert_eq!(Budget::default().state_max(1), u64::MAX);
+    }
+
+    #[test]
+    fn a_deploy_may_double_the_processes_of_a_full_machine() {
+        let machine = Budget { machine: Some(8256 * MIB), log: 64 * MIB, ..Budget::default() };
+        let full = Demand { used: 650 * MIB, capacity: machine.state_max(4) };
+        assert_eq!([4, 8, 9].map(|nodes| machine.check(nodes, full).is_ok()), [true, true, false]);
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::rebase::Basis;
+use super::reform;
 use super::shared::Survival;
 use crate::consensus::error::Error;
 use crate::consensus::replica::history::{History, Origin};
@@ -32,7 +33,6 @@ pub struct Expect {
     pub voters: usize,
 }
 
-/// Forms a cluster of this node alone.
 pub(crate) async fn form_alone(shared: &Survival) -> Result<(), Error> {
     if shared.replica.has_entries() {
         return Ok(());
@@ -63,8 +63,8 @@ async fn initialize(
     Ok(())
 }
 
-/// Forms a single-node cluster from a backup. It replaces every lineage founded before now, or
-/// before `latest`, which may come from another machine's clock.
+/// Forms a single-node cluster from a backup. The new lineage is dated after `latest`, even if the
+/// local clock is behind, so that it replaces every existing one.
 pub(crate) async fn restore(
     shared: &Survival,
     (index, keyspace): (u64, Keyspace),
@@ -95,7 +95,7 @@ pub(crate) async fn restore(
     Ok(())
 }
 
-/// Bootstraps an empty cluster in which this node votes alone at first, if all `others` promise.
+/// Bootstraps an empty cluster with this node as sole voter, unless one of `others` refuses.
 pub(crate) async fn bootstrap(
     shared: &Survival,
     others: &[Candidate],
@@ -176,10 +176,10 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
 
 /// Asks the voters of a bootstrap that has stalled for their promises again.
 ///
-/// Promises are not stored, and they expire. A voter that has lost its promise refuses to vote, and
-/// gossip lists only formations that have applied an entry. A bare majority could start beside a
-/// cluster of the other nodes. So all voters and the expected number of nodes must be present, and
-/// a probe must find every node free. The probe reserves nothing.
+/// Promises expire and are not persisted. A voter that has lost its promise refuses to vote, and
+/// gossip does not list a formation until it has applied an entry. With a bare majority, the other
+/// nodes might have formed a second cluster. So this requires all voters and the expected node
+/// count, and a probe (which reserves nothing) must find no node in another formation.
 async fn renew_promises(shared: &Survival, others: &[Candidate], expect: Expect) {
     let replica = &shared.replica;
     if shared.bootstrap_promise.holder().is_some() || others.len() + 1 < expect.nodes {
@@ -263,11 +263,16 @@ async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
         return;
     }
     let members = others.iter().filter(|other| other.formation == Some(formation));
+    let host = &shared.replica.placement.host;
+    let neighbours = members.clone().filter(|other| other.placement.host == *host).count();
     let members = members.take(SETTINGS_FANOUT).map(|other| (other.node, &other.placement));
     let before = shared.replica.links.formation();
     // The cluster's settings determine the effect of its first entries, so fetch them first.
-    if let Some(settings) = shared.requests.ask_settings(members).await
-        && let Some(_empty) = shared.replica.lock_if_empty()
+    let Some((settings, demand)) = shared.requests.ask_settings(members).await else { return };
+    if let Err(reason) = shared.replica.local.budget.check(neighbours + 1, demand) {
+        return reform::fail(shared, reason).await;
+    }
+    if let Some(_empty) = shared.replica.lock_if_empty()
         && shared.replica.links.formation() == before
     {
         shared.replica.enter(formation, settings);

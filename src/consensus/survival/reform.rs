@@ -88,6 +88,11 @@ pub(super) async fn stop(shared: &Survival, next: FormationId) {
     let reason = format!(
         "the cluster went on without this node as {next}; the data here are of {before}: move the data folder away to join anew"
     );
+    fail(shared, reason).await;
+}
+
+/// Stops this node for good, and reports `reason` to its program.
+pub(super) async fn fail(shared: &Survival, reason: String) {
     let _guard = shared.replica.engines.restart_lock.lock().await;
     shared.replica.engines.phase.send_replace(Phase::Failed(reason));
     // The embedding program may keep running, and must get no further write acknowledged.

@@ -26,9 +26,9 @@ use crate::keyspace::Keyspace;
 /// Maximum numbers of former formations that this node reports and remembers.
 const REPORTED_MAX: usize = 16;
 const REMEMBERED_MAX: usize = 1024;
-/// Election timeouts without a leader until a node follows its formation's successor.
+/// A node moves to its formation's successor after this many leaderless election timeouts.
 const LEADERLESS_ELECTIONS: u32 = 4;
-/// Delay before yielding to a better cluster, so that gossip can reach both sides.
+/// Delay before yielding to a higher-ranked cluster, so that gossip can reach both sides.
 const YIELD_DELAY: Duration = Duration::from_secs(1);
 /// Delay before yielding to a lower-ranked cluster, since this node's own may recover.
 const YIELD_DELAY_LONG: Duration = Duration::from_secs(5);
@@ -86,7 +86,6 @@ impl Splits {
         self.0.lock().known_branch == formation.branch()
     }
 
-    /// Queues the state of `copy` for a merge into `winner`.
     pub(crate) fn queue_merge(&self, copy: &Record, keyspace: Keyspace, winner: &History) {
         let (mut inner, since) = (self.0.lock(), copy.history.diverged_at(winner));
         let state = DivergedState {
@@ -100,7 +99,6 @@ impl Splits {
         inner.diverged.push(state);
     }
 
-    /// Takes a state that is queued for merging.
     pub(crate) fn take_diverged(&self) -> Option<DivergedState> {
         self.0.lock().diverged.pop()
     }
@@ -178,7 +176,7 @@ pub(crate) async fn track_rivals(shared: &Survival, others: &[Candidate]) {
 pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age: Duration) {
     let (replica, ours, formation) =
         (&shared.replica, view.local.report.history(), cluster.formation);
-    // An empty node enters by itself; see `formation`.
+    // An empty node joins through `formation::step` instead.
     if formation == ours.formation || !replica.has_entries() && !shared.splits.has_left(formation) {
         return;
     }
@@ -194,12 +192,14 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
     let mut leaders =
         members.filter_map(|it| it.report.leader.clone().filter(|(id, _)| *id == it.node));
     let Some((leader, placement)) = leaders.next() else { return };
-    // Yielding erases this node's votes, so that leader must first confirm it is no member.
+    // Yielding erases this node's votes, so the other leader must first confirm that this node is
+    // not among its members.
     let (peer, call) =
         (replica.links.peer(leader, &placement), Call::Return { node: replica.node });
     let answer = replica.links.call_in(formation, &peer, &call, RETURN_TIMEOUT).await;
     let Ok(Answer::ReadIndex { index, .. }) = answer else { return };
-    let Some(settings) = shared.requests.ask_settings([(leader, &placement)].into_iter()).await
+    let Some((settings, _)) =
+        shared.requests.ask_settings([(leader, &placement)].into_iter()).await
     else {
         return;
     };

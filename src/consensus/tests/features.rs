@@ -286,3 +286,28 @@ async fn a_restarted_engine_promises_nothing_before_it_has_heard_its_leader() {
     };
     assert_eq!(holds_for, Duration::ZERO);
 }
+
+fn holding(mib: u64) -> LocalSettings {
+    let budget = Budget { process: Some((4 * mib) << 20), ..Budget::default() };
+    LocalSettings { budget, ..supporting(Level::NEWEST) }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_newcomer_never_lowers_the_limit_below_the_state() {
+    let network = MemoryNetwork::new(1);
+    let nodes = fleet(&network, &[holding(64)]).await;
+    let limit = || nodes[0].consensus.usage().limit.unwrap();
+    run(&nodes[0], "SETRANGE large 2200000 x").await;
+
+    let small = start_node(&network, 2, holding(1)).await;
+    join(&small, &nodes[0]).await;
+    let reason = timeout(TEST_TIMEOUT, small.consensus.failed()).await.unwrap().to_string();
+    assert!(reason.contains("2.1 MiB") && reason.contains("1.0 MiB"), "{reason}");
+    assert_eq!(limit(), 64 << 20);
+
+    let tight = start_and_join(&network, 3, holding(2), &nodes[0]).await;
+    until("a lower limit", || limit() < 3 << 20).await;
+    assert_eq!(run(&nodes[0], "SET new 1").await, Reply::Ok);
+    retire(tight).await;
+    until("the former limit", || limit() == 64 << 20).await;
+}

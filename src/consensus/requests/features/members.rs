@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::Level;
 use crate::command::cluster::Capacity;
 use crate::command::settings::Settings;
-use crate::consensus::replica::budget::Budget;
+use crate::consensus::replica::budget::{Budget, Demand};
 use crate::consensus::replica::settings::AdoptedSettings;
 use crate::consensus::replica::wire::{Answer, Call, Support};
 use crate::consensus::requests::shared::Requests;
@@ -23,7 +23,6 @@ use crate::time::Timestamp;
 
 /// How long a node may take to describe itself, dialling included.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of nodes listed in an error.
 const LISTED_NODES_MAX: usize = 8;
 
 /// A node's capabilities and configuration. Sent as JSON, so later releases can add fields.
@@ -38,12 +37,29 @@ pub(super) struct Description {
     capacity: Capacity,
     budget: Budget,
     followed: AdoptedSettings,
+    #[serde(default)]
+    demand: Demand,
+    /// Whether the node has yet to receive the state.
+    #[serde(default)]
+    is_empty: bool,
 }
 
 impl Requests {
+    pub(crate) fn own_capacity(&self) -> u64 {
+        let (sessions, host) = (self.replica.state.sessions(), &self.replica.placement.host);
+        let nodes = sessions.borrow().values().filter(|it| it.placement.host == *host).count();
+        self.replica.local.budget.state_max(nodes)
+    }
+
     fn description(&self) -> Description {
         let local = &self.replica.local;
+        let (used, shared) = self.replica.state.with(|it| (it.usage().used, it.shared()));
+        // The agreed capacity may exceed this node's own, for example after a restore.
+        let capacity = shared.map_or(0, |it| it.capacity.state_max).min(self.own_capacity());
+        let is_empty = self.replica.state.applied_index() == 0;
         Description {
+            demand: Demand { used, capacity },
+            is_empty,
             release: local.release().to_owned(),
             supported: local.supported,
             allowed: local.allowed,
@@ -95,7 +111,7 @@ impl Requests {
         let is_old = matches!(answer, Err(crate::transport::Error::NoAnswer))
             && !self.replica.links.supports_levels(&peer);
         is_old.then(|| {
-            // That release only accepts peers with equal settings, so it must have ours.
+            // Release 0.2.0 accepts only peers with equal settings, so it must have ours.
             let (level, local) = (Level::V0_2, self.description());
             Description {
                 release: level.release().unwrap_or_default().to_owned(),
@@ -108,18 +124,23 @@ impl Requests {
         })
     }
 
-    /// Learns the settings of a cluster from the first of these members that answers.
+    /// Asks `members` for the cluster's settings and size. Returns the first reply from a node that
+    /// has the state, or else any reply.
     pub(crate) async fn ask_settings(
         &self,
         members: impl Iterator<Item = (NodeId, &Placement)>,
-    ) -> Option<AdoptedSettings> {
+    ) -> Option<(AdoptedSettings, Demand)> {
         let calls = members.map(|(node, placement)| self.ask_node(node, placement, None));
         let mut calls: FuturesUnordered<_> = calls.collect();
-        loop {
-            if let Some(description) = calls.next().await? {
-                return Some(description.followed);
+        let mut answer = None;
+        while let Some(reply) = calls.next().await {
+            let Some(description) = reply else { continue };
+            answer = Some((description.followed, description.demand));
+            if !description.is_empty {
+                break;
             }
         }
+        answer
     }
 
     /// All nodes that apply the log: those with a session, and those in the Raft group.
@@ -134,11 +155,11 @@ impl Requests {
     }
 }
 
-/// A queried node and its reply.
 struct Member {
     name: String,
     host: String,
     has_session: bool,
+    has_joined: bool,
     reply: Option<Description>,
 }
 
@@ -155,16 +176,24 @@ impl Members {
             let (node, placement) = (*node, placement.clone());
             let has_session =
                 node == shared.replica.node || sessions.values().any(|it| it.node == node);
+            let has_joined = members.contains_key(&node);
             async move {
                 let reply = shared.ask_node(node, &placement, support).await;
-                (node, Member { name: placement.name, host: placement.host, has_session, reply })
+                (
+                    node,
+                    Member {
+                        name: placement.name,
+                        host: placement.host,
+                        has_session,
+                        has_joined,
+                        reply,
+                    },
+                )
             }
         };
         let answers = join_all(all.iter().map(ask)).await.into_iter();
         // Gossip lists dead nodes for a while, so ignore non-members that did not reply.
-        Self(
-            answers.filter(|(node, it)| it.reply.is_some() || members.contains_key(node)).collect(),
-        )
+        Self(answers.filter(|(_, it)| it.reply.is_some() || it.has_joined).collect())
     }
 
     fn answers(&self) -> impl Iterator<Item = &Description> {
@@ -194,7 +223,6 @@ impl Members {
         self.answers().filter_map(|reply| reply.since).min()
     }
 
-    /// The longest wait that a member asks for.
     pub(super) fn wait(&self) -> Duration {
         self.answers().map(|reply| reply.wait).max().unwrap_or_default()
     }
@@ -207,12 +235,14 @@ impl Members {
         all.all(|other| other == Some(first)).then_some(first)
     }
 
-    /// Returns the minimum capacity of the responding nodes.
+    /// Returns the minimum capacity of the responding nodes. The memory of a node counts only once
+    /// it has joined, because it may be refused.
     pub(super) fn capacity(&self) -> Option<Capacity> {
-        let each = self.0.values().filter_map(|Member { host, reply, .. }| {
-            let nodes = self.0.values().filter(|other| other.host == *host).count();
+        let each = self.0.values().filter_map(|Member { host, has_joined, reply, .. }| {
+            let nodes = self.0.values().filter(|it| it.has_joined && it.host == *host).count();
             let reply = reply.as_ref()?;
-            Some(Capacity { state_max: reply.budget.state_max(nodes), ..reply.capacity })
+            let state_max = if *has_joined { reply.budget.state_max(nodes) } else { u64::MAX };
+            Some(Capacity { state_max, ..reply.capacity })
         });
         each.reduce(Capacity::intersect)
     }

@@ -1,8 +1,8 @@
 //! The leader's periodic check of whether the level may rise, and whether all members have a new
 //! configuration.
 //!
-//! Logs the resulting agreement. Invariant: an entry raises the level only if every member in the
-//! log before it was asked.
+//! Logs the resulting agreement. Invariant: an entry raises the level only if every node that is a
+//! member at that point in the log was asked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,25 +11,22 @@ use tokio::time::{Instant, timeout};
 
 use super::members::Members;
 use crate::command::cluster::Agreement;
+use crate::command::settings::Setting;
 use crate::command::{Action, Entry, Level};
+use crate::consensus::replica::budget::with_headroom;
 use crate::consensus::replica::wire::{Answer, Support};
 use crate::consensus::requests::shared::Requests;
 use crate::time::{Timestamp, beat};
 
-/// Interval for checking whether a review is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between reviews while the level could still rise or a member has not replied.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
-/// How long an agreement may take to be committed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The result of a review.
 enum Outcome {
     /// Nothing is to be done until the members change.
     Settled,
-    /// The review must be repeated later.
     Retry,
-    /// The level that was asked for is refused.
     Refused(String),
 }
 
@@ -56,8 +53,8 @@ pub(crate) async fn run(shared: Arc<Requests>) {
     }
 }
 
-/// Reviews once before the first session of a cluster, or of a process that votes alone. Its first
-/// client then finds the level and the settings in place.
+/// Runs a review before a new cluster or a sole voter opens its first session, so that the level
+/// and settings are in place for the first client.
 pub(crate) async fn before_session(shared: &Requests) {
     let is_first =
         || shared.replica.state.open_sessions().is_empty() || shared.replica.voters().len() == 1;
@@ -101,7 +98,13 @@ async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
         }
         level = needed;
     }
-    let capacity = members.capacity().unwrap_or(shared.replica.local.capacity);
+    let mut capacity = members.capacity().unwrap_or(shared.replica.local.capacity);
+    if let Some(known) = known.filter(|it| it.in_effect.get(Setting::StateMax) == 0) {
+        // With no configured limit, the capacity is the limit. Do not lower it below current usage,
+        // or one small member would cause evictions or refused writes everywhere.
+        let needed = with_headroom(shared.replica.state.with(|it| it.usage().used));
+        capacity.state_max = capacity.state_max.max(needed.min(known.capacity.state_max));
+    }
     let has_changed = known.is_none_or(|it| (it.configured, it.capacity) != (configured, capacity));
     if level >= Level::V0_3 && (level > current || has_changed) {
         let agreement = agree(shared, &members, Agreement { level, configured, capacity });
