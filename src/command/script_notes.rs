@@ -34,7 +34,7 @@ impl Request {
         }
     }
 
-    /// Tags the first script with the tracking client's ID. Returns `false` if there is no script.
+    /// Tags the first script with the tracking client's token. Returns `false` if there is no script.
     pub(crate) fn set_script_writer(&mut self, id: u64) -> bool {
         self.as_mut_slice().iter_mut().any(|operation| {
             let Command::Script(ScriptCommand::Run(run)) = &mut operation.command else {
@@ -55,13 +55,16 @@ impl Request {
 }
 
 impl Run {
-    /// Asks the leader to wrap the reply in a [`Trace`].
-    pub(crate) fn request_trace(&mut self) {
-        self.bindings.push((Bytes::from_static(TRACE), Binding::None));
+    /// Asks the leader to wrap the reply in a [`Trace`], and returns the tag that will mark it.
+    /// `nonce` must be random, so that no reply of a script can pass for a trace.
+    pub(crate) fn request_trace(&mut self, nonce: u64) -> Bytes {
+        let tag = Bytes::from([TRACE, nonce.to_string().as_bytes()].concat());
+        self.bindings.push((tag.clone(), Binding::None));
+        tag
     }
 
-    pub(crate) fn wants_trace(&self) -> bool {
-        self.bindings.iter().any(|(note, _)| note == TRACE)
+    pub(crate) fn trace_tag(&self) -> Option<Bytes> {
+        self.bindings.iter().map(|(note, _)| note).find(|note| note.starts_with(TRACE)).cloned()
     }
 }
 
@@ -74,11 +77,13 @@ pub(crate) struct Trace {
     pub(crate) lost: u64,
     #[serde(skip)]
     budget: usize,
+    #[serde(skip)]
+    tag: Bytes,
 }
 
 impl Trace {
-    pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { budget: bytes_max, ..Self::default() }
+    pub(crate) fn new(tag: Bytes, bytes_max: usize) -> Self {
+        Self { tag, budget: bytes_max, ..Self::default() }
     }
 
     pub(crate) fn record(&mut self, database: u8, words: &[Bytes]) {
@@ -100,16 +105,16 @@ impl Trace {
         if let Reply::Published(messages, reply) = reply {
             return Reply::Published(messages.clone(), Box::new(self.attach(reply)));
         }
-        Reply::Bulk([TRACE, &codec::encode(&(self, reply))].concat().into())
+        Reply::Bulk([&self.tag[..], &codec::encode(&(self, reply))[..]].concat().into())
     }
 
     /// Undoes [`Trace::attach`]. Leaves any other reply as it is.
-    pub(crate) fn detach(reply: &mut Reply) -> Option<Self> {
+    pub(crate) fn detach(reply: &mut Reply, tag: &[u8]) -> Option<Self> {
         if let Reply::Published(_, reply) = reply {
-            return Self::detach(reply);
+            return Self::detach(reply, tag);
         }
         let Reply::Bulk(bytes) = reply else { return None };
-        let (trace, inner): (Self, Reply) = codec::decode(bytes.strip_prefix(TRACE)?).ok()?;
+        let (trace, inner): (Self, Reply) = codec::decode(bytes.strip_prefix(tag)?).ok()?;
         *reply = inner;
         Some(trace)
     }

@@ -3,6 +3,8 @@
 //! A log entry must yield the same reply on every node and release, so node-specific parts are
 //! added afterwards by the client's port. Amendments never change the state.
 
+use std::hash::{BuildHasher, RandomState};
+
 use bytes::Bytes;
 
 use super::server::Shared;
@@ -21,7 +23,7 @@ pub(super) struct Amendment {
 
 enum Kind {
     /// Shows a script's calls to the monitors.
-    Trace,
+    Trace(Bytes),
     /// Hides duplicate errors: a cluster client sends `FUNCTION` commands to every master.
     Function(FunctionCommand),
     /// Corrects `OBJECT IDLETIME` for this database and key with the reads on other nodes.
@@ -58,8 +60,7 @@ impl Shared {
         if let Command::Script(ScriptCommand::Run(run)) = command
             && self.monitors.has_monitors()
         {
-            run.request_trace();
-            Some(Kind::Trace)
+            Some(Kind::Trace(run.request_trace(RandomState::new().hash_one(0_u8))))
         } else if let Command::Script(ScriptCommand::Function(command)) = command {
             self.config.cluster.then(|| Kind::Function(command.clone()))
         } else if let Command::Inspect(InspectCommand::Idle { key }) = command {
@@ -78,7 +79,7 @@ impl Shared {
         for amendment in &amendments {
             let Some(reply) = amendment.reply(replies) else { continue };
             match &amendment.kind {
-                Kind::Trace => self.show_trace(Trace::detach(reply).unwrap_or_default()),
+                Kind::Trace(tag) => self.show_trace(Trace::detach(reply, tag).unwrap_or_default()),
                 Kind::Function(command) => self.backend.acknowledge_function(command, reply),
                 Kind::IdleTime(database, key) if lacks_uses(reply) => {
                     idle.push(amendment);

@@ -118,6 +118,8 @@ struct Table {
     prefixes: BTreeMap<Bytes, BTreeSet<u64>>,
     /// Writes in flight from clients that skip their own invalidations (`NOLOOP`).
     writes: BTreeMap<u64, VecDeque<Request>>,
+    /// The token that marks the scripts in flight of each such client.
+    script_tokens: BTreeMap<u64, u64>,
 }
 
 impl Table {
@@ -167,8 +169,8 @@ impl Table {
     /// Returns the client that sent `request`. Confusing two identical requests is harmless,
     /// because each client is invalidated by the other's.
     fn writer_of(&mut self, request: &Request) -> Option<u64> {
-        if let Some(id) = request.script_writer() {
-            return Some(id);
+        if let Some(token) = request.script_writer() {
+            return self.script_tokens.iter().find(|(_, it)| **it == token).map(|(id, _)| *id);
         }
         let (id, writes) = self.writes.iter_mut().find(|(_, it)| it.front() == Some(request))?;
         writes.pop_front();
@@ -269,11 +271,19 @@ impl Tracker {
     }
 
     /// Sets the requests in flight whose invalidations this client skips. Scripts are marked with
-    /// the client's id, because two runs of one script may write different keys.
+    /// a token, because two runs of one script may write different keys.
     pub(crate) fn expect_own(&self, requests: &mut [Request]) {
+        // A new token each time: a script that commits after its timeout must invalidate its keys.
+        let token = {
+            let mut table = self.trackers.table.lock();
+            table.last_id += 1;
+            let token = table.last_id;
+            table.script_tokens.insert(self.id, token);
+            token
+        };
         let mut writes = VecDeque::new();
         for request in requests.iter_mut().filter(|it| it.is_write()) {
-            if !request.set_script_writer(self.id) {
+            if !request.set_script_writer(token) {
                 writes.push_back(request.clone());
             }
         }
@@ -291,6 +301,7 @@ impl Drop for Tracker {
         let mut table = self.trackers.table.lock();
         table.inboxes.remove(&self.id);
         table.writes.remove(&self.id);
+        table.script_tokens.remove(&self.id);
         for prefix in &self.prefixes {
             let ids = table.prefixes.get_mut(prefix);
             if ids.is_some_and(|ids| ids.remove(&self.id) && ids.is_empty()) {

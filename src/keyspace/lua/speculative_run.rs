@@ -262,7 +262,9 @@ impl SpeculativeRun {
         // Each further trace gets a smaller share, which leaves most of the entry to the writes.
         let share = (self.limits.bytes_max / 64).checked_div(self.results.len().max(1));
         let mut calls = ScriptCalls {
-            trace: run.wants_trace().then(|| Trace::new(share.unwrap_or(0).min(TRACE_BYTES_MAX))),
+            trace: run
+                .trace_tag()
+                .map(|tag| Trace::new(tag, share.unwrap_or(0).min(TRACE_BYTES_MAX))),
             first_allowance: Allowance::Limit,
             allowance: writer.keyspace.allowance_of_script(),
             keyspace: writer.keyspace,
