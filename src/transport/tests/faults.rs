@@ -227,9 +227,9 @@ async fn unread_stream_does_not_block_others() {
 /// The round trip is so long that QUIC itself keeps a connection for far longer than the idle
 /// timeout.
 #[tokio::test(start_paused = true)]
-async fn stall_longer_than_idle_timeout_closes_connections() {
+async fn only_a_stall_that_outlasts_a_suspension_closes_connections() {
     let idle = Config::default().idle_timeout;
-    for (stall, survives) in [(idle / 2, true), (idle * 2, false)] {
+    for (stall, survives) in [(idle / 2, true), (idle * 2, true), (idle * 21, false)] {
         let EchoPair { network, one, two, mut sender, mut receiver } = echo_pair().await;
         network.set_default(Link { delay: Duration::from_millis(700), ..Link::default() });
         for _ in 0..10 {

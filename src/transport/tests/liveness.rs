@@ -92,7 +92,7 @@ async fn a_peer_that_starts_just_before_a_dial_fails_causes_no_storm_of_packets(
     let network = MemoryNetwork::new(1);
     let (one, _incoming) = NodeSpec::default().start(&network, 1).await;
     let starting = async {
-        sleep(Duration::from_millis(1_400)).await;
+        sleep(Duration::from_millis(2_900)).await;
         NodeSpec::default().start(&network, 2).await
     };
     let (dialled, _two) = tokio::join!(ping(&one, &PEER_TWO), starting);
