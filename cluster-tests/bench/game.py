@@ -25,7 +25,7 @@ PLAYERS = 8
 ENTRIES_MAX = {"join": 4, "creation": 12}
 # Milliseconds between the steps of a single player, so that they share no entry or packet.
 PAUSE_MS = 10
-COLYSEUS = HERE.parent / "colyseus"
+COLYSEUS = HERE.parent / "compat/colyseus"
 
 
 def ask(process: Popen, name: str, *words: object):

@@ -23,8 +23,8 @@ kill_under() { # kill_under <server> <mode> <name> <command...>: one fresh set o
   shift 3
   case $server-$mode in
     quorate-sentinel) with=("$tools" with --) ;;
-    quorate-cluster) with=("$tools" with --config "$here/clients/cluster.toml" --) ;;
-    redis-*) with=(python3 "$here/clients/redis-ha.py" "$mode") ;;
+    quorate-cluster) with=("$tools" with --config "$here/compat/clients/cluster.toml" --) ;;
+    redis-*) with=(python3 "$here/compat/clients/redis-ha.py" "$mode") ;;
   esac
   if output=$(timeout 100 "${with[@]}" "$@" 2>&1); then
     passed=$((passed + 1))
@@ -44,7 +44,7 @@ for ((round = 1; round <= rounds; round++)); do
       # node-redis 5 learns of other nodes in a cluster by MOVED alone, which no node sends: see docs/clients.md.
       if [[ $name == redis5 && $mode == cluster ]]; then continue; fi
       command=(node failover.mjs "$name" "$mode")
-      [[ $name == redis-py8 ]] && command=(env PYTHONPATH="$cache/py8" python3 "$here/clients/failover.py" "$mode")
+      [[ $name == redis-py8 ]] && command=(env PYTHONPATH="$cache/py8" python3 "$here/compat/clients/failover.py" "$mode")
       for server in "${servers[@]}"; do kill_under "$server" "$mode" "$name" "${command[@]}"; done
     done
   done

@@ -105,7 +105,7 @@ rust_game() {
   cargo test
   cargo build
   cargo clippy --all-targets -- -D warnings
-  install_node "$target/game" "$here"/{page/package.json,page/browser.mjs,game/play.mjs}
+  install_node "$target/game" "$here"/compat/{page/package.json,page/browser.mjs,game/play.mjs}
   timeout 300 node "$target/game/play.mjs" "$target/debug/four-in-a-row"
 }
 

@@ -22,8 +22,8 @@ unset NAPI_RS_NATIVE_LIBRARY_PATH
 
 install() { # install <line>: makes its folder the current one
   local place=$target/socketio/$1 tarball name
-  install_node "$place" "$root/cluster-tests/socketio/$1.json" "$root/bindings/node/test/cluster.mjs" \
-    "$root"/cluster-tests/{socketio/*,page/browser}.mjs
+  install_node "$place" "$root/cluster-tests/compat/socketio/$1.json" "$root/bindings/node/test/cluster.mjs" \
+    "$root"/cluster-tests/compat/{socketio/*,page/browser}.mjs
   cd "$place" && rm -rf socket.io node_modules/quorate* && cp -r "$root/bindings/node/test/socket.io" . || exit 1
   for tarball in "$root"/bindings/node/npm/*.tgz; do
     name=$(basename "${tarball%-*}")

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 const CHECKLIST: &str = include_str!("../docs/checklist.md");
-const MUTANTS: &str = include_str!("../mutants/mutants.toml");
+const MUTANTS: &str = include_str!("../sim/mutants/mutants.toml");
 
 fn rows() -> Vec<Vec<&'static str>> {
     let rows = CHECKLIST.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| |"));

@@ -1,5 +1,5 @@
 // Processes that must not share a cluster by accident: tests beside a running game, and different projects.
-// Owns: small projects in a temporary folder. Does not own: runners other than `node:test` (`cluster-tests/package`). Invariant: no
+// Owns: small projects in a temporary folder. Does not own: runners other than `node:test` (`cluster-tests/compat/package`). Invariant: no
 // program here knows that this test has started it.
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";

@@ -1,4 +1,4 @@
-// The parts that bound the work of a busy process, without a cluster. `cluster-tests/colyseus/overload.mjs` overloads a whole fleet.
+// The parts that bound the work of a busy process, without a cluster. `cluster-tests/compat/colyseus/overload.mjs` overloads a whole fleet.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";

@@ -15,10 +15,10 @@ use serde::Deserialize;
 use crate::harness::failure::{Failure, Outcome};
 
 /// Relative to the repository root.
-const LIST_PATH: &str = "cluster-tests/mutants/mutants.toml";
-const SCENARIOS_DIR: &str = "cluster-tests/scenarios";
+const LIST_PATH: &str = "cluster-tests/sim/mutants/mutants.toml";
+const SCENARIOS_DIR: &str = "cluster-tests/sim/scenarios";
 /// The module added to the copy to select the active mutant.
-const SELECTOR_PATH: &str = "cluster-tests/mutants/awake.rs";
+const SELECTOR_PATH: &str = "cluster-tests/sim/mutants/awake.rs";
 
 /// Plants known bugs in a copy of the sources, and counts how many seeds it takes to catch each.
 #[derive(Debug, Args)]

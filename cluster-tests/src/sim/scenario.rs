@@ -122,7 +122,7 @@ impl Scenario {
 /// The folder with all scenarios.
 #[must_use]
 pub fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("sim/scenarios")
 }
 
 /// Returns the paths of all scenario files, sorted.

@@ -1,6 +1,6 @@
 //! Checks that data stored by earlier versions can still be read.
 //!
-//! The first release wrote `data/format-1`: a folder with only a log, one with a snapshot and a
+//! The first release wrote `tests/data/format-1`: a folder with only a log, one with a snapshot and a
 //! log, and a backup. Never change these files; a new format gets a new folder.
 
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use cluster_tests::harness::process::Cluster;
 const EXPIRES_AT: i64 = 4_102_444_800;
 
 fn fixture_path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("data/format-1").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-1").join(name)
 }
 
 /// Starts a node on a copy of a data folder.

@@ -1,7 +1,7 @@
 //! Tests of sorted sets with owners, and of popped members that are not confirmed yet.
 //!
 //! Random histories are in `bound_model.rs` and `property.rs`, and replies in
-//! `cluster-tests/scripts`.
+//! `cluster-tests/compat/scripts`.
 
 use super::bound::Log;
 use super::snapshot::{chunks, restore};

@@ -8,7 +8,7 @@ use crate::check::history::read;
 use crate::check::{Rules, check};
 
 fn files(folder: &str) -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("histories").join(folder);
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("jepsen/histories").join(folder);
     let entries = std::fs::read_dir(folder).expect("the folder is there");
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.expect("entry").path()).collect();
     files.sort();

@@ -12,7 +12,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 
 const [program, wineNode] = process.argv.slice(2).map((path) => resolve(path));
-const game = fileURLToPath(new URL("../../bindings/node/examples/colyseus/coins.mjs", import.meta.url));
+const game = fileURLToPath(new URL("../../../bindings/node/examples/colyseus/coins.mjs", import.meta.url));
 const { Client } = createRequire(game)("@colyseus/sdk");
 const folder = mkdtempSync(join(tmpdir(), "quorate-smoke-"));
 const started = [];

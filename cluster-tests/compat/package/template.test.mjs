@@ -9,7 +9,7 @@ import { createServer } from "node:net";
 import { join } from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { until } from "../../bindings/node/test/cluster.mjs";
+import { until } from "../../../bindings/node/test/cluster.mjs";
 import { terminals } from "./terminal.mjs";
 
 const require = createRequire(join(process.cwd(), "package.json"));

@@ -2,8 +2,8 @@
 # Owns: the folder of each line under target/colyseus. Does not own: what is run there. Expects what `run` provides.
 
 install_colyseus() { # install_colyseus <0.16|0.17|0.18>: makes it the current folder
-  local here=$root/cluster-tests/colyseus cache=$target/colyseus/$1
-  install_node "$cache" "$here/packages/$1.json" "$here"/*.mjs "$root/cluster-tests/page/browser.mjs"
+  local here=$root/cluster-tests/compat/colyseus cache=$target/colyseus/$1
+  install_node "$cache" "$here/packages/$1.json" "$here"/*.mjs "$root/cluster-tests/compat/page/browser.mjs"
   cd "$cache" || exit 1
   # A copy, so that `quorate/colyseus` finds the Colyseus of this folder.
   rm -rf node_modules/quorate && mkdir node_modules/quorate || exit 1

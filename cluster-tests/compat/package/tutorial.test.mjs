@@ -19,7 +19,7 @@ async function freePort() {
 }
 
 const [port, http, udp] = [await freePort(), await freePort(), await freePort()];
-const page = readFileSync(new URL("../../docs/tutorial.md", import.meta.url), "utf8").replaceAll("2567", port).replaceAll("7380", http);
+const page = readFileSync(new URL("../../../docs/tutorial.md", import.meta.url), "utf8").replaceAll("2567", port).replaceAll("7380", http);
 const blocks = (language) => [...page.matchAll(new RegExp(`\`\`\`${language}\n([^]*?)\`\`\``, "g"))].map(([, text]) => text);
 const command = (start) => blocks("sh").join("").split("\n").find((line) => line.startsWith(start));
 

@@ -3,7 +3,7 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { join } from "node:path";
-import { NO_TEST, place } from "../../bindings/node/test/cluster.mjs";
+import { NO_TEST, place } from "../../../bindings/node/test/cluster.mjs";
 
 /** The terminals of one test, whose processes meet in a folder of their own. */
 export function terminals(t) {

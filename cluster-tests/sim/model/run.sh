@@ -1,6 +1,6 @@
 # Checks the models in model/ with spin: the rules must hold in every state, and each planted fault must break the named property.
 # `run sim model WORD` runs the checks whose line has the word, and keeps their folders for `spin -t -p`.
-models=$here/model
+models=$here/sim/model
 for program in spin gcc; do
     command -v $program >/dev/null || { echo "left out: the models, because $program is not installed"; exit 0; }
 done
