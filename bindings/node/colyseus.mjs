@@ -8,4 +8,8 @@ import * as core from "@colyseus/core";
 import * as schema from "@colyseus/schema";
 import { make } from "./lib/colyseus/index.cjs";
 
-export const { attach, movable, save, after, every, testMove } = make(core, schema, createRequire(import.meta.url)("@colyseus/core/package.json").version);
+export const { attach, movable, save, after, every, testMove } = make(
+  core,
+  schema,
+  createRequire(import.meta.url)("@colyseus/core/package.json").version,
+);

@@ -17,10 +17,16 @@ const { open } = require("./lib/shared.cjs");
 const DEFAULTS = { key: "socket.io", online: false, requestTimeoutMs: 5_000, recoveryBytesMax: 32 * 1024 * 1024 };
 
 /** @type {[(value: any) => boolean, string]} */
-const POSITIVE = [(value) => Number.isInteger(value) && value > 0 && value < 2 ** 31, "an integer from 1 to 2147483647"];
+const POSITIVE = [
+  (value) => Number.isInteger(value) && value > 0 && value < 2 ** 31,
+  "an integer from 1 to 2147483647",
+];
 /** @type {Record<string, [(value: any) => boolean, string]>} */
 const RULES = {
-  key: [(value) => typeof value === "string" && /^[\w.-]{1,64}$/.test(value), "1 to 64 letters, digits, '_', '.' and '-'"],
+  key: [
+    (value) => typeof value === "string" && /^[\w.-]{1,64}$/.test(value),
+    "1 to 64 letters, digits, '_', '.' and '-'",
+  ],
   online: [(value) => typeof value === "boolean", "true or false"],
   requestTimeoutMs: POSITIVE,
   recoveryBytesMax: POSITIVE,
@@ -44,7 +50,8 @@ function checked(given) {
 function createAdapter(node, given = {}) {
   const settings = checked(given);
   const misplaced = Object.keys(RULES).find((name) => node?.[name] !== undefined);
-  if (misplaced) throw new QuorateError("CONFIG", `${misplaced} is a setting of the adapter: createAdapter(node, { ${misplaced} })`);
+  if (misplaced)
+    throw new QuorateError("CONFIG", `${misplaced} is a setting of the adapter: createAdapter(node, { ${misplaced} })`);
   const use = () => (node?.handle?.shared ? new Handle(node.handle.shared) : open(node));
   /** @type {Handle | undefined} */
   let first = use();

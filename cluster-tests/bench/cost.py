@@ -1,4 +1,5 @@
 """Processor time of all server processes for one request. On a busy machine it varies far less than a rate."""
+
 import os
 import time
 
@@ -18,7 +19,10 @@ def run(size: int, options) -> None:
         time.sleep(2)
         before, idle = servers.spent(), max(1, 20 * options.scale)
         time.sleep(idle)
-        figures = {"idle, % of a core each": (servers.spent() - before) / idle / 1e4 / len(servers), "MiB when empty": servers.memory()}
+        figures = {
+            "idle, % of a core each": (servers.spent() - before) / idle / 1e4 / len(servers),
+            "MiB when empty": servers.memory(),
+        }
         for name, clients, pipeline in CASES:
             before, count = servers.spent(), max(1, size // 6) if clients == 1 else size
             benchmark(servers[0].port, count, clients, pipeline, "-r", "100000", "-d", "100", *REQUESTS[name])

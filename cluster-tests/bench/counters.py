@@ -1,4 +1,5 @@
 """Reads the kernel's counters for a set of servers. Packets and bytes are those of the whole network namespace."""
+
 import ctypes
 import fcntl
 import socket
@@ -36,7 +37,9 @@ def own_network() -> Iterator[bool]:
 
 def sent() -> int:
     """UDP sends. One send of several segments counts once."""
-    names, values = (line.split() for line in Path("/proc/net/snmp").read_text().splitlines() if line.startswith("Udp:"))
+    names, values = (
+        line.split() for line in Path("/proc/net/snmp").read_text().splitlines() if line.startswith("Udp:")
+    )
     return int(values[names.index("OutDatagrams")])
 
 

@@ -1,4 +1,5 @@
 """Three voters that are 1 to 200 ms apart, with default times: elections while idle, writes, and failovers. The size is the idle seconds."""
+
 import collections
 import select
 import socket
@@ -109,6 +110,15 @@ def run(size, options):
             index, measured = nodes.index(nodes.leader()), median_ms([nodes.round_trip() for _ in range(WRITES)])
             writes = [median_ms(delays(Client(nodes[at].port), WRITES)) for at in (index, index - 1)]
             failovers = [nodes.fail_over() for _ in range(options.rounds)]
-            rows = ["round trip as measured, ms", f"elections in {size} idle s", "write at the leader, ms", "write at a follower, ms", "failover, ms", "longest failover, ms"]
-            sides[f"{ms} ms"] = dict(zip(rows, [measured, last - first, *writes, median_ms(failovers), max(failovers) * 1000]))
+            rows = [
+                "round trip as measured, ms",
+                f"elections in {size} idle s",
+                "write at the leader, ms",
+                "write at a follower, ms",
+                "failover, ms",
+                "longest failover, ms",
+            ]
+            sides[f"{ms} ms"] = dict(
+                zip(rows, [measured, last - first, *writes, median_ms(failovers), max(failovers) * 1000])
+            )
         table(sides)

@@ -2,6 +2,7 @@
 
 Both sides get the same requests at the same time: a read of a key drawn by Zipf's law, and a write after a miss. The size is in seconds.
 """
+
 import itertools
 import random
 import time
@@ -40,7 +41,7 @@ def fill(ours, theirs, draw):
     ours.many(("SET", one, VALUE) for one in first)
     # Redis counts the buffers of a long pipeline as used memory.
     for start in range(0, len(first), TOGETHER):
-        theirs.many(("SET", one, VALUE) for one in first[start:start + TOGETHER])
+        theirs.many(("SET", one, VALUE) for one in first[start : start + TOGETHER])
     theirs("CONFIG", "SET", "maxmemory", info(theirs, "used_memory"), "maxmemory-policy", "allkeys-lru")
 
 
@@ -48,21 +49,32 @@ def check_level(samples):
     """The state stays just below its limit. Resident memory first grows with the log, so only the second half of a long run counts."""
     if not all(0.95 * LIMIT <= one["state"] <= LIMIT for one in samples):
         raise AssertionError(f"the state is not within 5 % below its limit of {LIMIT} bytes")
-    third, last = (max(one["resident"] for one in samples[start:start + SAMPLES // 4]) for start in (SAMPLES // 2, SAMPLES * 3 // 4))
+    third, last = (
+        max(one["resident"] for one in samples[start : start + SAMPLES // 4])
+        for start in (SAMPLES // 2, SAMPLES * 3 // 4)
+    )
     if samples[-1]["second"] < SIZE / 2:
         print("left out: the check of resident memory, which needs --scale 0.5 or more")
     elif last > 1.1 * third:
-        raise AssertionError(f"resident memory grew from {third:.0f} MiB in the third quarter to {last:.0f} MiB in the last")
+        raise AssertionError(
+            f"resident memory grew from {third:.0f} MiB in the third quarter to {last:.0f} MiB in the last"
+        )
 
 
 def run(size, _options):
     draw = random.Random(1)
-    names, weights = [key(number) for number in range(KEYS)], list(itertools.accumulate((rank + 1) ** -SKEW for rank in range(KEYS)))
+    names, weights = (
+        [key(number) for number in range(KEYS)],
+        list(itertools.accumulate((rank + 1) ** -SKEW for rank in range(KEYS))),
+    )
     with quorate(3) as nodes, redis() as reference:
         ours, theirs = [Client(node.port) for node in nodes], Client(reference[0].port)
         until("a limit", lambda: info(ours[0], "maxmemory"))
         fill(ours[0], theirs, draw)
-        print("| second | state, MiB | largest node, MiB | keys | hits, % | Redis, MiB | its keys | its hits, % |\n|" + "--:|" * 8)
+        print(
+            "| second | state, MiB | largest node, MiB | keys | hits, % | Redis, MiB | its keys | its hits, % |\n|"
+            + "--:|" * 8
+        )
         turn, start, samples = 0, time.monotonic(), []
         for part in range(SAMPLES):
             hits, turns = [0, 0], 0
@@ -73,22 +85,28 @@ def run(size, _options):
                 keys = draw.choices(names, cum_weights=weights, k=TOGETHER)
                 hits = [hits[0] + serve(ours[turn % 3], keys), hits[1] + serve(theirs, keys)]
             one = {
-                "second": time.monotonic() - start, "state": max(info(client, "used_memory") for client in ours), "resident": nodes.memory(),
-                "hits": [100 * count / turns / TOGETHER for count in hits], "keys": [ours[0]("DBSIZE"), theirs("DBSIZE")],
+                "second": time.monotonic() - start,
+                "state": max(info(client, "used_memory") for client in ours),
+                "resident": nodes.memory(),
+                "hits": [100 * count / turns / TOGETHER for count in hits],
+                "keys": [ours[0]("DBSIZE"), theirs("DBSIZE")],
             }
             samples.append(one)
             print(
                 f"| {one['second']:.0f} | {one['state'] / 2**20:.2f} | {one['resident']:.0f} | {one['keys'][0]} | {one['hits'][0]:.1f} "
-                f"| {reference.memory():.0f} | {one['keys'][1]} | {one['hits'][1]:.1f} |", flush=True,
+                f"| {reference.memory():.0f} | {one['keys'][1]} | {one['hits'][1]:.1f} |",
+                flush=True,
             )
-        late = samples[SAMPLES // 2:]
+        late = samples[SAMPLES // 2 :]
         print(f"\n{turn * TOGETHER / samples[-1]['second']:.0f} reads a second; in the second half:")
-        table({
-            name: {
-                "hits, %": sum(one["hits"][side] for one in late) / len(late),
-                "keys": sum(one["keys"][side] for one in late) / len(late),
-                "evicted keys since the start": info(client, "evicted_keys"),
+        table(
+            {
+                name: {
+                    "hits, %": sum(one["hits"][side] for one in late) / len(late),
+                    "keys": sum(one["keys"][side] for one in late) / len(late),
+                    "evicted keys since the start": info(client, "evicted_keys"),
+                }
+                for name, side, client in [("redis-server", 1, theirs), ("three nodes", 0, ours[0])]
             }
-            for name, side, client in [("redis-server", 1, theirs), ("three nodes", 0, ours[0])]
-        })
+        )
         check_level(samples)

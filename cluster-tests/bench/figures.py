@@ -1,4 +1,5 @@
 """Checks, turns and tables. A table shows the median of the rounds and judges no figure."""
+
 import statistics
 
 
@@ -20,7 +21,9 @@ def compare(sides, rounds, measure):
 
 def medians(results):
     """Takes the figures of each round, by side."""
-    return {side: {row: statistics.median(one[row] for one in found) for row in found[0]} for side, found in results.items()}
+    return {
+        side: {row: statistics.median(one[row] for one in found) for row in found[0]} for side, found in results.items()
+    }
 
 
 def table(sides):

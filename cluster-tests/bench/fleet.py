@@ -2,6 +2,7 @@
 
 Every node counts as a machine of its own. The first three are the seeds. Reported times and rates are by the nodes' clocks.
 """
+
 import socket
 import time
 from argparse import Namespace
@@ -38,16 +39,25 @@ def formed(nodes: Fleet) -> float | None:
     now, first = time.monotonic(), status(nodes[0])
     wanted = ("ready", first["cluster"]["formation"], nodes.voters)
     states = map(status, nodes)
-    return now if all((one["node"]["state"], one["cluster"]["formation"], len(one["voters"])) == wanted for one in states) else None
+    return (
+        now
+        if all((one["node"]["state"], one["cluster"]["formation"], len(one["voters"])) == wanted for one in states)
+        else None
+    )
 
 
 def form(nodes: Fleet, ports: list[int]) -> float:
     """Starts a node on each port, all at once. Returns the real seconds until the fleet has formed."""
     # On loopback every node is on a seed's machine. On machines of their own, only seeds may bootstrap while no seed answers.
     (joining := nodes.folder / "joining.toml").write_text("[cluster]\njoin_only = true\n")
-    start, new = time.monotonic(), [nodes.launch(port, *([] if port in nodes.seeds else ["--config", joining])) for port in ports]
+    start, new = (
+        time.monotonic(),
+        [nodes.launch(port, *([] if port in nodes.seeds else ["--config", joining])) for port in ports],
+    )
     nodes.extend(nodes.ready(node, DEADLINE) for node in new)
-    return until(f"a fleet of {len(nodes)}", partial(formed, nodes), DEADLINE, pause=len(nodes) / 100 * nodes.slow) - start
+    return (
+        until(f"a fleet of {len(nodes)}", partial(formed, nodes), DEADLINE, pause=len(nodes) / 100 * nodes.slow) - start
+    )
 
 
 def settled(nodes: Fleet, window: float) -> Usage:
@@ -55,7 +65,10 @@ def settled(nodes: Fleet, window: float) -> Usage:
     rates: list[float] = []
     while len(rates) < 3 or max(rates[-3:]) > 1.1 * min(rates[-3:]) + 2:
         if len(rates) == 12:
-            print(f"the traffic of {len(nodes)} nodes has not settled; packets/s of a node: {[round(rate) for rate in rates]}", flush=True)
+            print(
+                f"the traffic of {len(nodes)} nodes has not settled; packets/s of a node: {[round(rate) for rate in rates]}",
+                flush=True,
+            )
             break
         rates.append(at_rest(nodes, window * nodes.slow).packets * nodes.slow / len(nodes))
     return at_rest(nodes, 2 * window * nodes.slow)
@@ -90,11 +103,12 @@ def requests(nodes: Fleet, asked: Popen, other: Popen, idle: Usage, count: int) 
 
 def death(nodes: Fleet, victim: Popen) -> float:
     """Kills a node. Returns the seconds until up to five survivors have noticed it."""
+
     def sees(node: Popen) -> bool:
         return any(member["id"] == victim.id and member["alive"] for member in status(node)["members"])
 
     nodes.remove(victim)
-    sample = nodes[::-(-len(nodes) // 5)]
+    sample = nodes[:: -(-len(nodes) // 5)]
     until("a live node to be seen as alive", lambda: all(map(sees, sample)), pause=0.5)
     start = time.monotonic()
     victim.kill()
@@ -116,7 +130,9 @@ def one_size(count: int, slow: int, window: float, repeats: int) -> dict[str, fl
         }
         # Observers come last, and followers before them.
         state = until("a leader", lambda: (found := status(nodes[0]))["raft"]["leader"] and found)
-        *_, other, asked = sorted(nodes, key=lambda node: (node.id != state["raft"]["leader"], node.id not in state["voters"]))
+        *_, other, asked = sorted(
+            nodes, key=lambda node: (node.id != state["raft"]["leader"], node.id not in state["voters"])
+        )
         figures |= requests(nodes, asked, other, idle, repeats)
         figures["seconds to notice a killed node"] = death(nodes, asked)
         return figures
@@ -138,7 +154,9 @@ def replacements(count: int, window: float, wait: float) -> dict[str, dict[str, 
         rates = {"six nodes": before, f"{wait:.0f} s after {count} replacements": at_rest(nodes, 2 * window)}
         alive = {member["id"] for member in status(nodes[0])["members"] if member["alive"]}
         same("live nodes that a seed does not see", {node.id for node in nodes} - alive, set())
-    return {name: {IDLE_PACKETS: rate.packets / 6, "idle node: kB/s": rate.bytes / 6000} for name, rate in rates.items()}
+    return {
+        name: {IDLE_PACKETS: rate.packets / 6, "idle node: kB/s": rate.bytes / 6000} for name, rate in rates.items()
+    }
 
 
 def run(size: int, options: Namespace) -> None:
@@ -159,5 +177,9 @@ def run(size: int, options: Namespace) -> None:
         if options.slow == 1:
             print()
             table(replacements(max(1, round(REPLACEMENTS * share)), window, max(3, 60 * share)))
-    too_many = {name: round(figures[IDLE_PACKETS]) for name, figures in found.items() if figures[IDLE_PACKETS] > IDLE_PACKETS_MAX}
+    too_many = {
+        name: round(figures[IDLE_PACKETS])
+        for name, figures in found.items()
+        if figures[IDLE_PACKETS] > IDLE_PACKETS_MAX
+    }
     same(f"fleets whose idle nodes send more than {IDLE_PACKETS_MAX} packets a second", too_many, {})

@@ -18,7 +18,13 @@ class Arena extends Room {
   }
 }
 
-const server = new Server({ presence, driver, transport: new WebSocketTransport(), publicAddress: `127.0.0.1:${port}`, greet: false });
+const server = new Server({
+  presence,
+  driver,
+  transport: new WebSocketTransport(),
+  publicAddress: `127.0.0.1:${port}`,
+  greet: false,
+});
 server.define("arena", Arena).filterBy(["label"]);
 await server.listen(port, "127.0.0.1");
 
@@ -38,7 +44,11 @@ function record(owner, object, name) {
   const method = object[name].bind(object);
   object[name] = (...words) => {
     if (isInCall) return method(...words);
-    const entry = { call: `${owner}.${name} ${typeof words[0] === "string" ? words[0] : ""}`.trim(), start: now(), isAwaited: false };
+    const entry = {
+      call: `${owner}.${name} ${typeof words[0] === "string" ? words[0] : ""}`.trim(),
+      start: now(),
+      isAwaited: false,
+    };
     calls.push(entry);
     isInCall = true;
     const result = Promise.resolve(method(...words)).finally(() => (entry.end = now()));
@@ -53,7 +63,8 @@ function record(owner, object, name) {
 }
 
 const RECORDED = {
-  presence: "subscribe unsubscribe publish channels exists get set setex expire del incr decr hget hgetall hset hdel hincrby hincrbyex",
+  presence:
+    "subscribe unsubscribe publish channels exists get set setex expire del incr decr hget hgetall hset hdel hincrby hincrbyex",
   driver: "has query findOne insert persist update remove",
 };
 

@@ -16,6 +16,7 @@ times its callers, divided by its calls. Processor time is that of all three pro
 
 The crate in hiqlite/ pins the version. It is built on the first run, unless QUORATE_TEST_HIQLITE names the built program.
 """
+
 import json
 import os
 import re
@@ -46,7 +47,9 @@ class Embedded(Cluster):
         log = self.folder / f"{len(self.started)}.log"
         with log.open("w") as output:
             streams = {"stdin": subprocess.PIPE, "stdout": output, "stderr": output, "bufsize": 0}
-            process = subprocess.Popen([str(word) for word in words], cwd=self.folder, env=ENVIRONMENT | variables, **streams)
+            process = subprocess.Popen(
+                [str(word) for word in words], cwd=self.folder, env=ENVIRONMENT | variables, **streams
+            )
         self.started.append(process)
         process.log = log
         return process
@@ -80,7 +83,10 @@ def built() -> Path:
     if program := os.environ.get("QUORATE_TEST_HIQLITE"):
         return Path(program).resolve()
     target = Path(os.environ.get("CARGO_TARGET_DIR", HERE.parents[1] / "target")).resolve() / "hiqlite"
-    subprocess.run(["cargo", "build", "--release", "--manifest-path", HERE / "hiqlite/Cargo.toml", "--target-dir", target], check=True)
+    subprocess.run(
+        ["cargo", "build", "--release", "--manifest-path", HERE / "hiqlite/Cargo.toml", "--target-dir", target],
+        check=True,
+    )
     return target / "release/embedded-hiqlite"
 
 
@@ -102,7 +108,16 @@ def quorate() -> Iterator[Embedded]:
         secret.touch(0o600)
         secret.write_bytes(subprocess.check_output([QUORATE, "keygen"]))
         for number in range(3):
-            flags = ["--name", f"node-{number}", "--listen", "127.0.0.1:0", "--bootstrap-expect", 3, "--secret-file", secret]
+            flags = [
+                "--name",
+                f"node-{number}",
+                "--listen",
+                "127.0.0.1:0",
+                "--bootstrap-expect",
+                3,
+                "--secret-file",
+                secret,
+            ]
             seeds = [word for one in nodes for word in ("--seed", one.address)]
             nodes.append(nodes.serve(program, "embedded", "--load", *flags, *seeds))
         until("all nodes to vote", nodes.is_whole)
@@ -111,7 +126,10 @@ def quorate() -> Iterator[Embedded]:
 
 def replicated(nodes: Embedded, calls: int, version: int) -> None:
     """Waits until each node has what the writes of this version wrote."""
-    until("each node to have the values", lambda: not any(ask(one, f"read {min(calls, KEYS)} 1 {version}")["wrong"] for one in nodes))
+    until(
+        "each node to have the values",
+        lambda: not any(ask(one, f"read {min(calls, KEYS)} 1 {version}")["wrong"] for one in nodes),
+    )
 
 
 def measure(size: int, loads: list[tuple[str, str, dict[int, int]]], nodes: Embedded) -> dict[str, float]:
@@ -139,7 +157,15 @@ def measure(size: int, loads: list[tuple[str, str, dict[int, int]]], nodes: Embe
 
 def run(size: int, options: Namespace) -> None:
     program = built()
-    sides = {"hiqlite with TLS": partial(hiqlite, program, "tls"), "hiqlite without TLS": partial(hiqlite, program, "plain"), "quorate": quorate}
+    sides = {
+        "hiqlite with TLS": partial(hiqlite, program, "tls"),
+        "hiqlite without TLS": partial(hiqlite, program, "plain"),
+        "quorate": quorate,
+    }
     compare(sides, options.rounds, partial(measure, size, [("local read", "read", LOCAL), ("write", "write", REMOTE)]))
     print()
-    compare({"quorate": quorate}, options.rounds, partial(measure, size, [("linearizable read", "linearizable read", REMOTE)]))
+    compare(
+        {"quorate": quorate},
+        options.rounds,
+        partial(measure, size, [("linearizable read", "linearizable read", REMOTE)]),
+    )

@@ -1,4 +1,5 @@
 """Prepares folders for Node.js scripts under target/. They have the same form as those of `install_node` in ../run."""
+
 import filecmp
 import os
 import shutil

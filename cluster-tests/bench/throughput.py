@@ -1,4 +1,5 @@
 """Requests a second by redis-benchmark, with 50 clients. Any error fails the run."""
+
 import os
 import subprocess
 from contextlib import contextmanager
@@ -33,6 +34,10 @@ def benchmark(port: int, count: int, clients: int, pipeline: int, *words: str) -
 
 def run(size: int, options) -> None:
     def measure(servers):
-        return {f"{test}, -P {depth}": benchmark(servers[0].port, size, 50, depth, "-t", test) for depth in (1, 16) for test in TESTS}
+        return {
+            f"{test}, -P {depth}": benchmark(servers[0].port, size, 50, depth, "-t", test)
+            for depth in (1, 16)
+            for test in TESTS
+        }
 
     compare(SIDES, options.rounds, measure)

@@ -1,4 +1,5 @@
 """What five voters cost beside three, both in a fleet of five nodes."""
+
 import socket
 import statistics
 import time

@@ -29,7 +29,9 @@ def resolve(server):
         if answering.is_set():
             count = int(query.endswith(b"\0\1\0\1"))
             record = bytes.fromhex("c00c 0001 0001 00000000 0004 7f000001")
-            server.sendto(query[:2] + bytes([0x81, 0x80, 0, 1, 0, count, 0, 0, 0, 0]) + query[12:] + record * count, client)
+            server.sendto(
+                query[:2] + bytes([0x81, 0x80, 0, 1, 0, count, 0, 0, 0, 0]) + query[12:] + record * count, client
+            )
 
 
 def status(path):

@@ -1,4 +1,5 @@
 """Compares a cluster with a real Redis on random commands. The differences that it allows are those of docs/redis-commands.md."""
+
 import argparse
 import itertools
 import math
@@ -60,7 +61,9 @@ class Pair:
             replies = self.ours.many(batch)
             between()
             for words, ours, theirs in zip(batch, replies, self.theirs.many(batch)):
-                assert self.agree(words, ours, theirs), f"{words}\nquorate: {str(ours)[:2000]}\nRedis:   {str(theirs)[:2000]}"
+                assert self.agree(words, ours, theirs), (
+                    f"{words}\nquorate: {str(ours)[:2000]}\nRedis:   {str(theirs)[:2000]}"
+                )
             count += len(batch)
         return count
 
@@ -74,7 +77,9 @@ class Pair:
         return ours == (with_decimals(theirs) if self.is_redis_8 and words[0].startswith("GEO") else theirs)
 
     def agree_on_scores(self, key, ours, theirs):
-        ours, theirs = ({name: float(score) for (_, name), (_, score) in zip(side[::2], side[1::2])} for side in (ours, theirs))
+        ours, theirs = (
+            {name: float(score) for (_, name), (_, score) in zip(side[::2], side[1::2])} for side in (ours, theirs)
+        )
         if key != "distances" or ours.keys() != theirs.keys():
             return ours == theirs
         self.distances += len(ours)
@@ -111,7 +116,9 @@ def damaged(rng, count, source):
         value = bytearray(rng.choice(samples))
         for _ in range(rng.randrange(3)):
             value[rng.randrange(min(len(value), rng.choice([40, 4000])))] = rng.randrange(256)
-        value = bytes(value[:rng.choice([None, None, None, -2, 16, 9])]) + rng.choice([b"", b"", b"", b"\x80", b"\x00"])
+        value = bytes(value[: rng.choice([None, None, None, -2, 16, 9])]) + rng.choice(
+            [b"", b"", b"", b"\x80", b"\x00"]
+        )
         yield "MSET", "damaged", value, "merged", samples[1]
         yield "PFCOUNT", "damaged", "merged"
         yield "PFMERGE", "merged", "damaged"
@@ -139,7 +146,15 @@ def searches(rng, key, names, near, meters):
     elif draw < 0.95:
         yield *radius, "STOREDIST" if destination == "distances" else "STORE", destination
     else:
-        yield "GEOSEARCHSTORE", destination, key, *center, *shape, *options, *(["STOREDIST"] if destination == "distances" else [])
+        yield (
+            "GEOSEARCHSTORE",
+            destination,
+            key,
+            *center,
+            *shape,
+            *options,
+            *(["STOREDIST"] if destination == "distances" else []),
+        )
     if draw >= 0.9:
         yield "ZRANGE", destination, 0, -1, "WITHSCORES"
 
@@ -154,7 +169,11 @@ def places(rng):
 
         def near(x=x, y=y, degrees=degrees):
             north = y + rng.uniform(-degrees, degrees)
-            north = north if abs(north) < LATITUDE_MAX else math.copysign(LATITUDE_MAX - rng.random() * min(degrees, 170), north)
+            north = (
+                north
+                if abs(north) < LATITUDE_MAX
+                else math.copysign(LATITUDE_MAX - rng.random() * min(degrees, 170), north)
+            )
             return (x + rng.uniform(-degrees, degrees) + 180) % 360 - 180, north
 
         yield "DEL", key
@@ -173,16 +192,43 @@ def newer(rng, count, known):
     values, digests = ["a", "b"], ["e6c632b61e964e1f", "E6C632B61E964E1F", "0" * 16]
     for number in range(1, count):
         key, other, value = rng.choice(["k", "l"]), rng.choice(["k", "l"]), rng.choice(values)
-        test = rng.choice([("IFEQ", rng.choice(values)), ("IFNE", value), ("IFDEQ", rng.choice(digests)), ("IFDNE", rng.choice(digests))])
+        test = rng.choice(
+            [
+                ("IFEQ", rng.choice(values)),
+                ("IFNE", value),
+                ("IFDEQ", rng.choice(digests)),
+                ("IFDNE", rng.choice(digests)),
+            ]
+        )
         lifetime, group = rng.choice([[], ["KEEPTTL"], ["EXAT", 4_000_000_000 + number]]), rng.choice("gh")
-        ids = rng.choice([[], ["KEEPREF"], ["DELREF"], ["ACKED"]]) + ["IDS", 3, *(max(1, number // 20 - rng.randrange(8)) for _ in range(3))]
-        words = rng.choice([
-            ("SET", key, value, *(test if "DELEX" in known else ("IFEQ", rng.choice(values))), *rng.choice([[], ["GET"]]), *lifetime),
-            ("DELEX", key, *test), ("DELIFEQ", key, value), ("DIGEST", key), ("EXPIRETIME", key), ("MGET", "k", "l"),
-            ("MSETEX", 2, key, value, other, "b", *rng.choice([[], ["NX"], ["XX"]]), *lifetime),
-            ("XREADGROUP", "GROUP", group, "c", "COUNT", 1, "STREAMS", "s", ">"), ("XPENDING", "s", group), ("XREAD", "STREAMS", "s", "+"),
-            ("XDELEX", "s", *ids), ("XACKDEL", "s", group, *ids),
-        ])
+        ids = rng.choice([[], ["KEEPREF"], ["DELREF"], ["ACKED"]]) + [
+            "IDS",
+            3,
+            *(max(1, number // 20 - rng.randrange(8)) for _ in range(3)),
+        ]
+        words = rng.choice(
+            [
+                (
+                    "SET",
+                    key,
+                    value,
+                    *(test if "DELEX" in known else ("IFEQ", rng.choice(values))),
+                    *rng.choice([[], ["GET"]]),
+                    *lifetime,
+                ),
+                ("DELEX", key, *test),
+                ("DELIFEQ", key, value),
+                ("DIGEST", key),
+                ("EXPIRETIME", key),
+                ("MGET", "k", "l"),
+                ("MSETEX", 2, key, value, other, "b", *rng.choice([[], ["NX"], ["XX"]]), *lifetime),
+                ("XREADGROUP", "GROUP", group, "c", "COUNT", 1, "STREAMS", "s", ">"),
+                ("XPENDING", "s", group),
+                ("XREAD", "STREAMS", "s", "+"),
+                ("XDELEX", "s", *ids),
+                ("XACKDEL", "s", group, *ids),
+            ]
+        )
         if number % 20 == 1:
             yield "XADD", "s", number // 20 + 1, "f", "v"
         if number % 1000 == 1:
@@ -196,7 +242,7 @@ NEWER = ["DELEX", "DELIFEQ", "DIGEST", "MSETEX", "XDELEX", "XACKDEL"]
 
 def reads(client):
     """What shows all keys of a server."""
-    yield "DBSIZE",
+    yield ("DBSIZE",)
     for _, key in client("KEYS", "*")[1]:
         key = key.decode()
         if key.startswith(("counted", "plain")):
@@ -212,15 +258,21 @@ def reads(client):
 
 
 def mixed(rng, count, known):
-    return itertools.chain(hyperloglogs(rng, count), itertools.islice(places(rng), count), newer(rng, count if known else 0, known))
+    return itertools.chain(
+        hyperloglogs(rng, count), itertools.islice(places(rng), count), newer(rng, count if known else 0, known)
+    )
 
 
 def bridge(rng, count, known):
     """The cluster follows the writes of a Redis. Then it takes the writes, and Redis gets them back."""
     with redis() as [server], quorate(0) as nodes:
         Client(server.port)("CONFIG", "SET", "repl-diskless-sync-delay", 0)
-        node = nodes.serve(QUORATE, "follow", f"redis://127.0.0.1:{server.port}", "--secret-file", nodes.folder / "secret")
-        until("the bridge to follow", lambda: urllib.request.urlopen(f"{node.url}/follow").read().startswith(b"following"))
+        node = nodes.serve(
+            QUORATE, "follow", f"redis://127.0.0.1:{server.port}", "--secret-file", nodes.folder / "secret"
+        )
+        until(
+            "the bridge to follow", lambda: urllib.request.urlopen(f"{node.url}/follow").read().startswith(b"following")
+        )
         pair = Pair(node, server)
         pair.theirs.many(mixed(rng, count, known))
         # This fails if the cluster has refused a command.
@@ -229,7 +281,9 @@ def bridge(rng, count, known):
         print(f"figure: {pair.compare(reads(pair.theirs))} reads agree after the cluster has followed Redis")
         pair.ours.many(mixed(rng, count, NEWER))
         # The node is asked first: after the demotion it would pass the reads on to Redis.
-        same = pair.compare(reads(pair.ours), lambda: subprocess.run([*steer, "--demote"], check=True, stdout=subprocess.DEVNULL))
+        same = pair.compare(
+            reads(pair.ours), lambda: subprocess.run([*steer, "--demote"], check=True, stdout=subprocess.DEVNULL)
+        )
         print(f"figure: {same} reads agree after the way back")
 
 
@@ -258,11 +312,19 @@ def main():
 
         pair.theirs("SAVE")
         with quorate(1, "--restore", servers.folder / "dump.rdb") as [restored]:
-            print(f"figure: {Pair(restored, servers[0]).compare(reads(pair.theirs))} reads agree on a node that has loaded Redis' file")
+            print(
+                f"figure: {Pair(restored, servers[0]).compare(reads(pair.theirs))} reads agree on a node that has loaded Redis' file"
+            )
         file = nodes.folder / "backup.rdb"
-        subprocess.run([QUORATE, "backup", "--http", nodes[0].url.removeprefix("http://"), "--format", "rdb", file], check=True, stdout=subprocess.DEVNULL)
+        subprocess.run(
+            [QUORATE, "backup", "--http", nodes[0].url.removeprefix("http://"), "--format", "rdb", file],
+            check=True,
+            stdout=subprocess.DEVNULL,
+        )
         with redis(file=file) as [restored]:
-            print(f"figure: {Pair(nodes[0], restored).compare(reads(pair.theirs))} reads agree on a Redis that has loaded the cluster's file")
+            print(
+                f"figure: {Pair(nodes[0], restored).compare(reads(pair.theirs))} reads agree on a Redis that has loaded the cluster's file"
+            )
     bridge(rng, count // 50, known)
 
 

@@ -7,7 +7,10 @@
 function main() {
   /** @type {{ runCommandLine?: (words: string[]) => number }} */
   const addon = require("../lib/native.cjs");
-  if (!addon.runCommandLine) throw new Error(`these commands need the addon for ${require("../lib/platform.cjs").platform}, which is not installed`);
+  if (!addon.runCommandLine)
+    throw new Error(
+      `these commands need the addon for ${require("../lib/platform.cjs").platform}, which is not installed`,
+    );
   return addon.runCommandLine(process.argv.slice(2));
 }
 

@@ -90,7 +90,10 @@ class Admission {
   /** Counts a promise as a step, and returns it. @template T @param {Promise<T>} step */
   track(step) {
     this.begin(step);
-    step.then(() => this.end(step, true), () => this.end(step, false));
+    step.then(
+      () => this.end(step, true),
+      () => this.end(step, false),
+    );
     return step;
   }
 
@@ -117,7 +120,10 @@ class Admission {
   }
 
   #endedLately() {
-    return this.#ended * Math.exp(Math.min(0, this.#endedAt - performance.now()) / Math.max(TARGET_MS, TARGET_SEARCHES * this.#fastest.ms));
+    return (
+      this.#ended *
+      Math.exp(Math.min(0, this.#endedAt - performance.now()) / Math.max(TARGET_MS, TARGET_SEARCHES * this.#fastest.ms))
+    );
   }
 
   #hasRoom() {
@@ -131,14 +137,20 @@ class Admission {
   }
 
   #release() {
-    while (this.#waiting.length > 0 && this.#hasRoom()) (this.#oldestMs() > FAIR_MS ? this.#waiting.pop() : this.#waiting.shift())?.begin();
+    while (this.#waiting.length > 0 && this.#hasRoom())
+      (this.#oldestMs() > FAIR_MS ? this.#waiting.pop() : this.#waiting.shift())?.begin();
   }
 
   #refuseOldest() {
     if (!this.#refusal) {
       // Colyseus makes the code the status of its HTTP response.
-      this.#refusal = Object.assign(new Error("the servers get more joins than they can take; try again later"), { code: 503 });
-      process.emitWarning(`joins are refused: ${this.#waiting.length} wait in this process, which is more than the fleet can take now`, "QuorateWarning");
+      this.#refusal = Object.assign(new Error("the servers get more joins than they can take; try again later"), {
+        code: 503,
+      });
+      process.emitWarning(
+        `joins are refused: ${this.#waiting.length} wait in this process, which is more than the fleet can take now`,
+        "QuorateWarning",
+      );
     }
     this.#waiting.shift()?.reject(this.#refusal);
   }

@@ -17,7 +17,9 @@ function checkData(what, value) {
   if (Array.isArray(value)) return value.forEach((item) => checkData(what, item));
   const isOpaque = kind(value) === "object" && [undefined, Object.prototype.toString].includes(Object(value).toString);
   if (isOpaque || typeof value === "function" || typeof value === "symbol") {
-    throw new TypeError(`${what} must be a string, a number or bytes, not ${kind(value)}; JSON.stringify makes a string`);
+    throw new TypeError(
+      `${what} must be a string, a number or bytes, not ${kind(value)}; JSON.stringify makes a string`,
+    );
   }
 }
 
@@ -61,7 +63,8 @@ const WARNED_MAX = 100;
  */
 function optionsOf(call, options, ...known) {
   if (options === undefined) return {};
-  if (typeof options !== "object" || options === null) throw new TypeError(`the options of ${call} must be an object, not ${kind(options)}`);
+  if (typeof options !== "object" || options === null)
+    throw new TypeError(`the options of ${call} must be an object, not ${kind(options)}`);
   for (const name of Object.keys(options).filter((name) => !known.includes(name))) {
     const text = `${call} ignores the option ${name}; it has ${known.join(", ")}`;
     if (warned.has(text) || warned.size >= WARNED_MAX) continue;

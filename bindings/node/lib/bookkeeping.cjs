@@ -46,7 +46,11 @@ class Bookkeeping {
           end();
           throw error;
         }
-        if (!this.hasWarned) process.emitWarning(`listings and counts are written when the cluster is back: ${error.message}`, "QuorateWarning");
+        if (!this.hasWarned)
+          process.emitWarning(
+            `listings and counts are written when the cluster is back: ${error.message}`,
+            "QuorateWarning",
+          );
         this.hasWarned = true;
         setTimeout(() => end() && again().catch(warn), AGAIN_MS).unref();
         return meanwhile;
@@ -67,7 +71,8 @@ class Bookkeeping {
 
 /** @param {Error & { code?: string }} error */
 function warn(error) {
-  if (error.code !== "STOPPED") process.emitWarning(`a listing or a count could not be written: ${error.message}`, "QuorateWarning");
+  if (error.code !== "STOPPED")
+    process.emitWarning(`a listing or a count could not be written: ${error.message}`, "QuorateWarning");
 }
 
 module.exports = { Bookkeeping, isOutage };

@@ -2,7 +2,8 @@
 // Owns: that advice. Does not own: finding the addon (`native.cjs`). Invariant: it needs no other module.
 "use strict";
 
-const ADVICE = "A bundler must leave quorate out, as with --external:quorate in esbuild, and quorate must be installed where the bundle runs";
+const ADVICE =
+  "A bundler must leave quorate out, as with --external:quorate in esbuild, and quorate must be installed where the bundle runs";
 
 try {
   require("node:fs");

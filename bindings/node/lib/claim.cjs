@@ -28,7 +28,8 @@ function data(what, value) {
  * @returns {Promise<any>}
  */
 function ask(shared, method, ...words) {
-  if (!shared.native[method]) return Promise.reject(new QuorateError("ERR", "byte streams need the addon, which this platform lacks"));
+  if (!shared.native[method])
+    return Promise.reject(new QuorateError("ERR", "byte streams need the addon, which this platform lacks"));
   return shared.ask((/** @type {number} */ call) => shared.native[method](call, ...words));
 }
 
@@ -128,7 +129,10 @@ class Claim {
   }
 
   #error() {
-    return new QuorateError("LOST", `the claim on '${this.name}' with epoch ${this.epoch} has ended; this had no effect`);
+    return new QuorateError(
+      "LOST",
+      `the claim on '${this.name}' with epoch ${this.epoch} has ended; this had no effect`,
+    );
   }
 
   #lose() {
@@ -155,7 +159,8 @@ function copy(state) {
  */
 async function claim(shared, name, keepMs) {
   data("a name", name);
-  if (keepMs !== undefined && !(Number.isSafeInteger(keepMs) && keepMs >= 0)) throw new RangeError(`keepMs is a whole number from 0, not ${keepMs}`);
+  if (keepMs !== undefined && !(Number.isSafeInteger(keepMs) && keepMs >= 0))
+    throw new RangeError(`keepMs is a whole number from 0, not ${keepMs}`);
   const number = shared.next();
   // Made first, because its end can be told before the answer.
   const made = new Claim(shared, number, name);

@@ -85,7 +85,9 @@ const folders = new Set();
 function removeAtExit(folder) {
   if (!folder || !globals[OWN_RUN]) return;
   if (folders.size === 0) {
-    realProcess().once("exit", () => folders.forEach((each) => rmSync(each, { recursive: true, force: true, maxRetries: 3 })));
+    realProcess().once("exit", () =>
+      folders.forEach((each) => rmSync(each, { recursive: true, force: true, maxRetries: 3 })),
+    );
   }
   folders.add(folder);
 }

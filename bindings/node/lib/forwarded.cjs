@@ -12,42 +12,63 @@ const { frame, read, readFrame } = require("./frames.cjs");
 /** Node.js takes 16 KiB of headers by default. */
 const HEAD_MAX = 1024 * 1024;
 const OF_REQUEST = ["method", "url", "headers", "rawHeaders", "httpVersion", "httpVersionMajor", "httpVersionMinor"];
-const OF_SOCKET = ["remoteAddress", "remotePort", "remoteFamily", "localAddress", "localPort", "localFamily", "encrypted", "authorized", "servername", "alpnProtocol", "bytesRead"];
+const OF_SOCKET = [
+  "remoteAddress",
+  "remotePort",
+  "remoteFamily",
+  "localAddress",
+  "localPort",
+  "localFamily",
+  "encrypted",
+  "authorized",
+  "servername",
+  "alpnProtocol",
+  "bytesRead",
+];
 /** These tune the player's own socket, which the forwarder has. */
 const TUNING = ["setTimeout", "setNoDelay", "setKeepAlive", "ref", "unref"];
 
 /** @param {any} object @param {string[]} names */
-const pick = (object, names) => Object.fromEntries(names.filter((name) => object?.[name] !== undefined).map((name) => [name, object[name]]));
+const pick = (object, names) =>
+  Object.fromEntries(names.filter((name) => object?.[name] !== undefined).map((name) => [name, object[name]]));
 
 /** @param {IncomingMessage} request */
-const describeRequest = (request) => Buffer.from(JSON.stringify([pick(request, OF_REQUEST), pick(request.socket, OF_SOCKET)]));
+const describeRequest = (request) =>
+  Buffer.from(JSON.stringify([pick(request, OF_REQUEST), pick(request.socket, OF_SOCKET)]));
 
 /** Gives a byte stream the methods of a TCP socket. @param {any} stream */
 function disguise(stream) {
   const { push, write } = stream;
-  return Object.assign(stream, { bytesRead: 0, bytesWritten: 0, connecting: false, pending: false }, Object.fromEntries(TUNING.map((name) => [name, () => stream])), {
-    address: () => ({ address: stream.localAddress, family: stream.localFamily, port: stream.localPort }),
-    destroySoon: () => stream.end(() => stream.destroy()),
-    resetAndDestroy: () => stream.destroy(),
-    push(/** @type {Buffer | null} */ bytes) {
-      stream.bytesRead += bytes?.length ?? 0;
-      return push.call(stream, bytes);
+  return Object.assign(
+    stream,
+    { bytesRead: 0, bytesWritten: 0, connecting: false, pending: false },
+    Object.fromEntries(TUNING.map((name) => [name, () => stream])),
+    {
+      address: () => ({ address: stream.localAddress, family: stream.localFamily, port: stream.localPort }),
+      destroySoon: () => stream.end(() => stream.destroy()),
+      resetAndDestroy: () => stream.destroy(),
+      push(/** @type {Buffer | null} */ bytes) {
+        stream.bytesRead += bytes?.length ?? 0;
+        return push.call(stream, bytes);
+      },
+      write(/** @type {any[]} */ ...words) {
+        stream.bytesWritten += Buffer.byteLength(words[0]);
+        return write.apply(stream, words);
+      },
     },
-    write(/** @type {any[]} */ ...words) {
-      stream.bytesWritten += Buffer.byteLength(words[0]);
-      return write.apply(stream, words);
-    },
-  });
+  );
 }
 
 /** Makes a request and its socket look as described. @param {Buffer} description @param {IncomingMessage} request */
 function restoreRequest(description, request) {
   const [fields, address] = JSON.parse(description.toString());
   // The stream may have carried the request of another player before.
-  for (const name of OF_SOCKET) Reflect.set(request.socket, name, address?.[name] ?? (name === "bytesRead" ? 0 : undefined));
+  for (const name of OF_SOCKET)
+    Reflect.set(request.socket, name, address?.[name] ?? (name === "bytesRead" ? 0 : undefined));
   Object.assign(request, pick(fields, OF_REQUEST));
   const headersDistinct = Object.create(null);
-  for (let at = 0; at < request.rawHeaders.length; at += 2) (headersDistinct[request.rawHeaders[at].toLowerCase()] ??= []).push(request.rawHeaders[at + 1]);
+  for (let at = 0; at < request.rawHeaders.length; at += 2)
+    (headersDistinct[request.rawHeaders[at].toLowerCase()] ??= []).push(request.rawHeaders[at + 1]);
   return Object.assign(request, { headersDistinct });
 }
 
@@ -68,7 +89,9 @@ async function forwardUpgrade(stream, request, socket, head) {
   }
   /** @type {import("node:net").Socket} */ (socket).setNoDelay?.(true);
   socket.write(first);
-  stream.on("close", () => (stream.readableEnded ? /** @type {import("node:net").Socket} */ (socket).destroySoon() : socket.destroy()));
+  stream.on("close", () =>
+    stream.readableEnded ? /** @type {import("node:net").Socket} */ (socket).destroySoon() : socket.destroy(),
+  );
   // The owner closes its end for good, so a player that keeps its own open must not hold the stream.
   stream.on("end", close);
   socket.pipe(stream).pipe(socket);

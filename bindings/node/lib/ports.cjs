@@ -65,7 +65,8 @@ class Ports {
 
   /** @param {Shared} shared */
   constructor(shared) {
-    if (!shared.native.httpGet) throw new QuorateError("CONFIG", "ports need the addon, and there is none for this platform");
+    if (!shared.native.httpGet)
+      throw new QuorateError("CONFIG", "ports need the addon, and there is none for this platform");
     this.#shared = shared;
   }
 
@@ -81,7 +82,8 @@ class Ports {
       throw new TypeError('handler() takes { path: "/where" } or nothing, and returns the function to mount');
     }
     const { path: given = "/" } = options;
-    if (typeof given !== "string" || !given.startsWith("/")) throw new TypeError('the path of a handler is a string that begins with "/"');
+    if (typeof given !== "string" || !given.startsWith("/"))
+      throw new TypeError('the path of a handler is a string that begins with "/"');
     const mount = given.replace(/\/+$/, "");
     return (request, response, next) => {
       const pass = () => (next ? next() : answer(response, 404, "not found"));
@@ -115,7 +117,8 @@ class Ports {
     const shared = this.#shared;
     if (shared.isGone) throw new QuorateError("STOPPED", "this node has left its cluster");
     // The call is not awaited, so the port does not keep the event loop alive.
-    const login = shared.privateRedis ?? /** @type {Login} */ (JSON.parse(shared.native.openPrivateRedis(shared.next())));
+    const login =
+      shared.privateRedis ?? /** @type {Login} */ (JSON.parse(shared.native.openPrivateRedis(shared.next())));
     shared.privateRedis = login;
     return { ...login };
   }

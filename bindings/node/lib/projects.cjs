@@ -12,8 +12,12 @@ let hasWarned = false;
 function warnOfOtherProject(sign) {
   if (hasWarned) return;
   hasWarned = true;
-  const remedy = 'Give each game its own name, as in { cluster: "my-game" }. If they belong together, say { cluster: "quorate" }';
-  process.emitWarning(`another project seems to share the default cluster with this one: ${sign}. ${remedy}`, "QuorateWarning");
+  const remedy =
+    'Give each game its own name, as in { cluster: "my-game" }. If they belong together, say { cluster: "quorate" }';
+  process.emitWarning(
+    `another project seems to share the default cluster with this one: ${sign}. ${remedy}`,
+    "QuorateWarning",
+  );
 }
 
 /**

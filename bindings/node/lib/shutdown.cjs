@@ -36,7 +36,10 @@ class Shutdown {
     this.#isListening = true;
     /** @type {NodeJS.EventEmitter} */
     const events = process;
-    events.on("uncaughtExceptionMonitor", () => ([this.#crashedBefore, this.#crashedAt] = [this.#crashedAt, performance.now()]));
+    events.on(
+      "uncaughtExceptionMonitor",
+      () => ([this.#crashedBefore, this.#crashedAt] = [this.#crashedAt, performance.now()]),
+    );
     events.on("newListener", (name, listener) => {
       // The program's listener is added after this event.
       if (SIGNALS.includes(name) && listener !== this.#onSignal) Promise.resolve().then(() => this.#listenFirst(name));

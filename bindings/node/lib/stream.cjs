@@ -73,7 +73,9 @@ async function connect(shared, node, service) {
 
 /** Returns the function that ends the listening. @param {any} shared @param {unknown} service @param {(stream: ByteStream) => unknown} listener */
 function listen(shared, service, listener) {
-  return follow(shared, "listen", data("a service", service), (number, peer) => listener(new ByteStream(shared, number, peer)));
+  return follow(shared, "listen", data("a service", service), (number, peer) =>
+    listener(new ByteStream(shared, number, peer)),
+  );
 }
 
 module.exports = { connect, listen };

@@ -29,7 +29,11 @@ test("a wrong argument rejects its call", async () => {
     [() => node.transaction("SET k v"), /an array of commands/],
     [() => node.transaction(["SET", "k", "v"]), /an array of words, not string/],
   ]) {
-    await assert.rejects(call(), (error) => (error instanceof TypeError || error instanceof RangeError) && message.test(error.message), `${call}`);
+    await assert.rejects(
+      call(),
+      (error) => (error instanceof TypeError || error instanceof RangeError) && message.test(error.message),
+      `${call}`,
+    );
   }
   assert.deepEqual([await node.command("DBSIZE"), await node.publish("news", "hi")], [0, 0]);
 });

@@ -14,7 +14,11 @@ test("listings and counts outlast a halt, and other writes reject", async (t) =>
   // A folder of its own, so that it cannot go on without the other.
   const locks = mkdtempSync(join(tmpdir(), "quorate-test-"));
   const config = `[node]\nlock_dir = ${JSON.stringify(locks)}\n[consensus]\nrequest_timeout = "1s"`;
-  const presence = new ClusterPresence({ secret: members.secret, seeds: [(await other.call("node.status")).node.address], config });
+  const presence = new ClusterPresence({
+    secret: members.secret,
+    seeds: [(await other.call("node.status")).node.address],
+    config,
+  });
   const [node, driver] = [new Node(presence), new ClusterDriver(presence)];
   t.after(async () => {
     await Promise.all([presence.shutdown(), node.leave()]);
@@ -37,5 +41,8 @@ test("listings and counts outlast a halt, and other writes reject", async (t) =>
   assert.equal(sum, undefined);
   other.child.kill("SIGCONT");
   await until("the count is there", async () => (await presence.hget("roomcount", "p")) === "1,5");
-  await until("the listings are there", async () => (await driver.query()).map(({ roomId, clients }) => roomId + clients).join() === "kept5");
+  await until(
+    "the listings are there",
+    async () => (await driver.query()).map(({ roomId, clients }) => roomId + clients).join() === "kept5",
+  );
 });

@@ -30,10 +30,17 @@ test("a claim has one owner, and its calls keep their order", async (t) => {
   assert.deepEqual([first.saved, await node.claim("n"), (await node.owner("n")).epoch], [null, null, first.epoch]);
   await Promise.all(Array.from({ length: 1000 }, (_, at) => first.save(`${at}`)));
   assert.equal(`${await node.saved("n")}`, "999");
-  await Promise.all([first.save("before"), first.release(Buffer.from([0, 255])), assert.rejects(first.save("after"), { code: "LOST" })]);
+  await Promise.all([
+    first.save("before"),
+    first.release(Buffer.from([0, 255])),
+    assert.rejects(first.save("after"), { code: "LOST" }),
+  ]);
   assert.deepEqual([first.lost.aborted, await node.owner("n")], [false, null]);
   const second = await node.claim("n");
-  assert.deepEqual([second.saved, second.epoch > first.epoch, Number.isSafeInteger(second.epoch)], [Buffer.from([0, 255]), true, true]);
+  assert.deepEqual(
+    [second.saved, second.epoch > first.epoch, Number.isSafeInteger(second.epoch)],
+    [Buffer.from([0, 255]), true, true],
+  );
   await assert.rejects(first.finish(), { code: "LOST" });
   await second.finish();
   assert.equal(await node.saved("n"), null);

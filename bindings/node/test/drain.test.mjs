@@ -12,7 +12,8 @@ const CAUSES = {
   "a call": (member) => member.call("node.drain"),
   SIGTERM: (member) => signal(member, "SIGTERM"),
   SIGINT: (member) => signal(member, "SIGINT"),
-  "the shutdown of Colyseus": (member) => member.call("listen", "p:own").then(() => member.call("presence.hdel", "roomcount", "own")),
+  "the shutdown of Colyseus": (member) =>
+    member.call("listen", "p:own").then(() => member.call("presence.hdel", "roomcount", "own")),
 };
 
 for (const [cause, begin] of Object.entries(CAUSES)) {

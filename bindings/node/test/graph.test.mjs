@@ -21,7 +21,13 @@ const indexes = new Map();
 function create(Game, leaveOut = []) {
   if (!indexes.has(Game)) indexes.set(Game, new Classes(new Program([["Game", Game]])));
   const self = new Game();
-  const side = { self, roots: [["this", self]], classes: indexes.get(Game), origin: new Origin(), host: { self, anchors: new Map(), leaveOut: new Set(leaveOut) } };
+  const side = {
+    self,
+    roots: [["this", self]],
+    classes: indexes.get(Game),
+    origin: new Origin(),
+    host: { self, anchors: new Map(), leaveOut: new Set(leaveOut) },
+  };
   new Writer(side.classes, side.origin, side.host).writeFirst(side.roots);
   return side;
 }
@@ -61,12 +67,52 @@ class Random {
   grow(count) {
     const one = (list) => list[pick(list.length)];
     const memory = new ArrayBuffer(16);
-    const holders = [() => ({}), () => Object.create(null), () => [], () => new Map(), () => new Set(), () => new Unit({ name: pick(9) }), () => new Bag(), () => new Row()];
-    const leaves = [
-      () => one([0, -0, NaN, Infinity, 1.5, 2n ** 70n, "", "\ud83d", null, undefined, true, NIGHT, Symbol.for("day"), Unit, Math.max, ...WEAPONS]),
-      () => one([new Date(pick(1e6)), /a+/gi, Buffer.from([pick(256)]), new Int16Array(memory, 2 * pick(4), 2).fill(pick(99)), Object.freeze([{}]), [3], ["program", "Unit"]]),
+    const holders = [
+      () => ({}),
+      () => Object.create(null),
+      () => [],
+      () => new Map(),
+      () => new Set(),
+      () => new Unit({ name: pick(9) }),
+      () => new Bag(),
+      () => new Row(),
     ];
-    const all = [this, ...Object.values(this).filter((old) => old instanceof Unit || old instanceof Map), ...Array.from({ length: count }, () => one(holders)())];
+    const leaves = [
+      () =>
+        one([
+          0,
+          -0,
+          NaN,
+          Infinity,
+          1.5,
+          2n ** 70n,
+          "",
+          "\ud83d",
+          null,
+          undefined,
+          true,
+          NIGHT,
+          Symbol.for("day"),
+          Unit,
+          Math.max,
+          ...WEAPONS,
+        ]),
+      () =>
+        one([
+          new Date(pick(1e6)),
+          /a+/gi,
+          Buffer.from([pick(256)]),
+          new Int16Array(memory, 2 * pick(4), 2).fill(pick(99)),
+          Object.freeze([{}]),
+          [3],
+          ["program", "Unit"],
+        ]),
+    ];
+    const all = [
+      this,
+      ...Object.values(this).filter((old) => old instanceof Unit || old instanceof Map),
+      ...Array.from({ length: count }, () => one(holders)()),
+    ];
     for (let link = 0; link < 4 * count; link++) {
       const [holder, value] = [pick(8) ? one(all) : this, pick(2) ? one(all) : one(leaves)()];
       const key = one(["a", "b", "c", "d", "7", "__proto__", "toString", "a b", NIGHT]);
@@ -75,7 +121,13 @@ class Random {
       else if (holder instanceof Set && pick(5)) holder.add(value);
       else if (Array.isArray(holder) && pick(9)) holder.push(value);
       else if (Array.isArray(holder) && key === "7") holder[key] = value;
-      else Object.defineProperty(holder, key, { value, enumerable: pick(9) > 0, writable: pick(9) > 0, configurable: true });
+      else
+        Object.defineProperty(holder, key, {
+          value,
+          enumerable: pick(9) > 0,
+          writable: pick(9) > 0,
+          configurable: true,
+        });
     }
   }
 }
@@ -91,9 +143,15 @@ function flatten(root) {
   };
   const rows = [];
   for (const object of numbers.keys()) {
-    const fields = Reflect.ownKeys(object).map((key) => [key, Object.values(Object.getOwnPropertyDescriptor(object, key)).map(name)]);
+    const fields = Reflect.ownKeys(object).map((key) => [
+      key,
+      Object.values(Object.getOwnPropertyDescriptor(object, key)).map(name),
+    ]);
     const entries = object instanceof Map || object instanceof Set ? [...object.entries()].flat().map(name) : [];
-    const inner = object instanceof Int16Array ? [name(object.buffer), object.byteOffset] : [Date, RegExp, ArrayBuffer].some((Class) => object instanceof Class) && object;
+    const inner =
+      object instanceof Int16Array
+        ? [name(object.buffer), object.byteOffset]
+        : [Date, RegExp, ArrayBuffer].some((Class) => object instanceof Class) && object;
     rows.push([Object.getPrototypeOf(object)?.constructor, Object.isFrozen(object), fields, entries, inner]);
   }
   return rows;
@@ -107,7 +165,11 @@ test("random graphs are the same after each of three moves", () => {
       side.self.grow(pick(30));
       const [before, next] = [flatten(side.self), move(side)];
       assert.deepEqual(flatten(next.self), before, process.env.SEED ? undefined : `SEED=${number}`);
-      assert.deepEqual(differences(side.classes, side, next, () => false), [], `SEED=${number}`);
+      assert.deepEqual(
+        differences(side.classes, side, next, () => false),
+        [],
+        `SEED=${number}`,
+      );
       side = next;
     }
   }
@@ -122,7 +184,10 @@ test("a comparison names the path of a changed value and of a lost identity", ()
   const [side, other] = [create(Game), create(Game)];
   other.self.units.get("ann").name = "b";
   other.self.pair[1] = new Map(other.self.units);
-  assert.deepEqual(differences(side.classes, side, other, () => false), ["this.pair[1] is no longer the same object as elsewhere", "this.units.get(ann).name was 'a', and is 'b'"]);
+  assert.deepEqual(
+    differences(side.classes, side, other, () => false),
+    ["this.pair[1] is no longer the same object as elsewhere", "this.units.get(ann).name was 'a', and is 'b'"],
+  );
 });
 
 test("a long chain needs no deep stack", () => {
@@ -159,7 +224,11 @@ test("closures keep their variables, their sharing and their this", () => {
       this.purses = [new Purse(), new Purse()];
       this.events.once("rename", (name) => (unit.name = `${name} ${WEAPONS[0].id}`));
       this.bound = this.nameOf.bind(this, unit);
-      this.literal = { get double() { return unit.name + unit.name; } };
+      this.literal = {
+        get double() {
+          return unit.name + unit.name;
+        },
+      };
     }
     nameOf(unit) {
       return unit.name;
@@ -167,7 +236,14 @@ test("closures keep their variables, their sharing and their this", () => {
   }
   const side = create(Game);
   side.self.join({ name: "a" });
-  const play = (game) => [game.roll(), game.hit(), game.read(), game.purses[1].add(2), game.purses[1].earn(), game.purses[0].total];
+  const play = (game) => [
+    game.roll(),
+    game.hit(),
+    game.read(),
+    game.purses[1].add(2),
+    game.purses[1].earn(),
+    game.purses[0].total,
+  ];
   play(side.self);
   const { self } = move(move(side));
   assert.deepEqual(play(self), play(side.self));
@@ -176,7 +252,18 @@ test("closures keep their variables, their sharing and their this", () => {
 });
 
 test("a save holds no source, and a release without the closure refuses it", () => {
-  const [Old, Next] = [class Game { arm() { this.later = () => "old words"; } }, class Game { arm() { this.later = () => "new words"; } }];
+  const [Old, Next] = [
+    class Game {
+      arm() {
+        this.later = () => "old words";
+      }
+    },
+    class Game {
+      arm() {
+        this.later = () => "new words";
+      }
+    },
+  ];
   const side = create(Old);
   side.self.arm();
   assert.equal(save(side).includes("old words"), false);
@@ -185,17 +272,57 @@ test("a save holds no source, and a release without the closure refuses it", () 
 
 test("a release keeps its new fields and the new code of its first closures", () => {
   const release = (Hero, extra) => ({
-    Old: class Game { rules = { lives: 3 }; rate = () => 1; add() { this.hero = new Hero({ name: "a" }); } },
-    Next: class Game { rules = { lives: 3, shields: 2 }; rate = () => 2; round = extra; add() { this.hero = new Hero({}); } },
+    Old: class Game {
+      rules = { lives: 3 };
+      rate = () => 1;
+      add() {
+        this.hero = new Hero({ name: "a" });
+      }
+    },
+    Next: class Game {
+      rules = { lives: 3, shields: 2 };
+      rate = () => 2;
+      round = extra;
+      add() {
+        this.hero = new Hero({});
+      }
+    },
   });
-  const { Old } = release(class Hero { constructor({ name }) { this.name = name; } });
-  const { Next } = release(class Hero { items = []; constructor({ name }) { this.name = name; } }, 7);
+  const { Old } = release(
+    class Hero {
+      constructor({ name }) {
+        this.name = name;
+      }
+    },
+  );
+  const { Next } = release(
+    class Hero {
+      items = [];
+      constructor({ name }) {
+        this.name = name;
+      }
+    },
+    7,
+  );
   const side = create(Old);
   side.self.add();
   side.self.rules.lives = 1;
   const { rules, rate, round, hero } = move(side, Next).self;
   assert.deepEqual([rules, rate(), round, { ...hero }], [{ lives: 1, shields: 2 }, 2, 7, { items: [], name: "a" }]);
-  assert.throws(() => move(side, release(class Hero { constructor({ name }) { this.rank = name.length; } }).Next), /new field Hero.rank/);
+  assert.throws(
+    () =>
+      move(
+        side,
+        release(
+          class Hero {
+            constructor({ name }) {
+              this.rank = name.length;
+            }
+          },
+        ).Next,
+      ),
+    /new field Hero.rank/,
+  );
 });
 
 test("connections and named fields are left to the next process", () => {
@@ -206,11 +333,22 @@ test("connections and named fields are left to the next process", () => {
   }
   const side = create(Game, ["cache", "Unit.name"]);
   const { self } = move(side);
-  assert.ok(self.socket instanceof Socket && self.socket !== side.self.socket && self.cache instanceof WeakMap && self.unit.name instanceof WeakSet);
+  assert.ok(
+    self.socket instanceof Socket &&
+      self.socket !== side.self.socket &&
+      self.cache instanceof WeakMap &&
+      self.unit.name instanceof WeakSet,
+  );
 });
 
 test("a class that hands out ids goes on above the restored ones", () => {
-  const release = () => class Game { static nextId = 0; add() { return (this.id = Game.nextId++); } };
+  const release = () =>
+    class Game {
+      static nextId = 0;
+      add() {
+        return (this.id = Game.nextId++);
+      }
+    };
   const side = create(release());
   side.self.add();
   assert.equal(move(side, release()).self.add(), 1);
@@ -220,11 +358,28 @@ let pool;
 const poolOf = () => (pool ??= new Unit({ name: new WeakMap() }));
 
 test("a service that is made at its first use stays with the process", () => {
-  assert.equal(move(create(class { deep = { pool: poolOf() }; })).self.deep.pool, pool);
+  assert.equal(
+    move(
+      create(
+        class {
+          deep = { pool: poolOf() };
+        },
+      ),
+    ).self.deep.pool,
+    pool,
+  );
 });
 
 test("an arrow function whose this is not certain is refused", () => {
-  const side = create(class { helper = { arm() { return () => this.count++; } }; });
+  const side = create(
+    class {
+      helper = {
+        arm() {
+          return () => this.count++;
+        },
+      };
+    },
+  );
   side.self.later = side.self.helper.arm();
   assert.throws(() => save(side), /this\.later is a function whose `this` is an unknown/);
 });
@@ -245,6 +400,10 @@ test("what cannot move is named with its path", () => {
   for (const [value, pattern] of cases) {
     const side = create(class {});
     side.self.list = [0, { value }];
-    assert.throws(() => save(side), ({ message }) => message.startsWith("this.list[1].value ") && pattern.test(message), String(pattern));
+    assert.throws(
+      () => save(side),
+      ({ message }) => message.startsWith("this.list[1].value ") && pattern.test(message),
+      String(pattern),
+    );
   }
 });

@@ -20,13 +20,25 @@ function project(folder, name, text) {
   return join(folder, name, "main.mjs");
 }
 
-const environment = (folder, more) => ({ ...process.env, ...NO_TEST, QUORATE_RENDEZVOUS: join(folder, "meeting"), ...more });
+const environment = (folder, more) => ({
+  ...process.env,
+  ...NO_TEST,
+  QUORATE_RENDEZVOUS: join(folder, "meeting"),
+  ...more,
+});
 
 /** Runs a test that counts, has a child count, and clears all rooms. Gives what the child has counted. */
 async function runTest(folder, options, env) {
   const presence = `const presence = new ClusterPresence(${JSON.stringify(options)});`;
-  const child = project(folder, "child", `${IMPORT} ${presence} console.log(await presence.incr("n")); await new ClusterDriver(presence).shutdown();`);
-  const file = project(folder, "tests", `${IMPORT}
+  const child = project(
+    folder,
+    "child",
+    `${IMPORT} ${presence} console.log(await presence.incr("n")); await new ClusterDriver(presence).shutdown();`,
+  );
+  const file = project(
+    folder,
+    "tests",
+    `${IMPORT}
     import { execFile } from "node:child_process";
     import { test } from "node:test";
     ${presence}
@@ -37,7 +49,8 @@ async function runTest(folder, options, env) {
       const driver = new ClusterDriver(presence);
       await driver.clear();
       await driver.shutdown();
-    });`);
+    });`,
+  );
   const { stdout } = await promisify(execFile)(process.execPath, ["--test", file], { env: environment(folder, env) });
   return Number(/counted (\d+)/.exec(stdout)[1]);
 }
@@ -58,7 +71,11 @@ for (const [options, env] of [
     const running = await game(t, folder, options ?? {});
     assert.deepEqual(await Promise.all([runTest(folder, options, env), runTest(folder, options, env)]), [2, 2]);
     assert.deepEqual([await running.call("rooms"), await running.call("node.get", "n")], [["arena"], "100"]);
-    assert.deepEqual(readdirSync(join(folder, "meeting")), [options?.cluster ?? "quorate"], "the tests have left nothing");
+    assert.deepEqual(
+      readdirSync(join(folder, "meeting")),
+      [options?.cluster ?? "quorate"],
+      "the tests have left nothing",
+    );
   });
 }
 
@@ -86,7 +103,11 @@ test("a test that only names a cluster joins it", async (t) => {
 test("different projects under the default name both warn, and no others do", async (t) => {
   const folder = place();
   const start = async (name, options = "") => {
-    const file = project(folder, name, `${IMPORT} await new ClusterPresence(${options}).incr("n"); console.log("up"); process.stdin.resume();`);
+    const file = project(
+      folder,
+      name,
+      `${IMPORT} await new ClusterPresence(${options}).incr("n"); console.log("up"); process.stdin.resume();`,
+    );
     const child = spawn(process.execPath, [file], { env: environment(folder, { QUORATE_LOG: "off" }) });
     t.after(() => child.kill("SIGKILL"));
     const said = { out: "", err: "" };
@@ -97,10 +118,14 @@ test("different projects under the default name both warn, and no others do", as
   };
   const same = [await start("arena"), await start("arena")];
   const named = await start("tool", `{ cluster: "quorate" }`);
-  assert.deepEqual([...same, named].map(({ err }) => err), ["", "", ""]);
+  assert.deepEqual(
+    [...same, named].map(({ err }) => err),
+    ["", "", ""],
+  );
   const other = await start("chess");
   await until("all of both projects warn", () => [...same, other].every(({ err }) => err));
-  for (const { err } of same) assert.match(err, /QuorateWarning: another project .*chess\. Give each game its own name/);
+  for (const { err } of same)
+    assert.match(err, /QuorateWarning: another project .*chess\. Give each game its own name/);
   assert.match(other.err, /another project .*arena\./);
   assert.equal(other.err.split("QuorateWarning").length, 2);
   assert.equal(named.err, "");

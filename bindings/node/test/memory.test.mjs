@@ -100,7 +100,9 @@ test("one turn of the event loop makes at most 131,072 calls, however fast the n
   // No queue of the addon is full: it takes 65,536 calls of each object.
   const nodes = [new Node(presence), new Node(presence), new Node(presence)];
   t.after(() => Promise.all(nodes.map((other) => other.leave())));
-  const calls = Array.from({ length: 131_075 }, (_, at) => nodes[at % 3].command("INCR", "count").catch((error) => error));
+  const calls = Array.from({ length: 131_075 }, (_, at) =>
+    nodes[at % 3].command("INCR", "count").catch((error) => error),
+  );
   const refused = (await Promise.all(calls)).filter((outcome) => outcome instanceof Error);
   assert.equal(refused.length, 3);
   assert.match(refused[0].message, /^TRYAGAIN 131072 calls have no answer yet/);

@@ -19,7 +19,10 @@ test("each process finds its own place in the line, and those that failed come l
     assert.deepEqual(line.toSorted(), names(size).sort());
     for (const failed of [[], [line[0], line[2], line[0], line[40], "gone"]]) {
       const order = line.toSorted((a, b) => failed.includes(a) - failed.includes(b));
-      assert.deepEqual(order.map((id) => ring.place(id, "room", failed)), [...order.keys()]);
+      assert.deepEqual(
+        order.map((id) => ring.place(id, "room", failed)),
+        [...order.keys()],
+      );
     }
   }
 });
@@ -27,7 +30,12 @@ test("each process finds its own place in the line, and those that failed come l
 test("a process reads only the saves of the rooms that it may take soon", async () => {
   const [table, read] = [tableOf(1_000), []];
   const node = { saved: async (name) => void read.push(name), owner: async () => ({}) };
-  const vacancies = new Vacancies({ node, takesRooms: true, table: async () => table, matchMaker: { processId: "n0" } });
+  const vacancies = new Vacancies({
+    node,
+    takesRooms: true,
+    table: async () => table,
+    matchMaker: { processId: "n0" },
+  });
   for (const id of names(800)) vacancies.lookAfter(`room:${id}`);
   await nextTurn().then(timeSlice);
   assert.ok(read.length > 0 && read.length < 40, `${read.length} saves`);
@@ -37,7 +45,11 @@ test("all searches share the polls for all vacant rooms", async () => {
   let [reads, polls] = [0, 0];
   const bytes = pack("k".repeat(16), { name: "game", seats: { players: [] }, maxClients: 2 });
   const driver = { findByIds: async (ids) => new Set(++polls > 3 ? ids : []) };
-  const gaps = new Gaps({ driver, node: { saved: async () => (reads++, bytes) }, vacancies: { canBeRestored: () => true } });
+  const gaps = new Gaps({
+    driver,
+    node: { saved: async () => (reads++, bytes) },
+    vacancies: { canBeRestored: () => true },
+  });
   for (const id of names(100)) gaps.open(id);
   await Promise.all(names(100).map(() => gaps.awaitMissed({ name: "game" })));
   assert.ok(polls > 3 && reads <= 100 + 4 * polls, `${reads} reads in ${polls} polls`);
@@ -45,12 +57,14 @@ test("all searches share the polls for all vacant rooms", async () => {
 
 test("the event loop turns between long pieces of work", async () => {
   const events = [];
-  await Promise.all(names(3).map(async () => {
-    await timeSlice();
-    events.push("work");
-    setImmediate(() => events.push("turn"));
-    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
-  }));
+  await Promise.all(
+    names(3).map(async () => {
+      await timeSlice();
+      events.push("work");
+      setImmediate(() => events.push("turn"));
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
+    }),
+  );
   assert.deepEqual(events, ["work", "turn", "work", "turn", "work"]);
 });
 
@@ -61,7 +75,14 @@ test("searches beyond what the fleet ends wait, and then are refused", async () 
     most = Math.max(most, ++open);
     return (store = store.then(() => sleep(20)).then(() => open--));
   };
-  const codes = await Promise.all(names(2_000).map(() => admission.admit(search).then(() => 200, ({ code }) => code)));
+  const codes = await Promise.all(
+    names(2_000).map(() =>
+      admission.admit(search).then(
+        () => 200,
+        ({ code }) => code,
+      ),
+    ),
+  );
   assert.deepEqual([new Set(codes), most < 200], [new Set([200, 503]), true]);
   await admission.admit(search);
 });

@@ -70,16 +70,26 @@ test("processes share their ports, and one takes them over after a kill", async 
   assert.equal(await servedBy(addresses.http), "first");
   assert.deepEqual(await redis(addresses.redis, "INCR n"), [":1"]);
   await first.kill();
-  await until("the second process serves the page", async () => (await servedBy(addresses.http).catch(() => {})) === "second");
-  await until("it serves the Redis port", async () => (await redis(addresses.redis, "EXISTS n").catch(() => []))[0] === ":1");
+  await until(
+    "the second process serves the page",
+    async () => (await servedBy(addresses.http).catch(() => {})) === "second",
+  );
+  await until(
+    "it serves the Redis port",
+    async () => (await redis(addresses.redis, "EXISTS n").catch(() => []))[0] === ":1",
+  );
 });
 
 test("a port that another program has is a warning", async (t) => {
   const taken = await listen(t, () => {});
   const script = `new (require("../index.cjs").Node)({ alone: true, http: "${taken}" }); setTimeout(() => {}, 60_000)`;
-  const child = execFile(process.execPath, ["-e", script], { cwd: fileURLToPath(new URL(".", import.meta.url)), env: { ...process.env, QUORATE_LOG: "warn" } });
+  const child = execFile(process.execPath, ["-e", script], {
+    cwd: fileURLToPath(new URL(".", import.meta.url)),
+    env: { ...process.env, QUORATE_LOG: "warn" },
+  });
   t.after(() => child.kill());
-  for await (const line of createInterface({ input: child.stderr })) if (line.includes(`the HTTP port ${taken} is in use`)) return;
+  for await (const line of createInterface({ input: child.stderr }))
+    if (line.includes(`the HTTP port ${taken} is in use`)) return;
   assert.fail("there was no warning");
 });
 
@@ -96,9 +106,15 @@ test("the handler serves the page under any path, and only what reads", async (t
   assert.equal(page.headers.get("access-control-allow-origin"), null);
   const parts = [...(await page.text()).matchAll(/"(page\/[^"]+)"/g)].map(([, part]) => part);
   assert.ok(parts.length > 0);
-  for (const part of [...parts, "page/cluster", "readyz", "metrics"]) assert.equal((await fetch(new URL(part, page.url))).status, 200, part);
+  for (const part of [...parts, "page/cluster", "readyz", "metrics"])
+    assert.equal((await fetch(new URL(part, page.url))).status, 200, part);
   assert.equal(await servedBy(`${address}/admin/cluster`), "one");
-  for (const [method, path] of [["GET", "backup"], ["POST", "recover"], ["GET", "../clusters"], ["GET", "/status"]]) {
+  for (const [method, path] of [
+    ["GET", "backup"],
+    ["POST", "recover"],
+    ["GET", "../clusters"],
+    ["GET", "/status"],
+  ]) {
     assert.equal((await fetch(new URL(path, page.url), { method })).status, 418, path);
   }
   assert.throws(() => node.ports.handler({ path: "admin" }), TypeError);
@@ -121,12 +137,22 @@ test("npx quorate reaches a cluster by its name", async (t) => {
   const program = fileURLToPath(new URL("../bin/quorate.cjs", import.meta.url));
   const env = { ...process.env, QUORATE_RENDEZVOUS: folder, QUORATE_URL: "" };
   const quorate = (...words) =>
-    new Promise((resolve) => execFile(process.execPath, [program, ...words], { env }, (error, out, text) => resolve({ code: error?.code ?? 0, out, text })));
-  await meeting(t, folder, [{ cluster: "chess", name: "a" }, { cluster: "chess", name: "b" }]);
+    new Promise((resolve) =>
+      execFile(process.execPath, [program, ...words], { env }, (error, out, text) =>
+        resolve({ code: error?.code ?? 0, out, text }),
+      ),
+    );
+  await meeting(t, folder, [
+    { cluster: "chess", name: "a" },
+    { cluster: "chess", name: "b" },
+  ]);
   const { node, members } = JSON.parse((await quorate("status", "--cluster", "chess", "--node", "b", "--json")).out);
   assert.deepEqual([node.name, members.length], ["b", 2]);
   const file = join(folder, "backup");
-  assert.match((await quorate("backup", file, "--cluster", "chess")).out, new RegExp(`: ${statSync(file).size} bytes .* verified`));
+  assert.match(
+    (await quorate("backup", file, "--cluster", "chess")).out,
+    new RegExp(`: ${statSync(file).size} bytes .* verified`),
+  );
   assert.match((await quorate("doctor", "--cluster", "chess")).out, /node a takes the secret/);
   assert.match((await quorate("keygen")).out, /^[0-9a-f]{64}\n$/);
   const refused = await quorate("recover", "--cluster", "chess");

@@ -12,7 +12,13 @@ features("Socket.IO on three processes");
 
 test("values travel as JSON does, with their binary data", () => {
   const bytes = Buffer.from([1, 2, 3]);
-  const sent = { view: new Uint8Array([0, 1, 2, 3]).subarray(1), own: { toJSON: () => ({ bytes }) }, day: new Date(0), none: undefined, text: "#\n" };
+  const sent = {
+    view: new Uint8Array([0, 1, 2, 3]).subarray(1),
+    own: { toJSON: () => ({ bytes }) },
+    day: new Date(0),
+    none: undefined,
+    text: "#\n",
+  };
   assert.deepEqual(decode(encode(sent)), { view: bytes, own: { bytes }, day: "1970-01-01T00:00:00.000Z", text: "#\n" });
   assert.ok(sent.view instanceof Uint8Array && !encode(sent).includes("\n"));
   const hostile = Object.defineProperty({}, "__proto__", { value: [bytes], enumerable: true });
@@ -25,7 +31,10 @@ test("CommonJS gets the same adapter", () => {
 
 test("wrong options and settings are refused at once", async () => {
   assert.throws(() => createAdapter({ sedes: [] }), { code: "CONFIG", message: /sedes/ });
-  assert.throws(() => createAdapter({ online: true }), { code: "CONFIG", message: /createAdapter\(node, \{ online \}\)/ });
+  assert.throws(() => createAdapter({ online: true }), {
+    code: "CONFIG",
+    message: /createAdapter\(node, \{ online \}\)/,
+  });
   assert.throws(() => createAdapter({}, { onlin: true }), { code: "CONFIG", message: /no setting onlin/ });
   assert.throws(() => createAdapter({}, { key: "a*" }), { code: "CONFIG", message: /1 to 64 letters/ });
   assert.throws(() => createAdapter({}, { requestTimeoutMs: 0 }), { code: "CONFIG", message: /from 1 to/ });

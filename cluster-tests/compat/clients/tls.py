@@ -33,13 +33,39 @@ def run(*words, check=True, **options):
 
 
 def issue(name, *more, key=("ec", "-pkeyopt", "ec_paramgen_curve:P-256")):
-    run("openssl", "req", "-x509", "-newkey", *key, "-nodes", "-days", 2, "-subj", f"/CN={name}",
-        "-keyout", f"{name}.key", "-out", f"{name}.pem", *more, cwd=FOLDER)
+    run(
+        "openssl",
+        "req",
+        "-x509",
+        "-newkey",
+        *key,
+        "-nodes",
+        "-days",
+        2,
+        "-subj",
+        f"/CN={name}",
+        "-keyout",
+        f"{name}.key",
+        "-out",
+        f"{name}.pem",
+        *more,
+        cwd=FOLDER,
+    )
 
 
 def issue_leaf(name, hosts="DNS:localhost", **options):
-    issue(name, "-CA", "ca.pem", "-CAkey", "ca.key", "-addext", f"subjectAltName={hosts}",
-          "-addext", "basicConstraints=critical,CA:FALSE", **options)
+    issue(
+        name,
+        "-CA",
+        "ca.pem",
+        "-CAkey",
+        "ca.key",
+        "-addext",
+        f"subjectAltName={hosts}",
+        "-addext",
+        "basicConstraints=critical,CA:FALSE",
+        **options,
+    )
 
 
 def url(node, user=USER):
@@ -58,7 +84,10 @@ def cluster(*flags, count=3, is_cluster=False, hosts="DNS:localhost"):
     with quorate(count, "--config", FOLDER / "node.toml", *tls, *flags) as nodes:
         if USER != "default":
             own = ["--cert", FOLDER / "node.pem", "--key", FOLDER / "node.key"]
-            assert cli(nodes[0], *own, "ACL", "SETUSER", USER, "on", f">{PASSWORD}", "~*", "&*", "+@all", user="default") == "OK"
+            assert (
+                cli(nodes[0], *own, "ACL", "SETUSER", USER, "on", f">{PASSWORD}", "~*", "&*", "+@all", user="default")
+                == "OK"
+            )
             for node in nodes:
                 until("the user", lambda node=node: cli(node, *own, "PING", check=False) == "PONG")
         yield nodes
@@ -68,7 +97,11 @@ def failover(name, mode):
     # The cluster mode of redis-py replaces the name `localhost`, and no other, by its address.
     hosts = "IP:127.0.0.1,DNS:localhost" if (name, mode) == ("redis-py8", "cluster") else "DNS:localhost"
     with cluster(is_cluster=mode == "cluster", hosts=hosts) as nodes:
-        program = [sys.executable, Path(__file__).with_name("failover.py")] if name == "redis-py8" else ["node", "failover.mjs", name]
+        program = (
+            [sys.executable, Path(__file__).with_name("failover.py")]
+            if name == "redis-py8"
+            else ["node", "failover.mjs", name]
+        )
         names = {
             "QUORATE_TEST_RESP": ",".join(f"localhost:{node.port}" for node in nodes),
             "QUORATE_TEST_LOGIN": f"{USER}:{PASSWORD}",
@@ -81,6 +114,7 @@ def failover(name, mode):
 def redis_cli():
     """It has no mode of its own for that, so it asks a survivor for the master."""
     with cluster() as nodes:
+
         def master(asked):
             host, port = cli(asked, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster").split()
             assert host == "localhost", host
@@ -95,6 +129,7 @@ def redis_cli():
 
 def renewal():
     with cluster(count=1) as [node]:
+
         def shown():
             return ssl.get_server_certificate(("localhost", node.port))
 
@@ -123,7 +158,9 @@ def client_certificates():
 def https_and_unix_socket():
     with cluster("--https", "--unix-socket", FOLDER / "redis.sock", count=1) as [node]:
         secure = node.url.replace("http://127.0.0.1", "https://localhost")
-        with urllib.request.urlopen(f"{secure}/readyz", context=ssl.create_default_context(cafile=AUTHORITY), timeout=30) as reply:
+        with urllib.request.urlopen(
+            f"{secure}/readyz", context=ssl.create_default_context(cafile=AUTHORITY), timeout=30
+        ) as reply:
             assert reply.read() == b"ok\n"
         assert node.id in run(QUORATE, "status", "--json", "--http", node.url)
         run(QUORATE, "backup", "--http", node.url, FOLDER / "backup")

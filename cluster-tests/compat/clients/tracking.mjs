@@ -4,7 +4,10 @@ import { node, run, same, trying, until } from "./nodes.mjs";
 
 const { BasicClientSideCache, createClient } = await import(process.argv[2]);
 const pids = process.env.QUORATE_TEST_PIDS.split(",").map(Number);
-const connect = (n, options) => createClient({ socket: node(n), ...options }).on("error", () => {}).connect();
+const connect = (n, options) =>
+  createClient({ socket: node(n), ...options })
+    .on("error", () => {})
+    .connect();
 const signal = (numbers, name) => numbers.forEach((n) => process.kill(pids[n], name));
 
 await run(async () => {
@@ -37,7 +40,12 @@ await run(async () => {
   await step("an expiry", "expiring", () => {}, null);
 
   await writer.set("evicted", "old");
-  await step("an eviction", "evicted", () => writer.configSet({ maxmemory: "1", "maxmemory-policy": "allkeys-lru" }), null);
+  await step(
+    "an eviction",
+    "evicted",
+    () => writer.configSet({ maxmemory: "1", "maxmemory-policy": "allkeys-lru" }),
+    null,
+  );
   await writer.configSet({ maxmemory: "0", "maxmemory-policy": "noeviction" });
 
   const owner = await connect(there);
@@ -48,7 +56,9 @@ await run(async () => {
   trying("reads that race with writes");
   for (let round = 1; round <= 60; round++) {
     let isDone = false;
-    const writes = Promise.all([writer.incr("raced"), plain[leader].incr("raced"), plain[here].incr("raced")]).then(() => (isDone = true));
+    const writes = Promise.all([writer.incr("raced"), plain[leader].incr("raced"), plain[here].incr("raced")]).then(
+      () => (isDone = true),
+    );
     while (!isDone) await Promise.all([reader.get("raced"), new Promise(setImmediate)]);
     await writes;
     // An invalidation that came before the reply of a read would leave the old value for ever.
@@ -57,23 +67,45 @@ await run(async () => {
 
   try {
     await writer.set("led", "old");
-    await step("a change of leader", "led", async () => {
-      signal([leader], "SIGSTOP");
-      await until(() => writer.set("led", "new").then(() => true, () => false));
-    }, "new");
+    await step(
+      "a change of leader",
+      "led",
+      async () => {
+        signal([leader], "SIGSTOP");
+        await until(() =>
+          writer.set("led", "new").then(
+            () => true,
+            () => false,
+          ),
+        );
+      },
+      "new",
+    );
     signal([leader], "SIGCONT");
 
     for (const isBusy of [false, true]) {
       trying(isBusy ? "a lost link while a command waits" : "a lost link");
-      await until(() => writer.set("linked", "old").then(() => true, () => false));
+      await until(() =>
+        writer.set("linked", "old").then(
+          () => true,
+          () => false,
+        ),
+      );
       await cached("linked", "old");
       signal([leader, there], "SIGSTOP");
       const start = performance.now();
       if (isBusy) reader.set("waiting", "x").catch(() => {});
       await until(() => cache.size() === 0);
-      console.log(`figure: cache empty ${Math.round(performance.now() - start)} ms after the link was lost${isBusy ? ", with a waiting command" : ""}`);
+      console.log(
+        `figure: cache empty ${Math.round(performance.now() - start)} ms after the link was lost${isBusy ? ", with a waiting command" : ""}`,
+      );
       signal([leader, there], "SIGCONT");
-      await until(() => writer.set("linked", "new").then(() => true, () => false));
+      await until(() =>
+        writer.set("linked", "new").then(
+          () => true,
+          () => false,
+        ),
+      );
       await sees("linked", "new");
     }
   } finally {

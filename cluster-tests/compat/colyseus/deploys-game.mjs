@@ -19,20 +19,34 @@ const Pet = typed({ name: "string" }, class Pet extends Schema {});
 const Item = typed({ worth: "number", ...next({ weight: "number", pet: Pet }) }, class Item extends Schema {});
 const Wand = place.isNext && typed({ spell: "string" }, class Wand extends Item {});
 const Sword = typed({ edge: "number" }, class Sword extends Item {});
-const State = typed({ ...(place.isBreaking && { first: "string" }), turn: "number", bag: { map: Item }, ...next({ shop: [Item] }) }, class State extends Schema {});
+const State = typed(
+  { ...(place.isBreaking && { first: "string" }), turn: "number", bag: { map: Item }, ...next({ shop: [Item] }) },
+  class State extends Schema {},
+);
 
 /** All that it has is in its typed state. */
 class Simple extends Room {
   async onCreate(_, { restored } = {}) {
     if (restored && place.refuses) throw new Error("no database");
-    this.state = new State().assign({ turn: 0, bag: new MapSchema(), ...next({ shop: new ArraySchema(new Sword().assign({ worth: 255, edge: 1 })) }) });
+    this.state = new State().assign({
+      turn: 0,
+      bag: new MapSchema(),
+      ...next({ shop: new ArraySchema(new Sword().assign({ worth: 255, edge: 1 })) }),
+    });
     this.onMessage("turn", (client) => client.send("turned", { ...this.turn(), pid: process.pid }));
   }
 
   turn() {
     const { bag, shop } = this.state;
     const turn = ++this.state.turn;
-    bag.set(`sword ${turn}`, new Sword().assign({ worth: turn, edge: 2 * turn, ...next({ weight: 255, pet: new Pet().assign({ name: "cat" }) }) }));
+    bag.set(
+      `sword ${turn}`,
+      new Sword().assign({
+        worth: turn,
+        edge: 2 * turn,
+        ...next({ weight: 255, pet: new Pet().assign({ name: "cat" }) }),
+      }),
+    );
     if (shop) {
       bag.set(`bought ${turn}`, shop[shop.length - 1]);
       shop.push(new Wand().assign({ worth: turn, spell: "fire" }));
@@ -93,13 +107,27 @@ class Hall extends Simple {
 
 let request;
 function verifyClient({ req: { socket, headersDistinct, httpVersionMajor } }) {
-  request = [headersDistinct.upgrade, httpVersionMajor, socket.localAddress, socket.address?.().family, socket.setKeepAlive?.(true) === socket, socket.bytesWritten];
+  request = [
+    headersDistinct.upgrade,
+    httpVersionMajor,
+    socket.localAddress,
+    socket.address?.().family,
+    socket.setKeepAlive?.(true) === socket,
+    socket.bytesWritten,
+  ];
   return true;
 }
 
 const transport = new WebSocketTransport({ verifyClient });
-const server = new Server({ greet: false, transport, presence, driver: new ClusterDriver(presence), isStandaloneMatchMaker: place.isStandalone });
-for (const Game of [Simple, Cards, Stuck, Patient, Hall]) server.define(Game.name.toLowerCase(), movable(Game, { state: State }));
+const server = new Server({
+  greet: false,
+  transport,
+  presence,
+  driver: new ClusterDriver(presence),
+  isStandaloneMatchMaker: place.isStandalone,
+});
+for (const Game of [Simple, Cards, Stuck, Patient, Hall])
+  server.define(Game.name.toLowerCase(), movable(Game, { state: State }));
 if (!place.package) server.define("only", movable(Hall, { state: State, singleton: true }));
 server.define("plain", Cards);
 attach(server, place.attach);

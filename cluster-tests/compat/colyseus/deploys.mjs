@@ -19,7 +19,11 @@ async function play(name, count, place, check) {
     await check(fleet, ...fleet.sides);
     assert.deepEqual(complaints.splice(0), []);
   };
-  await step(name, () => within(PATIENCE_MS, run()).catch((error) => Promise.reject(new Error(`${error.stack}\n${fleet?.output()}`))), 2 * PATIENCE_MS);
+  await step(
+    name,
+    () => within(PATIENCE_MS, run()).catch((error) => Promise.reject(new Error(`${error.stack}\n${fleet?.output()}`))),
+    2 * PATIENCE_MS,
+  );
   for (const room of rooms.splice(0)) Object.assign(room.reconnection, { enabled: false, maxRetries: 0 });
   await fleet?.close();
 }
@@ -54,51 +58,80 @@ async function end(side) {
   assert.equal((await side.ended).code, 0);
 }
 
-await play("a match survives a release that appends fields and types, for old and new players", 1, {}, async (fleet, first) => {
-  const old = await enter(fleet, first, "cards");
-  await turn(old);
-  const players = [old];
-  const plain = (state, hidden) => JSON.parse(JSON.stringify(state, (key, value) => (hidden.includes(key) ? undefined : value)));
-  for (let card = 2; card < 8; ) {
-    const [owner] = fleet.sides;
-    const { pid } = await add(fleet, { isNext: true });
-    await end(owner);
-    if (players.length === 1) players.push(await join(fleet.address, old.roomId));
-    for (let round = 0; round < 3; round++) {
-      const answer = await turn(old);
-      assert.deepEqual([answer.pid, answer.card], [pid, card++]);
-      await until(() => isDeepStrictEqual(plain(old.state, []), plain(answer.state, ["shop", "weight", "pet", "spell"])));
-      await until(() => isDeepStrictEqual(plain(players[1].state, []), answer.state));
+await play(
+  "a match survives a release that appends fields and types, for old and new players",
+  1,
+  {},
+  async (fleet, first) => {
+    const old = await enter(fleet, first, "cards");
+    await turn(old);
+    const players = [old];
+    const plain = (state, hidden) =>
+      JSON.parse(JSON.stringify(state, (key, value) => (hidden.includes(key) ? undefined : value)));
+    for (let card = 2; card < 8; ) {
+      const [owner] = fleet.sides;
+      const { pid } = await add(fleet, { isNext: true });
+      await end(owner);
+      if (players.length === 1) players.push(await join(fleet.address, old.roomId));
+      for (let round = 0; round < 3; round++) {
+        const answer = await turn(old);
+        assert.deepEqual([answer.pid, answer.card], [pid, card++]);
+        await until(() =>
+          isDeepStrictEqual(plain(old.state, []), plain(answer.state, ["shop", "weight", "pet", "spell"])),
+        );
+        await until(() => isDeepStrictEqual(plain(players[1].state, []), answer.state));
+      }
     }
-  }
-});
+  },
+);
 
-await play("rooms that cannot move play on undisturbed, and end with their hooks", 1, { attach: { drainSeconds: 7 } }, async (fleet, old) => {
-  const players = [await enter(fleet, old, "stuck"), await enter(fleet, old, "cards")];
-  const [next] = await Promise.all([add(fleet, { refuses: true }), mature()]);
-  const ended = end(old);
-  await until(() => /Cards\) cannot move: no database/.test(old.output()));
-  for (const player of players) assert.equal((await turn(player)).pid, old.pid);
-  await ended;
-  await until(() => players.every(({ left }) => left));
-  assert.deepEqual(players.map(({ left, drops }) => [left, drops]), [[4001, 0], [4001, 0]]);
-  assert.deepEqual(await next.ask("hash", "hooks"), { "leave stuck": "1", "dispose stuck": "1", "leave cards": "1", "dispose cards": "1" });
-  assert.deepEqual([await next.ask("rooms"), old.output().match(/this\.engine is a WeakMap/g).length], [[], 1]);
-});
+await play(
+  "rooms that cannot move play on undisturbed, and end with their hooks",
+  1,
+  { attach: { drainSeconds: 7 } },
+  async (fleet, old) => {
+    const players = [await enter(fleet, old, "stuck"), await enter(fleet, old, "cards")];
+    const [next] = await Promise.all([add(fleet, { refuses: true }), mature()]);
+    const ended = end(old);
+    await until(() => /Cards\) cannot move: no database/.test(old.output()));
+    for (const player of players) assert.equal((await turn(player)).pid, old.pid);
+    await ended;
+    await until(() => players.every(({ left }) => left));
+    assert.deepEqual(
+      players.map(({ left, drops }) => [left, drops]),
+      [
+        [4001, 0],
+        [4001, 0],
+      ],
+    );
+    assert.deepEqual(await next.ask("hash", "hooks"), {
+      "leave stuck": "1",
+      "dispose stuck": "1",
+      "leave cards": "1",
+      "dispose cards": "1",
+    });
+    assert.deepEqual([await next.ask("rooms"), old.output().match(/this\.engine is a WeakMap/g).length], [[], 1]);
+  },
+);
 
-await play("a room goes on when its successor dies during the hand-over", 3, { attach: { drainSeconds: 60 }, isStandalone: true }, async (fleet) => {
-  const owner = await add(fleet, { isStandalone: false });
-  const [player, victim] = [await enter(fleet, owner, "cards"), await add(fleet, { isStandalone: false })];
-  await add(fleet, { isStandalone: false, isBreaking: true });
-  await victim.ask("dieAt", "claim");
-  const ended = end(owner);
-  await victim.ended;
-  assert.deepEqual([(await turn(player)).pid, player.drops], [owner.pid, 0]);
-  const { pid } = await fleet.add({ isStandalone: false });
-  await ended;
-  const answer = await turn(player);
-  assert.deepEqual([answer.pid, answer.card], [pid, 2]);
-});
+await play(
+  "a room goes on when its successor dies during the hand-over",
+  3,
+  { attach: { drainSeconds: 60 }, isStandalone: true },
+  async (fleet) => {
+    const owner = await add(fleet, { isStandalone: false });
+    const [player, victim] = [await enter(fleet, owner, "cards"), await add(fleet, { isStandalone: false })];
+    await add(fleet, { isStandalone: false, isBreaking: true });
+    await victim.ask("dieAt", "claim");
+    const ended = end(owner);
+    await victim.ended;
+    assert.deepEqual([(await turn(player)).pid, player.drops], [owner.pid, 0]);
+    const { pid } = await fleet.add({ isStandalone: false });
+    await ended;
+    const answer = await turn(player);
+    assert.deepEqual([answer.pid, answer.card], [pid, 2]);
+  },
+);
 
 await play("after a crash, a room goes on whole or is given up with a warning", 3, {}, async (fleet, owner, other) => {
   const [stuck, cards] = [await enter(fleet, owner, "stuck"), await enter(fleet, owner, "cards")];
@@ -136,67 +169,105 @@ await play("a singleton that cannot move is created anew", 1, { attach: { drainS
   await until(async () => String((await next.ask("rooms")).map(({ processId }) => processId)) === next.processId);
 });
 
-await play("forwarded players look like direct ones, and stay in a plain room when their forwarder ends", 3, {}, async (fleet, owner, ...forwarders) => {
-  const { roomId } = await owner.ask("create", "plain");
-  await join(owner.address, roomId);
-  const direct = await owner.ask("request");
-  fleet.reroute([forwarders[0]]);
-  const player = await join(fleet.address, roomId);
-  assert.deepEqual(await owner.ask("request"), direct);
-  for (const [at, signal] of ["SIGTERM", "SIGKILL"].entries()) {
-    (forwarders[at + 1] ?? owner).isDown = false;
-    forwarders[at].signal(signal);
-    await forwarders[at].ended;
-    await until(() => player.returns > at);
-    const { card, state } = await turn(player);
-    assert.equal(card, at + 1);
-    await until(() => isDeepStrictEqual(player.state.toJSON(), state));
-  }
-  assert.deepEqual(await owner.ask("hash", "hooks"), {});
-});
+await play(
+  "forwarded players look like direct ones, and stay in a plain room when their forwarder ends",
+  3,
+  {},
+  async (fleet, owner, ...forwarders) => {
+    const { roomId } = await owner.ask("create", "plain");
+    await join(owner.address, roomId);
+    const direct = await owner.ask("request");
+    fleet.reroute([forwarders[0]]);
+    const player = await join(fleet.address, roomId);
+    assert.deepEqual(await owner.ask("request"), direct);
+    for (const [at, signal] of ["SIGTERM", "SIGKILL"].entries()) {
+      (forwarders[at + 1] ?? owner).isDown = false;
+      forwarders[at].signal(signal);
+      await forwarders[at].ended;
+      await until(() => player.returns > at);
+      const { card, state } = await turn(player);
+      assert.equal(card, at + 1);
+      await until(() => isDeepStrictEqual(player.state.toJSON(), state));
+    }
+    assert.deepEqual(await owner.ask("hash", "hooks"), {});
+  },
+);
 
-await play("with moveEveryMs a room goes back and forth, stays listed, and gets each call once", 2, { attach: { moveEveryMs: 500 } }, async (fleet, ...sides) => {
-  const { roomId } = await enter(fleet, sides[0], "cards");
-  const [counts, owners] = [[], []];
-  await mature();
-  await Promise.all(sides.map((side) => until(async () => {
-    const [count, seat, [row]] = await Promise.all([side.ask("match", "remoteRoomCall", roomId, "count", []), side.ask("match", "joinOrCreate", "cards"), side.ask("rooms")]);
-    assert.deepEqual([seat.roomId, row?.roomId], [roomId, roomId]);
-    counts.push(count);
-    if (side === sides[0] && owners.at(-1) !== row.processId) owners.push(row.processId);
-    return owners.length > 6;
-  })));
-  assert.deepEqual(counts.sort((a, b) => a - b), counts.map((_, at) => at + 1));
-});
+await play(
+  "with moveEveryMs a room goes back and forth, stays listed, and gets each call once",
+  2,
+  { attach: { moveEveryMs: 500 } },
+  async (fleet, ...sides) => {
+    const { roomId } = await enter(fleet, sides[0], "cards");
+    const [counts, owners] = [[], []];
+    await mature();
+    await Promise.all(
+      sides.map((side) =>
+        until(async () => {
+          const [count, seat, [row]] = await Promise.all([
+            side.ask("match", "remoteRoomCall", roomId, "count", []),
+            side.ask("match", "joinOrCreate", "cards"),
+            side.ask("rooms"),
+          ]);
+          assert.deepEqual([seat.roomId, row?.roomId], [roomId, roomId]);
+          counts.push(count);
+          if (side === sides[0] && owners.at(-1) !== row.processId) owners.push(row.processId);
+          return owners.length > 6;
+        }),
+      ),
+    );
+    assert.deepEqual(
+      counts.sort((a, b) => a - b),
+      counts.map((_, at) => at + 1),
+    );
+  },
+);
 
-await play("release 0.3.0 hands rooms over, and gets those back that it can restore whole", 1, RELEASED, async (fleet, old) => {
-  const [simple, cards] = [await enter(fleet, old, "simple"), await enter(fleet, old, "cards")];
-  await turn(simple);
-  const next = await add(fleet, { package: undefined, attach: { drainSeconds: 4 } });
-  await end(old);
-  for (const player of [simple, cards]) assert.equal((await turn(player)).pid, next.pid);
-  assert.match(next.output(), /come from quorate 0\.3/);
-  const back = await add(fleet);
-  await end(next);
-  const { pid, state } = await turn(simple);
-  assert.deepEqual([pid, state.turn, await until(() => cards.left)], [back.pid, 3, 4001]);
-});
+await play(
+  "release 0.3.0 hands rooms over, and gets those back that it can restore whole",
+  1,
+  RELEASED,
+  async (fleet, old) => {
+    const [simple, cards] = [await enter(fleet, old, "simple"), await enter(fleet, old, "cards")];
+    await turn(simple);
+    const next = await add(fleet, { package: undefined, attach: { drainSeconds: 4 } });
+    await end(old);
+    for (const player of [simple, cards]) assert.equal((await turn(player)).pid, next.pid);
+    assert.match(next.output(), /come from quorate 0\.3/);
+    const back = await add(fleet);
+    await end(next);
+    const { pid, state } = await turn(simple);
+    assert.deepEqual([pid, state.turn, await until(() => cards.left)], [back.pid, 3, 4001]);
+  },
+);
 
-await play("a room with hooks goes to and from release 0.3.0 by deploys and crashes, then to an appended schema", 1, { file: "moving-game.mjs", ...RELEASED }, async (fleet) => {
-  const player = await Player.enter(fleet.address, "create", "game", { name: "spy", tickMs: 40 });
-  rooms.push(player.room);
-  const { secret } = await player.ask("truth", false);
-  await player.mature();
-  const current = { package: undefined };
-  for (const [signal, place] of [["SIGKILL", current], ["SIGKILL", RELEASED], ["SIGTERM", current], ["SIGTERM", RELEASED], ["SIGTERM", current], ["SIGTERM", { ...current, isAppended: true }]]) {
-    const [owner] = fleet.sides;
-    const { pid } = await add(fleet, place);
-    owner.signal(signal);
-    await owner.ended;
-    const { tick } = (await player.ask("truth", false)).state;
-    await until(() => player.room.state.tick > tick + 2);
-    const truth = await player.agrees();
-    assert.deepEqual([truth.pid, truth.secret], [pid, secret]);
-  }
-});
+await play(
+  "a room with hooks goes to and from release 0.3.0 by deploys and crashes, then to an appended schema",
+  1,
+  { file: "moving-game.mjs", ...RELEASED },
+  async (fleet) => {
+    const player = await Player.enter(fleet.address, "create", "game", { name: "spy", tickMs: 40 });
+    rooms.push(player.room);
+    const { secret } = await player.ask("truth", false);
+    await player.mature();
+    const current = { package: undefined };
+    for (const [signal, place] of [
+      ["SIGKILL", current],
+      ["SIGKILL", RELEASED],
+      ["SIGTERM", current],
+      ["SIGTERM", RELEASED],
+      ["SIGTERM", current],
+      ["SIGTERM", { ...current, isAppended: true }],
+    ]) {
+      const [owner] = fleet.sides;
+      const { pid } = await add(fleet, place);
+      owner.signal(signal);
+      await owner.ended;
+      const { tick } = (await player.ask("truth", false)).state;
+      await until(() => player.room.state.tick > tick + 2);
+      const truth = await player.agrees();
+      assert.deepEqual([truth.pid, truth.secret], [pid, secret]);
+    }
+  },
+);
 finish();

@@ -71,7 +71,9 @@ function arrive() {
   if (all.length === 0) return;
   const machine = all[++turn % all.length];
   const here = games.filter((game) => game.machine === machine);
-  visit(here[Math.floor(turn / all.length) % here.length], (client) => client.joinOrCreate("game", { mode: `visit-${turn % 3}` })).then(
+  visit(here[Math.floor(turn / all.length) % here.length], (client) =>
+    client.joinOrCreate("game", { mode: `visit-${turn % 3}` }),
+  ).then(
     () => joins.push({ at: now(), machine }),
     (error) => note(`a join at ${machine.name} failed: ${error.message}`),
   );
@@ -80,14 +82,22 @@ function arrive() {
 async function boot(machine) {
   await machine.boot();
   note(`${machine.name} boots`);
-  const env = { PATH: process.env.PATH, TMPDIR: machine.temporary, QUORATE_URL: url, QUORATE_LOG: process.env.QUORATE_LOG ?? "info" };
-  for (const name of ["QUORATE_TEST_ADDON", "NAPI_RS_NATIVE_LIBRARY_PATH", "NODE_OPTIONS"]) env[name] = process.env[name];
+  const env = {
+    PATH: process.env.PATH,
+    TMPDIR: machine.temporary,
+    QUORATE_URL: url,
+    QUORATE_LOG: process.env.QUORATE_LOG ?? "info",
+  };
+  for (const name of ["QUORATE_TEST_ADDON", "NAPI_RS_NATIVE_LIBRARY_PATH", "NODE_OPTIONS"])
+    env[name] = process.env[name];
   const place = { cluster: {}, ip: machine.ip, enter: machine.enter };
   const begin = async (_, index) => {
     const log = (text) => appendFileSync(`${machine.temporary}.${index}.log`, text);
     const game = Object.assign(await start(place, { env, log, deadline: DEADLINE_MS }), { machine });
     games.push(game);
-    game.ended.then(() => games.includes(game) && abort(new Error(`process ${index} of ${machine.name} has ended by itself`)));
+    game.ended.then(
+      () => games.includes(game) && abort(new Error(`process ${index} of ${machine.name} has ended by itself`)),
+    );
   };
   await Promise.all(Array.from({ length: PROCESSES }, begin));
 }
@@ -119,7 +129,8 @@ const unlist = (machine) => setTimeout(() => network.list(machine, false), DNS_L
 async function retire(machine) {
   note(`${machine.name} gets SIGTERM`);
   const end = (game) => (game.signal("SIGTERM"), within(DEADLINE_MS, game.ended));
-  for (const { code } of await Promise.all(withdraw(machine).map(end))) assert.equal(code, 0, `a process of ${machine.name} did not end cleanly`);
+  for (const { code } of await Promise.all(withdraw(machine).map(end)))
+    assert.equal(code, 0, `a process of ${machine.name} did not end cleanly`);
   await machine.unplug();
   unlist(machine);
 }
@@ -136,7 +147,8 @@ const statuses = () => Promise.all(games.map((game) => game.ask("status")));
 async function ranked() {
   const all = await statuses();
   const weight = ({ voters, node, raft }) => (voters.includes(node.id) ? 2 : 0) + (raft.leader === node.id ? 1 : 0);
-  const sum = (machine) => games.reduce((total, game, index) => total + (game.machine === machine ? weight(all[index]) : 0), 0);
+  const sum = (machine) =>
+    games.reduce((total, game, index) => total + (game.machine === machine ? weight(all[index]) : 0), 0);
   note(`weights: ${machines().map((machine) => `${machine.name} ${sum(machine)}`)}`);
   return machines().sort((a, b) => sum(b) - sum(a));
 }
@@ -159,15 +171,34 @@ async function cut(count) {
 /** All processes are one cluster. Each lists exactly the living processes and their rooms, and has all keys. */
 async function assertWhole() {
   const all = await statuses();
-  assert.deepEqual(all.map(({ node }) => node.state), games.map(() => "ready"));
+  assert.deepEqual(
+    all.map(({ node }) => node.state),
+    games.map(() => "ready"),
+  );
   assert.equal(new Set(all.map(({ cluster }) => cluster.formation)).size, 1, "several clusters");
-  assert.deepEqual(all.map(({ sessions }) => sessions), games.map(() => games.length), "sessions");
+  assert.deepEqual(
+    all.map(({ sessions }) => sessions),
+    games.map(() => games.length),
+    "sessions",
+  );
   const ids = games.map((game) => game.processId).sort();
   for (const game of games) {
     const rooms = await game.ask("query", {});
-    assert.deepEqual(rooms.filter((room) => !ids.includes(room.processId)), [], "rooms of dead processes are listed");
-    for (const { room } of stayers) assert.ok(rooms.some((it) => it.roomId === room.roomId), `room ${room.roomId} is not listed`);
-    assert.deepEqual(Object.keys(await game.ask("presence", "hgetall", ["roomcount"])).sort(), ids, "the processes that Colyseus counts");
+    assert.deepEqual(
+      rooms.filter((room) => !ids.includes(room.processId)),
+      [],
+      "rooms of dead processes are listed",
+    );
+    for (const { room } of stayers)
+      assert.ok(
+        rooms.some((it) => it.roomId === room.roomId),
+        `room ${room.roomId} is not listed`,
+      );
+    assert.deepEqual(
+      Object.keys(await game.ask("presence", "hgetall", ["roomcount"])).sort(),
+      ids,
+      "the processes that Colyseus counts",
+    );
   }
   for (const key of keys) assert.equal(await games[0].ask("presence", "get", [key]), "kept", `key ${key}`);
 }
@@ -182,7 +213,9 @@ async function settle() {
       assert.equal(stayer.left, null, `a player on ${game.machine.name} lost the room`);
       return eventually(() => visit(far, (client) => client.joinById(stayer.room.roomId)));
     }
-    const room = await eventually(async () => far.client.joinById((await game.ask("createHere", "game", { mode: "stay" })).roomId));
+    const room = await eventually(async () =>
+      far.client.joinById((await game.ask("createHere", "game", { mode: "stay" })).roomId),
+    );
     stayers.push(Object.assign(talk(room, 1_000), { game }));
   };
   await Promise.all(games.map(enter));
@@ -190,7 +223,12 @@ async function settle() {
   await eventually(() => games[0].ask("presence", "set", [key, "kept"]));
   keys.push(key);
   const since = now();
-  await eventually(async () => assert.ok(machines().every((machine) => hasJoins([machine], since)), "a machine takes no players"));
+  await eventually(async () =>
+    assert.ok(
+      machines().every((machine) => hasJoins([machine], since)),
+      "a machine takes no players",
+    ),
+  );
 }
 
 /** The default cannot tell a dead majority from a cut: it takes no player, and says what an operator can do. */
@@ -213,7 +251,10 @@ async function recover() {
 /** The longest time between two joins that ends after `begin`, at one machine or at any. */
 function longestGap(begin, only) {
   const times = [...joins.filter(({ machine }) => machine === (only ?? machine)).map(({ at }) => at), now()];
-  return times.reduce((longest, at, index) => (at > begin ? Math.max(longest, at - (times[index - 1] ?? begin)) : 0), 0);
+  return times.reduce(
+    (longest, at, index) => (at > begin ? Math.max(longest, at - (times[index - 1] ?? begin)) : 0),
+    0,
+  );
 }
 
 async function lose() {
@@ -227,7 +268,13 @@ const events = [
   ["1 grows to 2", () => grow(1)],
   ["2 grow to 6 at once", () => grow(4)],
   ["of 6, the leader's reboots", async () => reboot((await ranked())[0])],
-  ["of 6, the leader's never returns, and a new one comes", () => lose().then(() => pause(REBOOT_MS)).then(() => grow(1))],
+  [
+    "of 6, the leader's never returns, and a new one comes",
+    () =>
+      lose()
+        .then(() => pause(REBOOT_MS))
+        .then(() => grow(1)),
+  ],
   ["of 6, the leader's and another are cut off", () => cut(2)],
   ["6 shrink to 2 at once, the leader's among them", async () => Promise.all((await ranked()).slice(0, 4).map(retire))],
   ["of 2, the one with most votes reboots", async () => reboot((await ranked())[0])],
@@ -248,23 +295,41 @@ for (const [index, [name, happen, check = settle]] of events.entries()) {
     await check();
     await pause(Math.max(0, began + ((index + 1) / events.length) * minutes * 60_000 - now()));
     clearInterval(meter);
-    const stayed = machines().filter((machine) => before.some((game) => game.machine === machine && games.includes(game)));
+    const stayed = machines().filter((machine) =>
+      before.some((game) => game.machine === machine && games.includes(game)),
+    );
     const worst = stayed.length > 0 ? seconds(Math.max(...stayed.map((machine) => longestGap(begin, machine)))) : "";
     const gaps = check === staysHalted ? ["no end", "no end"] : [seconds(longestGap(begin)), worst];
     rows.push(`| ${[name, ...gaps, joins.length - count, Math.max(...loads).toFixed(1)].join(" | ")} |`);
     return gaps.filter(Boolean).join(", ");
   };
-  await step(`${mode}: ${name}`, () => Promise.race([play(), aborted]), (minutes * 60_000) / events.length + 4 * DEADLINE_MS);
+  await step(
+    `${mode}: ${name}`,
+    () => Promise.race([play(), aborted]),
+    (minutes * 60_000) / events.length + 4 * DEADLINE_MS,
+  );
   // Later events would only repeat the failure.
   if (rows.length === index) break;
 }
 
 let hasPassed = rows.length === events.length;
-console.log(`figure: lost_majority=${mode}: the longest time without a join, in ${seconds(now() - began)} on ${availableParallelism()} cores`);
-console.log(["| event | in the fleet | at the worst machine that stayed | joins | highest load |", "|---|---:|---:|---:|---:|", ...rows].join("\n"));
+console.log(
+  `figure: lost_majority=${mode}: the longest time without a join, in ${seconds(now() - began)} on ${availableParallelism()} cores`,
+);
+console.log(
+  [
+    "| event | in the fleet | at the worst machine that stayed | joins | highest load |",
+    "|---|---:|---:|---:|---:|",
+    ...rows,
+  ].join("\n"),
+);
 if (hasPassed && !goesOn) {
   hasPassed = false;
-  await step(`${mode}: afterwards an operator recovers the fleet`, () => recover().then(() => void (hasPassed = true)), 3 * DEADLINE_MS);
+  await step(
+    `${mode}: afterwards an operator recovers the fleet`,
+    () => recover().then(() => void (hasPassed = true)),
+    3 * DEADLINE_MS,
+  );
 }
 if (!hasPassed || process.env.QUORATE_TEST_KEEP) {
   note(JSON.stringify(await within(5_000, statuses()).catch((error) => error.message)));

@@ -15,18 +15,25 @@ export const NAME = "game.internal";
 const HOSTS_BYTES = 1024;
 
 /** Never blocks: the players live in this process too. */
-const shell = async (script, [program, ...words] = ["env"]) => (await promisify(execFile)(program, [...words, "sh", "-ec", script])).stdout;
+const shell = async (script, [program, ...words] = ["env"]) =>
+  (await promisify(execFile)(program, [...words, "sh", "-ec", script])).stdout;
 
 /** The bridge between the machines, on which players have an address too, and the DNS name. */
 export class Network {
   /** @param {string} folder */
   constructor(folder) {
-    assert.deepEqual(Object.keys(networkInterfaces()), [], "this needs a network of its own: start it with compat machines");
+    assert.deepEqual(
+      Object.keys(networkInterfaces()),
+      [],
+      "this needs a network of its own: start it with compat machines",
+    );
     this.folder = folder;
     this.count = 0;
     this.listed = new Set();
     this.hosts = join(folder, "hosts");
-    this.isUp = shell("ip link set lo up; ip link add fleet address 02:00:00:00:00:fe type bridge; ip address add 10.77.0.254/24 dev fleet; ip link set fleet up");
+    this.isUp = shell(
+      "ip link set lo up; ip link add fleet address 02:00:00:00:00:fe type bridge; ip address add 10.77.0.254/24 dev fleet; ip link set fleet up",
+    );
     writeFileSync(this.hosts, "");
     // Without it, the C library gives only the first address of a name.
     writeFileSync(join(folder, "host.conf"), "multi on\n");
@@ -59,11 +66,15 @@ export class Network {
   async cut(some, others) {
     const drop = (machine) => {
       const far = (some.includes(machine) ? others : some).map(({ ip }) => ip);
-      return machine.run(`nft 'table ip cut { chain in { type filter hook input priority 0; ip saddr { ${far} } counter drop; }; }'`);
+      return machine.run(
+        `nft 'table ip cut { chain in { type filter hook input priority 0; ip saddr { ${far} } counter drop; }; }'`,
+      );
     };
     await Promise.all([...some, ...others].map(drop));
     return async () => {
-      const rules = await Promise.all([...some, ...others].map((machine) => machine.run("nft list table ip cut; nft delete table ip cut")));
+      const rules = await Promise.all(
+        [...some, ...others].map((machine) => machine.run("nft list table ip cut; nft delete table ip cut")),
+      );
       assert.match(rules.join(""), /packets [1-9]/, "the cut has dropped no packet");
     };
   }
@@ -95,10 +106,14 @@ class Machine {
     this.port = `port${this.number}-${this.boots}`;
     mkdirSync(this.temporary);
     writeFileSync(`${this.temporary}.boot`, `${randomUUID()}\n`);
-    this.holder = spawn("unshare", ["--net", "--mount", "--uts", "sh", "-c", "echo; exec sleep infinity"], { stdio: ["ignore", "pipe", "inherit"] });
+    this.holder = spawn("unshare", ["--net", "--mount", "--uts", "sh", "-c", "echo; exec sleep infinity"], {
+      stdio: ["ignore", "pipe", "inherit"],
+    });
     await Promise.all([once(this.holder.stdout, "data"), this.network.isUp]);
     const mac = `02:00:00:00:00:${this.number.toString(16).padStart(2, "0")}`;
-    await shell(`ip link add ${this.port} type veth peer name eth0 address ${mac} netns ${this.holder.pid}; ip link set ${this.port} master fleet up`);
+    await shell(
+      `ip link add ${this.port} type veth peer name eth0 address ${mac} netns ${this.holder.pid}; ip link set ${this.port} master fleet up`,
+    );
     await this.run(`hostname ${this.name}
       mount --bind '${this.temporary}.boot' /proc/sys/kernel/random/boot_id
       mount --bind '${hosts}' /etc/hosts

@@ -30,7 +30,11 @@ async function play(name, count, place, check) {
     await check(fleet, enter, players);
     assert.deepEqual(complaints.splice(0), []);
   };
-  await step(name, () => within(PATIENCE_MS, run()).catch((error) => Promise.reject(new Error(`${error.stack}\n${fleet?.output()}`))), 2 * PATIENCE_MS);
+  await step(
+    name,
+    () => within(PATIENCE_MS, run()).catch((error) => Promise.reject(new Error(`${error.stack}\n${fleet?.output()}`))),
+    2 * PATIENCE_MS,
+  );
   players.forEach((player) => player.quit());
   await fleet?.close();
 }
@@ -48,49 +52,66 @@ const counted = async (fleet, key) => Object.values(await fleet.sides[0].ask("ha
 const listed = (fleet) => fleet.sides[0].ask("rooms");
 
 for (const signal of ["SIGTERM", "SIGKILL"]) {
-  await play(`all of a room survives ${signal}, and its hooks run once`, 4, { saveEveryMs: signal === "SIGKILL" ? 300 : 0 }, async (fleet, enter, players) => {
-    const first = await enter(fleet.address, "create", "game", { name: "first", tickMs: 40 });
-    const { roomId } = first.room;
-    for (const name of ["spy", "third"]) await enter(fleet.address, "joinById", roomId, { name });
-    await first.ask("close", { mode: "duel" });
-    const before = await first.agrees();
-    await first.ask("save");
-    await players[2].mature();
-    for (let round = 0; round < 2; round++) {
-      await move(fleet, first, signal);
-      for (const player of players) await player.ask("truth", false);
-      const { tick } = first.room.state;
-      await until(() => first.room.state.tick > tick + 5);
-      for (const player of players) await player.hears();
-      for (const player of players) await player.agrees();
-      await fleet.whole();
-    }
-    const after = await first.agrees();
-    for (const key of ["secret", "options", "locked", "metadata", "auth", "userData"]) assert.deepEqual(after[key], before[key], key);
-    assert.equal(first.room.state.first, first.own.spot, "an object in two places is still one");
-    const [row, ...others] = await listed(fleet);
-    assert.deepEqual([row.roomId, row.clients, row.locked, row.maxClients, row.metadata, others], [roomId, 3, true, 4, { mode: "duel" }, []]);
-    assert.deepEqual(await fleet.byPid(after.pid).ask("counts"), { roomCount: 1, ccu: 3 });
-    assert.deepEqual([await counted(fleet, "left"), await counted(fleet, "disposed")], ["", ""]);
-    for (const player of players) await player.room.leave();
-    await until(() => counted(fleet, "disposed"));
-    assert.deepEqual([await counted(fleet, "left"), await counted(fleet, "disposed")], ["1,1,1", "1"]);
-    assert.deepEqual([await listed(fleet), await fleet.sides[0].ask("saved", roomId)], [[], null]);
-  });
+  await play(
+    `all of a room survives ${signal}, and its hooks run once`,
+    4,
+    { saveEveryMs: signal === "SIGKILL" ? 300 : 0 },
+    async (fleet, enter, players) => {
+      const first = await enter(fleet.address, "create", "game", { name: "first", tickMs: 40 });
+      const { roomId } = first.room;
+      for (const name of ["spy", "third"]) await enter(fleet.address, "joinById", roomId, { name });
+      await first.ask("close", { mode: "duel" });
+      const before = await first.agrees();
+      await first.ask("save");
+      await players[2].mature();
+      for (let round = 0; round < 2; round++) {
+        await move(fleet, first, signal);
+        for (const player of players) await player.ask("truth", false);
+        const { tick } = first.room.state;
+        await until(() => first.room.state.tick > tick + 5);
+        for (const player of players) await player.hears();
+        for (const player of players) await player.agrees();
+        await fleet.whole();
+      }
+      const after = await first.agrees();
+      for (const key of ["secret", "options", "locked", "metadata", "auth", "userData"])
+        assert.deepEqual(after[key], before[key], key);
+      assert.equal(first.room.state.first, first.own.spot, "an object in two places is still one");
+      const [row, ...others] = await listed(fleet);
+      assert.deepEqual(
+        [row.roomId, row.clients, row.locked, row.maxClients, row.metadata, others],
+        [roomId, 3, true, 4, { mode: "duel" }, []],
+      );
+      assert.deepEqual(await fleet.byPid(after.pid).ask("counts"), { roomCount: 1, ccu: 3 });
+      assert.deepEqual([await counted(fleet, "left"), await counted(fleet, "disposed")], ["", ""]);
+      for (const player of players) await player.room.leave();
+      await until(() => counted(fleet, "disposed"));
+      assert.deepEqual([await counted(fleet, "left"), await counted(fleet, "disposed")], ["1,1,1", "1"]);
+      assert.deepEqual([await listed(fleet), await fleet.sides[0].ask("saved", roomId)], [[], null]);
+    },
+  );
 
-  await play(`an unused reservation survives ${signal}, and a full room stays locked until a seat is free`, 3, {}, async (fleet, enter, players) => {
-    const first = await enter(fleet.address, "create", "game", { name: "first" });
-    const { roomId } = first.room;
-    for (const name of ["second", "third"]) await enter(fleet.address, "joinById", roomId, { name });
-    await players[2].mature();
-    const reservation = await fleet.sides[0].ask("reserve", roomId, { name: "late" });
-    await move(fleet, first, signal);
-    assert.deepEqual((await listed(fleet)).map((row) => [row.clients, row.locked]), [[4, true]]);
-    const late = await Player.of(await new Client(fleet.address).consumeSeatReservation(reservation));
-    assert.deepEqual((await late.agrees()).userData, { name: "late" });
-    await late.room.leave();
-    await until(async () => (await listed(fleet)).some((row) => row.clients === 3 && !row.locked));
-  });
+  await play(
+    `an unused reservation survives ${signal}, and a full room stays locked until a seat is free`,
+    3,
+    {},
+    async (fleet, enter, players) => {
+      const first = await enter(fleet.address, "create", "game", { name: "first" });
+      const { roomId } = first.room;
+      for (const name of ["second", "third"]) await enter(fleet.address, "joinById", roomId, { name });
+      await players[2].mature();
+      const reservation = await fleet.sides[0].ask("reserve", roomId, { name: "late" });
+      await move(fleet, first, signal);
+      assert.deepEqual(
+        (await listed(fleet)).map((row) => [row.clients, row.locked]),
+        [[4, true]],
+      );
+      const late = await Player.of(await new Client(fleet.address).consumeSeatReservation(reservation));
+      assert.deepEqual((await late.agrees()).userData, { name: "late" });
+      await late.room.leave();
+      await until(async () => (await listed(fleet)).some((row) => row.clients === 3 && !row.locked));
+    },
+  );
 }
 
 await play("a player that has just joined is not lost, and no acknowledged move is", 3, {}, async (fleet, enter) => {
@@ -103,64 +124,95 @@ await play("a player that has just joined is not lost, and no acknowledged move 
   await player.agrees();
 });
 
-await play("any process accepts any player, with its address, and its death loses none", 3, {}, async (fleet, enter, players) => {
-  const [owner, forwarder] = fleet.sides;
-  const plain = await owner.ask("create", "plain", {});
-  assert.equal((await (await enter(forwarder.address, "joinById", plain.roomId)).ask()).pid, owner.pid);
-  const { roomId } = await owner.ask("create", "game", { tickMs: 40 });
-  for (const side of fleet.sides) side.isDown = side !== forwarder;
-  const player = await enter(fleet.address, "joinById", roomId, { name: "far" });
-  assert.match((await player.ask("truth", false)).auth.ip, /127\.0\.0\.1$/);
-  const gone = { name: "game", roomId: "none", processId: owner.processId, sessionId: "nobody" };
-  await assert.rejects(new Client(fleet.address).consumeSeatReservation(gone), /expired/);
-  await player.mature();
-  players[0].quit();
-  for (const side of fleet.sides) side.isDown = false;
-  forwarder.kill();
-  await until(() => player.isBack && player.pauses.length > 0);
-  const truth = await player.agrees();
-  assert.deepEqual([truth.pid, truth.drops, await counted(fleet, "left")], [owner.pid, 1, ""]);
-});
+await play(
+  "any process accepts any player, with its address, and its death loses none",
+  3,
+  {},
+  async (fleet, enter, players) => {
+    const [owner, forwarder] = fleet.sides;
+    const plain = await owner.ask("create", "plain", {});
+    assert.equal((await (await enter(forwarder.address, "joinById", plain.roomId)).ask()).pid, owner.pid);
+    const { roomId } = await owner.ask("create", "game", { tickMs: 40 });
+    for (const side of fleet.sides) side.isDown = side !== forwarder;
+    const player = await enter(fleet.address, "joinById", roomId, { name: "far" });
+    assert.match((await player.ask("truth", false)).auth.ip, /127\.0\.0\.1$/);
+    const gone = { name: "game", roomId: "none", processId: owner.processId, sessionId: "nobody" };
+    await assert.rejects(new Client(fleet.address).consumeSeatReservation(gone), /expired/);
+    await player.mature();
+    players[0].quit();
+    for (const side of fleet.sides) side.isDown = false;
+    forwarder.kill();
+    await until(() => player.isBack && player.pauses.length > 0);
+    const truth = await player.agrees();
+    assert.deepEqual([truth.pid, truth.drops, await counted(fleet, "left")], [owner.pid, 1, ""]);
+  },
+);
 
-await play("a player that does not come back leaves once, and a wrong token gets no seat", 3, { reconnectSeconds: 3 }, async (fleet, enter) => {
-  const stays = await enter(fleet.address, "create", "game", { name: "stays" });
-  const goes = await enter(fleet.address, "joinById", stays.room.roomId, { name: "goes" });
-  await goes.mature();
-  goes.quit();
-  await move(fleet, stays, "SIGKILL");
-  const thief = new WebSocket(`${fleet.address}/p/${goes.room.roomId}?sessionId=${goes.room.sessionId}&reconnectionToken=wrong`);
-  assert.equal((await new Promise((resolve) => (thief.onclose = resolve))).code, 4003);
-  await until(async () => (await listed(fleet))[0]?.clients === 1);
-  assert.deepEqual([Object.keys((await stays.agrees()).state.players), await counted(fleet, "left")], [[stays.room.sessionId], "1"]);
-});
+await play(
+  "a player that does not come back leaves once, and a wrong token gets no seat",
+  3,
+  { reconnectSeconds: 3 },
+  async (fleet, enter) => {
+    const stays = await enter(fleet.address, "create", "game", { name: "stays" });
+    const goes = await enter(fleet.address, "joinById", stays.room.roomId, { name: "goes" });
+    await goes.mature();
+    goes.quit();
+    await move(fleet, stays, "SIGKILL");
+    const thief = new WebSocket(
+      `${fleet.address}/p/${goes.room.roomId}?sessionId=${goes.room.sessionId}&reconnectionToken=wrong`,
+    );
+    assert.equal((await new Promise((resolve) => (thief.onclose = resolve))).code, 4003);
+    await until(async () => (await listed(fleet))[0]?.clients === 1);
+    assert.deepEqual(
+      [Object.keys((await stays.agrees()).state.players), await counted(fleet, "left")],
+      [[stays.room.sessionId], "1"],
+    );
+  },
+);
 
-await play("a game that ends its room hears each leave once, also of players that are away", 3, {}, async (fleet, enter, players) => {
-  const first = await enter(fleet.address, "create", "game", { name: "first" });
-  for (const name of ["second", "third", "away"]) await enter(fleet.address, "joinById", first.room.roomId, { name });
-  await players[3].mature();
-  players[3].quit();
-  await move(fleet, first, "SIGTERM");
-  await until(() => players.slice(0, 3).every((player) => player.isBack));
-  first.room.send("ask", [0, "end"]);
-  await until(() => counted(fleet, "disposed"));
-  assert.deepEqual([await counted(fleet, "left"), await counted(fleet, "disposed")], ["1,1,1,1", "1"]);
-});
+await play(
+  "a game that ends its room hears each leave once, also of players that are away",
+  3,
+  {},
+  async (fleet, enter, players) => {
+    const first = await enter(fleet.address, "create", "game", { name: "first" });
+    for (const name of ["second", "third", "away"]) await enter(fleet.address, "joinById", first.room.roomId, { name });
+    await players[3].mature();
+    players[3].quit();
+    await move(fleet, first, "SIGTERM");
+    await until(() => players.slice(0, 3).every((player) => player.isBack));
+    first.room.send("ask", [0, "end"]);
+    await until(() => counted(fleet, "disposed"));
+    assert.deepEqual([await counted(fleet, "left"), await counted(fleet, "disposed")], ["1,1,1,1", "1"]);
+  },
+);
 
-await play("a frozen owner that wakes changes neither the listing nor the save", 3, { saveEveryMs: 100 }, async (fleet, enter) => {
-  const player = await enter(fleet.address, "create", "game", { name: "first", tickMs: 40 });
-  const owner = fleet.byPid((await player.ask("truth", false)).pid);
-  await player.mature();
-  owner.signal("SIGSTOP");
-  fleet.markDown(owner);
-  await until(() => player.isBack && player.pauses.length > 0);
-  const successor = fleet.byPid((await player.ask("truth", false)).pid);
-  owner.signal("SIGCONT");
-  await until(async () => (await owner.ask("counts")).roomCount === 0);
-  await fleet.whole();
-  assert.deepEqual((await owner.ask("rooms")).map((row) => row.processId), [successor.processId]);
-  assert.deepEqual([(await player.agrees()).pid, await counted(fleet, "left"), await counted(fleet, "disposed")], [successor.pid, "", ""]);
-  assert.ok(fleet.checkSaves() > 0);
-});
+await play(
+  "a frozen owner that wakes changes neither the listing nor the save",
+  3,
+  { saveEveryMs: 100 },
+  async (fleet, enter) => {
+    const player = await enter(fleet.address, "create", "game", { name: "first", tickMs: 40 });
+    const owner = fleet.byPid((await player.ask("truth", false)).pid);
+    await player.mature();
+    owner.signal("SIGSTOP");
+    fleet.markDown(owner);
+    await until(() => player.isBack && player.pauses.length > 0);
+    const successor = fleet.byPid((await player.ask("truth", false)).pid);
+    owner.signal("SIGCONT");
+    await until(async () => (await owner.ask("counts")).roomCount === 0);
+    await fleet.whole();
+    assert.deepEqual(
+      (await owner.ask("rooms")).map((row) => row.processId),
+      [successor.processId],
+    );
+    assert.deepEqual(
+      [(await player.agrees()).pid, await counted(fleet, "left"), await counted(fleet, "disposed")],
+      [successor.pid, "", ""],
+    );
+    assert.ok(fleet.checkSaves() > 0);
+  },
+);
 
 await play("a former owner that wakes does not refuse the token of its successor", 3, {}, async (fleet, enter) => {
   const player = await enter(fleet.address, "create", "game", { name: "first" });
@@ -202,19 +254,24 @@ await play("a room that is locked while it waits for its move stays locked", 2, 
   assert.equal((await player.agrees()).locked, true);
 });
 
-await play("a release with another schema takes no room, and the match finishes where it is", 1, {}, async (fleet, enter) => {
-  const player = await enter(fleet.address, "create", "game", { name: "first" });
-  const [old] = fleet.sides;
-  const next = await fleet.add({ isNextSchema: true });
-  await fleet.whole();
-  old.signal("SIGTERM");
-  await until(() => old.output().includes("finishes here"));
-  await player.hears();
-  assert.deepEqual([(await player.agrees()).pid, player.pauses], [old.pid, []]);
-  await player.room.leave();
-  assert.equal((await old.ended).code, 0);
-  assert.deepEqual([await next.ask("counts"), await counted(fleet, "disposed")], [{ roomCount: 0, ccu: 0 }, "1"]);
-});
+await play(
+  "a release with another schema takes no room, and the match finishes where it is",
+  1,
+  {},
+  async (fleet, enter) => {
+    const player = await enter(fleet.address, "create", "game", { name: "first" });
+    const [old] = fleet.sides;
+    const next = await fleet.add({ isNextSchema: true });
+    await fleet.whole();
+    old.signal("SIGTERM");
+    await until(() => old.output().includes("finishes here"));
+    await player.hears();
+    assert.deepEqual([(await player.agrees()).pid, player.pauses], [old.pid, []]);
+    await player.room.leave();
+    assert.equal((await old.ended).code, 0);
+    assert.deepEqual([await next.ask("counts"), await counted(fleet, "disposed")], [{ roomCount: 0, ccu: 0 }, "1"]);
+  },
+);
 
 await play("the only process leaves its rooms to the next one that starts", 1, {}, async (fleet, enter) => {
   const player = await enter(fleet.address, "create", "game", { name: "first" });
@@ -238,21 +295,39 @@ await play("a room that no process can restore is given up", 3, {}, async (fleet
 if (existsSync(PM2) && isWanted("pm2 reload")) {
   const [home, port] = [mkdtempSync(join(tmpdir(), "quorate-pm2-")), await freePort()];
   const args = [JSON.stringify({ ...embedded().place(), ip: "127.0.0.1", port })];
-  const pm2 = (...words) => promisify(execFile)(process.execPath, [PM2, ...words], { env: { ...process.env, PM2_HOME: home } });
-  writeFileSync(join(home, "game.json"), JSON.stringify({ apps: [{ name: "game", script: "moving-game.mjs", args, exec_mode: "cluster", instances: 2, kill_timeout: 15_000 }] }));
+  const pm2 = (...words) =>
+    promisify(execFile)(process.execPath, [PM2, ...words], { env: { ...process.env, PM2_HOME: home } });
+  writeFileSync(
+    join(home, "game.json"),
+    JSON.stringify({
+      apps: [
+        { name: "game", script: "moving-game.mjs", args, exec_mode: "cluster", instances: 2, kill_timeout: 15_000 },
+      ],
+    }),
+  );
   const players = [];
-  await step("pm2 reload of processes that share one port loses no player and no move", async () => {
-    await pm2("start", join(home, "game.json"));
-    await until(() => fetch(`http://127.0.0.1:${port}/`).catch(() => false));
-    while (players.length < 8) players.push(await Player.enter(`ws://127.0.0.1:${port}`, "joinOrCreate", "game", { name: "any", tickMs: 100 }));
-    const moving = setInterval(() => players.forEach((player) => player.room.send("move")), 100).unref();
-    await pm2("reload", "game");
-    clearInterval(moving);
-    // The last moves of all players must have arrived before one of them compares.
-    await Promise.all(players.map((player) => player.ask("ping")));
-    for (const player of players) await player.agrees();
-    assert.deepEqual(players.map((player) => [player.pauses.length > 0, player.lost]), players.map(() => [true, 0]));
-  }, 2 * PATIENCE_MS);
+  await step(
+    "pm2 reload of processes that share one port loses no player and no move",
+    async () => {
+      await pm2("start", join(home, "game.json"));
+      await until(() => fetch(`http://127.0.0.1:${port}/`).catch(() => false));
+      while (players.length < 8)
+        players.push(
+          await Player.enter(`ws://127.0.0.1:${port}`, "joinOrCreate", "game", { name: "any", tickMs: 100 }),
+        );
+      const moving = setInterval(() => players.forEach((player) => player.room.send("move")), 100).unref();
+      await pm2("reload", "game");
+      clearInterval(moving);
+      // The last moves of all players must have arrived before one of them compares.
+      await Promise.all(players.map((player) => player.ask("ping")));
+      for (const player of players) await player.agrees();
+      assert.deepEqual(
+        players.map((player) => [player.pauses.length > 0, player.lost]),
+        players.map(() => [true, 0]),
+      );
+    },
+    2 * PATIENCE_MS,
+  );
   players.forEach((player) => player.quit());
   await pm2("kill");
   rmSync(home, { recursive: true });
@@ -269,7 +344,14 @@ await step("mistakes and unknown versions are refused at the start", async () =>
   assert.throws(() => attach({}, { drainSeconds: "9" }), /at least 1/);
   assert.throws(() => attach({}), /needs a Server/);
   const require = createRequire(import.meta.url);
-  assert.deepEqual(Object.keys(require("quorate/colyseus")), ["attach", "movable", "save", "after", "every", "testMove"]);
+  assert.deepEqual(Object.keys(require("quorate/colyseus")), [
+    "attach",
+    "movable",
+    "save",
+    "after",
+    "every",
+    "testMove",
+  ]);
   const [core, schema] = [require("@colyseus/core"), require("@colyseus/schema")];
   const { make } = require("./node_modules/quorate/lib/colyseus/index.cjs");
   assert.throws(() => make(core, schema, "0.19.0").movable(Game), /0\.19\.0: it knows 0\.17 and 0\.18/);

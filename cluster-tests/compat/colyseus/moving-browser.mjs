@@ -23,23 +23,30 @@ async function enter(address) {
 }
 
 const { browser, page, errors } = await launch();
-await step("a player in Chromium plays through a deploy", async () => {
-  const fleet = await Fleet.start(2);
-  await page.goto(fleet.address.replace("ws:", "http:"));
-  await page.addScriptTag({ path: "node_modules/@colyseus/sdk/dist/colyseus.js" });
-  await page.evaluate(enter, fleet.address);
-  for (const old of [...fleet.sides]) {
-    await fleet.add();
-    await fleet.whole();
-    old.signal("SIGTERM");
-    await old.ended;
-  }
-  const { acknowledged } = await page.evaluate(() => window.seen);
-  await page.waitForFunction((before) => window.seen.heard > before + 20, { timeout: 60_000 }, acknowledged);
-  const seen = await page.evaluate(() => ({ ...window.seen, isSame: window.isSame() }));
-  assert.deepEqual([seen.returns > 0, seen.wentBack, seen.left, seen.isSame], [true, 0, null, true]);
-  assert.deepEqual(errors.filter((error) => !error.includes("WebSocket connection")), []);
-  return `${seen.acknowledged} moves, ${seen.returns} reconnections`;
-}, 120_000);
+await step(
+  "a player in Chromium plays through a deploy",
+  async () => {
+    const fleet = await Fleet.start(2);
+    await page.goto(fleet.address.replace("ws:", "http:"));
+    await page.addScriptTag({ path: "node_modules/@colyseus/sdk/dist/colyseus.js" });
+    await page.evaluate(enter, fleet.address);
+    for (const old of [...fleet.sides]) {
+      await fleet.add();
+      await fleet.whole();
+      old.signal("SIGTERM");
+      await old.ended;
+    }
+    const { acknowledged } = await page.evaluate(() => window.seen);
+    await page.waitForFunction((before) => window.seen.heard > before + 20, { timeout: 60_000 }, acknowledged);
+    const seen = await page.evaluate(() => ({ ...window.seen, isSame: window.isSame() }));
+    assert.deepEqual([seen.returns > 0, seen.wentBack, seen.left, seen.isSame], [true, 0, null, true]);
+    assert.deepEqual(
+      errors.filter((error) => !error.includes("WebSocket connection")),
+      [],
+    );
+    return `${seen.acknowledged} moves, ${seen.returns} reconnections`;
+  },
+  120_000,
+);
 await browser.close();
 finish();

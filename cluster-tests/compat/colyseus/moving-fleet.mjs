@@ -31,7 +31,14 @@ export const median = (values) => values.toSorted((a, b) => a - b)[values.length
 async function machine(slot) {
   const ip = (...words) => execFileSync("ip", words);
   assert.ok(process.env.QUORATE_TEST_NETWORK, "namespaces need a private network: use run-presence");
-  if (slot === 0) for (const line of ["link set lo up", "link add name bridge0 type bridge", "addr add 10.77.0.254/24 dev bridge0", "link set bridge0 up"]) ip(...line.split(" "));
+  if (slot === 0)
+    for (const line of [
+      "link set lo up",
+      "link add name bridge0 type bridge",
+      "addr add 10.77.0.254/24 dev bridge0",
+      "link set bridge0 up",
+    ])
+      ip(...line.split(" "));
   // It ends with its standard input, and so with the test.
   const holder = spawn("unshare", ["--net", "sh", "-c", "echo; exec cat"], { stdio: ["pipe", "pipe", "inherit"] });
   await once(holder.stdout, "data");
@@ -70,7 +77,10 @@ export class Fleet {
    * make those turns long, so on one port they would wait for this process and not for the fleet.
    */
   async listen() {
-    const listener = createServer({ noDelay: true }, (socket) => this.#pass(socket.on("error", () => {}))).listen(0, "127.0.0.1");
+    const listener = createServer({ noDelay: true }, (socket) => this.#pass(socket.on("error", () => {}))).listen(
+      0,
+      "127.0.0.1",
+    );
     this.#listeners.push(listener);
     await once(listener, "listening");
     return `ws://127.0.0.1:${listener.address().port}`;
@@ -81,9 +91,24 @@ export class Fleet {
     const ip = enter ? `10.77.0.${slot + 1}` : "127.0.0.1";
     const seeds = this.machines.map((_, other) => `10.77.0.${other + 1}:7370`);
     const config = `[node]\nlock_dir = "${join(this.folder, `locks-${slot}`)}"`;
-    const apart = { listen: `${ip}:7370`, seeds, secret: this.#secret, host: `machine-${slot}`, bootstrapExpect: 3, config };
+    const apart = {
+      listen: `${ip}:7370`,
+      seeds,
+      secret: this.#secret,
+      host: `machine-${slot}`,
+      bootstrapExpect: 3,
+      config,
+    };
     const cluster = enter ? apart : this.#together.place().cluster;
-    const side = await start({ file: "moving-game.mjs", enter, ip, cluster, journal: this.journal, ...this.place, ...more });
+    const side = await start({
+      file: "moving-game.mjs",
+      enter,
+      ip,
+      cluster,
+      journal: this.journal,
+      ...this.place,
+      ...more,
+    });
     this.sides.push(Object.assign(side, { slot, sockets: new Set() }));
     side.ended.then(() => {
       this.sides = this.sides.filter((other) => other !== side);
@@ -99,7 +124,11 @@ export class Fleet {
       const alive = members.filter((member) => member.alive && member.role);
       const rows = Object.keys(await this.sides[0].ask("hash", "colyseus:processes"));
       const isListed = rows.length === this.sides.length && this.sides.every((side) => rows.includes(side.processId));
-      return isListed && voters.length >= (this.sides.length < 3 ? 1 : 3) && voters.every((id) => alive.some((member) => member.id === id));
+      return (
+        isListed &&
+        voters.length >= (this.sides.length < 3 ? 1 : 3) &&
+        voters.every((id) => alive.some((member) => member.id === id))
+      );
     });
   }
 
@@ -111,14 +140,19 @@ export class Fleet {
     const { hostname: host, port } = new URL(side.address);
     const onward = connect({ host, port, noDelay: true });
     side.sockets.add(socket);
-    onward.on("error", () => {}).once("close", () => {
-      side.sockets.delete(socket);
-      if (onward.wasOpen) socket.destroySoon();
-      else this.#pass(socket, tries + 1);
-    });
+    onward
+      .on("error", () => {})
+      .once("close", () => {
+        side.sockets.delete(socket);
+        if (onward.wasOpen) socket.destroySoon();
+        else this.#pass(socket, tries + 1);
+      });
     onward.once("connect", () => {
       onward.wasOpen = true;
-      socket.once("close", () => onward.destroy()).pipe(onward).pipe(socket);
+      socket
+        .once("close", () => onward.destroy())
+        .pipe(onward)
+        .pipe(socket);
     });
   }
 
@@ -136,8 +170,11 @@ export class Fleet {
 
   /** Drops the cluster's packets of one machine, or stops that. Players still reach it. */
   cut(side, isCut) {
-    const drop = (hook) => `add chain inet cut ${hook} { type filter hook ${hook} priority 0; }; add rule inet cut ${hook} meta l4proto udp drop`;
-    this.machines[side.slot].inside(isCut ? `nft 'add table inet cut; ${drop("input")}; ${drop("output")}'` : "nft delete table inet cut");
+    const drop = (hook) =>
+      `add chain inet cut ${hook} { type filter hook ${hook} priority 0; }; add rule inet cut ${hook} meta l4proto udp drop`;
+    this.machines[side.slot].inside(
+      isCut ? `nft 'add table inet cut; ${drop("input")}; ${drop("output")}'` : "nft delete table inet cut",
+    );
   }
 
   byPid(pid) {
@@ -146,7 +183,11 @@ export class Fleet {
 
   /** Checks that each epoch had one owner, and that no save was acknowledged that was sent after a later claim. Gives how many were. */
   checkSaves() {
-    const lines = readFileSync(this.journal, "utf8").trim().split("\n").map((line) => JSON.parse(line)).sort((a, b) => a[4] - b[4]);
+    const lines = readFileSync(this.journal, "utf8")
+      .trim()
+      .split("\n")
+      .map((line) => JSON.parse(line))
+      .sort((a, b) => a[4] - b[4]);
     const [newest, owners] = [new Map(), new Map()];
     for (const [what, name, epoch, pid] of lines) {
       assert.equal(owners.get(epoch) ?? pid, pid, `two processes had epoch ${epoch}`);
@@ -257,7 +298,10 @@ export class Player {
   async hears() {
     const { heard } = this;
     this.room.send("move");
-    await within(20_000, until(() => this.heard > heard));
+    await within(
+      20_000,
+      until(() => this.heard > heard),
+    );
   }
 
   /** Ends the connection for good, whatever state it is in. */

@@ -19,7 +19,13 @@ function fields(Class, types) {
 const Spot = fields(class extends Schema {}, { x: "number", y: "number" });
 const Item = fields(class extends Schema {}, { name: "string" });
 const Sword = fields(class extends Item {}, { edge: "number" });
-const Player = fields(class extends Schema {}, { moves: "number", spot: Spot, items: [Item], hand: "string", plan: "string" });
+const Player = fields(class extends Schema {}, {
+  moves: "number",
+  spot: Spot,
+  items: [Item],
+  hand: "string",
+  plan: "string",
+});
 view()(Player.prototype, "hand");
 view(2)(Player.prototype, "plan");
 const State = fields(class extends Schema {}, {
@@ -47,13 +53,20 @@ class Game extends Room {
     if (restored && options.poison) throw new Error("poisoned");
     this.options = options;
     const filler = Array.from({ length: options.filler ?? 0 }, (_, at) => `${at}`.padEnd(100, "x"));
-    const collections = { players: new MapSchema(), shots: new MapSchema(), log: new ArraySchema(), marks: new SetSchema() };
+    const collections = {
+      players: new MapSchema(),
+      shots: new MapSchema(),
+      log: new ArraySchema(),
+      marks: new SetSchema(),
+    };
     this.state = new State().assign({ tick: 0, ...collections, filler: new ArraySchema(...filler) });
     this.autoDispose = !options.stays;
     if (options.tickMs) this.clock.setInterval(() => this.isStill || this.tick(), options.tickMs);
     this.onMessage("move", (client) => client.send("moved", ++this.state.players.get(client.sessionId).moves));
     this.onMessage("echo", (client, text) => client.send("echo", text));
-    this.onMessage("ask", async (client, [id, method, ...words]) => client.send("answer", [id, await this[method](client, ...words)]));
+    this.onMessage("ask", async (client, [id, method, ...words]) =>
+      client.send("answer", [id, await this[method](client, ...words)]),
+    );
   }
 
   /** Things come and go in each kind of collection. The client of 0.17 cannot follow a set over a reconnection. */
@@ -78,7 +91,13 @@ class Game extends Room {
 
   onJoin(client, { name }) {
     const items = new ArraySchema(new Item().assign({ name: "rope" }), new Sword().assign({ name, edge: 3 }));
-    const player = new Player().assign({ moves: 0, spot: new Spot().assign({ x: 1, y: 2 }), items, hand: `hand of ${name}`, plan: `plan of ${name}` });
+    const player = new Player().assign({
+      moves: 0,
+      spot: new Spot().assign({ x: 1, y: 2 }),
+      items,
+      hand: `hand of ${name}`,
+      plan: `plan of ${name}`,
+    });
     this.state.players.set(client.sessionId, player);
     this.state.first ??= player.spot;
     client.userData = { name };
@@ -113,7 +132,17 @@ class Game extends Room {
   truth(client, isStill = true) {
     this.isStill = isStill;
     const { secret, drops, options, locked, metadata } = this;
-    return { state: { ...this.state.toJSON(), bonus: undefined }, pid: process.pid, auth: client.auth, userData: client.userData, secret, drops, options, locked, metadata };
+    return {
+      state: { ...this.state.toJSON(), bonus: undefined },
+      pid: process.pid,
+      auth: client.auth,
+      userData: client.userData,
+      secret,
+      drops,
+      options,
+      locked,
+      metadata,
+    };
   }
 
   ping() {}
@@ -152,7 +181,9 @@ class Plain extends Room {
 let saves = 0;
 {
   const now = () => Number(process.hrtime.bigint() / 1000n);
-  const note = (what, claim, at) => place.journal && appendFileSync(place.journal, `${JSON.stringify([what, claim.name, claim.epoch, process.pid, at])}\n`);
+  const note = (what, claim, at) =>
+    place.journal &&
+    appendFileSync(place.journal, `${JSON.stringify([what, claim.name, claim.epoch, process.pid, at])}\n`);
   const { claim } = Node.prototype;
   Node.prototype.claim = async function (...words) {
     const made = await claim.apply(this, words);
@@ -169,8 +200,16 @@ let saves = 0;
   };
 }
 
-const server = new Server({ greet: false, transport: new WebSocketTransport(), presence, driver: new ClusterDriver(presence) });
-server.define("game", movable(Game, { state: State, saveEveryMs: place.saveEveryMs, reconnectSeconds: place.reconnectSeconds }));
+const server = new Server({
+  greet: false,
+  transport: new WebSocketTransport(),
+  presence,
+  driver: new ClusterDriver(presence),
+});
+server.define(
+  "game",
+  movable(Game, { state: State, saveEveryMs: place.saveEveryMs, reconnectSeconds: place.reconnectSeconds }),
+);
 server.define("plain", Plain);
 attach(server);
 await server.listen(place.port ?? 0, place.ip);

@@ -12,21 +12,30 @@ const [SEATS, MOVE_EVERY_MS, TICK_MS, SAVE_EVERY_MS] = [4, 1_000, 1_000, 1_000];
 /** When the balancer finds that a frozen process fails its health check. */
 const HEALTH_CHECK_MS = 2_000;
 
-const fleet = await Fleet.start(4, { package: process.env.QUORATE_TEST_PACKAGE, saveEveryMs: fault === "deploy" ? 0 : SAVE_EVERY_MS }, fault === "kill-apart" || fault === "cut");
+const fleet = await Fleet.start(
+  4,
+  { package: process.env.QUORATE_TEST_PACKAGE, saveEveryMs: fault === "deploy" ? 0 : SAVE_EVERY_MS },
+  fault === "kill-apart" || fault === "cut",
+);
 const players = [];
 const pauses = [];
 
 async function inParallel(items, work) {
   const left = [...items];
-  await Promise.all(Array.from({ length: 10 }, async () => {
-    while (left.length > 0) await work(left.pop());
-  }));
+  await Promise.all(
+    Array.from({ length: 10 }, async () => {
+      while (left.length > 0) await work(left.pop());
+    }),
+  );
 }
 
 /** Waits until the others have all rooms of a process, and all players are back. Pauses count from `since`, or else from each drop. */
 async function recovered(victim, since) {
   const witness = fleet.sides.find((side) => side !== victim);
-  await until(async () => (await witness.ask("rooms").catch(() => [])).filter((row) => row.processId !== victim.processId).length === rooms);
+  await until(
+    async () =>
+      (await witness.ask("rooms").catch(() => [])).filter((row) => row.processId !== victim.processId).length === rooms,
+  );
   await until(() => players.every((player) => player.isBack));
   // A player that has not noticed its drop yet would not answer.
   await Promise.all(players.map((player) => player.ask("ping")));
@@ -82,39 +91,55 @@ const faults = {
   },
 };
 
-await step(`${rooms} rooms with ${rooms * SEATS} players, ${rounds} times ${fault}`, async () => {
-  await inParallel(Array(rooms).keys(), async (number) => {
-    const { roomId } = await fleet.sides[number % 4].ask("create", "game", { tickMs: TICK_MS });
-    const address = await fleet.listen();
-    for (let seat = 0; seat < SEATS; seat++) players.push(await Player.enter(address, "joinById", roomId, { name: `p${seat}` }));
-  });
-  let turn = 0;
-  const moving = setInterval(() => {
-    turn = (turn + 1) % 20;
-    for (const [at, player] of players.entries()) if (at % 20 === turn && player.droppedAt === undefined) player.room.send("move");
-  }, MOVE_EVERY_MS / 20);
-  await players.at(-1).mature();
-  for (let round = 0; round < rounds; round++) {
-    await faults[fault](round);
-    await until(() => fleet.whole().catch(() => false));
-  }
-  clearInterval(moving);
-  await Promise.all(players.map((player) => player.hears()));
-  await inParallel(players, (player) => player.agrees());
-  const [lost, made] = ["lost", "acknowledged"].map((key) => players.reduce((sum, player) => sum + player[key], 0));
-  const spread = await Promise.all(fleet.sides.map(async (side) => (await side.ask("counts")).roomCount));
-  console.log(`figure: ${fault}: ${pauses.length} pauses, median ${Math.round(median(pauses))} ms, longest ${Math.round(Math.max(...pauses))} ms; ` +
-    `${lost} of ${made + lost} acknowledged moves lost; ${fleet.checkSaves()} saves; rooms at the end ${spread.join(" ")}; load ${loadavg()[0].toFixed(1)}`);
-  if (fault === "deploy") {
-    console.log(`figure: deploy: the clock of a room stood still for a median of ${Math.round(median(await Promise.all(players.map((player) => player.ask("standstill")))))} ms`);
-    assert.equal(lost, 0);
-  }
-  const rows = await fleet.sides[0].ask("rooms");
-  assert.deepEqual([rows.length, rows.filter((row) => row.clients === SEATS && row.locked).length, complaints], [rooms, rooms, []]);
-  await inParallel(players, (player) => player.room.leave());
-  const counted = async (key) => Object.values(await fleet.sides[0].ask("hash", key));
-  await until(async () => (await counted("disposed")).length === rooms);
-  assert.deepEqual([await counted("left"), await counted("disposed")], [players.map(() => "1"), Array(rooms).fill("1")]);
-}, 120_000 + rounds * 90_000);
+await step(
+  `${rooms} rooms with ${rooms * SEATS} players, ${rounds} times ${fault}`,
+  async () => {
+    await inParallel(Array(rooms).keys(), async (number) => {
+      const { roomId } = await fleet.sides[number % 4].ask("create", "game", { tickMs: TICK_MS });
+      const address = await fleet.listen();
+      for (let seat = 0; seat < SEATS; seat++)
+        players.push(await Player.enter(address, "joinById", roomId, { name: `p${seat}` }));
+    });
+    let turn = 0;
+    const moving = setInterval(() => {
+      turn = (turn + 1) % 20;
+      for (const [at, player] of players.entries())
+        if (at % 20 === turn && player.droppedAt === undefined) player.room.send("move");
+    }, MOVE_EVERY_MS / 20);
+    await players.at(-1).mature();
+    for (let round = 0; round < rounds; round++) {
+      await faults[fault](round);
+      await until(() => fleet.whole().catch(() => false));
+    }
+    clearInterval(moving);
+    await Promise.all(players.map((player) => player.hears()));
+    await inParallel(players, (player) => player.agrees());
+    const [lost, made] = ["lost", "acknowledged"].map((key) => players.reduce((sum, player) => sum + player[key], 0));
+    const spread = await Promise.all(fleet.sides.map(async (side) => (await side.ask("counts")).roomCount));
+    console.log(
+      `figure: ${fault}: ${pauses.length} pauses, median ${Math.round(median(pauses))} ms, longest ${Math.round(Math.max(...pauses))} ms; ` +
+        `${lost} of ${made + lost} acknowledged moves lost; ${fleet.checkSaves()} saves; rooms at the end ${spread.join(" ")}; load ${loadavg()[0].toFixed(1)}`,
+    );
+    if (fault === "deploy") {
+      console.log(
+        `figure: deploy: the clock of a room stood still for a median of ${Math.round(median(await Promise.all(players.map((player) => player.ask("standstill")))))} ms`,
+      );
+      assert.equal(lost, 0);
+    }
+    const rows = await fleet.sides[0].ask("rooms");
+    assert.deepEqual(
+      [rows.length, rows.filter((row) => row.clients === SEATS && row.locked).length, complaints],
+      [rooms, rooms, []],
+    );
+    await inParallel(players, (player) => player.room.leave());
+    const counted = async (key) => Object.values(await fleet.sides[0].ask("hash", key));
+    await until(async () => (await counted("disposed")).length === rooms);
+    assert.deepEqual(
+      [await counted("left"), await counted("disposed")],
+      [players.map(() => "1"), Array(rooms).fill("1")],
+    );
+  },
+  120_000 + rounds * 90_000,
+);
 if (process.env.QUORATE_TEST_OUTPUT) console.log(fleet.output());
 finish();

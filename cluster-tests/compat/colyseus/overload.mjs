@@ -22,22 +22,34 @@ async function visit(sides) {
   const [begin, side, mode] = [performance.now(), sides[turn % sides.length], `visit-${turn++ >> 2}`];
   const play = async () => {
     // Unlike the SDK's own request, this one closes its connection when the player gives up.
-    const request = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify({ mode }), signal: AbortSignal.timeout(PATIENCE_MS) };
-    const seat = await (await fetch(`${side.address.replace("ws", "http")}/matchmake/joinOrCreate/game`, request)).json();
+    const request = {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body: JSON.stringify({ mode }),
+      signal: AbortSignal.timeout(PATIENCE_MS),
+    };
+    const seat = await (
+      await fetch(`${side.address.replace("ws", "http")}/matchmake/joinOrCreate/game`, request)
+    ).json();
     assert.ok(seat.sessionId);
     const room = fragile(quiet(await side.client.consumeSeatReservation(seat)));
     await within(PATIENCE_MS, echo(room, 1)).finally(() => void room.leave().catch(() => {}));
   };
-  return within(PATIENCE_MS, play()).then(() => performance.now() - begin, () => undefined);
+  return within(PATIENCE_MS, play()).then(
+    () => performance.now() - begin,
+    () => undefined,
+  );
 }
 
 /** Returns the joins a second of a crowd in which each player comes again as soon as it has left. */
 async function capacity(sides, joins) {
   const begin = performance.now();
   let count = 0;
-  await Promise.all(Array.from({ length: CROWD }, async () => {
-    while (joins-- > 0) if (await visit(sides)) count++;
-  }));
+  await Promise.all(
+    Array.from({ length: CROWD }, async () => {
+      while (joins-- > 0) if (await visit(sides)) count++;
+    }),
+  );
   return (1000 * count) / (performance.now() - begin);
 }
 
@@ -52,7 +64,10 @@ async function arrive(sides, rate, ms) {
 
 async function outcome(visits) {
   const times = (await Promise.all(visits)).filter(Boolean).sort((a, b) => a - b);
-  return { failed: visits.length - times.length, text: `${times.length} of ${visits.length}, median ${times[times.length >> 1]?.toFixed(0) ?? "-"} ms` };
+  return {
+    failed: visits.length - times.length,
+    text: `${times.length} of ${visits.length}, median ${times[times.length >> 1]?.toFixed(0) ?? "-"} ms`,
+  };
 }
 
 async function overload(kind, sides, stayers, pids) {
@@ -82,12 +97,25 @@ async function overload(kind, sides, stayers, pids) {
   if (kind !== "redis") await Promise.all(sides.map(look));
   const lost = stayers.filter(({ left }) => left !== null).length;
   console.log(`figure: ${kind} takes ${rate.toFixed(0)} joins a second on ${CORES} cores, at load ${loadavg()[0]}`);
-  console.log(`figure: ${kind} joins before: ${before.text}; in ${seconds} s of overload: ${(await outcome(rush)).text}; 10 s later: ${after.text}`);
-  console.log(`figure: ${kind} rooms: of ${stayers.length}, ${lost} lost and ${unlisted.size} unlisted at some time; a process grew by ${growth.toFixed(0)} MiB at most`);
+  console.log(
+    `figure: ${kind} joins before: ${before.text}; in ${seconds} s of overload: ${(await outcome(rush)).text}; 10 s later: ${after.text}`,
+  );
+  console.log(
+    `figure: ${kind} rooms: of ${stayers.length}, ${lost} lost and ${unlisted.size} unlisted at some time; a process grew by ${growth.toFixed(0)} MiB at most`,
+  );
   if (kind === "redis") return;
-  assert.deepEqual({ lost, unlisted: unlisted.size, failedAfterwards: after.failed }, { lost: 0, unlisted: 0, failedAfterwards: 0 });
+  assert.deepEqual(
+    { lost, unlisted: unlisted.size, failedAfterwards: after.failed },
+    { lost: 0, unlisted: 0, failedAfterwards: 0 },
+  );
   assert.ok(growth < GROWTH_MAX_MIB, "memory is not bounded");
-  assert.equal(sides.map((side) => side.output()).join("").match(/.*(has lost the room|the program hangs|is given up).*/)?.[0], undefined);
+  assert.equal(
+    sides
+      .map((side) => side.output())
+      .join("")
+      .match(/.*(has lost the room|the program hangs|is given up).*/)?.[0],
+    undefined,
+  );
 }
 
 let quota;
@@ -101,15 +129,22 @@ process.once("SIGTERM", () => process.exit(1));
 for (const kind of chosen.length > 0 ? chosen : ["redis", "cluster", "movable"]) {
   const backend = kind === "redis" ? await redisServer() : embedded();
   const [sides, stayers] = [[], []];
-  await step(`${kind}: three times the joins that it can take`, async () => {
-    const log = process.env.QUORATE_TEST_KEEP ? (text) => process.stderr.write(text) : undefined;
-    while (sides.length < PROCESSES) sides.push(await start({ ...backend.place(), moves: kind === "movable" }, { log }));
-    while (stayers.length < PROCESSES * ROOMS_EACH) {
-      const side = sides[stayers.length % PROCESSES];
-      stayers.push(talk(await side.client.joinById((await side.ask("createHere", "game", { mode: "stay" })).roomId), 1_000));
-    }
-    await overload(kind, sides, stayers, [...backend.pids, ...sides.map(({ pid }) => pid)]);
-  }, seconds * 1000 + 240_000);
+  await step(
+    `${kind}: three times the joins that it can take`,
+    async () => {
+      const log = process.env.QUORATE_TEST_KEEP ? (text) => process.stderr.write(text) : undefined;
+      while (sides.length < PROCESSES)
+        sides.push(await start({ ...backend.place(), moves: kind === "movable" }, { log }));
+      while (stayers.length < PROCESSES * ROOMS_EACH) {
+        const side = sides[stayers.length % PROCESSES];
+        stayers.push(
+          talk(await side.client.joinById((await side.ask("createHere", "game", { mode: "stay" })).roomId), 1_000),
+        );
+      }
+      await overload(kind, sides, stayers, [...backend.pids, ...sides.map(({ pid }) => pid)]);
+    },
+    seconds * 1000 + 240_000,
+  );
   await Promise.all(sides.map((side) => (side.kill(), side.ended)));
   await backend.close();
 }

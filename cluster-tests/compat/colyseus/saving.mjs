@@ -18,7 +18,13 @@ view()(Seat.prototype, "hand");
 const State = typed({ seats: { map: Seat }, played: [Card] });
 
 class Table extends Room {
-  pile = Array.from({ length: 108 }, (_, at) => ({ id: `card ${at}`, kind: "plain", suit: `suit ${at % 4}`, rank: `${at % 13}`, wish: "" }));
+  pile = Array.from({ length: 108 }, (_, at) => ({
+    id: `card ${at}`,
+    kind: "plain",
+    suit: `suit ${at % 4}`,
+    rank: `${at % 13}`,
+    wish: "",
+  }));
   state = new State().assign({ seats: new MapSchema(), played: this.draw(20) });
 
   draw(count) {
@@ -46,7 +52,12 @@ async function serve(place) {
   const { ClusterDriver, ClusterPresence, Node } = await import(place.package);
   const { attach, movable, save } = await import(`${place.package}/colyseus`);
   const presence = new ClusterPresence({ alone: true });
-  const server = new Server({ greet: false, transport: new WebSocketTransport(), presence, driver: new ClusterDriver(presence) });
+  const server = new Server({
+    greet: false,
+    transport: new WebSocketTransport(),
+    presence,
+    driver: new ClusterDriver(presence),
+  });
   server.define("table", movable(Table, { state: State }));
   attach(server);
   await server.listen(0, "127.0.0.1");
@@ -68,7 +79,9 @@ async function serve(place) {
     await room.wait();
     process.send({ id, result: { times, bytes: last.bytes, awaitMs: (performance.now() - begin) / CALLS } });
   });
-  process.on("disconnect", () => process.exit(1)).send({ ready: `ws://127.0.0.1:${server.transport.server.address().port}` });
+  process
+    .on("disconnect", () => process.exit(1))
+    .send({ ready: `ws://127.0.0.1:${server.transport.server.address().port}` });
 }
 
 async function measure() {
@@ -78,11 +91,14 @@ async function measure() {
     for (let seat = 0; seat < 4; seat++) side.roomId = (await side.client.joinOrCreate("table")).roomId;
     sides.push(side);
   }
-  for (let turn = 0; turn < TURNS; turn++) for (const side of sides) side.turns.push(await side.ask("measure", side.roomId));
+  for (let turn = 0; turn < TURNS; turn++)
+    for (const side of sides) side.turns.push(await side.ask("measure", side.roomId));
   const median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];
   for (const { name, turns } of sides) {
     const [saveMs, awaitMs] = [median(turns.flatMap(({ times }) => times)), median(turns.map((turn) => turn.awaitMs))];
-    console.log(`figure: ${name}: a save ${saveMs.toFixed(2)} ms, ${turns[0].bytes} bytes; an await ${(awaitMs * 1000).toFixed(1)} µs; load ${loadavg()[0].toFixed(1)}`);
+    console.log(
+      `figure: ${name}: a save ${saveMs.toFixed(2)} ms, ${turns[0].bytes} bytes; an await ${(awaitMs * 1000).toFixed(1)} µs; load ${loadavg()[0].toFixed(1)}`,
+    );
   }
 }
 

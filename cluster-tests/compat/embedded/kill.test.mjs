@@ -15,11 +15,17 @@ const SESSION_MS = 5000;
 const CLOCK_MS = 50;
 
 async function start(name, folder, children) {
-  const child = fork("server.mjs", [name], { execArgv: [], env: { ...process.env, QUORATE_RENDEZVOUS: folder, QUORATE_URL: "" } });
+  const child = fork("server.mjs", [name], {
+    execArgv: [],
+    env: { ...process.env, QUORATE_RENDEZVOUS: folder, QUORATE_URL: "" },
+  });
   const ended = once(child, "exit");
   const kill = () => (child.kill("SIGKILL"), ended);
   children.push(kill);
-  const [port] = await Promise.race([once(child, "message"), ended.then(([code]) => assert.fail(`${name} ended with ${code}`))]);
+  const [port] = await Promise.race([
+    once(child, "message"),
+    ended.then(([code]) => assert.fail(`${name} ended with ${code}`)),
+  ]);
   const request = (path, { cookie = "", body } = {}) =>
     fetch(`http://127.0.0.1:${port}${path}`, {
       method: body ? "POST" : "GET",
@@ -42,14 +48,19 @@ async function login(server, player, maxAge) {
   const sent = Date.now();
   const response = await server.request("/login", { body: { player, maxAge } });
   await response.json();
-  return { cookie: response.headers.get("set-cookie").split(";")[0], earliest: sent + maxAge, latest: Date.now() + maxAge };
+  return {
+    cookie: response.headers.get("set-cookie").split(";")[0],
+    earliest: sent + maxAge,
+    latest: Date.now() + maxAge,
+  };
 }
 
 /** Asks until the session is gone, and gives how long after its earliest expiry that was seen. */
 async function expiry(signal, server, { cookie, earliest, latest }) {
   await until(signal, async () => {
     const sent = Date.now();
-    if ((await server.ask("/player", { cookie })) !== null) return assert.ok(sent <= latest + CLOCK_MS, `a session lived ${sent - latest} ms too long`);
+    if ((await server.ask("/player", { cookie })) !== null)
+      return assert.ok(sent <= latest + CLOCK_MS, `a session lived ${sent - latest} ms too long`);
     assert.ok(Date.now() >= earliest - CLOCK_MS, `a session ended ${earliest - Date.now()} ms early`);
     return true;
   });
@@ -99,6 +110,8 @@ for (const role of ["leader", "other process"]) {
     const page = await survivor.request("/admin/cluster", lasting);
     assert.ok(page.url.endsWith("/admin/cluster/") && (await page.text()).startsWith("<!doctype html>"));
     assert.equal((await survivor.ask("/admin/cluster/page/cluster", lasting)).status.node.name, survivor.name);
-    console.log(`figure ${role} killed: the next job is added after ${resumed} ms; ${all.length} jobs done; a session is seen gone ${late} ms after its time`);
+    console.log(
+      `figure ${role} killed: the next job is added after ${resumed} ms; ${all.length} jobs done; a session is seen gone ${late} ms after its time`,
+    );
   });
 }

@@ -26,13 +26,26 @@ async function work({ data }) {
   return name;
 }
 // BullMQ's defaults would take a minute to notice the job of a dead worker.
-new Worker("jobs", work, { connection, concurrency: 2, lockDuration: 5000, stalledInterval: 1000, maxStalledCount: 10 });
+new Worker("jobs", work, {
+  connection,
+  concurrency: 2,
+  lockDuration: 5000,
+  stalledInterval: 1000,
+  maxStalledCount: 10,
+});
 
 const limiter = new RateLimiterRedis({ storeClient: new Redis(node.ports.ioredis()), points: 5, duration: 600 });
 const client = await createClient(node.ports.nodeRedis()).connect();
 
 const app = express().use(express.json());
-app.use(session({ store: new RedisStore({ client, disableTouch: true }), secret: "of a test", resave: false, saveUninitialized: false }));
+app.use(
+  session({
+    store: new RedisStore({ client, disableTouch: true }),
+    secret: "of a test",
+    resave: false,
+    saveUninitialized: false,
+  }),
+);
 app.post("/login", (request, response) => {
   request.session.player = request.body.player;
   request.session.cookie.maxAge = request.body.maxAge;

@@ -23,7 +23,8 @@ async function printed(pattern) {
 const [, url] = await printed(/Play at (\S+) /);
 const { browser, page, errors } = await launch();
 const score = async () => Number(await says(page, "#score"));
-const place = async () => (await says(page, "#status", "runs in")).match(/Match (?<room>\S+) runs in process (?<owner>\S+)\./).groups;
+const place = async () =>
+  (await says(page, "#status", "runs in")).match(/Match (?<room>\S+) runs in process (?<owner>\S+)\./).groups;
 
 async function collect() {
   const before = await score();
@@ -33,7 +34,10 @@ async function collect() {
 
 try {
   await page.goto(url);
-  for (const [button, end, successor] of [["#replace", "code 0", "game-4"], ["#kill", "SIGKILL", "game-5"]]) {
+  for (const [button, end, successor] of [
+    ["#replace", "code 0", "game-4"],
+    ["#kill", "SIGKILL", "game-5"],
+  ]) {
     const before = await place();
     // A kill may lose the newest coin, but none that the last move has saved.
     const saved = await score();
@@ -49,7 +53,10 @@ try {
   }
   await collect();
   if (picture) await page.screenshot({ path: picture });
-  assert.deepEqual(errors.filter((text) => !text.startsWith("WebSocket connection")), []);
+  assert.deepEqual(
+    errors.filter((text) => !text.startsWith("WebSocket connection")),
+    [],
+  );
   await page.goto(`${url}/cluster/`);
   await says(page, "body", "game-5", "coins");
 } finally {
@@ -57,5 +64,6 @@ try {
 }
 demo.kill();
 assert.deepEqual(await ended, [0, null]);
-for (const [, pid] of output.matchAll(/pid (\d+)/g)) assert.throws(() => process.kill(Number(pid), 0), { code: "ESRCH" });
+for (const [, pid] of output.matchAll(/pid (\d+)/g))
+  assert.throws(() => process.kill(Number(pid), 0), { code: "ESRCH" });
 console.log("one match went on through a replacement and a kill");

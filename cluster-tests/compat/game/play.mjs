@@ -49,7 +49,10 @@ async function enter(name, server) {
   return player;
 }
 
-const board = (player) => player.page.$$eval("#board button", (columns) => columns.map((column) => [...column.children].map((cell) => cell.className[0]).join("")).join("|"));
+const board = (player) =>
+  player.page.$$eval("#board button", (columns) =>
+    columns.map((column) => [...column.children].map((cell) => cell.className[0]).join("")).join("|"),
+  );
 
 async function drop(player, column) {
   await says(player.page, "#status", "Your turn");
@@ -72,7 +75,9 @@ async function endOwner(players, signal) {
   const [owner, before, sockets, begin] = [moved.server, await board(moved), stays.sockets, performance.now()];
   owner.child.kill(signal);
   await says(stays.page, "#where", stays.server.id);
-  console.log(`after ${signal}, the room was seen on the other process within ${Math.round(performance.now() - begin)} ms`);
+  console.log(
+    `after ${signal}, the room was seen on the other process within ${Math.round(performance.now() - begin)} ms`,
+  );
   assert.deepEqual(await owner.ended, signal === "SIGTERM" ? [0, null] : [null, signal]);
   moved.server = await start();
   await says(moved.page, "#where", stays.server.id);
@@ -114,7 +119,10 @@ try {
   for (const player of players) {
     await player.page.reload();
     assert.equal(await says(player.page, "#leaderboard", red.name), `${red.name}: 1`);
-    assert.deepEqual(player.errors.filter((text) => !text.startsWith("WebSocket connection")), []);
+    assert.deepEqual(
+      player.errors.filter((text) => !text.startsWith("WebSocket connection")),
+      [],
+    );
   }
   console.log("one match was played over two processes, through a SIGTERM and a kill");
 } finally {

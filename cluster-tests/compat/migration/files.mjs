@@ -8,12 +8,19 @@ import { until } from "./harness.mjs";
 import { folder, node, redis } from "./servers.mjs";
 
 const load = ({ client }, name, reply = name) =>
-  client.call("FUNCTION", "LOAD", "REPLACE", `#!lua name=${name}\nredis.register_function('${name}', function() return '${reply}' end)`);
+  client.call(
+    "FUNCTION",
+    "LOAD",
+    "REPLACE",
+    `#!lua name=${name}\nredis.register_function('${name}', function() return '${reply}' end)`,
+  );
 const call = ({ client }, name) => client.call("FCALL", name, 0).catch((error) => error.message);
 const gives = (server, name, reply = name) => until(async () => (await call(server, name)) === reply);
 const lacks = (server, name) => gives(server, name, "ERR Function not found");
-const cli = ({ port }, ...words) => promisify(execFile)(process.env.QUORATE_REDIS_CLI ?? "redis-cli", ["-p", port, ...words]);
-const pathOf = async ({ client }) => join((await client.config("GET", "dir"))[1], (await client.config("GET", "dbfilename"))[1]);
+const cli = ({ port }, ...words) =>
+  promisify(execFile)(process.env.QUORATE_REDIS_CLI ?? "redis-cli", ["-p", port, ...words]);
+const pathOf = async ({ client }) =>
+  join((await client.config("GET", "dir"))[1], (await client.config("GET", "dbfilename"))[1]);
 const passed = (what) => console.log(`ok    ${what}`);
 
 async function loadsInRedis(path, keys) {
@@ -42,7 +49,10 @@ await cli(second, "--functions-rdb", join(folder, "functions.rdb"));
 await loadsInRedis(join(folder, "functions.rdb"), 0);
 passed("Redis loads the files of SAVE, --rdb and --functions-rdb");
 
-for (const [from, to, name] of [[source, second, "b"], [second, source, "c"]]) {
+for (const [from, to, name] of [
+  [source, second, "b"],
+  [second, source, "c"],
+]) {
   await load(from, name);
   await to.client.call("FUNCTION", "RESTORE", await from.client.callBuffer("FUNCTION", "DUMP"), "FLUSH");
   await gives(to, name);

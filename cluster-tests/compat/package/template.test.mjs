@@ -16,7 +16,9 @@ const require = createRequire(join(process.cwd(), "package.json"));
 const { Client } = require("@colyseus/sdk");
 const { ClusterDriver, ClusterPresence } = require("quorate");
 
-const CONFIG = /```ts\n(\/\/ src\/app\.config\.ts\n[^]*?)```/.exec(readFileSync("node_modules/quorate/README.md", "utf8"))[1];
+const CONFIG = /```ts\n(\/\/ src\/app\.config\.ts\n[^]*?)```/.exec(
+  readFileSync("node_modules/quorate/README.md", "utf8"),
+)[1];
 
 /** Runs a server on a free port; gives its terminal and a client. */
 async function serve(start, command) {
@@ -37,7 +39,8 @@ test("the README's set-up", async (t) => {
   const [one, two] = [await serve(start, "npm start"), await serve(start, "npm start")];
   process.env.QUORATE_RENDEZVOUS = meeting;
   const driver = new ClusterDriver(new ClusterPresence({ cluster: "my-game" }));
-  const listed = async ({ port }) => (await driver.query({ publicAddress: `localhost:${port}` })).map(({ roomId }) => roomId);
+  const listed = async ({ port }) =>
+    (await driver.query({ publicAddress: `localhost:${port}` })).map(({ roomId }) => roomId);
   const rooms = [];
   const enter = async (joining) => {
     const room = await joining;
@@ -83,11 +86,17 @@ test("the README's set-up", async (t) => {
 
 test("two games in one folder that name no cluster both warn", async (t) => {
   const { start } = terminals(t);
-  const unnamed = CONFIG.replace(/ClusterPresence\(.*\)/, "ClusterPresence()").replace("my_room", "[process.env.ROOM!]");
+  const unnamed = CONFIG.replace(/ClusterPresence\(.*\)/, "ClusterPresence()").replace(
+    "my_room",
+    "[process.env.ROOM!]",
+  );
   writeFileSync("src/app.config.ts", unnamed);
   const games = [await serve(start, "ROOM=arena tsx src/index.ts"), await serve(start, "ROOM=chess tsx src/index.ts")];
   await until("both warn", async () => {
-    await games[0].client.create("arena").then((room) => (room.reconnection.enabled = false), () => {});
+    await games[0].client.create("arena").then(
+      (room) => (room.reconnection.enabled = false),
+      () => {},
+    );
     return games.every(({ terminal }) => /QuorateWarning: another project .*"arena"/.test(terminal.output));
   });
 });

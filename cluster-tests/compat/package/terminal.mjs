@@ -11,7 +11,12 @@ export function terminals(t) {
   t.after(() => groups.forEach((pid) => process.kill(-pid, "SIGKILL")));
   const folder = place(t);
   const tools = ["node_modules/.bin", "node_modules/@oven/bun-linux-x64/bin"].map((path) => join(process.cwd(), path));
-  const env = { ...process.env, ...NO_TEST, QUORATE_RENDEZVOUS: join(folder, "meeting"), PATH: [...tools, process.env.PATH].join(":") };
+  const env = {
+    ...process.env,
+    ...NO_TEST,
+    QUORATE_RENDEZVOUS: join(folder, "meeting"),
+    PATH: [...tools, process.env.PATH].join(":"),
+  };
 
   /** Starts a command. `output` grows, and `ended` gives the exit code. */
   function start(command, cwd) {

@@ -28,11 +28,15 @@ for (const [install, runtime] of [
   });
 }
 
-for (const [format, file] of [["cjs", "bundle.cjs"], ["esm", "bundle.mjs"]]) {
+for (const [format, file] of [
+  ["cjs", "bundle.cjs"],
+  ["esm", "bundle.mjs"],
+]) {
   test(`a bundle as ${format} without the addon says what to do, and that works`, async (t) => {
     const { folder, run } = terminals(t);
     writeFileSync("counter.mjs", COUNTER);
-    const bundle = (more) => run(`esbuild counter.mjs --bundle --platform=node --format=${format} --outfile=${join(folder, file)} ${more}`);
+    const bundle = (more) =>
+      run(`esbuild counter.mjs --bundle --platform=node --format=${format} --outfile=${join(folder, file)} ${more}`);
     assert.doesNotMatch(await bundle(""), /warning/i);
     assert.match(await run(`node ${file}`, folder, 1), /^\w+: .*addon.*--external:quorate/m);
     await bundle("--external:quorate");
@@ -50,11 +54,16 @@ test("a bundle as cjs finds the addon beside it", async (t) => {
   await countsTwice(run, "node bundle.cjs", folder);
 });
 
-for (const [runner, ending] of [["jest --runInBand", "cjs"], ["vitest run --globals", "mjs"], ["bun test", "mjs"]]) {
+for (const [runner, ending] of [
+  ["jest --runInBand", "cjs"],
+  ["vitest run --globals", "mjs"],
+  ["bun test", "mjs"],
+]) {
   test(`under ${runner}, each file has its own cluster, which its child shares`, async (t) => {
     const { run } = terminals(t);
     writeFileSync("counter.mjs", COUNTER);
-    const load = (names, from) => (ending === "cjs" ? `const { ${names} } = require("${from}");` : `import { ${names} } from "${from}";`);
+    const load = (names, from) =>
+      ending === "cjs" ? `const { ${names} } = require("${from}");` : `import { ${names} } from "${from}";`;
     const text = `${load("Node", "quorate")} ${load("execSync", "node:child_process")}
       test("counts", async () => {
         const node = await Node.start();
@@ -65,7 +74,8 @@ for (const [runner, ending] of [["jest --runInBand", "cjs"], ["vitest run --glob
     const folder = runner.split(" ")[0];
     mkdirSync(folder, { recursive: true });
     // Bun runs all files with one global object.
-    for (const name of folder === "bun" ? ["a"] : ["a", "b"]) writeFileSync(join(folder, `${name}.test.${ending}`), text);
+    for (const name of folder === "bun" ? ["a"] : ["a", "b"])
+      writeFileSync(join(folder, `${name}.test.${ending}`), text);
     assert.equal(await run("node counter.mjs"), "counted 1\n");
     await run(`${runner} ./${folder}/`);
     assert.equal(await run("node counter.mjs"), "counted 2\n");

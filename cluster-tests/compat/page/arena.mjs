@@ -12,7 +12,9 @@ class Arena extends Room {
   maxClients = 4;
 
   onCreate() {
-    this.onMessage("hit", (client) => Promise.allSettled([presence.hincrby("hits", client.sessionId, 1), presence.publish("hits", this.roomId)]));
+    this.onMessage("hit", (client) =>
+      Promise.allSettled([presence.hincrby("hits", client.sessionId, 1), presence.publish("hits", this.roomId)]),
+    );
     this.onMessage("hang", (_client, file) => {
       while (existsSync(file));
     });
@@ -23,7 +25,12 @@ class Duel extends Arena {
   maxClients = 2;
 }
 
-const server = new Server({ greet: false, transport: new WebSocketTransport(), presence, driver: new ClusterDriver(presence) });
+const server = new Server({
+  greet: false,
+  transport: new WebSocketTransport(),
+  presence,
+  driver: new ClusterDriver(presence),
+});
 server.define("arena", movable(Arena));
 server.define("duel", movable(Duel));
 attach(server);

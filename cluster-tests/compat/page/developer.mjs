@@ -16,8 +16,17 @@ const [program, shots] = process.argv.slice(2);
 const PM2 = "node_modules/pm2/bin/pm2";
 const scratch = mkdtempSync(`${tmpdir()}/quorate-page-`);
 const GAME_PORT = await freePort();
-const QUORATE_URL = execFileSync(program, ["keygen", "--url", `127.0.0.1:${await freePort()}/my-game`], { encoding: "utf8" }).trim();
-const env = { ...process.env, GAME_PORT, QUORATE_URL, QUORATE_LOG: "error", PM2_HOME: `${scratch}/pm2`, QUORATE_RENDEZVOUS: `${scratch}/meeting` };
+const QUORATE_URL = execFileSync(program, ["keygen", "--url", `127.0.0.1:${await freePort()}/my-game`], {
+  encoding: "utf8",
+}).trim();
+const env = {
+  ...process.env,
+  GAME_PORT,
+  QUORATE_URL,
+  QUORATE_LOG: "error",
+  PM2_HOME: `${scratch}/pm2`,
+  QUORATE_RENDEZVOUS: `${scratch}/meeting`,
+};
 const flags = ["--name", "monitor", "--host", "games-1", "--resp", "127.0.0.1:0", "--http", "127.0.0.1:0"];
 const monitor = spawn(program, ["serve", ...flags], { env, stdio: ["ignore", "pipe", "inherit"] });
 const pm2 = (...words) => promisify(execFile)(process.execPath, [PM2, ...words], { env });
@@ -29,7 +38,16 @@ process.on("exit", () => {
 process.on("SIGTERM", () => process.exit(1));
 const { value: ready } = await createInterface(monitor.stdout)[Symbol.asyncIterator]().next();
 
-const game = { name: "game", script: `${process.cwd()}/arena.mjs`, exec_mode: "cluster", instances: 4, autorestart: false, wait_ready: true, listen_timeout: 60_000, kill_timeout: 90_000 };
+const game = {
+  name: "game",
+  script: `${process.cwd()}/arena.mjs`,
+  exec_mode: "cluster",
+  instances: 4,
+  autorestart: false,
+  wait_ready: true,
+  listen_timeout: 60_000,
+  kill_timeout: 90_000,
+};
 writeFileSync(`${scratch}/game.json`, JSON.stringify({ apps: [game] }));
 await pm2("start", `${scratch}/game.json`);
 
@@ -41,12 +59,20 @@ for (const type of [...Array(22).fill("arena"), ...Array(8).fill("duel")]) {
   room.reconnection.minUptime = 0;
   players.push(room);
 }
-setInterval(() => players.filter((room) => room.connection.isOpen && Math.random() < 0.3).forEach((room) => room.send("hit")), 500);
+setInterval(
+  () => players.filter((room) => room.connection.isOpen && Math.random() < 0.3).forEach((room) => room.send("hit")),
+  500,
+);
 
 const { browser, page, errors } = await launch();
 const text = (part) => page.$eval(part, (element) => element.innerText);
 /** The name of the process of each room in the list, by the room's id. */
-const hosts = async () => new Map(await page.$$eval("#rooms-list tbody tr", (rows) => rows.map((row) => [row.querySelector("code").innerText, row.cells[3].innerText])));
+const hosts = async () =>
+  new Map(
+    await page.$$eval("#rooms-list tbody tr", (rows) =>
+      rows.map((row) => [row.querySelector("code").innerText, row.cells[3].innerText]),
+    ),
+  );
 const row = (name) => `#processes [data-process="${name}"]`;
 
 async function answers(question, name, check) {
@@ -76,13 +102,16 @@ try {
   });
 
   await answers("what did the reload do", "reload", async () => {
-    const old = await page.$$eval("#processes [data-process]", (rows) => rows.map(({ dataset }) => dataset.process).filter((name) => name !== "monitor"));
+    const old = await page.$$eval("#processes [data-process]", (rows) =>
+      rows.map(({ dataset }) => dataset.process).filter((name) => name !== "monitor"),
+    );
     await pm2("reload", "game");
     await says(page, "#history", `${old.at(-1)} left cleanly`, "moved from");
     await says(page, "#advice", "All is well", "5 processes are running", "left cleanly");
     await everybodyPlays();
     assert.doesNotMatch(await text("main"), /died|is gone|stopped answering|crashed|may be missing/);
-    for (const name of old) assert.ok(!(await text("#rooms")).includes(name) && !(await page.$(row(name))), `${name} is still shown`);
+    for (const name of old)
+      assert.ok(!(await text("#rooms")).includes(name) && !(await page.$(row(name))), `${name} is still shown`);
   });
 
   const [[hungRoom, hung]] = await hosts();
@@ -103,7 +132,10 @@ try {
     await page.evaluate(() => {
       const read = (id) => document.getElementById(id).innerText;
       window.seen = [];
-      new MutationObserver(() => window.seen.push([read("advice"), read("rooms")])).observe(document.getElementById("advice"), { childList: true });
+      new MutationObserver(() => window.seen.push([read("advice"), read("rooms")])).observe(
+        document.getElementById("advice"),
+        { childList: true },
+      );
     });
     process.kill(Number(victim.match(/pid (\d+)/)[1]), "SIGKILL");
     await says(page, "#advice", `${victim} died`, "It had", "moved to other processes");

@@ -6,7 +6,9 @@ import { node, leaderDies, run, same, trying, until } from "./servers.mjs";
 const { default: Bottleneck } = await import(process.argv[2]);
 
 run(async () => {
-  const limiters = [0, 1].map((n) => new Bottleneck({ id: "shared", datastore: "ioredis", maxConcurrent: 1, clientOptions: node(n) }));
+  const limiters = [0, 1].map(
+    (n) => new Bottleneck({ id: "shared", datastore: "ioredis", maxConcurrent: 1, clientOptions: node(n) }),
+  );
   // A node that dies can leave a call without an outcome. The checks show whether that did harm.
   for (const limiter of limiters) limiter.on("error", (error) => console.log(String(error)));
   await Promise.all(limiters.map((limiter) => limiter.ready()));

@@ -3,7 +3,9 @@ import { createServer } from "node:http";
 import { attach, createAdapter, roomSize } from "quorate/socket.io";
 import { Server } from "socket.io";
 
-const http = createServer((_request, response) => response.end("<!doctype html><script src=/socket.io/socket.io.js></script>"));
+const http = createServer((_request, response) =>
+  response.end("<!doctype html><script src=/socket.io/socket.io.js></script>"),
+);
 const io = new Server(http, { connectionStateRecovery: {}, adapter: createAdapter() });
 attach(io);
 
@@ -18,5 +20,7 @@ http.listen(Number(process.env.PORT), "127.0.0.1", () => process.send("ready"));
 process.on("SIGINT", () => {
   io.close(() => process.exit());
   // A balancer keeps its connections open.
-  io.of("/").adapter.close().then(() => setInterval(() => http.closeAllConnections(), 100));
+  io.of("/")
+    .adapter.close()
+    .then(() => setInterval(() => http.closeAllConnections(), 100));
 });

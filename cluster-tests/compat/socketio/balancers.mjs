@@ -26,9 +26,26 @@ function haproxy(port, folder, env) {
         ports[at] = await freePort();
         await run(at);
       }
-      const defaults = ["defaults", "mode http", "timeout connect 5s", "timeout client 90s", "timeout server 90s", "retries 3", "option redispatch 1"];
+      const defaults = [
+        "defaults",
+        "mode http",
+        "timeout connect 5s",
+        "timeout client 90s",
+        "timeout server 90s",
+        "retries 3",
+        "option redispatch 1",
+      ];
       const servers = ports.map((own, at) => `server s${at} 127.0.0.1:${own} check inter 1s`);
-      const lines = ["global", "maxconn 4000", ...defaults, "listen game", `bind 127.0.0.1:${port}`, "balance roundrobin", ...servers, ""];
+      const lines = [
+        "global",
+        "maxconn 4000",
+        ...defaults,
+        "listen game",
+        `bind 127.0.0.1:${port}`,
+        "balance roundrobin",
+        ...servers,
+        "",
+      ];
       writeFileSync(join(folder, "haproxy.cfg"), lines.join("\n"));
       children.push(spawn("haproxy", ["-q", "-db", "-f", join(folder, "haproxy.cfg")], { stdio: "inherit" }));
       await once(children.at(-1), "spawn");
@@ -44,8 +61,15 @@ function haproxy(port, folder, env) {
 }
 
 function pm2(port, folder, env) {
-  const own = { ...env, PORT: port, PM2_HOME: join(folder, "pm2"), PM2_DISCRETE_MODE: "true", PM2_DISABLE_VERSION_CHECK: "true" };
-  const run = (...words) => promisify(execFile)(process.execPath, [resolve("node_modules/pm2/bin/pm2"), ...words], { env: own });
+  const own = {
+    ...env,
+    PORT: port,
+    PM2_HOME: join(folder, "pm2"),
+    PM2_DISCRETE_MODE: "true",
+    PM2_DISABLE_VERSION_CHECK: "true",
+  };
+  const run = (...words) =>
+    promisify(execFile)(process.execPath, [resolve("node_modules/pm2/bin/pm2"), ...words], { env: own });
   return {
     start: () => run("start", "app.mjs", "-i", PROCESSES, "--wait-ready", "--listen-timeout", PATIENCE_MS),
     reload: () => run("reload", "app"),
@@ -57,22 +81,46 @@ function pm2(port, folder, env) {
 function watch(socket) {
   const seen = { worker: [], emitter: [], player: [], connects: 0, fresh: 0 };
   socket.onAny((name, number) => seen[name].push(number));
-  socket.on("connect", () => Object.assign(seen, { connects: seen.connects + 1, fresh: seen.fresh + (socket.recovered ? 0 : 1) }));
+  socket.on("connect", () =>
+    Object.assign(seen, { connects: seen.connects + 1, fresh: seen.fresh + (socket.recovered ? 0 : 1) }),
+  );
   return () => ({ ...seen, isConnected: socket.connected, transport: socket.io.engine.transport?.name });
 }
 
 async function play(worker, balancer, url, sockets, page) {
-  await until("the balancer answers", () => fetch(url).then(({ ok }) => ok, () => false), PATIENCE_MS);
+  await until(
+    "the balancer answers",
+    () =>
+      fetch(url).then(
+        ({ ok }) => ok,
+        () => false,
+      ),
+    PATIENCE_MS,
+  );
   await page.goto(url);
   await page.evaluate(`void (window.look = (${watch})(io()))`);
-  sockets.push(...range(2 * CLIENTS - 1).map((at) => io(url, { forceNew: true, ...(at < CLIENTS && { transports: ["polling"] }) })));
+  sockets.push(
+    ...range(2 * CLIENTS - 1).map((at) =>
+      io(url, { forceNew: true, ...(at < CLIENTS && { transports: ["polling"] }) }),
+    ),
+  );
   const looks = sockets.map(watch);
   const all = async () => [...looks.map((look) => look()), await page.evaluate("look()")];
   const everyone = (what, holds) => until(what, async () => (await sleep(200, await all())).every(holds), PATIENCE_MS);
   let said = 0;
   /** Each client asks for its process, and one of each kind speaks to all. */
   const talk = async () => {
-    const ask = (socket) => until("an answer", () => socket.connected && socket.timeout(10_000).emitWithAck("pid").catch(() => 0), PATIENCE_MS);
+    const ask = (socket) =>
+      until(
+        "an answer",
+        () =>
+          socket.connected &&
+          socket
+            .timeout(10_000)
+            .emitWithAck("pid")
+            .catch(() => 0),
+        PATIENCE_MS,
+      );
     const pids = await Promise.all(sockets.map(ask));
     for (const socket of [sockets[0], sockets.at(-1)]) {
       await socket.timeout(PATIENCE_MS).emitWithAck("say", said++);
@@ -81,13 +129,22 @@ async function play(worker, balancer, url, sockets, page) {
     return [...new Set(pids)];
   };
 
-  await everyone("all are connected, and upgraded", ({ isConnected, transport }, at) => isConnected && (at < CLIENTS || transport === "websocket"));
+  await everyone(
+    "all are connected, and upgraded",
+    ({ isConnected, transport }, at) => isConnected && (at < CLIENTS || transport === "websocket"),
+  );
   const first = await talk();
   assert.equal(first.length, PROCESSES);
-  assert.ok((await all()).every(({ connects }) => connects === 1), "no client reconnects without a fault");
+  assert.ok(
+    (await all()).every(({ connects }) => connects === 1),
+    "no client reconnects without a fault",
+  );
   await worker.run(async ({ io, emitter, seen }) => {
     const senders = Object.entries({ worker: io, emitter: await emitter() });
-    seen.timer = setInterval(() => seen.push(senders.map(([name, sender]) => sender.to("game").emit(name, seen.length))), 500);
+    seen.timer = setInterval(
+      () => seen.push(senders.map(([name, sender]) => sender.to("game").emit(name, seen.length))),
+      500,
+    );
   });
   await balancer.reload();
   const second = await talk();
@@ -96,9 +153,13 @@ async function play(worker, balancer, url, sockets, page) {
   await sleep(3_000);
   await talk();
   const sent = await worker.run(({ seen }) => clearInterval(seen.timer) ?? seen.length);
-  await everyone("the last packets have come", (seen) => seen.worker.includes(sent - 1) && seen.emitter.includes(sent - 1));
+  await everyone(
+    "the last packets have come",
+    (seen) => seen.worker.includes(sent - 1) && seen.emitter.includes(sent - 1),
+  );
   const results = await all();
-  for (const seen of results) assert.deepEqual([seen.fresh, seen.worker, seen.emitter, seen.player], [1, range(sent), range(sent), range(said)]);
+  for (const seen of results)
+    assert.deepEqual([seen.fresh, seen.worker, seen.emitter, seen.player], [1, range(sent), range(sent), range(said)]);
   const returns = results.reduce((sum, { connects }) => sum + connects - 1, 0);
   return `${results.length} clients had each of ${2 * sent + said} packets once, over ${returns} recoveries (Chromium: ${results.at(-1).connects - 1})`;
 }
@@ -106,10 +167,16 @@ async function play(worker, balancer, url, sockets, page) {
 for (const make of [haproxy, pm2].filter(({ name }) => name === (process.argv[3] ?? name))) {
   const { browser, page } = await launch();
   const [workers, port] = [await Servers.start(1), await freePort()];
-  const balancer = make(port, workers.folder, { ...process.env, QUORATE_RENDEZVOUS: join(workers.folder, "meeting"), QUORATE_LOG: "off" });
+  const balancer = make(port, workers.folder, {
+    ...process.env,
+    QUORATE_RENDEZVOUS: join(workers.folder, "meeting"),
+    QUORATE_LOG: "off",
+  });
   try {
     await balancer.start();
-    console.log(`figure: through ${make.name}, ${await play(workers[0], balancer, `http://127.0.0.1:${port}`, workers.clients, page)}`);
+    console.log(
+      `figure: through ${make.name}, ${await play(workers[0], balancer, `http://127.0.0.1:${port}`, workers.clients, page)}`,
+    );
   } finally {
     workers.disconnect();
     await Promise.all([browser.close(), balancer.stop()]);

@@ -51,7 +51,8 @@ function draw({ board, names, seat }) {
     button.disabled = !isMine || pieces.length === button.children.length;
     for (const [row, cell] of Array.from(button.children).entries()) cell.className = COLORS[pieces[row]] ?? "";
   }
-  if (!board.is_over) say(isMine ? `Your turn against ${names[1 - seat]}. You are ${COLORS[seat]}.` : `${names[1 - seat]} is thinking.`);
+  if (!board.is_over)
+    say(isMine ? `Your turn against ${names[1 - seat]}. You are ${COLORS[seat]}.` : `${names[1 - seat]} is thinking.`);
   else if (board.winner === null) say("A draw.");
   else say(board.winner === seat ? "You win." : `${names[board.winner]} wins.`);
 }
@@ -105,7 +106,9 @@ function followLeaderboard() {
   source.onmessage = (event) => {
     /** @type {[string, number][]} */
     const best = JSON.parse(event.data);
-    element("leaderboard").replaceChildren(...best.map(([name, wins]) => Object.assign(document.createElement("li"), { textContent: `${name}: ${wins}` })));
+    element("leaderboard").replaceChildren(
+      ...best.map(([name, wins]) => Object.assign(document.createElement("li"), { textContent: `${name}: ${wins}` })),
+    );
   };
   source.onerror = () => {
     source.close();

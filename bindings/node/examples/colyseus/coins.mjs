@@ -26,7 +26,8 @@ class Coins extends Room {
 
   onCreate() {
     this.onMessage("go", (client, to) => {
-      if (isOnField(to?.x) && isOnField(to?.y)) this.state.players.get(client.sessionId)?.assign({ toX: to.x, toY: to.y });
+      if (isOnField(to?.x) && isOnField(to?.y))
+        this.state.players.get(client.sessionId)?.assign({ toX: to.x, toY: to.y });
     });
     // For the demonstration only: a real game lets no player end a process.
     this.onMessage("replace", leave);

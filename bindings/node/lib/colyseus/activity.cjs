@@ -71,12 +71,23 @@ class Activity {
       };
       holder[name] = (/** @type {any[]} */ ...words) => (isInside ? original(...words) : start(...words));
     };
-    for (const name of ["setTimeout", "setInterval"]) replace(clock, name, (callback, ms, ...args) => this.start("clock timer", [name, ms], callback, args).handle);
+    for (const name of ["setTimeout", "setInterval"])
+      replace(clock, name, (callback, ms, ...args) => this.start("clock timer", [name, ms], callback, args).handle);
     for (const name of ["setSimulationInterval", "setTimestep", "setFixedTimestep"]) {
-      replace(room, name, (callback, ...rest) => void (callback ? this.start("loop", [name, ...rest], callback) : this.original[name](callback, ...rest)));
+      replace(
+        room,
+        name,
+        (callback, ...rest) =>
+          void (callback ? this.start("loop", [name, ...rest], callback) : this.original[name](callback, ...rest)),
+      );
     }
     for (const name of ["onMessage", "onMessageBytes"]) {
-      replace(room, name, (type, first, second) => this.start("handler", second ? [type, name, first] : [type, name], second ?? first).handle);
+      replace(
+        room,
+        name,
+        (type, first, second) =>
+          this.start("handler", second ? [type, name, first] : [type, name], second ?? first).handle,
+      );
     }
     for (const delayed of [...clock.delayed]) this.#adopt(delayed);
     const tick = clock.tick.bind(clock);
@@ -100,7 +111,11 @@ class Activity {
   owns({ isLibrary, frames }, callback) {
     if (this.isOver) return false;
     const { classes, room } = this;
-    if (callback && classes?.closures.siteOf(textOf(callback)).homes.some(({ Class }) => Class.prototype && room instanceof Class)) return true;
+    if (
+      callback &&
+      classes?.closures.siteOf(textOf(callback)).homes.some(({ Class }) => Class.prototype && room instanceof Class)
+    )
+      return true;
     for (const frame of isLibrary ? [] : frames) {
       const type = frame.getTypeName() ?? "";
       if (this.strangers.has(type)) return false;
@@ -113,7 +128,13 @@ class Activity {
   /** Returns whether a task can do anything to the room. Others, such as the timer of a module's cache, stay with the process. @param {Task} task */
   concerns({ type, callback, args }) {
     const { classes, room } = this;
-    if (!classes || !["timer", "listener", "subscription"].includes(type) || typeof callback !== "function" || args.length > 0) return true;
+    if (
+      !classes ||
+      !["timer", "listener", "subscription"].includes(type) ||
+      typeof callback !== "function" ||
+      args.length > 0
+    )
+      return true;
     const { program, closures } = classes;
     const bound = boundOf(callback);
     if (bound) return bound.length === 0 || bound.some((part) => hasIdentity(part) && !program.names.has(part));
@@ -129,7 +150,8 @@ class Activity {
     const { seat, receiver } = scopes.getStore() ?? {};
     task.seat = seat;
     const selves = this.classes?.closures.selves;
-    if (typeof callback === "function" && receiver?.text.includes(textOf(callback)) && !selves?.has(callback)) selves?.set(callback, receiver.self);
+    if (typeof callback === "function" && receiver?.text.includes(textOf(callback)) && !selves?.has(callback))
+      selves?.set(callback, receiver.self);
     const other = this.substitute?.(task);
     if (other) return other;
     task.start();
@@ -154,7 +176,9 @@ class Activity {
 
   /** Returns the length of each timer that code awaits. @returns {number[]} */
   sleeps() {
-    const durations = this.room.clock.delayed.filter((/** @type {any} */ delayed) => delayed.active && !taskOf.has(delayed));
+    const durations = this.room.clock.delayed.filter(
+      (/** @type {any} */ delayed) => delayed.active && !taskOf.has(delayed),
+    );
     // The clock stands still during a pause, so none of its timers is short.
     return [...this.active().flatMap(({ sleepMs }) => sleepMs ?? []), ...durations.map(() => Infinity)];
   }
@@ -180,7 +204,9 @@ class Activity {
     /** @type {import("./ambient.cjs").Scope} */
     let scope = seat ? { activity: this, seat } : now?.activity === this ? now : this.scope;
     if (self) scope = { activity: this, receiver: { self, text: textOf(what.callback) } };
-    return scope === now ? this.#note(what, code(), scope.seat) : scopes.run(scope, () => this.#note(what, code(), seat));
+    return scope === now
+      ? this.#note(what, code(), scope.seat)
+      : scopes.run(scope, () => this.#note(what, code(), seat));
   }
 
   /** @param {string | Task} what @param {any} result @param {string} [seat] */

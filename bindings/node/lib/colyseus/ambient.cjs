@@ -69,7 +69,8 @@ function watchPromises() {
   const init = (/** @type {object} */ promise, /** @type {object | undefined} */ parent) => {
     const scope = parent && scopes.getStore();
     const caller = scope?.activity.tracksPromises && callerOf(init);
-    if (caller && scope.activity.owns(caller)) ends.set(promise, scope.activity.begin(caller.frames[0].getFunctionName() ?? "a callback", scope.seat));
+    if (caller && scope.activity.owns(caller))
+      ends.set(promise, scope.activity.begin(caller.frames[0].getFunctionName() ?? "a callback", scope.seat));
   };
   promiseHooks.createHook({ init, settled: (promise) => ends.get(promise)?.() });
 }
@@ -105,12 +106,16 @@ function watchProcess() {
   for (const holder of [globalThis, timers]) {
     for (const name of ["setTimeout", "setInterval"]) {
       divert(holder, name, (activity, caller, [callback, ms, ...args]) =>
-        typeof callback === "function" && activity.owns(caller, callback) ? activity.start("timer", [name, ms], callback, args).handle : undefined,
+        typeof callback === "function" && activity.owns(caller, callback)
+          ? activity.start("timer", [name, ms], callback, args).handle
+          : undefined,
       );
     }
   }
   divert(promises, "setTimeout", (activity, caller, [ms, value, options]) =>
-    !options && activity.owns(caller) ? new Promise((resolve) => activity.start("timer", ["setTimeout", ms], resolve, [value])) : undefined,
+    !options && activity.owns(caller)
+      ? new Promise((resolve) => activity.start("timer", ["setTimeout", ms], resolve, [value]))
+      : undefined,
   );
   syncBuiltinESMExports();
   // A listener could not keep the one of Colyseus from ending the process.
@@ -132,7 +137,8 @@ function watchPresence(presence) {
   const { subscribe } = presence;
   presence.subscribe = async (/** @type {string} */ topic, /** @type {Function} */ callback) => {
     const activity = scopes.getStore()?.activity;
-    const isOfOtherRoom = String(topic)[0] === "$" && activity?.internals.core.matchMaker.getLocalRoomById(topic.slice(1));
+    const isOfOtherRoom =
+      String(topic)[0] === "$" && activity?.internals.core.matchMaker.getLocalRoomById(topic.slice(1));
     if (!activity || isOfOtherRoom || OWN_TOPICS.test(topic)) return subscribe.call(presence, topic, callback);
     await activity.start("subscription", [topic], callback).started;
     return presence;
@@ -157,4 +163,14 @@ function watchEmitter(emitter) {
   }
 }
 
-module.exports = { IS_BUNDLED, framesBelow, outside, prolongNextTimeout, scopes, watchEmitter, watchPresence, watchProcess, watchPromises };
+module.exports = {
+  IS_BUNDLED,
+  framesBelow,
+  outside,
+  prolongNextTimeout,
+  scopes,
+  watchEmitter,
+  watchPresence,
+  watchProcess,
+  watchPromises,
+};

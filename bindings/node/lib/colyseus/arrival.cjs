@@ -52,7 +52,8 @@ class Arrival {
     if (hasHooks || !about.family) return;
     // Such a call would write to the room after the restore.
     const isLoaded = () => !workOf(this.match) || activity.sleeps().some((ms) => ms > NAP_MS);
-    if (!(await until(isLoaded, LOADING_MS))) throw new Error(`onCreate has started ${workOf(this.match)?.title}, which does not end. ${SPLIT}`);
+    if (!(await until(isLoaded, LOADING_MS)))
+      throw new Error(`onCreate has started ${workOf(this.match)?.title}, which does not end. ${SPLIT}`);
     activity.abandonSleeps();
   }
 
@@ -114,7 +115,9 @@ class Arrival {
     if (tail) match.activity.inbox.prepend(tail);
     if (this.#isFinished) return;
     this.#isFinished = true;
-    until(() => match.seats.standIns.absent.size === 0, RETURN_MS).then(() => match.isEnding || match.activity.resume());
+    until(() => match.seats.standIns.absent.size === 0, RETURN_MS).then(
+      () => match.isEnding || match.activity.resume(),
+    );
   }
 
   /** Removes the copy, unless it is open. */

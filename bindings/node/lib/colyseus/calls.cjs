@@ -43,7 +43,9 @@ class Calls {
     const { match } = this;
     if (!match.frozen) return undefined;
     if (framesBelow(callee)[0]?.getFunctionName() === "remoteRoomCall") {
-      return match.frozen.then(() => match.fleet.matchMaker.remoteRoomCall(match.room.roomId, name, words, LOCAL_TIMEOUT_MS));
+      return match.frozen.then(() =>
+        match.fleet.matchMaker.remoteRoomCall(match.room.roomId, name, words, LOCAL_TIMEOUT_MS),
+      );
     }
     match.isDisturbed = true;
     return undefined;

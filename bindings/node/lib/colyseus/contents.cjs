@@ -20,7 +20,8 @@ const ENTRY = /^entry (\S+) of (.*)$/s;
 const isTimerKey = (key) => /^(clock )?timer /.test(key);
 
 /** @param {any} registry @param {string} key @param {unknown} value */
-const register = (registry, key, value) => (registry instanceof Map ? registry.set(key, value) : Reflect.set(registry, key, value));
+const register = (registry, key, value) =>
+  registry instanceof Map ? registry.set(key, value) : Reflect.set(registry, key, value);
 
 class Contents {
   /** How many indexes of sets clients may know beyond the save. */
@@ -61,7 +62,10 @@ class Contents {
   /** @param {any} value */
   isService(value) {
     const { Rewind } = this.match.internals.core;
-    return (Rewind && value instanceof Rewind) || Object.getOwnPropertyDescriptor(value, "handle")?.value?.shared?.native !== undefined;
+    return (
+      (Rewind && value instanceof Rewind) ||
+      Object.getOwnPropertyDescriptor(value, "handle")?.value?.shared?.native !== undefined
+    );
   }
 
   /** A game may hold the client of an earlier connection. @param {any} value */
@@ -89,7 +93,8 @@ class Contents {
   taskFor(type, key, settings, needsTwin) {
     const twin = this.#born.get(key ?? "");
     // A period may be random, but one that a release has changed is meant to apply.
-    const isSame = !["timer", "loop"].includes(type) || this.#isOtherRelease || String(twin?.settings) === String(settings);
+    const isSame =
+      !["timer", "loop"].includes(type) || this.#isOtherRelease || String(twin?.settings) === String(settings);
     if (twin?.isActive && isSame) return twin;
     if (needsTwin) throw new Error(`onCreate sets no handler for '${settings[0]}' here`);
     return Object.assign(this.match.activity.start(type, settings, undefined), { key });
@@ -106,15 +111,26 @@ class Contents {
     const keys = [this.self.roomId, ...this.seats.all.keys()];
     return [...program.registries].flatMap(([registry, first]) => {
       const name = String(program.names.get(registry));
-      const found = this.leaveOut.has(name) ? [] : keys.filter((key) => !first.has(key) && (registry instanceof Map ? registry.has(key) : Object.hasOwn(registry, key)));
-      return found.map((key) => ({ name: `entry ${key} of ${name}`, registry, key, value: registry instanceof Map ? registry.get(key) : registry[key] }));
+      const found = this.leaveOut.has(name)
+        ? []
+        : keys.filter(
+            (key) => !first.has(key) && (registry instanceof Map ? registry.has(key) : Object.hasOwn(registry, key)),
+          );
+      return found.map((key) => ({
+        name: `entry ${key} of ${name}`,
+        registry,
+        key,
+        value: registry instanceof Map ? registry.get(key) : registry[key],
+      }));
     });
   }
 
   /** @returns {Array<[string, any]>} */
   #roots(tasks = this.#tasks()) {
     const { self, match } = this;
-    const left = [...this.leaveOut].filter((name) => !this.classes.program.names.has(self[name])).map((name) => /** @type {[string, any]} */ ([`this.${name}`, self[name]]));
+    const left = [...this.leaveOut]
+      .filter((name) => !this.classes.program.names.has(self[name]))
+      .map((name) => /** @type {[string, any]} */ ([`this.${name}`, self[name]]));
     this.anchors = new Map([...left, ...match.internals.belongingsOf(self), ["cancel", cancelTask]]);
     let count = 0;
     return /** @type {Array<[string, any]>} */ ([
@@ -148,8 +164,14 @@ class Contents {
     const group = (/** @type {string} */ key) => key.replace(/ \w+ \d+$/, "");
     const gone = born.filter((key) => isTimerKey(key) && !tasks.some((task) => task.key === key));
     for (const name of new Set(gone.map(group))) {
-      const [old, fresh] = [gone.filter((key) => group(key) === name), tasks.filter(({ key = "" }) => group(key) === name && !born.includes(key))];
-      if (fresh.length > 0 && fresh.length !== old.length) throw new Error("this release has both edited and added or removed timers in onCreate. Use after() and every() for them");
+      const [old, fresh] = [
+        gone.filter((key) => group(key) === name),
+        tasks.filter(({ key = "" }) => group(key) === name && !born.includes(key)),
+      ];
+      if (fresh.length > 0 && fresh.length !== old.length)
+        throw new Error(
+          "this release has both edited and added or removed timers in onCreate. Use after() and every() for them",
+        );
       fresh.forEach((task, at) => (task.key = old[at]));
     }
   }
@@ -163,7 +185,10 @@ class Contents {
   /** Returns the contents, and the first thing that they lack. */
   save() {
     const { graph, writer } = this.#write();
-    const late = this.match.internals.rewoundCount(this.self) > this.#rewound ? "its rewind was attached to something after onCreate. Call attachAll there" : undefined;
+    const late =
+      this.match.internals.rewoundCount(this.self) > this.#rewound
+        ? "its rewind was attached to something after onCreate. Call attachAll there"
+        : undefined;
     return { contents: { graph, born: [...this.#born.keys()] }, obstacle: writer.obstacle ?? late };
   }
 
@@ -182,8 +207,12 @@ class Contents {
   async restore({ graph, born }, { shape, nextId, gap }, replay) {
     const { self, match } = this;
     [this.gap, this.#counterparts] = [gap, match.shape.match(shape)];
-    const isRemoved = (/** @type {string} */ key) => this.#isOtherRelease && key.startsWith("handler ") && born.includes(key) && !this.#born.has(key);
-    const reader = new Reader(this.classes, this.#origin, this, { ...graph, roots: graph.roots.filter(([name]) => !isRemoved(name)) });
+    const isRemoved = (/** @type {string} */ key) =>
+      this.#isOtherRelease && key.startsWith("handler ") && born.includes(key) && !this.#born.has(key);
+    const reader = new Reader(this.classes, this.#origin, this, {
+      ...graph,
+      roots: graph.roots.filter(([name]) => !isRemoved(name)),
+    });
     const read = (/** @type {boolean} */ isFinal) => {
       const roots = reader.read();
       if (roots.get("this.state")) self.state = roots.get("this.state");
@@ -222,8 +251,12 @@ class Contents {
   /** Returns the paths at which a restored copy differs. @param {Contents} copy */
   differences(copy) {
     // A room with hooks starts its own timers again.
-    const [before, after] = [this, copy].map((host) => ({ roots: host.#roots(this.match.hasHooks ? [] : undefined), host }));
-    const isSkipped = (/** @type {any} */ value) => this.#origin.services.has(value) || (this.match.hasHooks && taskOf.has(value));
+    const [before, after] = [this, copy].map((host) => ({
+      roots: host.#roots(this.match.hasHooks ? [] : undefined),
+      host,
+    }));
+    const isSkipped = (/** @type {any} */ value) =>
+      this.#origin.services.has(value) || (this.match.hasHooks && taskOf.has(value));
     return differences(this.classes, before, after, isSkipped);
   }
 }

@@ -64,8 +64,16 @@ class Departure {
   async #settle() {
     const { match, fleet } = this;
     const isOver = () => fleet.hasCrashed || !match.isOpen || match.isEnding;
-    const wait = (/** @type {() => boolean} */ isReady, /** @type {number} */ ms) => until(() => isOver() || isReady(), Math.min(ms, fleet.deadline - performance.now() - SHORT_MS), 25);
-    await wait(() => !this.#isBusy && !match.activity.isPaused && (workOf(match)?.ms ?? 0) < SHORT_MS && !isMatching(match.internals.core, match.room), SETTLE_MS);
+    const wait = (/** @type {() => boolean} */ isReady, /** @type {number} */ ms) =>
+      until(() => isOver() || isReady(), Math.min(ms, fleet.deadline - performance.now() - SHORT_MS), 25);
+    await wait(
+      () =>
+        !this.#isBusy &&
+        !match.activity.isPaused &&
+        (workOf(match)?.ms ?? 0) < SHORT_MS &&
+        !isMatching(match.internals.core, match.room),
+      SETTLE_MS,
+    );
     await wait(() => performance.now() - match.joinedAt >= YOUNG_MS, 2 * YOUNG_MS);
     if (!match.isOpen || match.isEnding || match.activity.isPaused) throw new Error(BUSY);
     if ((workOf(match)?.ms ?? 0) >= SHORT_MS) throw new Obstacle(`${workOf(match)?.title} is still running. ${SPLIT}`);
@@ -89,13 +97,16 @@ class Departure {
 
   #checkUndisturbed() {
     if (this.match.isEnding) throw new Error(BUSY);
-    if (this.match.isDisturbed) throw new Error("code outside the room calls it while it is paused. Call it with matchMaker.remoteRoomCall");
+    if (this.match.isDisturbed)
+      throw new Error("code outside the room calls it while it is paused. Call it with matchMaker.remoteRoomCall");
   }
 
   /** Sends the players off, and returns what they have sent until they heard of it. */
   async #disconnect() {
     const { room, seats, activity } = this.match;
-    const sockets = [...room.clients].filter((client) => !seats.standIns.waitingFor(client.reconnectionToken)).map((client) => client.ref);
+    const sockets = [...room.clients]
+      .filter((client) => !seats.standIns.waitingFor(client.reconnectionToken))
+      .map((client) => client.ref);
     for (const socket of sockets) socket.close(MAY_RECONNECT);
     await until(() => sockets.every((socket) => socket.readyState === CLOSED), CLOSE_MS, 5);
     return activity.inbox.tail();
@@ -122,7 +133,9 @@ class Departure {
       }
       match.isHandedOver = true;
       const tail = await this.#disconnect();
-      const finished = heir.ask("finish", tail).catch(() => this.fleet.listings.remove(match.room.roomId).catch(() => {}));
+      const finished = heir
+        .ask("finish", tail)
+        .catch(() => this.fleet.listings.remove(match.room.roomId).catch(() => {}));
       match.stop({ isListed: true });
       this.#unfreeze();
       await this.fleet.track(finished);
@@ -161,7 +174,9 @@ class Departure {
       match.isHandedOver = true;
       const [claim, tail] = [/** @type {import("../../index.js").Claim} */ (match.claim), await this.#disconnect()];
       const opened = match.stop({ isListed: true, hasLocalTwin: true }).then(() => heir.open(claim));
-      await fleet.listings.holdCalls(roomId, opened).catch((error) => fleet.release(claim, bytes).then(() => Promise.reject(error)));
+      await fleet.listings
+        .holdCalls(roomId, opened)
+        .catch((error) => fleet.release(claim, bytes).then(() => Promise.reject(error)));
       heir.finish(tail);
     }).finally(() => {
       if (!match.isHandedOver) register();
@@ -174,7 +189,10 @@ class Departure {
   release(isForOlder) {
     const { match, fleet } = this;
     const checkOlder = () => {
-      if (isForOlder && !((match.hasHooks || match.contents.isOnlyState()) && match.markFor(capture(match, true)) === match.kind)) {
+      if (
+        isForOlder &&
+        !((match.hasHooks || match.contents.isOnlyState()) && match.markFor(capture(match, true)) === match.kind)
+      ) {
         throw new Obstacle("the other processes run quorate 0.3, which would restore only a part of it");
       }
     };

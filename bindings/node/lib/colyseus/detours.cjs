@@ -26,14 +26,21 @@ class Detours {
     return this.fleet.node.respond(CHANNEL + (await this.fleet.id), (node) => {
       const streams = [...this.#streams.keys()].filter(({ peer }) => peer === node);
       const paceMs = Math.min(PACE_MS, PACED_MAX_MS / streams.length);
-      streams.forEach((stream, at) => sleep(at * paceMs).then(() => until(() => stream.destroyed || this.#reroute(stream, true), WAIT_MAX_MS, LOOK_MS)));
+      streams.forEach((stream, at) =>
+        sleep(at * paceMs).then(() =>
+          until(() => stream.destroyed || this.#reroute(stream, true), WAIT_MAX_MS, LOOK_MS),
+        ),
+      );
       return "";
     });
   }
 
   /** Asks a node to reroute the players that this one forwards to it. Returns false if it cannot. @param {string} node */
   async ask(node) {
-    return this.fleet.node.request(CHANNEL + node, await this.fleet.id).then(() => true, () => false);
+    return this.fleet.node.request(CHANNEL + node, await this.fleet.id).then(
+      () => true,
+      () => false,
+    );
   }
 
   /** @param {Stream} stream @param {{ roomId: string, sessionId: string, from: number }} player */
@@ -42,7 +49,13 @@ class Detours {
     this.#streams.set(stream, player);
     stream.once("close", () => this.#streams.delete(stream));
     // A stream that is reset has lost its forwarder, not its player. A room that holds seats deals with that by itself.
-    stream.prependOnceListener("error", (/** @type {any} */ { code }) => code === "ECONNRESET" && !this.fleet.matches.get(player.roomId)?.plan.holdsSeats && this.#reroute(stream, false));
+    stream.prependOnceListener(
+      "error",
+      (/** @type {any} */ { code }) =>
+        code === "ECONNRESET" &&
+        !this.fleet.matches.get(player.roomId)?.plan.holdsSeats &&
+        this.#reroute(stream, false),
+    );
   }
 
   /** Returns false if the player cannot be rerouted now. @param {Stream} stream @param {boolean} isReachable */

@@ -37,7 +37,10 @@ class RemoteArrival {
       return readFrame(this.#stream, FRAME_MAX);
     };
     const ms = Math.min(STEPS_MS[step], Math.max(STEPS_MS.finish / 2, this.fleet.deadline - performance.now()));
-    const answer = await within(exchange().catch(() => null), ms);
+    const answer = await within(
+      exchange().catch(() => null),
+      ms,
+    );
     if (answer === undefined) throw new Error(`the next process did not ${step} it in time`);
     const error = answer ? deserialize(answer) : BUSY;
     if (error !== null) throw new Error(error);
@@ -68,6 +71,14 @@ async function answer(fleet, stream) {
 }
 
 /** @param {import("./fleet.cjs").Fleet} fleet */
-const acceptArrivals = (fleet) => fleet.node.listen(SERVICE, (stream) => fleet.track(answer(fleet, stream.on("error", () => {}))));
+const acceptArrivals = (fleet) =>
+  fleet.node.listen(SERVICE, (stream) =>
+    fleet.track(
+      answer(
+        fleet,
+        stream.on("error", () => {}),
+      ),
+    ),
+  );
 
 module.exports = { RemoteArrival, acceptArrivals };

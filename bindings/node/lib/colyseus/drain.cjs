@@ -22,7 +22,10 @@ const PATIENCE_MS = 3_000;
 /** Tries once to move a room, and returns whether any process may be able to take it. @param {Match} match @param {Refusals} refusals */
 async function tryToMove(match, refusals) {
   const { fleet, room } = match;
-  const others = await within(fleet.others().catch(() => undefined), fleet.deadline - performance.now());
+  const others = await within(
+    fleet.others().catch(() => undefined),
+    fleet.deadline - performance.now(),
+  );
   if (!others) return true;
   const ring = Ring.of(others, match.family);
   const heirs = ring.line(room.roomId);
@@ -30,12 +33,17 @@ async function tryToMove(match, refusals) {
   const hasOlder = Ring.of(others, match.kind).ids.some((id) => !ring.indexes.has(id));
   try {
     if (heir) await new Departure(match).to(new RemoteArrival(fleet, heir, String(others.get(heir)?.node)));
-    else if (hasOlder || others.size === 0 || (fleet.hasCrashed && heirs.length === 0)) await new Departure(match).release(hasOlder);
-    else if (heirs.length === 0) match.report("no other process has this type of room with the same 'version' and line of Colyseus");
+    else if (hasOlder || others.size === 0 || (fleet.hasCrashed && heirs.length === 0))
+      await new Departure(match).release(hasOlder);
+    else if (heirs.length === 0)
+      match.report("no other process has this type of room with the same 'version' and line of Colyseus");
   } catch (error) {
     if (messageOf(error) !== BUSY) match.report(messageOf(error));
     const count = refusals.get(heir ?? "")?.count ?? 0;
-    const ms = error instanceof Obstacle || messageOf(error) === BUSY ? 2 * RETRY_MS : Math.min(REFUSED_MS * 2 ** count, REFUSED_MAX_MS);
+    const ms =
+      error instanceof Obstacle || messageOf(error) === BUSY
+        ? 2 * RETRY_MS
+        : Math.min(REFUSED_MS * 2 ** count, REFUSED_MAX_MS);
     if (heir) refusals.set(heir, { count: count + Number(ms >= REFUSED_MS), until: performance.now() + ms });
   }
   return heirs.length > 0 || hasOlder || others.size === 0;
@@ -67,14 +75,19 @@ async function drain(match, onBeforeShutdown) {
     if (match.obstacle) blockedAt = Math.min(blockedAt, performance.now());
     if (!isHere()) return;
     // The error may have spoiled the room, so it goes on from its last save.
-    if (fleet.hasCrashed && match.hasHooks) return fleet.track(match.stop().then(() => fleet.release(/** @type {any} */ (match.claim), undefined)));
-    if (hasStayed || !match.obstacle || (hasTaker && !fleet.hasCrashed && performance.now() - blockedAt < PATIENCE_MS)) continue;
+    if (fleet.hasCrashed && match.hasHooks)
+      return fleet.track(match.stop().then(() => fleet.release(/** @type {any} */ (match.claim), undefined)));
+    if (hasStayed || !match.obstacle || (hasTaker && !fleet.hasCrashed && performance.now() - blockedAt < PATIENCE_MS))
+      continue;
     hasStayed = true;
-    stay(match, onBeforeShutdown).catch((error) => warn(`onBeforeShutdown of the room ${match.room.roomId} has thrown: ${messageOf(error)}`));
+    stay(match, onBeforeShutdown).catch((error) =>
+      warn(`onBeforeShutdown of the room ${match.room.roomId} has thrown: ${messageOf(error)}`),
+    );
     if (fleet.hasCrashed && !onBeforeShutdown) break;
   }
   if (onBeforeShutdown) await until(() => !isHere(), fleet.deadline - performance.now(), RETRY_MS);
-  if (isHere()) await match.end(SERVER_SHUTDOWN, "it could not move before its process ends. 'drainSeconds' gives it more time");
+  if (isHere())
+    await match.end(SERVER_SHUTDOWN, "it could not move before its process ends. 'drainSeconds' gives it more time");
 }
 
 module.exports = { drain };

@@ -21,7 +21,8 @@ function ownFields(classes, number) {
 function matchClasses(old, now) {
   /** @type {Map<number, number>} */
   const pairs = new Map();
-  const refuse = (/** @type {string} */ what) => new Error(`the schema has changed at ${what}. Only fields and types that are appended can move`);
+  const refuse = (/** @type {string} */ what) =>
+    new Error(`the schema has changed at ${what}. Only fields and types that are appended can move`);
   const nameOf = (/** @type {number} */ number) => old[number]?.name || "the state";
   /** @param {any} a @param {any} b @returns {boolean} */
   const isSameType = (a, b) => {
@@ -35,7 +36,8 @@ function matchClasses(old, now) {
     if (!isSameType(old[a].parent, now[b].parent)) throw refuse(`the parent of ${nameOf(a)}`);
     const fields = ownFields(now, b);
     for (const [at, [name, type, tag]] of ownFields(old, a).entries()) {
-      if (fields[at]?.[0] !== name || fields[at][2] !== tag || !isSameType(type, fields[at][1])) throw refuse(`${nameOf(a)}.${name}`);
+      if (fields[at]?.[0] !== name || fields[at][2] !== tag || !isSameType(type, fields[at][1]))
+        throw refuse(`${nameOf(a)}.${name}`);
     }
   };
   if ((old.length === 0) !== (now.length === 0)) throw refuse("the state");
@@ -55,7 +57,11 @@ function matchClasses(old, now) {
     const number = pairs.get(a);
     if (number === undefined) throw refuse(nameOf(a));
     const [before, after] = [fields, now[number].fields].map((all) => all.map(([name]) => name));
-    return { number, indexes: before.map((name) => after.indexOf(name)), added: after.filter((name) => !before.includes(name)) };
+    return {
+      number,
+      indexes: before.map((name) => after.indexOf(name)),
+      added: after.filter((name) => !before.includes(name)),
+    };
   });
 }
 

@@ -76,8 +76,10 @@ class Fleet {
    */
   constructor(internals, server, settings, exported) {
     const { presence, driver, devMode, isStandaloneMatchMaker } = server.options;
-    if (!presence?.handle?.shared || !driver?.handle?.shared) throw refuse("with a ClusterPresence and a ClusterDriver");
-    if (server.transport && !internals.httpOf(server.transport)) throw refuse("whose 'transport' is a WebSocketTransport");
+    if (!presence?.handle?.shared || !driver?.handle?.shared)
+      throw refuse("with a ClusterPresence and a ClusterDriver");
+    if (server.transport && !internals.httpOf(server.transport))
+      throw refuse("whose 'transport' is a WebSocketTransport");
     if (internals.httpOf(server.transport)?.listening) throw refuse("that does not listen yet");
     if (devMode) throw refuse("without devMode, which restores rooms in its own way");
     this.internals = internals;
@@ -107,7 +109,11 @@ class Fleet {
     this.#guardShutdown();
     this.#watchContact();
     if (server.transport) this.#useTransport(server.transport);
-    else internals.transportOf(server).then((transport) => this.#useTransport(transport), () => {});
+    else
+      internals.transportOf(server).then(
+        (transport) => this.#useTransport(transport),
+        () => {},
+      );
   }
 
   /** @param {unknown} transport */
@@ -115,12 +121,21 @@ class Fleet {
     const http = this.internals.httpOf(transport);
     if (!http) throw refuse("whose 'transport' is a WebSocketTransport");
     this.router.takeOver(http);
-    http.on("listening", () => this.#serve().catch((error) => this.isLeaving || warn(`this process takes no rooms over: ${error.message}`)));
+    http.on("listening", () =>
+      this.#serve().catch((error) => this.isLeaving || warn(`this process takes no rooms over: ${error.message}`)),
+    );
   }
 
   async #serve() {
     // A game's tests start the same server again for each suite.
-    if (this.hasEnded) [this.isLeaving, this.hasEnded, this.deadline, this.#pace, /** @type {any} */ (this.node).handle.isMarked] = [false, false, Infinity, new Pace(), false];
+    if (this.hasEnded)
+      [this.isLeaving, this.hasEnded, this.deadline, this.#pace, /** @type {any} */ (this.node).handle.isMarked] = [
+        false,
+        false,
+        Infinity,
+        new Pace(),
+        false,
+      ];
     if (this.hasCluster) this.id = this.node.status().then((status) => status.node.id);
     this.id.catch(() => {});
     for (const { name } of this.takesRooms ? this.types.all() : []) {
@@ -144,7 +159,10 @@ class Fleet {
       this.isCutOff = true;
       this.router.dropMovable();
     };
-    this.node.on("halted", () => (timer = this.settings.playsWhenCutOff ? undefined : setTimeout(cutOff, HALT_MIN_MS).unref()));
+    this.node.on(
+      "halted",
+      () => (timer = this.settings.playsWhenCutOff ? undefined : setTimeout(cutOff, HALT_MIN_MS).unref()),
+    );
     this.node.on("resumed", () => {
       clearTimeout(timer);
       this.isCutOff = false;
@@ -153,7 +171,8 @@ class Fleet {
 
   #guardShutdown() {
     const shutDown = this.server.gracefullyShutdown.bind(this.server);
-    this.server.gracefullyShutdown = (exit = true, /** @type {unknown} */ error) => outside(() => this.#leave(() => shutDown(false, error), exit, error));
+    this.server.gracefullyShutdown = (exit = true, /** @type {unknown} */ error) =>
+      outside(() => this.#leave(() => shutDown(false, error), exit, error));
   }
 
   /** @param {() => Promise<void>} shutDown that of Colyseus @param {boolean} exit @param {unknown} error */
@@ -166,11 +185,24 @@ class Fleet {
     this.#announce();
     // The balancer then sends new connections to a process that can forward them. Those that are open go on.
     const { http } = this.router;
-    if (!this.matchMaker.publicAddress && (await within(this.others().catch(() => undefined), RETRY_MS))?.size !== 0 && http?.listening) http.close();
+    if (
+      !this.matchMaker.publicAddress &&
+      (
+        await within(
+          this.others().catch(() => undefined),
+          RETRY_MS,
+        )
+      )?.size !== 0 &&
+      http?.listening
+    )
+      http.close();
     await Promise.allSettled(this.#underWay);
     const ended = shutDown();
     // Rooms that drain may keep the process until it is killed.
-    const isDone = await within(ended.then(() => true), this.deadline - performance.now() - REROUTE_MS);
+    const isDone = await within(
+      ended.then(() => true),
+      this.deadline - performance.now() - REROUTE_MS,
+    );
     await Promise.all([ended, isDone || this.router.drain()]);
     while (this.#underWay.size > 0) await Promise.allSettled(this.#underWay);
     await this.router.drain();
@@ -201,7 +233,13 @@ class Fleet {
     if (!this.#isServing) return;
     try {
       /** @type {Row} */
-      const row = { node: await this.id, kinds: this.takesRooms ? this.types.marks() : [], rooms: this.matches.size, isLeaving: this.isLeaving, isStandalone: !this.takesRooms };
+      const row = {
+        node: await this.id,
+        kinds: this.takesRooms ? this.types.marks() : [],
+        rooms: this.matches.size,
+        isLeaving: this.isLeaving,
+        isStandalone: !this.takesRooms,
+      };
       await this.node.bound.hset(PROCESSES, this.matchMaker.processId, JSON.stringify(row));
     } catch (error) {
       if (/** @type {QuorateError} */ (error).code !== "STOPPED") this.announceSoon(RETRY_MS);
@@ -224,7 +262,10 @@ class Fleet {
     if (this.#copy && performance.now() <= this.#copy.staleAt) return this.#copy;
     const staleAt = performance.now() + FRESH_MS;
     const rows = this.node.hgetall(PROCESSES).finally(() => Object.assign(this.#copy ?? {}, { staleAt }));
-    this.#copy = { staleAt: Infinity, table: rows.then((all) => new Map(Object.entries(all).map(([id, row]) => [id, JSON.parse(row)]))) };
+    this.#copy = {
+      staleAt: Infinity,
+      table: rows.then((all) => new Map(Object.entries(all).map(([id, row]) => [id, JSON.parse(row)]))),
+    };
     return this.#copy;
   }
 
@@ -236,7 +277,12 @@ class Fleet {
   /** Returns the other processes that stay and host rooms. @returns {Promise<Map<string, Row>>} */
   others() {
     const copy = this.#read();
-    return (copy.others ??= copy.table.then((table) => new Map([...table].filter(([id, row]) => id !== this.matchMaker.processId && !row.isLeaving && !row.isStandalone))));
+    return (copy.others ??= copy.table.then(
+      (table) =>
+        new Map(
+          [...table].filter(([id, row]) => id !== this.matchMaker.processId && !row.isLeaving && !row.isStandalone),
+        ),
+    ));
   }
 
   /** @param {Claim} claim @param {Buffer | undefined} last */
@@ -280,7 +326,10 @@ class Fleet {
 
   /** Tells the page why a room cannot move, or that it can. @param {string} roomId @param {string | undefined} obstacle */
   showObstacle(roomId, obstacle) {
-    (obstacle ? this.node.bound.hset(OBSTACLES, roomId, obstacle.slice(0, OBSTACLE_LENGTH_MAX)) : this.node.hdel(OBSTACLES, roomId)).catch(() => {});
+    (obstacle
+      ? this.node.bound.hset(OBSTACLES, roomId, obstacle.slice(0, OBSTACLE_LENGTH_MAX))
+      : this.node.hdel(OBSTACLES, roomId)
+    ).catch(() => {});
   }
 }
 

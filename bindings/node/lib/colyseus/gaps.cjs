@@ -56,7 +56,10 @@ class Gaps {
     if (!gap) return undefined;
     // Colyseus 0.18 lists a room before it listens for calls.
     const listens = async () => (await this.fleet.node.channels(`$${roomId}`)).length > 0;
-    const wait = async () => (await this.#about(gap)) && (await this.#listed(gap)) && until(listens, gap.end - performance.now(), POLL_MS, POLL_MAX_MS);
+    const wait = async () =>
+      (await this.#about(gap)) &&
+      (await this.#listed(gap)) &&
+      until(listens, gap.end - performance.now(), POLL_MS, POLL_MAX_MS);
     return (gap.back ??= within(wait(), WAIT_MAX_MS).catch(() => {}));
   }
 
@@ -64,8 +67,10 @@ class Gaps {
   async awaitMissed({ roomId, name }) {
     if (roomId !== undefined) return this.awaitRoom(roomId)?.then(() => true) ?? false;
     if (this.#gaps.size === 0) return false;
-    const wait = (/** @type {Gap} */ gap) => this.#about(gap).then((about) => about?.hasSeats && about.name === name && this.#listed(gap));
-    if (!this.#searches.has(name)) this.#searches.set(name, within(Promise.all([...this.#gaps.values()].map(wait)), WAIT_MAX_MS));
+    const wait = (/** @type {Gap} */ gap) =>
+      this.#about(gap).then((about) => about?.hasSeats && about.name === name && this.#listed(gap));
+    if (!this.#searches.has(name))
+      this.#searches.set(name, within(Promise.all([...this.#gaps.values()].map(wait)), WAIT_MAX_MS));
     await this.#searches.get(name);
     return true;
   }
@@ -79,7 +84,11 @@ class Gaps {
       if (!saved || !(await this.fleet.vacancies.canBeRestored(saved))) return undefined;
       return { name: saved.name, hasSeats: !saved.isLocked && saved.seats.players.length < saved.maxClients };
     };
-    return (gap.about ??= outside(() => timeSlice().then(read).catch(() => undefined)));
+    return (gap.about ??= outside(() =>
+      timeSlice()
+        .then(read)
+        .catch(() => undefined),
+    ));
   }
 
   /** Returns whether the room is listed before the gap ends. @param {Gap} gap */
@@ -96,12 +105,15 @@ class Gaps {
       const gaps = [...this.#polled.keys()];
       try {
         const rows = await driver.findByIds(gaps.map(({ roomId }) => roomId));
-        for (const gap of gaps) if (rows.has(gap.roomId) || performance.now() >= gap.end) this.#settle(gap, rows.has(gap.roomId));
-        await Promise.all([...this.#polled].slice(0, SAVES_MAX).map(async ([gap, resolve]) => {
-          if (!(await node.saved(PREFIX + gap.roomId))) this.#settle(gap, false);
-          // To the back of the queue.
-          else if (this.#polled.delete(gap)) this.#polled.set(gap, resolve);
-        }));
+        for (const gap of gaps)
+          if (rows.has(gap.roomId) || performance.now() >= gap.end) this.#settle(gap, rows.has(gap.roomId));
+        await Promise.all(
+          [...this.#polled].slice(0, SAVES_MAX).map(async ([gap, resolve]) => {
+            if (!(await node.saved(PREFIX + gap.roomId))) this.#settle(gap, false);
+            // To the back of the queue.
+            else if (this.#polled.delete(gap)) this.#polled.set(gap, resolve);
+          }),
+        );
       } catch {
         // The search or call that has waited meets the error itself.
         for (const gap of gaps) this.#settle(gap, false);

@@ -56,7 +56,9 @@ function interceptLeaves(match) {
   /** Clients whose leave has begun. */
   const left = new WeakSet();
   const call = (/** @type {"onDrop" | "onLeave"} */ name, /** @type {any} */ client, /** @type {number} */ code) =>
-    seats.during(name, client, code, () => activity.run(name, () => ({ onDrop, onLeave })[name]?.call(room, client, code), client.sessionId));
+    seats.during(name, client, code, () =>
+      activity.run(name, () => ({ onDrop, onLeave })[name]?.call(room, client, code), client.sessionId),
+    );
   const free = (/** @type {any} */ client) => {
     seats.leave(client);
     match.saver.save();
@@ -79,7 +81,11 @@ function interceptLeaves(match) {
     const leaving = leave(client, code).finally(() => match.leaving.delete(client));
     match.leaving.set(client, leaving);
     // Colyseus logs this error after a leave, and ends the process with it after a drop.
-    return leaving.catch((error) => (activity.onError ? warn(`onLeave of the room ${room.roomId} has thrown ${error?.stack ?? error}`) : Promise.reject(error)));
+    return leaving.catch((error) =>
+      activity.onError
+        ? warn(`onLeave of the room ${room.roomId} has thrown ${error?.stack ?? error}`)
+        : Promise.reject(error),
+    );
   };
   room.onDrop = async (/** @type {any} */ client, /** @type {number} */ code) => {
     if (match.stage === "moved") return;
@@ -107,7 +113,9 @@ function interceptLeaves(match) {
     return reconnection;
   };
   internals.divertLeaves(room, (_client, _code, go) =>
-    match.frozen && match.stage === "playing" ? new Promise((resolve) => activity.inbox.holdCall(() => resolve(go()))) : go(),
+    match.frozen && match.stage === "playing"
+      ? new Promise((resolve) => activity.inbox.holdCall(() => resolve(go())))
+      : go(),
   );
 }
 
@@ -116,14 +124,21 @@ function interceptEnd(match) {
   const { room, fleet } = match;
   const { Room, matchMaker } = match.internals.core;
   const { onDispose, onBeforeShutdown, lock } = room;
-  const ownShutdown = onBeforeShutdown === Room.prototype.onBeforeShutdown ? undefined : () => onBeforeShutdown.call(room);
+  const ownShutdown =
+    onBeforeShutdown === Room.prototype.onBeforeShutdown ? undefined : () => onBeforeShutdown.call(room);
   let hasShutdownBegun = false;
   room.onDispose = () => fleet.track(match.dispose(() => onDispose?.call(room)));
-  room.onBeforeShutdown = () => drain(match, ownShutdown).catch((error) => warn(`the room ${room.roomId} did not move: ${messageOf(error)}`));
+  room.onBeforeShutdown = () =>
+    drain(match, ownShutdown).catch((error) => warn(`the room ${room.roomId} did not move: ${messageOf(error)}`));
   room.lock = async (/** @type {any[]} */ ...words) => {
     if (words.length > 0) return lock.apply(room, words);
     match.isLockedToStay = false;
-    if (hasShutdownBegun || scopes.getStore()?.activity === match.activity || matchMaker.state !== matchMaker.MatchMakerState.SHUTTING_DOWN) return lock.call(room);
+    if (
+      hasShutdownBegun ||
+      scopes.getStore()?.activity === match.activity ||
+      matchMaker.state !== matchMaker.MatchMakerState.SHUTTING_DOWN
+    )
+      return lock.call(room);
     // Colyseus begins a shutdown with a lock, which must not move with the room.
     hasShutdownBegun = true;
   };

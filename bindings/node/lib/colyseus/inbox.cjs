@@ -31,7 +31,8 @@ class Inbox {
     const { activity } = this;
     const { JOIN_ROOM, PING } = activity.internals.core.Protocol;
     this.#handle = activity.internals.divertMessages(room, (client, bytes) => {
-      if (!activity.isPaused || bytes[0] === JOIN_ROOM || bytes[0] === PING) return activity.guard(() => this.#handle(client, bytes));
+      if (!activity.isPaused || bytes[0] === JOIN_ROOM || bytes[0] === PING)
+        return activity.guard(() => this.#handle(client, bytes));
       const size = (this.#sizes.get(client.sessionId) ?? 0) + bytes.length + OVERHEAD;
       this.#sizes.set(client.sessionId, size);
       if (size > BYTES_MAX) client.ref.terminate();
@@ -42,7 +43,10 @@ class Inbox {
   /** @param {Task} task @param {any[]} words */
   holdEvent(task, words) {
     if (this.#held.length < EVENTS_MAX) this.#held.push({ task, words });
-    else warnOnce(`a room '${this.activity.room.roomName}' got more than ${EVENTS_MAX} messages while it moved, and has lost the rest`);
+    else
+      warnOnce(
+        `a room '${this.activity.room.roomName}' got more than ${EVENTS_MAX} messages while it moved, and has lost the rest`,
+      );
   }
 
   /** Runs something behind the messages that wait. @param {() => void} run */
@@ -89,8 +93,13 @@ class Inbox {
   /** Requests and inputs are left out: a client gives them up when its connection closes. @returns {Tail} */
   tail() {
     const { ROOM_DATA, ROOM_DATA_BYTES, LEAVE_ROOM } = this.activity.internals.core.Protocol;
-    const sent = this.#held.filter(({ bytes }) => bytes && [ROOM_DATA, ROOM_DATA_BYTES, LEAVE_ROOM].includes(bytes[0] & CODE_MASK));
-    return { messages: sent.map(({ client, bytes }) => [client.sessionId, /** @type {Buffer} */ (bytes)]), published: this.#published() };
+    const sent = this.#held.filter(
+      ({ bytes }) => bytes && [ROOM_DATA, ROOM_DATA_BYTES, LEAVE_ROOM].includes(bytes[0] & CODE_MASK),
+    );
+    return {
+      messages: sent.map(({ client, bytes }) => [client.sessionId, /** @type {Buffer} */ (bytes)]),
+      published: this.#published(),
+    };
   }
 
   /** Puts the messages of the former owner first. @param {Tail} tail */
@@ -99,10 +108,19 @@ class Inbox {
     // For a moment, both processes were subscribed.
     const twice = new Map();
     for (const message of this.#published()) twice.set(String(message), (twice.get(String(message)) ?? 0) + 1);
-    const missed = [...published].reverse().filter((message) => twice.set(String(message), (twice.get(String(message)) ?? 0) - 1).get(String(message)) < 0).reverse();
+    const missed = [...published]
+      .reverse()
+      .filter((message) => twice.set(String(message), (twice.get(String(message)) ?? 0) - 1).get(String(message)) < 0)
+      .reverse();
     const subscriptions = activity.active().filter(({ type }) => type === "subscription");
-    const events = missed.flatMap(([topic, json]) => subscriptions.filter(({ settings }) => settings[0] === topic).map((task) => ({ task, words: [JSON.parse(json)] })));
-    const sent = messages.map(([sessionId, bytes]) => ({ client: activity.room.clients.getById(sessionId), bytes })).filter(({ client }) => client);
+    const events = missed.flatMap(([topic, json]) =>
+      subscriptions
+        .filter(({ settings }) => settings[0] === topic)
+        .map((task) => ({ task, words: [JSON.parse(json)] })),
+    );
+    const sent = messages
+      .map(([sessionId, bytes]) => ({ client: activity.room.clients.getById(sessionId), bytes }))
+      .filter(({ client }) => client);
     this.#held = [...events, ...sent, ...this.#held];
     if (!activity.isPaused) this.release();
   }

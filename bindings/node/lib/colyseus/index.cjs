@@ -27,12 +27,14 @@ function refuseUnknown(call, rest) {
 
 /** @param {string} name @param {number} value @param {number} min */
 function checkPeriod(name, value, min) {
-  if (value !== 0 && !(Number.isFinite(value) && value >= min)) throw wrong(`${name} is 0 or at least ${min}, not ${value}`);
+  if (value !== 0 && !(Number.isFinite(value) && value >= min))
+    throw wrong(`${name} is 0 or at least ${min}, not ${value}`);
 }
 
 /** @param {string} name @param {unknown} list @param {string} type @param {string} what */
 function checkList(name, list, type, what) {
-  if (!Array.isArray(list) || list.some((one) => typeof one !== type || one === null)) throw wrong(`'${name}' is an array of ${what}`);
+  if (!Array.isArray(list) || list.some((one) => typeof one !== type || one === null))
+    throw wrong(`'${name}' is an array of ${what}`);
 }
 
 /** @param {string} call @param {object} room */
@@ -53,12 +55,20 @@ async function testMove(room, { clients = [], ...rest } = {}) {
 }
 
 /** @param {string} call @param {"setTimeout" | "setInterval"} name */
-const timerByName = (call, name) => (/** @type {any} */ room, /** @type {number} */ ms, /** @type {string} */ method, /** @type {unknown[]} */ ...args) => {
-  if (typeof method !== "string" || typeof room?.[method] !== "function") throw wrong(`${call}() needs a room and the name of one of its methods, not ${String(method)}`);
-  if (!(Number.isFinite(ms) && ms >= 0)) throw wrong(`${call}() needs a time in milliseconds, not ${ms}`);
-  // The clock of a movable room takes the name. It is not ready for that during the room's construction.
-  return room.clock[name](matches.has(room) ? method : room[method].bind(room), ms, ...args);
-};
+const timerByName =
+  (call, name) =>
+  (
+    /** @type {any} */ room,
+    /** @type {number} */ ms,
+    /** @type {string} */ method,
+    /** @type {unknown[]} */ ...args
+  ) => {
+    if (typeof method !== "string" || typeof room?.[method] !== "function")
+      throw wrong(`${call}() needs a room and the name of one of its methods, not ${String(method)}`);
+    if (!(Number.isFinite(ms) && ms >= 0)) throw wrong(`${call}() needs a time in milliseconds, not ${ms}`);
+    // The clock of a movable room takes the name. It is not ready for that during the room's construction.
+    return room.clock[name](matches.has(room) ? method : room[method].bind(room), ms, ...args);
+  };
 const [after, every] = [timerByName("after", "setTimeout"), timerByName("every", "setInterval")];
 
 /**
@@ -76,32 +86,70 @@ function make(core, schema, coreVersion) {
   function attach(server, { whenCutOff = "disconnect", drainSeconds = 12, moveEveryMs = 0, ...rest } = {}) {
     internals.check();
     refuseUnknown("attach", rest);
-    if (whenCutOff !== "disconnect" && whenCutOff !== "play") throw wrong(`whenCutOff is "disconnect" or "play", not ${whenCutOff}`);
-    if (!(typeof drainSeconds === "number" && drainSeconds >= 1)) throw wrong(`drainSeconds is at least 1, not ${drainSeconds}`);
+    if (whenCutOff !== "disconnect" && whenCutOff !== "play")
+      throw wrong(`whenCutOff is "disconnect" or "play", not ${whenCutOff}`);
+    if (!(typeof drainSeconds === "number" && drainSeconds >= 1))
+      throw wrong(`drainSeconds is at least 1, not ${drainSeconds}`);
     checkPeriod("moveEveryMs", moveEveryMs, MOVE_EVERY_MIN_MS);
-    if (!(server instanceof core.Server)) throw wrong("attach() needs a Server of the @colyseus/core that quorate finds; are two installed, or are import and require mixed?");
+    if (!(server instanceof core.Server))
+      throw wrong(
+        "attach() needs a Server of the @colyseus/core that quorate finds; are two installed, or are import and require mixed?",
+      );
     // Each suite of a game's tests may start a server of its own.
     if (fleet && !fleet.hasEnded) throw wrong("attach() was called already in this process");
     // A room that another one creates must not count as a part of that.
     if (!fleet) internals.beforeEachRoom(() => scopes.getStore() && scopes.enterWith(undefined));
-    if (fleet?.server !== server) fleet = new Fleet(internals, server, { playsWhenCutOff: whenCutOff === "play", drainMs: drainSeconds * 1000, moveEveryMs }, Object.values(exported));
+    if (fleet?.server !== server)
+      fleet = new Fleet(
+        internals,
+        server,
+        { playsWhenCutOff: whenCutOff === "play", drainMs: drainSeconds * 1000, moveEveryMs },
+        Object.values(exported),
+      );
   }
 
   /** @param {any} Game @param {import("../../colyseus.js").MovableOptions} options */
-  function movable(Game, { state, saveEveryMs = 0, reconnectSeconds = 30, version = "", holdSeats = true, singleton = false, leaveOut = [], classes = [], ...rest } = {}) {
+  function movable(
+    Game,
+    {
+      state,
+      saveEveryMs = 0,
+      reconnectSeconds = 30,
+      version = "",
+      holdSeats = true,
+      singleton = false,
+      leaveOut = [],
+      classes = [],
+      ...rest
+    } = {},
+  ) {
     internals.check();
     refuseUnknown("movable", rest);
-    if (!(Game?.prototype instanceof core.Room) || Game[PLAN]) throw wrong("movable() needs a class that extends Room and is not movable already");
-    if (state !== undefined && !(state?.prototype instanceof schema.Schema)) throw wrong("'state' is the class of the room's state, which extends Schema");
+    if (!(Game?.prototype instanceof core.Room) || Game[PLAN])
+      throw wrong("movable() needs a class that extends Room and is not movable already");
+    if (state !== undefined && !(state?.prototype instanceof schema.Schema))
+      throw wrong("'state' is the class of the room's state, which extends Schema");
     checkPeriod("saveEveryMs", saveEveryMs, SAVE_EVERY_MIN_MS);
-    if (!(Number.isFinite(reconnectSeconds) && reconnectSeconds >= 1 && reconnectSeconds <= SECONDS_MAX)) throw wrong(`reconnectSeconds is from 1 to ${SECONDS_MAX}, not ${reconnectSeconds}`);
-    for (const [name, value] of Object.entries({ holdSeats, singleton })) if (typeof value !== "boolean") throw wrong(`${name} is true or false, not ${value}`);
+    if (!(Number.isFinite(reconnectSeconds) && reconnectSeconds >= 1 && reconnectSeconds <= SECONDS_MAX))
+      throw wrong(`reconnectSeconds is from 1 to ${SECONDS_MAX}, not ${reconnectSeconds}`);
+    for (const [name, value] of Object.entries({ holdSeats, singleton }))
+      if (typeof value !== "boolean") throw wrong(`${name} is true or false, not ${value}`);
     checkList("leaveOut", leaveOut, "string", "names of fields");
     checkList("classes", classes, "function", "classes");
     // This refuses types that cannot move.
     Shape.of(internals.trees, state);
     const left = new Set([...leaveOut, ...leftOutOfBuiltIn(core, Game)]);
-    const plan = { Game, State: state, saveEveryMs, reconnectSeconds, version: String(version), holdsSeats: holdSeats, isSingleton: singleton, leaveOut: left, classes };
+    const plan = {
+      Game,
+      State: state,
+      saveEveryMs,
+      reconnectSeconds,
+      version: String(version),
+      holdsSeats: holdSeats,
+      isSingleton: singleton,
+      leaveOut: left,
+      classes,
+    };
     return movableClass(internals, plan, () => {
       if (!fleet) throw wrong("a movable room needs attach(server) before the server listens");
       return fleet;

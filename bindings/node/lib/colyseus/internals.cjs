@@ -8,14 +8,45 @@ const { Trees } = require("./trees.cjs");
 
 const LINES = ["0.17", "0.18"];
 const ROOM_METHODS = ["__init", "_onJoin", "_onLeave", "_onMessage", "_reserveSeat", "sendFullState", "setMatchmaking"];
-const ROOM_FIELDS = ["_events", "_reservedSeats", "_reservedSeatTimeouts", "_reconnections", "_serializer", "_internalState", "_lockedExplicitly"];
+const ROOM_FIELDS = [
+  "_events",
+  "_reservedSeats",
+  "_reservedSeatTimeouts",
+  "_reconnections",
+  "_serializer",
+  "_internalState",
+  "_lockedExplicitly",
+];
 /** These are from `@colyseus/testing`. */
 const TESTING_FIELDS = ["_waitingForMessage", "_waitingForPatch", "_waitingForTimestep"];
-const LATE_ROOM_FIELDS = ["state", "presence", "messages", "_listing", "_simulationInterval", "_autoDisposeTimeout", "_inputController", ...TESTING_FIELDS];
+const LATE_ROOM_FIELDS = [
+  "state",
+  "presence",
+  "messages",
+  "_listing",
+  "_simulationInterval",
+  "_autoDisposeTimeout",
+  "_inputController",
+  ...TESTING_FIELDS,
+];
 const HOOKS = ["onCreate", "onJoin", "onDrop", "onReconnect", "onLeave", "onDispose"];
-const CLIENT_FIELDS = /^(id|sessionId|reconnectionToken|state|ref|raw|_(enqueuedMessages|afterNextPatchQueue|numMessagesLastSecond|messageCountResetsAt|lastMessageTime|joinedAt|pendingFrames|pendingFrameClients|input|inputDecoder|inputBuffer|inputAccessor|reckonBaseline|lastInputReceivedAt|receivedInputCount))$/;
+const CLIENT_FIELDS =
+  /^(id|sessionId|reconnectionToken|state|ref|raw|_(enqueuedMessages|afterNextPatchQueue|numMessagesLastSecond|messageCountResetsAt|lastMessageTime|joinedAt|pendingFrames|pendingFrameClients|input|inputDecoder|inputBuffer|inputAccessor|reckonBaseline|lastInputReceivedAt|receivedInputCount))$/;
 /** The methods of every room that change it when they are called from outside. */
-const REMOTE_METHODS = ["_reserveSeat", "_reserveMultipleSeats", "checkReconnectionToken", "broadcast", "broadcastBytes", "disconnect", "kickClient", "lock", "unlock", "setMetadata", "setPrivate", "setMatchmaking"];
+const REMOTE_METHODS = [
+  "_reserveSeat",
+  "_reserveMultipleSeats",
+  "checkReconnectionToken",
+  "broadcast",
+  "broadcastBytes",
+  "disconnect",
+  "kickClient",
+  "lock",
+  "unlock",
+  "setMetadata",
+  "setPrivate",
+  "setMatchmaking",
+];
 
 /** @typedef {any} Room A room of Colyseus. */
 /** @typedef {any} Client A client of Colyseus. */
@@ -41,7 +72,8 @@ class Internals {
   /** Refuses a Colyseus that this file does not know. */
   check() {
     if (this.isChecked) return;
-    const refuse = (/** @type {string} */ why) => new QuorateError("CONFIG", `quorate/colyseus cannot work with @colyseus/core ${this.version}: ${why}`);
+    const refuse = (/** @type {string} */ why) =>
+      new QuorateError("CONFIG", `quorate/colyseus cannot work with @colyseus/core ${this.version}: ${why}`);
     if (!LINES.includes(this.line)) throw refuse(`it knows ${LINES.join(" and ")}`);
     const { core } = this;
     const room = new core.Room();
@@ -70,7 +102,8 @@ class Internals {
   /** Lets `filter` decide which events of a type of room the game hears. @param {string} name @param {(event: string, room: Room) => boolean} filter */
   filterEvents(name, filter) {
     const handler = this.core.matchMaker.getAllHandlers()[name];
-    handler.emit = (/** @type {any[]} */ ...words) => filter(words[0], words[1]) && Object.getPrototypeOf(handler).emit.apply(handler, words);
+    handler.emit = (/** @type {any[]} */ ...words) =>
+      filter(words[0], words[1]) && Object.getPrototypeOf(handler).emit.apply(handler, words);
   }
 
   /** Has the creation of a room that was stopped return another room's listing. @param {Room} room @param {object} listing */
@@ -80,7 +113,11 @@ class Internals {
 
   /** The room classes by their names, with the options that their definition adds. @returns {Array<[string, any, object]>} */
   definitions() {
-    return Object.entries(this.core.matchMaker.getAllHandlers()).map(([name, handler]) => [name, handler.klass, handler.options ?? {}]);
+    return Object.entries(this.core.matchMaker.getAllHandlers()).map(([name, handler]) => [
+      name,
+      handler.klass,
+      handler.options ?? {},
+    ]);
   }
 
   /** Calls `begin` at the start of the creation of any room. @param {() => void} begin */
@@ -204,7 +241,12 @@ class Internals {
 
   /** Returns the fields that the game has given its room. @param {Room} room */
   fieldsOfRoom(room) {
-    this.#roomKeys ??= new Set([...Object.keys(new this.core.Room()), ...Object.getOwnPropertyNames(this.core.Room.prototype), ...LATE_ROOM_FIELDS, ...HOOKS]);
+    this.#roomKeys ??= new Set([
+      ...Object.keys(new this.core.Room()),
+      ...Object.getOwnPropertyNames(this.core.Room.prototype),
+      ...LATE_ROOM_FIELDS,
+      ...HOOKS,
+    ]);
     return Reflect.ownKeys(room).filter((key) => !this.#roomKeys?.has(key));
   }
 
@@ -215,7 +257,13 @@ class Internals {
 
   /** Returns the objects that Colyseus has made for a room, by name. @param {Room} room @returns {Array<[string, unknown]>} */
   belongingsOf(room) {
-    return Object.entries({ clock: room.clock, clients: room.clients, presence: room.presence, listing: room._listing, inputs: room._inputController?.api });
+    return Object.entries({
+      clock: room.clock,
+      clients: room.clients,
+      presence: room.presence,
+      listing: room._listing,
+      inputs: room._inputController?.api,
+    });
   }
 
   /** Returns the timer of the game loop. @param {Room} room */
@@ -238,19 +286,22 @@ class Internals {
     const own = Object.hasOwn(room, "_onMessage") && room._onMessage;
     room._onMessage = take;
     // Simulated latency and `@colyseus/testing` replace the method of the prototype.
-    return (/** @type {Client} */ client, /** @type {Buffer} */ bytes) => (own || Object.getPrototypeOf(room)._onMessage).call(room, client, bytes);
+    return (/** @type {Client} */ client, /** @type {Buffer} */ bytes) =>
+      (own || Object.getPrototypeOf(room)._onMessage).call(room, client, bytes);
   }
 
   /** @param {Room} room @param {(client: Client, options: { reconnectionToken?: string, skipHandshake?: boolean }, join: (client: Client) => unknown) => unknown} take */
   divertJoins(room, take) {
     const join = room._onJoin;
-    room._onJoin = (/** @type {any[]} */ ...[client, context, options]) => take(client, options ?? {}, (chosen) => join.call(room, chosen, context, options));
+    room._onJoin = (/** @type {any[]} */ ...[client, context, options]) =>
+      take(client, options ?? {}, (chosen) => join.call(room, chosen, context, options));
   }
 
   /** @param {Room} room @param {(client: Client, code: number, leave: () => Promise<void>) => Promise<void>} take */
   divertLeaves(room, take) {
     const leave = room._onLeave;
-    room._onLeave = (/** @type {Client} */ client, /** @type {number} */ code) => take(client, code, () => leave.call(room, client, code));
+    room._onLeave = (/** @type {Client} */ client, /** @type {number} */ code) =>
+      take(client, code, () => leave.call(room, client, code));
   }
 
   /** Has Colyseus queue what is sent to a client, until that has confirmed a token. Returns the queue. @param {Client} client @returns {Uint8Array[]} */
@@ -324,7 +375,9 @@ class Internals {
       room.broadcastPatch();
       client.state = state;
       send.call(room, client);
-      const idsIn = room._serializer.hasFilters ? (/** @type {Buffer} */ whole) => mentionedIds(this.trees, room.state, whole) : undefined;
+      const idsIn = room._serializer.hasFilters
+        ? (/** @type {Buffer} */ whole) => mentionedIds(this.trees, room.state, whole)
+        : undefined;
       const patch = this.trees.repair(room.state, () => this.wholeState(room, client), idsIn, sets);
       if (patch) client.raw(Buffer.concat([Buffer.from([Protocol.ROOM_STATE_PATCH]), patch]));
     };

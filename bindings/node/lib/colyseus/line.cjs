@@ -29,7 +29,10 @@ class Ring {
   /** @param {Map<string, Row>} table @param {string} kind */
   constructor(table, kind) {
     this.table = table;
-    this.ids = [...table].filter(([, row]) => !row.isLeaving && row.kinds.includes(kind)).map(([id]) => id).sort();
+    this.ids = [...table]
+      .filter(([, row]) => !row.isLeaving && row.kinds.includes(kind))
+      .map(([id]) => id)
+      .sort();
     this.indexes = new Map(this.ids.map((id, at) => [id, at]));
   }
 
@@ -44,7 +47,10 @@ class Ring {
     const ids = this.ids.slice(0, FRONT).map((_, at) => this.ids[(start + at) % this.ids.length]);
     const loads = ids.map((id) => this.table.get(id)?.rooms ?? 0);
     const most = Math.max(...loads);
-    const draws = ids.map((id, at) => ({ id, draw: -Math.log(fraction(`${id} ${roomId}`) + 2 ** -32) / (most - loads[at] + 2) }));
+    const draws = ids.map((id, at) => ({
+      id,
+      draw: -Math.log(fraction(`${id} ${roomId}`) + 2 ** -32) / (most - loads[at] + 2),
+    }));
     return draws.sort((a, b) => a.draw - b.draw).map(({ id }) => id);
   }
 

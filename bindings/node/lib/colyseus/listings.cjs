@@ -56,16 +56,21 @@ class Listings {
 
   #guardWrites() {
     const { driver, fleet } = this;
-    const [remove, insert, persist] = [driver.remove, driver.insert, driver.persist].map((method) => method.bind(driver));
+    const [remove, insert, persist] = [driver.remove, driver.insert, driver.persist].map((method) =>
+      method.bind(driver),
+    );
     // Colyseus removes a listing by its id alone, which may by now be that of a successor.
-    driver.remove = (/** @type {string} */ roomId) => (fleet.matches.has(roomId) ? this.remove(roomId) : remove(roomId));
+    driver.remove = (/** @type {string} */ roomId) =>
+      fleet.matches.has(roomId) ? this.remove(roomId) : remove(roomId);
     const guarded = (/** @type {Function} */ write) => async (/** @type {any} */ row, /** @type {boolean} */ isNew) => {
       if (this.#duplicates.has(row)) return false;
       if (fleet.singletons.isSurplus(row.roomId)) return true;
       return fleet.arrivals.has(row.roomId) && (isNew || write === insert) ? this.replace(row) : write(row, isNew);
     };
     driver.insert = guarded(insert);
-    driver.persist = guarded((/** @type {any} */ row, /** @type {boolean} */ isNew) => (fleet.matches.has(row.roomId) ? this.#inTurn(row, persist) : persist(row, isNew)));
+    driver.persist = guarded((/** @type {any} */ row, /** @type {boolean} */ isNew) =>
+      fleet.matches.has(row.roomId) ? this.#inTurn(row, persist) : persist(row, isNew),
+    );
   }
 
   /**
@@ -79,7 +84,9 @@ class Listings {
     const turn = this.#writes.get(row);
     if (turn) {
       // The listing of a room that has ended must not come back.
-      const isLive = () => this.fleet.matches.has(row.roomId) && !this.fleet.internals.isDisposing(this.fleet.matches.get(row.roomId)?.room);
+      const isLive = () =>
+        this.fleet.matches.has(row.roomId) &&
+        !this.fleet.internals.isDisposing(this.fleet.matches.get(row.roomId)?.room);
       return (turn.next ??= turn.now.catch(() => {}).then(() => isLive() && this.#inTurn(row, write)));
     }
     const now = write(row).finally(() => this.#writes.delete(row));
@@ -90,10 +97,14 @@ class Listings {
   /** @param {any} presence */
   #guardCalls(presence) {
     const [subscribe, publish] = [presence.subscribe, presence.publish].map((method) => method.bind(presence));
-    const roomOf = (/** @type {unknown} */ topic) => (typeof topic === "string" && topic[0] === "$" ? topic.slice(1) : "");
+    const roomOf = (/** @type {unknown} */ topic) =>
+      typeof topic === "string" && topic[0] === "$" ? topic.slice(1) : "";
     presence.subscribe = (/** @type {string} */ topic, /** @type {any} */ handle) => {
       const calls = this.fleet.matches.get(roomOf(topic))?.calls;
-      return subscribe(topic, calls && !("listener" in handle) ? (/** @type {unknown} */ message) => calls.receive(message, handle) : handle);
+      return subscribe(
+        topic,
+        calls && !("listener" in handle) ? (/** @type {unknown} */ message) => calls.receive(message, handle) : handle,
+      );
     };
     presence.publish = (/** @type {string} */ topic, /** @type {unknown} */ message) => {
       const back = this.#gaps.awaitRoom(roomOf(topic));
@@ -115,7 +126,12 @@ class Listings {
   /** Removes the listing of a room if it is that of this process. @param {string} roomId @returns {Promise<boolean>} */
   remove(roomId) {
     const { handle } = this.driver;
-    return handle.books.keep(`room ${roomId}`, handle.drive("removeOf", roomId, this.fleet.matchMaker.processId), false, () => this.remove(roomId));
+    return handle.books.keep(
+      `room ${roomId}`,
+      handle.drive("removeOf", roomId, this.fleet.matchMaker.processId),
+      false,
+      () => this.remove(roomId),
+    );
   }
 
   /** Has Colyseus discard a new room and use the one that has its id. Returns whether that one is listed in time. @param {any} room */

@@ -60,7 +60,12 @@ class Match {
     this.room = room;
     this.plan = plan;
     this.hasHooks = Boolean(room.onCacheRoom || room.onRestoreRoom);
-    activity.strangers = new Set(internals.definitions().map(([, Class]) => Class.name).filter((name) => name && name !== room.constructor.name));
+    activity.strangers = new Set(
+      internals
+        .definitions()
+        .map(([, Class]) => Class.name)
+        .filter((name) => name && name !== room.constructor.name),
+    );
     activity.tracksPromises = !this.hasHooks;
     if (!this.hasHooks) watchPromises();
     this.family = familyFor(internals.line, room.roomName, plan.version);
@@ -98,7 +103,10 @@ class Match {
       for (const task of this.activity.tasks) task.isFixed = task.type === "handler";
       await this.activity.run("onCreate", () => onCreate(options, { restored: Boolean(arrival) }));
       if (plan.State && room.state?.constructor !== plan.State) {
-        throw new QuorateError("CONFIG", `the state of the room '${room.roomName}' is not of the class that movable() was given as 'state'`);
+        throw new QuorateError(
+          "CONFIG",
+          `the state of the room '${room.roomName}' is not of the class that movable() was given as 'state'`,
+        );
       }
       this.shape = Shape.of(internals.trees, this.hasSchema ? room.state.constructor : undefined);
       this.kind = kindFor(internals.line, room.roomName, plan.version, this.shape);
@@ -122,7 +130,10 @@ class Match {
     if (!claim && hasGivenId && (await fleet.listings.yieldToTwin(room))) return false;
     if (!claim || (claim.saved && (await fleet.vacancies.canBeRestored(unpack(claim.saved))))) {
       await claim?.release();
-      throw new QuorateError("ERR", `a room with the id '${room.roomId}' exists already. If each process creates it, use 'singleton: true'`);
+      throw new QuorateError(
+        "ERR",
+        `a room with the id '${room.roomId}' exists already. If each process creates it, use 'singleton: true'`,
+      );
     }
     if (claim.saved) warn(`a new room ${room.roomId} replaces a save that no process can restore`);
     this.own(claim);
@@ -156,7 +167,12 @@ class Match {
     this.fleet.showObstacle(this.room.roomId, obstacle);
     if (!obstacle) return;
     const text = `the room '${this.room.roomName}' (class ${this.room.constructor.name || "without a name"}) cannot move: ${obstacle}`;
-    warnOnce(text, [...this.seats.all.keys(), this.room.roomId].reduce((rest, id) => rest.replaceAll(id, ""), text).replace(/\d+/g, ""));
+    warnOnce(
+      text,
+      [...this.seats.all.keys(), this.room.roomId]
+        .reduce((rest, id) => rest.replaceAll(id, ""), text)
+        .replace(/\d+/g, ""),
+    );
   }
 
   /** Whether Colyseus serves the room, which it begins to do some time after `create`. */
@@ -203,8 +219,11 @@ class Match {
   /** Lets an exception end this room in place of the process. A bad save would otherwise end each process that it comes to. */
   containErrors() {
     this.activity.onError = (/** @type {any} */ error) => {
-      if (this.#cause || this.stage === "over") return warnOnce(`a room '${this.room.roomName}' that has ended throws: ${messageOf(error)}`);
-      outside(() => this.end(WITH_ERROR, `it was restored here, and has thrown ${error?.stack ?? messageOf(error)}`)).catch(() => {});
+      if (this.#cause || this.stage === "over")
+        return warnOnce(`a room '${this.room.roomName}' that has ended throws: ${messageOf(error)}`);
+      outside(() =>
+        this.end(WITH_ERROR, `it was restored here, and has thrown ${error?.stack ?? messageOf(error)}`),
+      ).catch(() => {});
     };
   }
 
@@ -262,7 +281,8 @@ class Match {
         return true;
       } catch (error) {
         const { code } = /** @type {QuorateError} */ (error);
-        if (code === "LOST" || code === "STOPPED") return mayBeDone && !(await this.fleet.node.saved(PREFIX + this.room.roomId).catch(() => true));
+        if (code === "LOST" || code === "STOPPED")
+          return mayBeDone && !(await this.fleet.node.saved(PREFIX + this.room.roomId).catch(() => true));
         mayBeDone ||= code === "UNKNOWN";
       }
     }

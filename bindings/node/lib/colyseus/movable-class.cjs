@@ -15,9 +15,12 @@ const matches = new WeakMap();
 function methodNames(Game, Room) {
   const fields = new Map();
   for (let at = Game.prototype; at !== Room.prototype; at = Object.getPrototypeOf(at)) {
-    for (const [name, field] of Object.entries(Object.getOwnPropertyDescriptors(at))) if (!fields.has(name)) fields.set(name, field);
+    for (const [name, field] of Object.entries(Object.getOwnPropertyDescriptors(at)))
+      if (!fields.has(name)) fields.set(name, field);
   }
-  return [...fields].filter(([name, { value }]) => typeof value === "function" && (name === "onAuth" || !(name in Room.prototype))).map(([name]) => name);
+  return [...fields]
+    .filter(([name, { value }]) => typeof value === "function" && (name === "onAuth" || !(name in Room.prototype)))
+    .map(([name]) => name);
 }
 
 /** @param {any} Game @param {string} name */
@@ -61,7 +64,8 @@ function movableClass(internals, plan, fleetOf) {
       return room;
     }
   }
-  for (const name of methodNames(Game, internals.core.Room)) Object.defineProperty(Movable.prototype, name, { value: wrap(Game, name), writable: true, configurable: true });
+  for (const name of methodNames(Game, internals.core.Room))
+    Object.defineProperty(Movable.prototype, name, { value: wrap(Game, name), writable: true, configurable: true });
   return (plan.Movable = Object.defineProperty(Movable, "name", { value: Game.name }));
 }
 

@@ -25,13 +25,22 @@ class OlderClient {
     this.internals = internals;
     this.room = room;
     this.shape = shape;
-    const own = new Map(shape.match(description).map(({ number, indexes }, id) => [shape.classes[number][0], { id, indexes: new Map(indexes.map((index, old) => [index, old])) }]));
+    const own = new Map(
+      shape
+        .match(description)
+        .map(({ number, indexes }, id) => [
+          shape.classes[number][0],
+          { id, indexes: new Map(indexes.map((index, old) => [index, old])) },
+        ]),
+    );
     for (const [Class] of shape.classes) {
       let Parent = Class;
       while (Parent && !own.has(Parent)) Parent = Object.getPrototypeOf(Parent);
       if (Parent) this.#known.set(Class, /** @type {any} */ (own.get(Parent)));
     }
-    this.hidesObjects = shape.classes.some(([Class, fields]) => fields.some(({ type, index }) => typeof type !== "string" && !this.#known.get(Class)?.indexes.has(index)));
+    this.hidesObjects = shape.classes.some(([Class, fields]) =>
+      fields.some(({ type, index }) => typeof type !== "string" && !this.#known.get(Class)?.indexes.has(index)),
+    );
   }
 
   /** Rewrites all that is sent to a connection from now on. @param {any} client */
@@ -39,7 +48,8 @@ class OlderClient {
     const { ROOM_STATE, ROOM_STATE_PATCH } = this.internals.core.Protocol;
     client.raw = (/** @type {Uint8Array} */ bytes, /** @type {any[]} */ ...rest) => {
       const code = bytes[0] & CODE_MASK;
-      const sent = code === ROOM_STATE || code === ROOM_STATE_PATCH ? this.#rewrite(client, bytes, code === ROOM_STATE) : bytes;
+      const sent =
+        code === ROOM_STATE || code === ROOM_STATE_PATCH ? this.#rewrite(client, bytes, code === ROOM_STATE) : bytes;
       return Object.getPrototypeOf(client).raw.call(client, sent, ...rest);
     };
   }
@@ -50,8 +60,11 @@ class OlderClient {
     const refs = new Set([this.room.state]);
     for (const ref of refs) {
       const known = this.#known.get(ref.constructor);
-      const fields = known && trees.fieldsOf(ref.constructor).filter(({ index, deprecated }) => !deprecated && known.indexes.has(index));
-      const children = fields?.map(({ name }) => ref[name]) ?? (typeof trees.elementTypeOf(ref) === "string" ? [] : ref.values());
+      const fields =
+        known &&
+        trees.fieldsOf(ref.constructor).filter(({ index, deprecated }) => !deprecated && known.indexes.has(index));
+      const children =
+        fields?.map(({ name }) => ref[name]) ?? (typeof trees.elementTypeOf(ref) === "string" ? [] : ref.values());
       for (const child of children) if (typeof child === "object" && child) refs.add(child);
     }
     return new Map(Array.from(refs, (ref, rank) => [trees.idOf(ref), rank]));
@@ -62,9 +75,16 @@ class OlderClient {
     const { internals, room } = this;
     const ranks = this.#reachable();
     const shown = new Set(isWhole ? [] : [...this.#hidden].filter((id) => ranks.has(id)));
-    this.#hidden = new Set(Object.keys(internals.trees.all(room.state)).map(Number).filter((id) => !ranks.has(id)));
+    this.#hidden = new Set(
+      Object.keys(internals.trees.all(room.state))
+        .map(Number)
+        .filter((id) => !ranks.has(id)),
+    );
     const kept = sections.filter(({ id }) => ranks.has(id) && !shown.has(id));
-    const added = shown.size > 0 ? sectionsOf(internals.trees, room.state, internals.wholeState(room, client)).filter(({ id }) => shown.has(id)) : [];
+    const added =
+      shown.size > 0
+        ? sectionsOf(internals.trees, room.state, internals.wholeState(room, client)).filter(({ id }) => shown.has(id))
+        : [];
     return [...kept, ...added].sort((a, b) => Number(ranks.get(a.id)) - Number(ranks.get(b.id)));
   }
 
@@ -73,9 +93,12 @@ class OlderClient {
     const { trees } = this.internals;
     const start = 1 + (bytes[0] & TIMED ? TIMED_BYTES : 0);
     const out = [...bytes.subarray(0, start)];
-    const put = (/** @type {number} */ mark, /** @type {number} */ number) => trees.schema.encode.number(out, number, { offset: out.push(mark) });
+    const put = (/** @type {number} */ mark, /** @type {number} */ number) =>
+      trees.schema.encode.number(out, number, { offset: out.push(mark) });
     const sections = sectionsOf(trees, this.room.state, bytes.subarray(start));
-    for (const { id, ref, operations } of this.hidesObjects && sections.length > 0 ? this.#select(client, sections, isWhole) : sections) {
+    for (const { id, ref, operations } of this.hidesObjects && sections.length > 0
+      ? this.#select(client, sections, isWhole)
+      : sections) {
       put(SWITCH_TO_STRUCTURE, id);
       for (const { bytes: own, field, subclass } of operations) {
         const index = field === undefined ? own[0] & INDEX_MASK : this.#known.get(ref.constructor)?.indexes.get(field);

@@ -14,17 +14,30 @@ function outlineOf({ graph: { roots, rows, layouts, classes }, writer }) {
   const kindOf = (/** @type {any[]} */ row) => classes[layouts[row[0]][0]].kind;
   const namesOf = (/** @type {any[]} */ row) => layouts[row[0]][1];
   const isTyped = (/** @type {any[]} */ row) => /schema$/i.test(kindOf(row));
-  const hasUntyped = (/** @type {any[]} */ row) => (isTyped(row) ? namesOf(row).length > 0 : kindOf(row) === "client" && namesOf(row).some((name) => !CARRIED_OF_CLIENT.includes(name)));
+  const hasUntyped = (/** @type {any[]} */ row) =>
+    isTyped(row)
+      ? namesOf(row).length > 0
+      : kindOf(row) === "client" && namesOf(row).some((name) => !CARRIED_OF_CLIENT.includes(name));
   if (writer.obstacle || rows.some(hasUntyped)) return "";
   // The numbers of rows shift as the state grows, so the outline has its own.
   const order = new Map();
   const renumber = (/** @type {string} */ key, /** @type {any} */ value) => {
     if (key === "progress") return undefined;
-    if (!writer.isReference(value)) return typeof value === "bigint" ? String(value) : value instanceof Uint8Array ? digestOf(Buffer.from(value)) : value;
+    if (!writer.isReference(value))
+      return typeof value === "bigint"
+        ? String(value)
+        : value instanceof Uint8Array
+          ? digestOf(Buffer.from(value))
+          : value;
     if (!order.has(value[0])) order.set(value[0], order.size);
     return [order.get(value[0])];
   };
-  const parts = [JSON.stringify(roots.filter(([name]) => !/^(this\.state|clients)/.test(name)), renumber)];
+  const parts = [
+    JSON.stringify(
+      roots.filter(([name]) => !/^(this\.state|clients)/.test(name)),
+      renumber,
+    ),
+  ];
   for (const at of order.keys()) {
     const row = rows[at];
     // It replaces the objects of the state, and starts each timeout anew.

@@ -61,6 +61,10 @@ function sectionsOf(trees, state, bytes) {
 }
 
 /** Returns the ids of the objects that a client gets with a whole state. @param {Trees} trees @param {any} state @param {Uint8Array} whole */
-const mentionedIds = (trees, state, whole) => new Set([0, ...sectionsOf(trees, state, whole).flatMap(({ operations }) => operations.flatMap(({ child }) => child ?? []))]);
+const mentionedIds = (trees, state, whole) =>
+  new Set([
+    0,
+    ...sectionsOf(trees, state, whole).flatMap(({ operations }) => operations.flatMap(({ child }) => child ?? [])),
+  ]);
 
 module.exports = { INDEX_MASK, SWITCH_TO_STRUCTURE, TYPE_ID, mentionedIds, sectionsOf };

@@ -5,7 +5,8 @@
 const { scopes } = require("./ambient.cjs");
 const { textOf, wrapped } = require("./graph/source.cjs");
 
-const STARTS_TASK = /\b(setTimeout|setInterval|setSimulationInterval|set(Fixed)?Timestep|onMessage|subscribe|on|once)\s*\([^]*=>[^]*\bthis\b/;
+const STARTS_TASK =
+  /\b(setTimeout|setInterval|setSimulationInterval|set(Fixed)?Timestep|onMessage|subscribe|on|once)\s*\([^]*=>[^]*\bthis\b/;
 
 /** @param {Function} method */
 function noting(method) {
@@ -13,7 +14,9 @@ function noting(method) {
   /** @this {object} @param {unknown[]} words */
   function wrapper(...words) {
     const scope = scopes.getStore();
-    return scope ? scopes.run({ ...scope, receiver: { self: this, text } }, () => method.apply(this, words)) : method.apply(this, words);
+    return scope
+      ? scopes.run({ ...scope, receiver: { self: this, text } }, () => method.apply(this, words))
+      : method.apply(this, words);
   }
   wrapped.set(wrapper, method);
   return Object.defineProperties(wrapper, { name: { value: method.name }, length: { value: method.length } });
@@ -21,10 +24,20 @@ function noting(method) {
 
 /** @param {import("./graph/program.cjs").Program} program @param {Function} Room whose subclasses need no wrapping */
 function watchReceivers(program, Room) {
-  for (const { Class: { prototype }, code, isLibrary } of program.homes.values()) {
+  for (const {
+    Class: { prototype },
+    code,
+    isLibrary,
+  } of program.homes.values()) {
     if (isLibrary || !prototype || code.prototype !== prototype || prototype instanceof Room) continue;
     for (const [name, { value, writable }] of Object.entries(Object.getOwnPropertyDescriptors(prototype))) {
-      if (name === "constructor" || !writable || typeof value !== "function" || !STARTS_TASK.test(textOf(wrapped.get(value) ?? value))) continue;
+      if (
+        name === "constructor" ||
+        !writable ||
+        typeof value !== "function" ||
+        !STARTS_TASK.test(textOf(wrapped.get(value) ?? value))
+      )
+        continue;
       if (!wrapped.has(value)) prototype[name] = noting(value);
       program.alias(prototype[name], wrapped.get(prototype[name]));
     }

@@ -14,7 +14,8 @@ const { COLLECTIONS } = require("./trees.cjs");
 const contentsOf = ({ host }) => /** @type {import("./contents.cjs").Contents} */ (host);
 
 /** An object outside the state gets a new id when it is put back. @param {Trees} trees @param {any} ref @param {{ host: unknown }} writer */
-const idInState = (trees, ref, writer) => (trees.all(contentsOf(writer).self.state)[trees.idOf(ref)]?.ref === ref ? trees.idOf(ref) : undefined);
+const idInState = (trees, ref, writer) =>
+  trees.all(contentsOf(writer).self.state)[trees.idOf(ref)]?.ref === ref ? trees.idOf(ref) : undefined;
 
 /** @param {Trees} trees @returns {Kind} */
 function schemaKind(trees) {
@@ -22,7 +23,14 @@ function schemaKind(trees) {
   /** @type {WeakMap<object, string[]>} */
   const cache = new WeakMap();
   const namesOf = (/** @type {object} */ { constructor }) => {
-    if (!cache.has(constructor)) cache.set(constructor, trees.fieldsOf(constructor).filter((field) => !field.deprecated).map(({ name }) => name));
+    if (!cache.has(constructor))
+      cache.set(
+        constructor,
+        trees
+          .fieldsOf(constructor)
+          .filter((field) => !field.deprecated)
+          .map(({ name }) => name),
+      );
     return /** @type {string[]} */ (cache.get(constructor));
   };
   /** The first values of the fields that this release has added. @type {WeakMap<object, Array<[string, unknown]>>} */
@@ -33,17 +41,27 @@ function schemaKind(trees) {
     test: (value) => value instanceof Base,
     keys: (ref) => trees.untypedKeys(ref, Base),
     // The list of names is one object for each class, which the serializer writes once.
-    write: (ref, writer) => [idInState(trees, ref, writer), namesOf(ref), ...namesOf(ref).map((name) => writer.put(ref[name], name))],
+    write: (ref, writer) => [
+      idInState(trees, ref, writer),
+      namesOf(ref),
+      ...namesOf(ref).map((name) => writer.put(ref[name], name)),
+    ],
     make: blank(Base),
     clear(ref, [id, names]) {
-      firsts.set(ref, namesOf(ref).filter((name) => !names.includes(name)).map((name) => [name, ref[name]]));
+      firsts.set(
+        ref,
+        namesOf(ref)
+          .filter((name) => !names.includes(name))
+          .map((name) => [name, ref[name]]),
+      );
       trees.reset(ref, Base);
       trees.setId(ref, id);
     },
     fill(ref, [, names, ...values], reader) {
       names.forEach((/** @type {string} */ name, /** @type {number} */ at) => (ref[name] = reader.get(values[at])));
       for (const [name, value] of firsts.get(ref) ?? []) {
-        if (typeof value === "object" && value) contentsOf(reader).whenAttached(() => (ref[name] = renew(trees, value, contentsOf(reader).self.state)));
+        if (typeof value === "object" && value)
+          contentsOf(reader).whenAttached(() => (ref[name] = renew(trees, value, contentsOf(reader).self.state)));
         else ref[name] = value;
       }
     },
@@ -53,10 +71,24 @@ function schemaKind(trees) {
 
 /** Takes the ids of the first state from an object that no save knows. @param {Trees} trees @param {any} ref @param {any} state @returns {any} */
 function renew(trees, ref, state) {
-  if (typeof ref !== "object" || !ref || trees.idOf(ref) === undefined || trees.all(state)[trees.idOf(ref)]?.ref === ref) return ref;
+  if (
+    typeof ref !== "object" ||
+    !ref ||
+    trees.idOf(ref) === undefined ||
+    trees.all(state)[trees.idOf(ref)]?.ref === ref
+  )
+    return ref;
   const { Schema, MapSchema } = trees.schema;
-  const Base = [Schema, ...Object.values(COLLECTIONS).map((name) => trees.schema[name])].find((one) => ref instanceof one);
-  const entries = Base === Schema ? trees.fieldsOf(ref.constructor).filter((field) => !field.deprecated).map(({ name }) => [name, ref[name]]) : [...ref.entries()];
+  const Base = [Schema, ...Object.values(COLLECTIONS).map((name) => trees.schema[name])].find(
+    (one) => ref instanceof one,
+  );
+  const entries =
+    Base === Schema
+      ? trees
+          .fieldsOf(ref.constructor)
+          .filter((field) => !field.deprecated)
+          .map(({ name }) => [name, ref[name]])
+      : [...ref.entries()];
   trees.reset(ref, Base);
   for (const [key, child] of entries) {
     if (Base === Schema) ref[key] = renew(trees, child, state);
@@ -77,7 +109,12 @@ function collectionKind(trees, name) {
     keys: (ref) => trees.untypedKeys(ref, Base),
     write(ref, writer) {
       const all = [...entries.call(ref)];
-      return [idInState(trees, ref, writer), all.map(([, child], at) => writer.put(child, at)), push ? [] : all.map(([key]) => key), add && trees.indexed(ref).next];
+      return [
+        idInState(trees, ref, writer),
+        all.map(([, child], at) => writer.put(child, at)),
+        push ? [] : all.map(([key]) => key),
+        add && trees.indexed(ref).next,
+      ];
     },
     make: blank(Base),
     clear(ref, [id]) {
@@ -109,8 +146,18 @@ const TASK = {
     // `onCreate` sets its validators again.
     const settings = hasValidator && key ? task.settings.slice(0, 2) : task.settings;
     // Finished timers are saved only for the fields that still hold them.
-    const call = isActive ? [writer.put(task.callback, ""), ...task.args.map((one, at) => writer.put(one, `arguments[${at}]`))] : undefined;
-    return { type, key, seat, progress, call, needsTwin: settings !== task.settings, settings: type === "loop" ? settings : settings.map((one) => writer.put(one, "settings")) };
+    const call = isActive
+      ? [writer.put(task.callback, ""), ...task.args.map((one, at) => writer.put(one, `arguments[${at}]`))]
+      : undefined;
+    return {
+      type,
+      key,
+      seat,
+      progress,
+      call,
+      needsTwin: settings !== task.settings,
+      settings: type === "loop" ? settings : settings.map((one) => writer.put(one, "settings")),
+    };
   },
   make({ type, key, settings, needsTwin }, _, reader) {
     const own = type === "loop" ? settings : settings.map((/** @type {unknown} */ one) => reader.get(one));
@@ -120,9 +167,11 @@ const TASK = {
     if (call) [task.callback, ...task.args] = call.map((/** @type {unknown} */ part) => reader.get(part));
     else task.cancel();
     Object.assign(task, { seat, progress, isRestored: true });
-    if (typeof task.callback === "string" && typeof reader.host.self[task.callback] !== "function") throw new Error(`a timer calls ${task.callback}(), which this release lacks`);
+    if (typeof task.callback === "string" && typeof reader.host.self[task.callback] !== "function")
+      throw new Error(`a timer calls ${task.callback}(), which this release lacks`);
   },
-  contents: (task) => (task.isActive ? [["", task.callback], [".progress", JSON.stringify(task.progress)], ...numbered(task.args)] : []),
+  contents: (task) =>
+    task.isActive ? [["", task.callback], [".progress", JSON.stringify(task.progress)], ...numbered(task.args)] : [],
 };
 
 /** @param {import("./internals.cjs").Internals} internals @returns {Kind[]} */
@@ -135,7 +184,8 @@ function roomKinds(internals) {
       Base: core.Room,
       test: (value) => value instanceof core.Room,
       keys: (room) => internals.fieldsOfRoom(room),
-      write: (room, writer) => (room === writer.host.self ? undefined : writer.refuse("is another room", "Keep its id, and use remoteRoomCall")),
+      write: (room, writer) =>
+        room === writer.host.self ? undefined : writer.refuse("is another room", "Keep its id, and use remoteRoomCall"),
       make: (_, __, reader) => reader.host.self,
     },
     {
@@ -143,14 +193,16 @@ function roomKinds(internals) {
       test: (value) => typeof value.enqueueRaw === "function" && !Object.hasOwn(value, "enqueueRaw"),
       keys: (client) => internals.fieldsOfClient(client),
       write: (client) => client.sessionId,
-      make: (sessionId, _, reader) => contentsOf(reader).seats.all.get(sessionId)?.client ?? new StandIn(internals, sessionId),
+      make: (sessionId, _, reader) =>
+        contentsOf(reader).seats.all.get(sessionId)?.client ?? new StandIn(internals, sessionId),
     },
     {
       name: "clients",
       test: (value) => value instanceof core.ClientArray,
       write: (clients, writer) => Array.from(clients, (client, at) => writer.put(client, at)),
       make: () => new core.ClientArray(),
-      fill: (clients, saved, reader) => clients.splice(0, clients.length, ...saved.map((/** @type {unknown} */ client) => reader.get(client))),
+      fill: (clients, saved, reader) =>
+        clients.splice(0, clients.length, ...saved.map((/** @type {unknown} */ client) => reader.get(client))),
       contents: numbered,
     },
     {
@@ -158,12 +210,17 @@ function roomKinds(internals) {
       test: (value) => value instanceof schema.StateView,
       write: (view, writer) => trees.saveView(writer.host.self.state, view),
       make: ({ iterable }) => new schema.StateView(iterable),
-      fill: (view, saved, reader) => contentsOf(reader).whenAttached(() => trees.restoreView(reader.host.self.state, saved, view), true),
+      fill: (view, saved, reader) =>
+        contentsOf(reader).whenAttached(() => trees.restoreView(reader.host.self.state, saved, view), true),
     },
     {
       name: "timer",
-      test: (value) => value instanceof core.Delayed || (value.constructor?.name === "Timeout" && typeof value.hasRef === "function"),
-      write: (timer, writer) => (taskOf.has(timer) ? writer.put(taskOf.get(timer), "") : writer.refuse("is a timer that the room's code has not started", "Use the room's clock")),
+      test: (value) =>
+        value instanceof core.Delayed || (value.constructor?.name === "Timeout" && typeof value.hasRef === "function"),
+      write: (timer, writer) =>
+        taskOf.has(timer)
+          ? writer.put(taskOf.get(timer), "")
+          : writer.refuse("is a timer that the room's code has not started", "Use the room's clock"),
       make: (task, _, reader) => reader.get(task).handle,
       contents: (timer) => [["", taskOf.get(timer)]],
     },
@@ -178,7 +235,12 @@ function roomKinds(internals) {
       make: (sessionId, _, reader) => contentsOf(reader).seats.reconnectionOf(sessionId),
     },
   ];
-  return [schemaKind(trees), ...Object.values(COLLECTIONS).map((name) => collectionKind(trees, name)), TASK, ...finals.map((kind) => ({ keys: noKeys, isFinal: true, ...kind }))];
+  return [
+    schemaKind(trees),
+    ...Object.values(COLLECTIONS).map((name) => collectionKind(trees, name)),
+    TASK,
+    ...finals.map((kind) => ({ keys: noKeys, isFinal: true, ...kind })),
+  ];
 }
 
 module.exports = { roomKinds };

@@ -44,7 +44,10 @@ class RoomTypes {
 
   /** @returns {Array<{ name: string, Class: any, plan: Plan, defaults: object }>} */
   all() {
-    return this.internals.definitions().filter(([, Class]) => Class[PLAN]).map(([name, Class, defaults]) => ({ name, Class, plan: Class[PLAN], defaults }));
+    return this.internals
+      .definitions()
+      .filter(([, Class]) => Class[PLAN])
+      .map(([name, Class, defaults]) => ({ name, Class, plan: Class[PLAN], defaults }));
   }
 
   /** @param {string} name */
@@ -66,7 +69,8 @@ class RoomTypes {
   /** Throws if this process cannot take a room, as far as that is known without creating one. @param {Partial<import("./saves.cjs").Saved>} saved */
   check({ name, kind, family, shape }) {
     const type = this.all().find((one) => one.name === name);
-    if (!type || !this.#marksOf(type).includes(String(family ?? kind))) throw new Error("the next process has another 'version' or line of Colyseus");
+    if (!type || !this.#marksOf(type).includes(String(family ?? kind)))
+      throw new Error("the next process has another 'version' or line of Colyseus");
     if (type.plan.State) Shape.of(this.internals.trees, type.plan.State).match(shape);
   }
 
@@ -86,12 +90,16 @@ class RoomTypes {
     const known = this.#indexes.get(name);
     if (known && known.Class === type.Class) return known.classes;
     const program = this.#search(type);
-    for (const value of program.names.keys()) if (value !== process && !types.isProxy(value) && value instanceof EventEmitter) watchEmitter(value);
+    for (const value of program.names.keys())
+      if (value !== process && !types.isProxy(value) && value instanceof EventEmitter) watchEmitter(value);
     const { onCacheRoom, onRestoreRoom } = type.Class.prototype;
     const hasHooks = Boolean(onCacheRoom || onRestoreRoom);
     if (!hasHooks) watchReceivers(program, this.internals.core.Room);
     for (const counter of hasHooks ? [] : program.counters) {
-      if (!type.plan.leaveOut.has(counter)) warnOnce(`the room '${name}' takes numbers from '${counter}', a variable of a module. Each process counts for itself, so they can repeat after a move. Count in a field of the room, or name the variable in 'leaveOut'`);
+      if (!type.plan.leaveOut.has(counter))
+        warnOnce(
+          `the room '${name}' takes numbers from '${counter}', a variable of a module. Each process counts for itself, so they can repeat after a move. Count in a field of the room, or name the variable in 'leaveOut'`,
+        );
     }
     this.internals.filterEvents(name, (event, room) => this.fleet.passes(event, room));
     const classes = new Classes(program, roomKinds(this.internals));
@@ -103,13 +111,36 @@ class RoomTypes {
   #search({ Class, plan, defaults }) {
     const { core, schema, trees } = this.internals;
     const wrappers = methodsOf(plan.Movable.prototype).map(([name, method]) => [`method ${name}`, method]);
-    const shared = Object.entries({ matchMaker: core.matchMaker, presence: this.fleet.presence, driver: this.fleet.driver, logger: core.logger, server: this.fleet.server });
-    const named = [plan.Game, Class, ...Shape.of(trees, plan.State).classes.map(([one]) => one), ...plan.classes].map((one) => [one.name || "nameless", one]);
+    const shared = Object.entries({
+      matchMaker: core.matchMaker,
+      presence: this.fleet.presence,
+      driver: this.fleet.driver,
+      logger: core.logger,
+      server: this.fleet.server,
+    });
+    const named = [plan.Game, Class, ...Shape.of(trees, plan.State).classes.map(([one]) => one), ...plan.classes].map(
+      (one) => [one.name || "nameless", one],
+    );
     const options = Object.entries(defaults).map(([key, value]) => [`option ${key}`, value]);
-    const library = [core, schema, ...Object.values(core), ...Object.values(schema), ...Object.values(require("../../index.cjs")), ...this.fleet.exported];
-    const closed = [...library.filter((one) => !(one?.prototype instanceof core.Room)), ...this.all().map((type) => type.plan.Movable), ...[...wrappers, ...shared].map(([, value]) => value)];
+    const library = [
+      core,
+      schema,
+      ...Object.values(core),
+      ...Object.values(schema),
+      ...Object.values(require("../../index.cjs")),
+      ...this.fleet.exported,
+    ];
+    const closed = [
+      ...library.filter((one) => !(one?.prototype instanceof core.Room)),
+      ...this.all().map((type) => type.plan.Movable),
+      ...[...wrappers, ...shared].map(([, value]) => value),
+    ];
     const isRoomData = (/** @type {any} */ value) => value instanceof core.Room || schema.$changes in value;
-    return new Program(/** @type {Array<[string, unknown]>} */ ([...shared, ...wrappers, ...named, ...options]), closed, isRoomData);
+    return new Program(
+      /** @type {Array<[string, unknown]>} */ ([...shared, ...wrappers, ...named, ...options]),
+      closed,
+      isRoomData,
+    );
   }
 }
 

@@ -32,7 +32,9 @@ function wishOf(url) {
   const sessionId = query.get("sessionId");
   const token = query.get("reconnectionToken");
   // Only the client's own retries say "true". After `client.reconnect()`, it counts its uptime anew.
-  return roomId && sessionId ? { roomId, sessionId, token, isYoung: !token || query.get("skipHandshake") !== "true" } : undefined;
+  return roomId && sessionId
+    ? { roomId, sessionId, token, isYoung: !token || query.get("skipHandshake") !== "true" }
+    : undefined;
 }
 
 /** @param {string | undefined} url one with a query @param {string} name @param {string} value */
@@ -75,7 +77,9 @@ class Router {
       if (!wish) return this.#upgrade(request, socket, head);
       socket.on("error", () => socket.destroy());
       this.#waiting.set(socket, wish);
-      this.#route(wish, request, socket, head).catch(() => socket.destroy()).finally(() => this.#waiting.delete(socket));
+      this.#route(wish, request, socket, head)
+        .catch(() => socket.destroy())
+        .finally(() => this.#waiting.delete(socket));
     });
   }
 
@@ -83,7 +87,10 @@ class Router {
   listen() {
     const receive = (/** @type {Duplex} */ stream) => {
       stream.on("error", () => {});
-      this.#receive(stream).then((isTaken) => isTaken || stream.destroy(), () => stream.destroy());
+      this.#receive(stream).then(
+        (isTaken) => isTaken || stream.destroy(),
+        () => stream.destroy(),
+      );
     };
     return Promise.all([this.fleet.node.listen(SERVICE, receive), this.detours.listen()]);
   }
@@ -95,14 +102,18 @@ class Router {
   /** Has the players that this process forwards reconnect through another one, each as soon as it would. */
   async drain() {
     const { fleet } = this;
-    const isOld = () => this.#waiting.size === 0 && [...this.#forwarded.values()].every(({ from }) => from <= performance.now());
+    const isOld = () =>
+      this.#waiting.size === 0 && [...this.#forwarded.values()].every(({ from }) => from <= performance.now());
     await until(() => fleet.hasCrashed || isOld(), Math.min(HOLD_MAX_MS, fleet.deadline - performance.now()), LOOK_MS);
-    const socketsTo = (/** @type {string} */ owner) => [...this.#forwarded].filter(([, { node }]) => node === owner).map(([socket]) => socket);
+    const socketsTo = (/** @type {string} */ owner) =>
+      [...this.#forwarded].filter(([, { node }]) => node === owner).map(([socket]) => socket);
     const owners = new Set([...this.#forwarded.values()].map(({ node }) => node));
-    await Promise.all([...owners].map(async (node) => {
-      if (await this.detours.ask(node)) await until(() => socketsTo(node).length === 0, REROUTE_MS, LOOK_MS);
-      else await Promise.all(socketsTo(node).map((socket) => fleet.inTurn(1, () => socket.destroy())));
-    }));
+    await Promise.all(
+      [...owners].map(async (node) => {
+        if (await this.detours.ask(node)) await until(() => socketsTo(node).length === 0, REROUTE_MS, LOOK_MS);
+        else await Promise.all(socketsTo(node).map((socket) => fleet.inTurn(1, () => socket.destroy())));
+      }),
+    );
     await sleep(FLUSH_MS);
   }
 
@@ -132,15 +143,24 @@ class Router {
   async #route(wish, request, socket, head) {
     const { fleet } = this;
     const end = performance.now() + HOLD_MAX_MS;
-    for (let pause = LOOK_MS; !socket.destroyed && performance.now() < end; pause = Math.min(pause * 1.2, LOOK_MAX_MS)) {
+    for (
+      let pause = LOOK_MS;
+      !socket.destroyed && performance.now() < end;
+      pause = Math.min(pause * 1.2, LOOK_MAX_MS)
+    ) {
       if (await this.#admit(wish, request, socket, head)) return;
       // A player that reconnects can try another process.
       if (wish.token && (fleet.isCutOff || fleet.isLeaving)) break;
       const place = await this.#find(wish.roomId);
-      if (place === null && !fleet.matchMaker.getLocalRoomById(wish.roomId)) return this.#upgrade(request, socket, head);
+      if (place === null && !fleet.matchMaker.getLocalRoomById(wish.roomId))
+        return this.#upgrade(request, socket, head);
       if (place && (await this.#forward(place.node, request, socket, head))) {
         if (place.isMovable) this.#noteMovable(socket, wish);
-        if (!socket.destroyed) this.#forwarded.set(socket.once("close", () => this.#forwarded.delete(socket)), { node: place.node, from: matureAt(wish) });
+        if (!socket.destroyed)
+          this.#forwarded.set(
+            socket.once("close", () => this.#forwarded.delete(socket)),
+            { node: place.node, from: matureAt(wish) },
+          );
         return;
       }
       await sleep(pause);
@@ -162,7 +182,13 @@ class Router {
       return row && { node: row.node, isMovable: false };
     };
     let place = this.#places.get(roomId);
-    if (!place) this.#places.set(roomId, (place = ask().catch(() => undefined).finally(() => this.#places.delete(roomId))));
+    if (!place)
+      this.#places.set(
+        roomId,
+        (place = ask()
+          .catch(() => undefined)
+          .finally(() => this.#places.delete(roomId))),
+      );
     return place;
   }
 
@@ -179,14 +205,18 @@ class Router {
       const match = fleet.matches.get(roomId);
       if (fleet.arrivals.has(roomId) || match?.frozen) continue;
       // A refusal is final, so only the owner gives one. A former owner does not know the seats and tokens of its successor.
-      if (match?.isOpen && !fleet.isCutOff && !match.seats.knows(sessionId, token) && !(await match.isOwner())) return false;
+      if (match?.isOpen && !fleet.isCutOff && !match.seats.knows(sessionId, token) && !(await match.isOwner()))
+        return false;
       if (match ? !match.isOpen || fleet.isCutOff : !fleet.matchMaker.getLocalRoomById(roomId)) return false;
       if (match?.frozen) continue;
       if (match && token) {
         const expected = match.seats.expect(sessionId, token);
         if (expected === undefined) continue;
         // Colyseus 0.17 spoils a seat before it refuses a wrong token, so it must not find the seat.
-        request.url = expected === null ? withParameter(request.url, "sessionId", "-") : withParameter(request.url, "reconnectionToken", expected);
+        request.url =
+          expected === null
+            ? withParameter(request.url, "sessionId", "-")
+            : withParameter(request.url, "reconnectionToken", expected);
       } else if (match?.isAboutToMove) {
         // A player that joined now would hold the move up for 5 s.
         continue;

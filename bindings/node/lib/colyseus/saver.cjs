@@ -39,7 +39,9 @@ class Saver {
   }
 
   start() {
-    this.#timer = outside(() => setInterval(() => this.#look(), Math.min(this.match.plan.saveEveryMs || RETRY_MS, RETRY_MS)).unref());
+    this.#timer = outside(() =>
+      setInterval(() => this.#look(), Math.min(this.match.plan.saveEveryMs || RETRY_MS, RETRY_MS)).unref(),
+    );
   }
 
   stop() {
@@ -60,11 +62,16 @@ class Saver {
       if (!match.fleet.isLeaving) match.report(undefined);
     } catch (error) {
       // The first save of a room with hooks fails its creation.
-      if (!(error instanceof Obstacle) && (match.hasHooks || (error instanceof QuorateError && error.code !== "ERR" && error.code !== "TOOLARGE"))) throw error;
+      if (
+        !(error instanceof Obstacle) &&
+        (match.hasHooks || (error instanceof QuorateError && error.code !== "ERR" && error.code !== "TOOLARGE"))
+      )
+        throw error;
       this.error = error;
       match.report(messageOf(error));
       this.#blockedAt ??= performance.now();
-      if (this.#players === null || (this.#players === players && performance.now() - this.#blockedAt < STALE_MS)) return;
+      if (this.#players === null || (this.#players === players && performance.now() - this.#blockedAt < STALE_MS))
+        return;
       await match.claim?.save(match.note(messageOf(error)));
       this.#players = null;
     }
@@ -87,7 +94,8 @@ class Saver {
     try {
       await this.write();
     } catch (error) {
-      if (match.stage === "playing" && !this.error) warn(`the room ${match.room.roomId} is not saved: ${messageOf(error)}`);
+      if (match.stage === "playing" && !this.error)
+        warn(`the room ${match.room.roomId} is not saved: ${messageOf(error)}`);
       this.error = error;
     }
     return !this.error;

@@ -90,14 +90,19 @@ class Seats {
   get isChanging() {
     const { JOINED } = this.internals.core.ClientState;
     return [...this.all.values()].some(({ client, reconnection, until: end = 0 }) =>
-      reconnection ? end - performance.now() < ENDING_MS : client.state !== JOINED && !this.standIns.waitingFor(client.reconnectionToken),
+      reconnection
+        ? end - performance.now() < ENDING_MS
+        : client.state !== JOINED && !this.standIns.waitingFor(client.reconnectionToken),
     );
   }
 
   /** Why a seat cannot move. */
   get obstacle() {
     const name = [...this.all.values()].find((seat) => seat.reconnection && seat.hook && seat.hasRemoved)?.hook?.name;
-    return name && `${name}() has taken objects out of the state, and awaits a reconnection. Keep them in a field, and put them back in onReconnect`;
+    return (
+      name &&
+      `${name}() has taken objects out of the state, and awaits a reconnection. Keep them in a field, and put them back in onReconnect`
+    );
   }
 
   /** Runs a hook of a drop, and notes it in case that it waits for a reconnection. @param {Hook["name"]} name @param {any} client @param {number} code @param {() => unknown} run */
@@ -122,8 +127,13 @@ class Seats {
     if (this.reconnections.has(reconnection)) return;
     this.reconnections.add(reconnection);
     const objects = this.internals.trees.all(this.room.state);
-    Object.assign(seat, { reconnection, hasRemoved: seat.running?.ids.some((id) => !(id in objects)), until: typeof seconds === "number" ? performance.now() + seconds * 1000 : Infinity });
-    const end = () => seat.reconnection === reconnection && Object.assign(seat, { reconnection: undefined, hook: undefined });
+    Object.assign(seat, {
+      reconnection,
+      hasRemoved: seat.running?.ids.some((id) => !(id in objects)),
+      until: typeof seconds === "number" ? performance.now() + seconds * 1000 : Infinity,
+    });
+    const end = () =>
+      seat.reconnection === reconnection && Object.assign(seat, { reconnection: undefined, hook: undefined });
     reconnection.promise.then(end, end);
     this.onKept();
     for (const method of ["then", "catch"]) {
@@ -148,7 +158,9 @@ class Seats {
 
   /** Returns the token that has replaced one of which the player has not heard yet. @param {string} token */
   latestToken(token) {
-    return [...this.all.values()].find(({ used }) => used !== undefined && used === token)?.client.reconnectionToken ?? token;
+    return (
+      [...this.all.values()].find(({ used }) => used !== undefined && used === token)?.client.reconnectionToken ?? token
+    );
   }
 
   /** Gives a player that is back the token that it came with, instead of a new one. @param {any} client */
@@ -172,7 +184,10 @@ class Seats {
   /** Whether the fleet may be the cause of a drop. @param {any} client @param {number} code */
   #isBlameless(client, code) {
     const seat = this.#of(client);
-    return seat !== undefined && (code === BROKEN || code === MAY_RECONNECT || (seat.used !== undefined && client.readyState !== OPEN));
+    return (
+      seat !== undefined &&
+      (code === BROKEN || code === MAY_RECONNECT || (seat.used !== undefined && client.readyState !== OPEN))
+    );
   }
 
   /** Lets the game keep the seat of a player that dropped before its reconnection was complete. @param {any} client @param {number} code */
@@ -208,7 +223,10 @@ class Seats {
     const seat = this.all.get(sessionId);
     if (!seat) return token;
     if (!this.knows(sessionId, token)) return null;
-    if (this.internals.awaitsToken(this.room, seat.client.reconnectionToken) || this.standIns.waitingFor(seat.client.reconnectionToken)) {
+    if (
+      this.internals.awaitsToken(this.room, seat.client.reconnectionToken) ||
+      this.standIns.waitingFor(seat.client.reconnectionToken)
+    ) {
       seat.used = token;
       return seat.client.reconnectionToken;
     }
@@ -221,13 +239,22 @@ class Seats {
   save(withData) {
     const { internals, room } = this;
     const places = new Map(Array.from(room.clients, (client, at) => [client, at]));
-    const seats = [...this.all.values()].sort((a, b) => (places.get(a.client) ?? places.size) - (places.get(b.client) ?? places.size));
+    const seats = [...this.all.values()].sort(
+      (a, b) => (places.get(a.client) ?? places.size) - (places.get(b.client) ?? places.size),
+    );
     const views = withData ? [...new Set(seats.map((seat) => seat.client.view).filter(Boolean))] : [];
     const players = seats.map(({ client, used, until: end, hook, hasLeft, shape, reconnection }) => {
       const { sessionId, reconnectionToken, auth, userData } = client;
       const seconds = reconnection ? Math.max(LEFT_MIN_S, (Number(end) - performance.now()) / 1000) : undefined;
       const fields = { sessionId, id: sessionId, reconnectionToken, ...(withData && { auth, userData }) };
-      return { fields, used, seconds, view: views.indexOf(client.view), shape, ...(reconnection ? { hook, hasLeft } : { queue: internals.queueOf(client), closing: client.ref.closing }) };
+      return {
+        fields,
+        used,
+        seconds,
+        view: views.indexOf(client.view),
+        shape,
+        ...(reconnection ? { hook, hasLeft } : { queue: internals.queueOf(client), closing: client.ref.closing }),
+      };
     });
     const reservations = internals.reservations(room).filter(([sessionId]) => !this.all.has(sessionId));
     return { players, views: views.map((view) => internals.trees.saveView(room.state, view)), reservations };
@@ -248,7 +275,8 @@ class Seats {
   /** @param {SavedSeats} saved */
   restoreViews({ players, views }) {
     const restored = views.map((view) => this.internals.trees.restoreView(this.room.state, view));
-    for (const { fields, view } of players) Object.assign(this.all.get(fields.sessionId)?.client, { view: restored[view] });
+    for (const { fields, view } of players)
+      Object.assign(this.all.get(fields.sessionId)?.client, { view: restored[view] });
   }
 
   /** Returns the awaited reconnection of a restored seat, or one that is over. @param {string | undefined} sessionId */
@@ -270,18 +298,28 @@ class Seats {
     const waiting = [...this.all.values()].filter(({ hook }) => hook);
     const carried = new Set(activity.tasks);
     // The hook gets back the timers that it started the first time, so that it can still clear them.
-    activity.substitute = ({ seat, callback }) => [...carried].find((task) => seat && task.seat === seat && String(task.callback) === String(callback) && carried.delete(task));
+    activity.substitute = ({ seat, callback }) =>
+      [...carried].find(
+        (task) => seat && task.seat === seat && String(task.callback) === String(callback) && carried.delete(task),
+      );
     for (const { client, hook } of waiting) this.internals.drop(this.room, client, Number(hook?.code)).catch(() => {});
     const isReplayed = await until(() => waiting.every((seat) => seat.isReplayed), REPLAY_MAX_MS, 1);
     activity.substitute = undefined;
-    if (!isReplayed) throw new Error(`${waiting[0].hook?.name}() awaits a reconnection, and does not get there when it runs again. Use onDrop, onReconnect and onLeave without await`);
+    if (!isReplayed)
+      throw new Error(
+        `${waiting[0].hook?.name}() awaits a reconnection, and does not get there when it runs again. Use onDrop, onReconnect and onLeave without await`,
+      );
   }
 
   /** Lets the players that were connected at the save come back. @param {SavedSeats} saved @param {boolean} isPlanned */
   awaitPlayers({ players }, isPlanned) {
     for (const { fields, queue, closing } of players.filter(({ seconds }) => seconds === undefined)) {
       const client = this.all.get(fields.sessionId)?.client;
-      this.standIns.hold(client, { isQuiet: false, isInSync: isPlanned && !queue, ms: this.plan.reconnectSeconds * 1000 });
+      this.standIns.hold(client, {
+        isQuiet: false,
+        isInSync: isPlanned && !queue,
+        ms: this.plan.reconnectSeconds * 1000,
+      });
       for (const bytes of (isPlanned && queue) || []) client.raw(bytes);
       if (closing) client.leave(...closing);
     }

@@ -72,7 +72,9 @@ class Singletons {
   /** Creates a singleton anew whose room could not go on. No process would do so before its next start. @param {import("./saves.cjs").Saved} saved */
   async replace({ name, options }) {
     if (!this.fleet.types.all().some((type) => type.name === name && type.plan.isSingleton)) return;
-    await this.fleet.internals.createHere(name, options).catch((/** @type {unknown} */ error) => warn(`the room '${name}' is not created anew: ${messageOf(error)}`));
+    await this.fleet.internals
+      .createHere(name, options)
+      .catch((/** @type {unknown} */ error) => warn(`the room '${name}' is not created anew: ${messageOf(error)}`));
   }
 }
 

@@ -33,14 +33,20 @@ class Obstacle extends QuorateError {
 /** Returns the oldest async call of a room that a move would cut off. @param {Match} match */
 function workOf({ activity, seats, hasHooks }) {
   const work = hasHooks ? undefined : [...activity.work].find(({ seat }) => !seats.all.get(seat ?? "")?.reconnection);
-  return work && { title: typeof work.what === "string" ? `${work.what}()` : work.what.title, ms: performance.now() - work.since };
+  return (
+    work && {
+      title: typeof work.what === "string" ? `${work.what}()` : work.what.title,
+      ms: performance.now() - work.since,
+    }
+  );
 }
 
 /** @param {Match} match */
 function captureContents(match) {
   if (IS_BUNDLED) throw new Obstacle(`quorate is a part of the game's bundle. ${ADVICE}`);
   const work = workOf(match);
-  if (work && match.activity.sleeps().some((ms) => ms >= SHORT_MS)) throw new Obstacle(`${work.title} awaits a timer. ${SPLIT}`);
+  if (work && match.activity.sleeps().some((ms) => ms >= SHORT_MS))
+    throw new Obstacle(`${work.title} awaits a timer. ${SPLIT}`);
   if (work && work.ms > LONG_MS) throw new Obstacle(`${work.title} is still running. ${SPLIT}`);
   const { contents, obstacle = match.seats.obstacle } = match.contents.save();
   if (obstacle) throw new Obstacle(obstacle);
@@ -54,7 +60,11 @@ const namedTimers = ({ activity }) => activity.active().filter(({ callback }) =>
 /** @param {Match} match @returns {Partial<Saved>} */
 function captureState(match) {
   const { room, shape } = match;
-  return { state: shape.save(room.state), cached: room.onCacheRoom?.(), timers: namedTimers(match).map((task) => [task.settings, task.callback, task.args, task.progress]) };
+  return {
+    state: shape.save(room.state),
+    cached: room.onCacheRoom?.(),
+    timers: namedTimers(match).map((task) => [task.settings, task.callback, task.args, task.progress]),
+  };
 }
 
 /** @param {Match} match @param {boolean} isOnlyState @returns {Saved} */
@@ -62,7 +72,8 @@ function capture(match, isOnlyState = match.hasHooks) {
   const { room, internals } = match;
   const listing = { ...internals.listing(room) };
   for (const own of ["roomId", "processId", "publicAddress", "clients", "locked"]) delete listing[own];
-  if (match.hasSchema && room.state.constructor !== match.shape.classes[0]?.[0]) throw new Obstacle("this.state is of another class than after onCreate. Set it there, and keep its class");
+  if (match.hasSchema && room.state.constructor !== match.shape.classes[0]?.[0])
+    throw new Obstacle("this.state is of another class than after onCreate. Set it there, and keep its class");
   return {
     ...(isOnlyState ? captureState(match) : captureContents(match)),
     name: room.roomName,
@@ -85,15 +96,28 @@ function capture(match, isOnlyState = match.hasHooks) {
 /** Returns a function that puts back the numbers, strings and flags of a room and its state. @param {Match} match */
 function keepPrimitives({ room, internals }) {
   const { trees } = internals;
-  const typed = Object.values(trees.all(room.state)).flatMap(({ ref }) => trees.fieldsOf(ref.constructor).filter((field) => !field.deprecated).map(({ name }) => [ref, name]));
-  const fields = [...internals.fieldsOfRoom(room).map((key) => [room, key]), ...typed].map(([object, key]) => [object, key, object[key]]);
-  return () => fields.forEach(([object, key, value]) => typeof object[key] === "object" || Reflect.set(object, key, value));
+  const typed = Object.values(trees.all(room.state)).flatMap(({ ref }) =>
+    trees
+      .fieldsOf(ref.constructor)
+      .filter((field) => !field.deprecated)
+      .map(({ name }) => [ref, name]),
+  );
+  const fields = [...internals.fieldsOfRoom(room).map((key) => [room, key]), ...typed].map(([object, key]) => [
+    object,
+    key,
+    object[key],
+  ]);
+  return () =>
+    fields.forEach(([object, key, value]) => typeof object[key] === "object" || Reflect.set(object, key, value));
 }
 
 /** @param {Match} match @param {Saved} saved @param {number} gap */
 function restoreState(match, saved, gap) {
   const { room, shape, activity } = match;
-  if (!match.hasHooks && !saved.family) warnOnce(`rooms '${saved.name}' come from quorate 0.3, which saved only their typed state. Their other fields and their timers start anew`);
+  if (!match.hasHooks && !saved.family)
+    warnOnce(
+      `rooms '${saved.name}' come from quorate 0.3, which saved only their typed state. Their other fields and their timers start anew`,
+    );
   if (saved.state) {
     room.state = shape.restore(saved.state, gap, shape.match(saved.shape));
     match.internals.trees.setNextId(room.state, saved.nextId + gap);

@@ -113,8 +113,10 @@ class StandIns {
     this.internals = internals;
     this.room = room;
     const { checkReconnectionToken, onReconnect } = room;
-    room.checkReconnectionToken = (/** @type {string} */ token) => this.waitingFor(token)?.sessionId ?? checkReconnectionToken.call(room, token);
-    room.onReconnect = (/** @type {any} */ client) => (this.absent.get(client)?.isQuiet ? undefined : onReconnect?.call(room, client));
+    room.checkReconnectionToken = (/** @type {string} */ token) =>
+      this.waitingFor(token)?.sessionId ?? checkReconnectionToken.call(room, token);
+    room.onReconnect = (/** @type {any} */ client) =>
+      this.absent.get(client)?.isQuiet ? undefined : onReconnect?.call(room, client);
     internals.divertJoins(room, (client, { reconnectionToken }, join) => {
       const waiting = this.waitingFor(reconnectionToken);
       return join(waiting?.sessionId === client.sessionId ? internals.revive(room, waiting, client) : client);
@@ -134,7 +136,8 @@ class StandIns {
 
   /** Returns the client with this token, if it has no connection. @param {unknown} token */
   waitingFor(token) {
-    for (const [client, { socket }] of this.absent) if (client.reconnectionToken === token && client.ref === socket) return client;
+    for (const [client, { socket }] of this.absent)
+      if (client.reconnectionToken === token && client.ref === socket) return client;
     return undefined;
   }
 
@@ -157,9 +160,15 @@ class StandIns {
     const { internals, room } = this;
     const queue = internals.beginQueue(client);
     const socket = (client.ref = new NoSocket((bytes) => queue.push(Buffer.from(bytes))));
-    const expire = () => (client.ref === socket ? internals.drop(room, client, socket.closing?.[0] ?? BROKEN) : client.ref.terminate());
+    const expire = () =>
+      client.ref === socket ? internals.drop(room, client, socket.closing?.[0] ?? BROKEN) : client.ref.terminate();
     const timer = outside(() => setTimeout(expire, Math.min(ms, GRACE_MS)).unref());
-    this.absent.set(client, { socket, timer, isQuiet, sets: isInSync ? internals.trees.setsOf(room.state) : undefined });
+    this.absent.set(client, {
+      socket,
+      timer,
+      isQuiet,
+      sets: isInSync ? internals.trees.setsOf(room.state) : undefined,
+    });
   }
 
   /** Makes a connected player reconnect, without the game's notice. @param {any} client @param {boolean} isReachable whether its connection still works */

@@ -45,7 +45,8 @@ class Shape {
   /** Returns the counterpart of each class of another release. Throws unless this one has only appended to it. @param {string} description */
   match(description = this.description) {
     let found = this.#matches.get(description);
-    if (!found) this.#matches.set(description, (found = matchClasses(JSON.parse(description), JSON.parse(this.description))));
+    if (!found)
+      this.#matches.set(description, (found = matchClasses(JSON.parse(description), JSON.parse(this.description))));
     return found;
   }
 
@@ -55,7 +56,10 @@ class Shape {
     if (typeof type === "string" || type.quantized) return type;
     const [[kind, element]] = Object.entries(type);
     if (kind in COLLECTIONS && !type.stream) return [kind, this.#describe(name, element)];
-    throw new QuorateError("CONFIG", `the field '${name}' cannot move: its type is none of schema, ${Object.keys(COLLECTIONS).join(", ")}`);
+    throw new QuorateError(
+      "CONFIG",
+      `the field '${name}' cannot move: its type is none of schema, ${Object.keys(COLLECTIONS).join(", ")}`,
+    );
   }
 
   /**
@@ -73,13 +77,24 @@ class Shape {
     seen.add(id);
     const save = (/** @type {unknown} */ child) => this.save(child, seen);
     const number = this.numbers.get(value.constructor);
-    if (number !== undefined) return [id, number, this.classes[number][1].map((field) => (field.deprecated ? undefined : save(value[field.name])))];
+    if (number !== undefined)
+      return [
+        id,
+        number,
+        this.classes[number][1].map((field) => (field.deprecated ? undefined : save(value[field.name]))),
+      ];
     const { MapSchema, ArraySchema, SetSchema, CollectionSchema } = trees.schema;
     if (value instanceof MapSchema) return [id, "map", Array.from(value, ([key, child]) => [key, save(child)])];
     if (value instanceof ArraySchema) return [id, "array", Array.from(value, save)];
-    if (!(value instanceof SetSchema || value instanceof CollectionSchema)) throw new TypeError(`the state holds a ${value.constructor?.name}, which its schema does not know`);
+    if (!(value instanceof SetSchema || value instanceof CollectionSchema))
+      throw new TypeError(`the state holds a ${value.constructor?.name}, which its schema does not know`);
     const { entries, next } = trees.indexed(value);
-    return [id, value instanceof SetSchema ? "set" : "collection", entries.map(([index, child]) => [index, save(child)]), next];
+    return [
+      id,
+      value instanceof SetSchema ? "set" : "collection",
+      entries.map(([index, child]) => [index, save(child)]),
+      next,
+    ];
   }
 
   /**
@@ -95,12 +110,17 @@ class Shape {
     if (kind === undefined) return made.get(id);
     const { trees } = this;
     const restore = (/** @type {unknown} */ child) => this.restore(child, gap, classes, made);
-    const [Class, fields] = typeof kind === "number" ? this.classes[classes[kind].number] : [trees.schema[COLLECTIONS[/** @type {keyof COLLECTIONS} */ (kind)]]];
+    const [Class, fields] =
+      typeof kind === "number"
+        ? this.classes[classes[kind].number]
+        : [trees.schema[COLLECTIONS[/** @type {keyof COLLECTIONS} */ (kind)]]];
     const value = new Class();
     trees.setId(value, id);
     made.set(id, value);
     if (fields) {
-      classes[kind].indexes.forEach((index, old) => fields[index].deprecated || (value[fields[index].name] = restore(contents[old])));
+      classes[kind].indexes.forEach(
+        (index, old) => fields[index].deprecated || (value[fields[index].name] = restore(contents[old])),
+      );
     } else if (kind === "map") {
       for (const [key, child] of contents) value.set(key, restore(child));
     } else if (kind === "array") {

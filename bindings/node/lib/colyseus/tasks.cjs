@@ -83,7 +83,9 @@ class Task {
   /** @param {any[]} words @param {unknown} [self] */
   call(words, self = this.handle) {
     const { activity, callback } = this;
-    return activity.run(this, () => (typeof callback === "string" ? activity.room[callback](...words) : callback.apply(self, words)));
+    return activity.run(this, () =>
+      typeof callback === "string" ? activity.room[callback](...words) : callback.apply(self, words),
+    );
   }
 }
 
@@ -195,7 +197,11 @@ class Loop extends Ticking {
 class ClockTimer extends Task {
   start() {
     const [name, ms] = this.settings;
-    this.handle = this.activity.original[name]((/** @type {any[]} */ ...words) => this.activity.guardUnlessHandled(() => this.call(words)), ms, ...this.args);
+    this.handle = this.activity.original[name](
+      (/** @type {any[]} */ ...words) => this.activity.guardUnlessHandled(() => this.call(words)),
+      ms,
+      ...this.args,
+    );
   }
 
   get isActive() {
@@ -226,7 +232,9 @@ class Handler extends Task {
 
   start() {
     const [type, name, ...validator] = this.settings;
-    this.#remove = this.activity.original[name](type, ...validator, (/** @type {any[]} */ ...words) => this.call(words, null));
+    this.#remove = this.activity.original[name](type, ...validator, (/** @type {any[]} */ ...words) =>
+      this.call(words, null),
+    );
     this.handle = cancelTask.bind(null, this);
   }
 
@@ -239,7 +247,9 @@ class Handler extends Task {
 /** A listener on an emitter of the process. */
 class Listener extends Task {
   // An emitter removes a wrapper when it is given the wrapper's `listener`.
-  hear = Object.defineProperty((/** @type {any[]} */ ...words) => this.activity.deliver(this, words), "listener", { get: () => this.callback });
+  hear = Object.defineProperty((/** @type {any[]} */ ...words) => this.activity.deliver(this, words), "listener", {
+    get: () => this.callback,
+  });
 
   get emitter() {
     return this.settings[1];
@@ -288,6 +298,13 @@ class Subscription extends Listener {
 }
 
 /** @type {Record<string, typeof Task>} */
-const TASKS = { timer: Timer, "clock timer": ClockTimer, loop: Loop, handler: Handler, listener: Listener, subscription: Subscription };
+const TASKS = {
+  timer: Timer,
+  "clock timer": ClockTimer,
+  loop: Loop,
+  handler: Handler,
+  listener: Listener,
+  subscription: Subscription,
+};
 
 module.exports = { TASKS, Task, cancelTask, taskOf };

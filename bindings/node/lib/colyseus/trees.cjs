@@ -28,7 +28,12 @@ class Trees {
       [schema, ["$refId", "$changes", "$childType", "ChangeTree", "TypeContext", "Decoder"]],
       [new schema.Encoder(new schema.Reflection()).root, ["nextUniqueId", "changeTrees"]],
       [new schema.SetSchema(), ["$items", "$refId"]],
-      [new schema.StateView(), this.line === "0.17" ? ["visible"] : ["_bindRoot", "isVisible", "markVisible", "addTag", "hasTagOnTree", "isSubscribed", "_setSubscribed"]],
+      [
+        new schema.StateView(),
+        this.line === "0.17"
+          ? ["visible"]
+          : ["_bindRoot", "isVisible", "markVisible", "addTag", "hasTagOnTree", "isSubscribed", "_setSubscribed"],
+      ],
     ];
   }
 
@@ -52,7 +57,9 @@ class Trees {
   untypedKeys(ref, Base) {
     let own = this.#ownKeys.get(ref.constructor);
     if (!own) {
-      const typed = this.fieldsOf(ref.constructor).flatMap(({ name }) => (this.line === "0.17" ? [name, `_${name}`] : [name]));
+      const typed = this.fieldsOf(ref.constructor).flatMap(({ name }) =>
+        this.line === "0.17" ? [name, `_${name}`] : [name],
+      );
       this.#ownKeys.set(ref.constructor, (own = new Set([...Object.getOwnPropertyNames(new Base()), ...typed])));
     }
     return Object.getOwnPropertyNames(ref).filter((key) => !own.has(key) && key[0] !== "~");
@@ -169,21 +176,34 @@ class Trees {
    * @param {Map<number, number[]>} [sets] what the client has in each set
    */
   repair(state, encodeWhole, idsIn, sets) {
-    const number = (/** @type {number} */ value, /** @type {number[]} */ bytes = []) => (this.schema.encode.number(bytes, value, { offset: 0 }), bytes);
+    const number = (/** @type {number} */ value, /** @type {number[]} */ bytes = []) => (
+      this.schema.encode.number(bytes, value, { offset: 0 }),
+      bytes
+    );
     const operationsFor = (/** @type {Ref} */ ref) => {
-      if (ref instanceof this.schema.Schema) return this.fieldsOf(ref.constructor).filter((field) => !field.deprecated && (ref[field.name] ?? null) === null).map((field) => DELETE | field.index);
+      if (ref instanceof this.schema.Schema)
+        return this.fieldsOf(ref.constructor)
+          .filter((field) => !field.deprecated && (ref[field.name] ?? null) === null)
+          .map((field) => DELETE | field.index);
       // The client of 0.17 numbers the elements of a set by itself, and would lose count if it were filled again.
       const gone = sets?.get(this.idOf(ref))?.filter((index) => !ref.$items.has(index));
       return gone?.flatMap((index) => [DELETE, ...number(index)]) ?? (this.line === "0.17" ? [CLEAR] : []);
     };
-    const repairs = Object.values(this.all(state)).map(({ ref }) => ({ id: this.idOf(ref), operations: operationsFor(ref) })).filter(({ operations }) => operations.length > 0);
+    const repairs = Object.values(this.all(state))
+      .map(({ ref }) => ({ id: this.idOf(ref), operations: operationsFor(ref) }))
+      .filter(({ operations }) => operations.length > 0);
     if (repairs.length === 0) return undefined;
     const whole = encodeWhole();
     // A client complains of objects that it does not see.
     const seen = idsIn?.(whole);
-    const patch = repairs.flatMap(({ id, operations }) => (seen?.has(id) === false ? [] : [SWITCH_TO_STRUCTURE, ...number(id), ...operations]));
+    const patch = repairs.flatMap(({ id, operations }) =>
+      seen?.has(id) === false ? [] : [SWITCH_TO_STRUCTURE, ...number(id), ...operations],
+    );
     // In one patch with the clearing, the client finds its objects again by their ids.
-    return Buffer.concat([Buffer.from(patch), ...(this.line === "0.17" ? [Buffer.from([SWITCH_TO_STRUCTURE, 0]), whole] : [])]);
+    return Buffer.concat([
+      Buffer.from(patch),
+      ...(this.line === "0.17" ? [Buffer.from([SWITCH_TO_STRUCTURE, 0]), whole] : []),
+    ]);
   }
 }
 

@@ -86,7 +86,8 @@ class Vacancies {
     const table = await fleet.table();
     await timeSlice();
     // Only the save tells the kind of the room, so this is the best place for any kind.
-    const places = table.get(processId)?.kinds.map((kind) => Ring.of(table, kind).earliestPlace(processId, roomId)) ?? [];
+    const places =
+      table.get(processId)?.kinds.map((kind) => Ring.of(table, kind).earliestPlace(processId, roomId)) ?? [];
     const waitedMs = Math.min(places.length > 0 ? Math.min(...places) * TURN_MS : 0, WAIT_MAX_MS);
     if (await isSettledAfter(waitedMs)) return;
     const bytes = await fleet.node.saved(name);
@@ -97,10 +98,16 @@ class Vacancies {
     if (!isOurs) return;
     const isReadable = saved && (saved.lacks || fleet.types.accepts(saved));
     const place = Ring.of(table, markOf(bytes)).place(processId, roomId, saved?.failedIn);
-    for (let ms = waitedMs; ms < HEIR_MS && saved?.heir && (await fleet.table()).has(saved.heir); ms += TURN_MS) if (await isSettledAfter(TURN_MS)) return;
+    for (let ms = waitedMs; ms < HEIR_MS && saved?.heir && (await fleet.table()).has(saved.heir); ms += TURN_MS)
+      if (await isSettledAfter(TURN_MS)) return;
     if (await isSettledAfter((isReadable ? place * TURN_MS : EXPIRY_MS) - waitedMs)) return;
     // This process may be the former owner, and not know yet.
-    await until(async () => !(fleet.matches.has(roomId) || fleet.arrivals.has(roomId)) || fleet.node.owner(name), Infinity, 100, RETRY_MS);
+    await until(
+      async () => !(fleet.matches.has(roomId) || fleet.arrivals.has(roomId)) || fleet.node.owner(name),
+      Infinity,
+      100,
+      RETRY_MS,
+    );
     if (!fleet.isLeaving) await fleet.track(this.#take(name, roomId, bytes));
   }
 
@@ -119,7 +126,8 @@ class Vacancies {
       if (saved) await fleet.singletons.replace(saved);
     };
     if (saved?.lacks) return giveUp(`it has no whole save, because ${saved.lacks}`);
-    if (!saved || !fleet.types.accepts(saved)) return giveUp("no process can read its save, which is of another schema, 'version' or line of Colyseus");
+    if (!saved || !fleet.types.accepts(saved))
+      return giveUp("no process can read its save, which is of another schema, 'version' or line of Colyseus");
     const failures = saved.isPlanned ? 0 : saved.failures + 1;
     if (failures > FAILURES_MAX) return giveUp(`${FAILURES_MAX} processes in a row failed with it`);
     const arrival = new Arrival(fleet);
@@ -128,7 +136,10 @@ class Vacancies {
       await timeSlice();
       await arrival.restore(expected);
       await arrival.open(claim, failures);
-      if (saved.underWay) warn(`the room ${roomId} goes on from a save that was made during ${saved.underWay}. The rest of that call is lost`);
+      if (saved.underWay)
+        warn(
+          `the room ${roomId} goes on from a save that was made during ${saved.underWay}. The rest of that call is lost`,
+        );
     } catch (error) {
       warn(`the room ${roomId} is not restored here: ${messageOf(error)}`);
     }
@@ -137,7 +148,10 @@ class Vacancies {
     // What failed may work again soon.
     if (!fleet.isLeaving) await sleep(failures * RETRY_MS);
     const failedIn = [...(saved.failedIn ?? []), fleet.matchMaker.processId];
-    await fleet.release(claim, pack(markOf(expected), { ...saved, isPlanned: false, heir: undefined, failures, failedIn }));
+    await fleet.release(
+      claim,
+      pack(markOf(expected), { ...saved, isPlanned: false, heir: undefined, failures, failedIn }),
+    );
   }
 }
 

@@ -68,7 +68,8 @@ class Claims {
   /** @param {Data} prefix @param {number} number */
   vacant(prefix, number) {
     this.watchers.set(number, keyOf(prefix));
-    for (const { name, epoch } of this.#entries.values()) if (!epoch && name.startsWith(keyOf(prefix))) this.tell(number, name);
+    for (const { name, epoch } of this.#entries.values())
+      if (!epoch && name.startsWith(keyOf(prefix))) this.tell(number, name);
     return null;
   }
 }

@@ -6,7 +6,8 @@
 const { Adapter, ClusterAdapter, MessageType } = require("socket.io-adapter");
 const { QuorateError } = require("../error.cjs");
 
-if (!MessageType) throw new Error("quorate/socket.io needs socket.io-adapter 2.5.4 or later: run `npm update socket.io-adapter`");
+if (!MessageType)
+  throw new Error("quorate/socket.io needs socket.io-adapter 2.5.4 or later: run `npm update socket.io-adapter`");
 
 const { holdBack } = require("./hold.cjs");
 const { isRecoverable, offsetOf } = require("./log.cjs");
@@ -51,7 +52,9 @@ class QuorateAdapter extends ClusterAdapter {
     this.on("join-room", (room, id) => this.connected.has(id) && this.online?.set(id, String(room), true));
     this.on("leave-room", (room, id) => this.connected.has(id) && this.online?.set(id, String(room), false));
     // A dynamic namespace gets the middlewares of its parent after its adapter is made.
-    Promise.resolve().then(() => nsp.use((socket, next) => void (nsp.adapter === this ? this.admit(socket, next) : next())));
+    Promise.resolve().then(() =>
+      nsp.use((socket, next) => void (nsp.adapter === this ? this.admit(socket, next) : next())),
+    );
   }
 
   /** @param {unknown} room undefined for the whole namespace */
@@ -97,7 +100,10 @@ class QuorateAdapter extends ClusterAdapter {
     if (socket && !this.connected.has(id)) {
       this.connected.add(id);
       // The client hears of its connection when the listeners of `connection` have run, and their joins are in effect.
-      holdBack(socket.conn, Promise.resolve().then(() => this.inEffect(socket.rooms)));
+      holdBack(
+        socket.conn,
+        Promise.resolve().then(() => this.inEffect(socket.rooms)),
+      );
       this.list(id, true);
       this.recovery?.connected(socket);
     }
@@ -106,7 +112,9 @@ class QuorateAdapter extends ClusterAdapter {
 
   /** Writes a socket into the sets of who is online. @param {string} id @param {boolean} isNew */
   list(id, isNew) {
-    if (this.online) for (const room of [undefined, ...[...(this.sids.get(id) ?? [])].map(String)]) this.online.set(id, room, true, isNew);
+    if (this.online)
+      for (const room of [undefined, ...[...(this.sids.get(id) ?? [])].map(String)])
+        this.online.set(id, room, true, isNew);
   }
 
   /** Calls `visit` for each local socket that a broadcast reaches. @param {{ rooms: Iterable<string>, except?: Iterable<string> }} opts @param {(socket: any) => void} visit */
@@ -143,14 +151,20 @@ class QuorateAdapter extends ClusterAdapter {
 
   /** Sends to the other servers that have members in the rooms. Throws if it cannot be encoded. @param {number} type @param {any} data */
   tell(type, data) {
-    if (!data.opts?.flags?.local) this.fleet.send(this.channelsOf(data.opts?.rooms), { type, nsp: this.nsp.name, data });
+    if (!data.opts?.flags?.local)
+      this.fleet.send(this.channelsOf(data.opts?.rooms), { type, nsp: this.nsp.name, data });
   }
 
   /** The same, and waits for their responses. @param {Message["type"]} type @param {any} data @param {import("./requests.cjs").Request["take"]} take @param {number} [timeoutMs] */
   ask(type, data, take, timeoutMs = data.opts?.flags?.timeout || this.fleet.settings.requestTimeoutMs) {
     if (data.opts?.flags?.local) return Promise.resolve();
     if (this.fleet.isOver) return Promise.reject(new QuorateError("STOPPED", "the adapter has stopped"));
-    return this.fleet.requests.ask(this.channelsOf(data.opts?.rooms), { type, nsp: this.nsp.name, data }, timeoutMs, take);
+    return this.fleet.requests.ask(
+      this.channelsOf(data.opts?.rooms),
+      { type, nsp: this.nsp.name, data },
+      timeoutMs,
+      take,
+    );
   }
 
   /** @param {any} message */
@@ -174,11 +188,13 @@ class QuorateAdapter extends ClusterAdapter {
     const { log } = this.fleet;
     if (type === "takeover") return this.recovery?.takenOver(data.sid, data.generation);
     if (type === "lost") return data.opts && this.drop(data.opts);
-    if (type === "rooms") return this.fleet.requests.respond(uid, "answer", { requestId: seq, rooms: [...this.rooms.keys()] });
+    if (type === "rooms")
+      return this.fleet.requests.respond(uid, "answer", { requestId: seq, rooms: [...this.rooms.keys()] });
     const offset = log && offsetOf(log.position);
     if (this.recovery && type === MessageType.BROADCAST && !message.isRequest && !data.opts.flags?.volatile) {
       data.opts.except = data.opts.except.concat(this.recovery.haveSeen(uid, seq));
-      if (isRecoverable(data.packet, data.opts.flags)) this.each(data.opts, ({ id }) => this.recovery?.sent(id, offset));
+      if (isRecoverable(data.packet, data.opts.flags))
+        this.each(data.opts, ({ id }) => this.recovery?.sent(id, offset));
     }
     this.onMessage(/** @type {any} */ (Object.assign(message, { uid })), offset);
     if (type === MessageType.SOCKETS_JOIN && message.isRequest) {
@@ -267,7 +283,11 @@ class QuorateAdapter extends ClusterAdapter {
   async fetchSockets(opts) {
     /** @type {any[][]} */
     const remote = [];
-    const asked = this.ask(MessageType.FETCH_SOCKETS, { opts: plain(opts) }, ({ data }) => remote.push(data.sockets) > 0);
+    const asked = this.ask(
+      MessageType.FETCH_SOCKETS,
+      { opts: plain(opts) },
+      ({ data }) => remote.push(data.sockets) > 0,
+    );
     const [own] = await Promise.all([local.fetchSockets.call(this, opts), asked]);
     return own.concat(remote.flat());
   }
@@ -278,8 +298,15 @@ class QuorateAdapter extends ClusterAdapter {
     if (typeof ack !== "function") return this.tell(MessageType.SERVER_SIDE_EMIT, { packet });
     /** @type {unknown[]} */
     const responses = [];
-    const asked = this.ask(MessageType.SERVER_SIDE_EMIT, { packet: packet.slice(0, -1) }, ({ data }) => responses.push(data.packet) > 0);
-    return void asked.then(() => ack(null, responses), (error) => ack(error, responses));
+    const asked = this.ask(
+      MessageType.SERVER_SIDE_EMIT,
+      { packet: packet.slice(0, -1) },
+      ({ data }) => responses.push(data.packet) > 0,
+    );
+    return void asked.then(
+      () => ack(null, responses),
+      (error) => ack(error, responses),
+    );
   }
 
   /** What `allSockets` gives: the ids on all servers. @param {Set<string>} rooms */
@@ -293,7 +320,8 @@ class QuorateAdapter extends ClusterAdapter {
     if (!(await fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the adapter has not joined its cluster");
     /** @type {Array<{ rooms: Iterable<string> }>} */
     let answers = [{ rooms: [...this.rooms.keys()] }];
-    if (fleet.hasOlder(true) || fleet.hasOlder(false)) answers = await this.fetchSockets({ rooms: new Set(), flags: {} });
+    if (fleet.hasOlder(true) || fleet.hasOlder(false))
+      answers = await this.fetchSockets({ rooms: new Set(), flags: {} });
     else await this.ask("rooms", {}, ({ data }) => answers.push(data) > 0);
     return new Set(answers.flatMap(({ rooms }) => [...rooms]));
   }
@@ -311,7 +339,9 @@ class QuorateAdapter extends ClusterAdapter {
 
   /** @param {string} [room] */
   async members(room) {
-    return (await this.completeSets())?.members(room) ?? [...(await this.sockets(new Set(room === undefined ? [] : [room])))];
+    return (
+      (await this.completeSets())?.members(room) ?? [...(await this.sockets(new Set(room === undefined ? [] : [room])))]
+    );
   }
 
   /** @param {string} [room] */

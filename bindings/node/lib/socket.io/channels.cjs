@@ -50,7 +50,10 @@ class Channels {
     held.users += 1;
     if (held.users === 1 && !this.isClosed) {
       this.held.set(channel, held);
-      held.inEffect = this.insist(() => this.subscribe(channel), () => this.held.get(channel) === held);
+      held.inEffect = this.insist(
+        () => this.subscribe(channel),
+        () => this.held.get(channel) === held,
+      );
     }
     return held.inEffect;
   }
@@ -60,7 +63,10 @@ class Channels {
     const held = this.held.get(channel);
     if (!held || (held.users -= 1) > 0) return;
     this.held.delete(channel);
-    this.insist(() => this.handle.unsubscribe(channel), () => !this.held.has(channel));
+    this.insist(
+      () => this.handle.unsubscribe(channel),
+      () => !this.held.has(channel),
+    );
   }
 
   /** @param {string} channel */
@@ -71,7 +77,8 @@ class Channels {
       if (error.code !== "FULL") throw error;
       if (!this.everything) {
         this.fleet.report("this process has too many rooms, and now receives the broadcasts of all rooms", error);
-        const swap = () => Promise.all([this.handle.unsubscribe(this.spare), this.handle.subscribe(this.pattern, true)]);
+        const swap = () =>
+          Promise.all([this.handle.unsubscribe(this.spare), this.handle.subscribe(this.pattern, true)]);
         this.everything = this.insist(swap, () => !this.isClosed);
       }
     }
@@ -89,7 +96,8 @@ class Channels {
       try {
         return void (await call());
       } catch (/** @type {any} */ error) {
-        if (error.code !== "TRYAGAIN" || this.fleet.isOver) return this.fleet.report("a subscription was not changed", error);
+        if (error.code !== "TRYAGAIN" || this.fleet.isOver)
+          return this.fleet.report("a subscription was not changed", error);
         await backOff(failures++);
       }
     } while (isWanted());
@@ -115,7 +123,10 @@ class Channels {
     for (const { channel, text, counted } of this.waiting.splice(0)) {
       const sent = this.handle.publish(channel, text, counted !== undefined);
       if (counted) counted(sent);
-      else sent.catch((/** @type {Error} */ error) => this.fleet.report("a message did not reach the other processes", error));
+      else
+        sent.catch((/** @type {Error} */ error) =>
+          this.fleet.report("a message did not reach the other processes", error),
+        );
     }
   }
 
@@ -149,7 +160,11 @@ class Channels {
     this.isClosed = true;
     const channels = [...this.held.keys()];
     this.held.clear();
-    const end = (/** @type {string} */ name) => this.insist(() => this.handle.unsubscribe(name, name === this.pattern), () => true);
+    const end = (/** @type {string} */ name) =>
+      this.insist(
+        () => this.handle.unsubscribe(name, name === this.pattern),
+        () => true,
+      );
     await Promise.all([...channels, this.pattern].map(end));
   }
 }

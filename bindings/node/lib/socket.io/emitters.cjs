@@ -35,24 +35,34 @@ function eventOf(words) {
 
 /** @param {unknown} uid */
 function checkSender(uid) {
-  if (uid !== SENDER) throw new TypeError("it is from a server with the Redis adapter, which cannot share a key with this adapter");
+  if (uid !== SENDER)
+    throw new TypeError("it is from a server with the Redis adapter, which cannot share a key with this adapter");
 }
 
 /** An emitter can also have JSON as its parser. @param {Buffer} payload @returns {Message} */
 function broadcastOf(payload) {
-  const [uid, { type, data, nsp = "/" }, opts] = payload[0] === "[".charCodeAt(0) ? JSON.parse(payload.toString()) : unpack(payload);
+  const [uid, { type, data, nsp = "/" }, opts] =
+    payload[0] === "[".charCodeAt(0) ? JSON.parse(payload.toString()) : unpack(payload);
   checkSender(uid);
-  if ((type !== EVENT && type !== BINARY_EVENT) || typeof nsp !== "string") throw new TypeError("it is no event of a namespace");
-  return { type: MessageType.BROADCAST, nsp, data: { packet: { type: EVENT, data: eventOf(data) }, opts: optionsOf(opts) } };
+  if ((type !== EVENT && type !== BINARY_EVENT) || typeof nsp !== "string")
+    throw new TypeError("it is no event of a namespace");
+  return {
+    type: MessageType.BROADCAST,
+    nsp,
+    data: { packet: { type: EVENT, data: eventOf(data) }, opts: optionsOf(opts) },
+  };
 }
 
 /** @param {string} nsp @param {Buffer} payload @returns {Message} */
 function requestOf(nsp, payload) {
   const { uid = SENDER, type, opts, rooms, close, data } = JSON.parse(payload.toString());
   checkSender(uid);
-  if (type === JOIN) return { type: MessageType.SOCKETS_JOIN, nsp, data: { opts: optionsOf(opts), rooms: roomsOf(rooms) } };
-  if (type === LEAVE) return { type: MessageType.SOCKETS_LEAVE, nsp, data: { opts: optionsOf(opts), rooms: roomsOf(rooms) } };
-  if (type === DISCONNECT) return { type: MessageType.DISCONNECT_SOCKETS, nsp, data: { opts: optionsOf(opts), close: close === true } };
+  if (type === JOIN)
+    return { type: MessageType.SOCKETS_JOIN, nsp, data: { opts: optionsOf(opts), rooms: roomsOf(rooms) } };
+  if (type === LEAVE)
+    return { type: MessageType.SOCKETS_LEAVE, nsp, data: { opts: optionsOf(opts), rooms: roomsOf(rooms) } };
+  if (type === DISCONNECT)
+    return { type: MessageType.DISCONNECT_SOCKETS, nsp, data: { opts: optionsOf(opts), close: close === true } };
   if (type === SERVER_SIDE_EMIT) return { type: MessageType.SERVER_SIDE_EMIT, nsp, data: { packet: eventOf(data) } };
   throw new TypeError("its type of request is unknown");
 }
@@ -66,7 +76,10 @@ class Emitters {
     this.requests = `${fleet.key}-request#`;
     this.patterns = [`${fleet.key}#*`, `${this.requests}*`];
     this.relay = fleet.log && new Relay(fleet);
-    this.handle = Object.assign(new Handle(fleet.handle.shared, true), { onMessage: this.#receive.bind(this), onLost: this.#lose.bind(this) });
+    this.handle = Object.assign(new Handle(fleet.handle.shared, true), {
+      onMessage: this.#receive.bind(this),
+      onLost: this.#lose.bind(this),
+    });
   }
 
   async start() {
@@ -80,7 +93,9 @@ class Emitters {
     if (fleet.closed || fleet.isOver) return;
     this.#hasHeard = true;
     try {
-      const message = channel.startsWith(this.requests) ? requestOf(channel.slice(this.requests.length, -1), payload) : broadcastOf(payload);
+      const message = channel.startsWith(this.requests)
+        ? requestOf(channel.slice(this.requests.length, -1), payload)
+        : broadcastOf(payload);
       if (relay && !message.data.opts?.flags.volatile) relay.heard(message, channel, payload);
       else fleet.deliver(SENDER, 0, message);
     } catch (error) {
@@ -92,7 +107,11 @@ class Emitters {
   #lose(cause, count) {
     if (cause === "keyspace" || count === null || (cause !== "slow" && !this.#hasHeard)) return;
     // The fleet hears of a broken link by itself.
-    if (cause === "slow") this.fleet.report("packets of a Redis emitter are missing", { code: "LOST", message: "this process was too slow" });
+    if (cause === "slow")
+      this.fleet.report("packets of a Redis emitter are missing", {
+        code: "LOST",
+        message: "this process was too slow",
+      });
     this.relay?.missed();
   }
 

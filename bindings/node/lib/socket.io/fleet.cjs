@@ -220,7 +220,8 @@ class Fleet {
         }
         if (this.isStarted && !this.closed && !fields.includes(this.uid)) this.enterAgain();
         const peers = new Map(this.refilling && this.peers);
-        for (let at = 0; at < fields.length; at += 2) if (fields[at] !== this.uid) peers.set(fields[at], JSON.parse(fields[at + 1]));
+        for (let at = 0; at < fields.length; at += 2)
+          if (fields[at] !== this.uid) peers.set(fields[at], JSON.parse(fields[at + 1]));
         this.setPeers(peers);
       } catch (/** @type {any} */ error) {
         this.report("the table of servers was not read", error);
@@ -270,7 +271,8 @@ class Fleet {
   read(line) {
     try {
       const message = decode(line.slice(line.indexOf(" ") + 1));
-      if (!(parseInt(line, 10) > 0) || !message?.type || !message.data) throw new Error("it has no number, type or data");
+      if (!(parseInt(line, 10) > 0) || !message?.type || !message.data)
+        throw new Error("it has no number, type or data");
       return message;
     } catch (/** @type {any} */ error) {
       return void this.report("a message is not from this adapter", error);
@@ -383,7 +385,8 @@ class Fleet {
       await nextTurn();
       this.channels.flush();
       // A worker may emit and close at once. It stays in the table while it writes, so that nobody takes its place as the relay.
-      if (this.outbox.running && (await this.whenStarted())) await Promise.race([this.outbox.running, sleep(START_MAX_MS, undefined, { ref: false })]);
+      if (this.outbox.running && (await this.whenStarted()))
+        await Promise.race([this.outbox.running, sleep(START_MAX_MS, undefined, { ref: false })]);
       const removed = this.writes.put(this.table, () => this.writer.command(["HDEL", this.table, this.uid], BOUND));
       const deadline = performance.now() + CLOSE_MAX_MS;
       const isBusy = () => this.requests.pending.size > 0 || (this.writes.running ?? this.outbox.running) !== undefined;
@@ -393,11 +396,13 @@ class Fleet {
       this.channels.flush();
       const unsubscribed = Promise.all([this.channels.close(), this.emitters.close()]);
       if (this.isStarted) await unsubscribed;
-      if (this.outbox.running || (this.writes.running && this.isStarted)) this.report("the last changes were not written", new QuorateError("TIMEOUT", "the cluster took too long"));
+      if (this.outbox.running || (this.writes.running && this.isStarted))
+        this.report("the last changes were not written", new QuorateError("TIMEOUT", "the cluster took too long"));
       this.isOver = true;
       this.router?.close();
       this.handle.shared.events.off("event", this.onEvent);
-      for (const request of [...this.requests.pending.values()]) request.end(new QuorateError("STOPPED", "the server is closed"));
+      for (const request of [...this.requests.pending.values()])
+        request.end(new QuorateError("STOPPED", "the server is closed"));
       await Promise.all([this.writer, this.reader, this.emitters.handle, this.handle].map((handle) => handle.leave()));
     })();
     return this.closed;

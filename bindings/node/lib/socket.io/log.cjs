@@ -38,10 +38,12 @@ function positionOf(offset) {
 }
 
 /** @param {Position} entry @param {Position} position */
-const isAfter = (entry, position) => entry.index > position.index && (entry.uid !== position.uid || entry.seq > position.seq);
+const isAfter = (entry, position) =>
+  entry.index > position.index && (entry.uid !== position.uid || entry.seq > position.seq);
 
 /** Whether Socket.IO gives such a packet an offset. @param {any} packet @param {{ volatile?: boolean }} [flags] */
-const isRecoverable = (packet, flags) => packet.type === EVENT && packet.id === undefined && flags?.volatile === undefined;
+const isRecoverable = (packet, flags) =>
+  packet.type === EVENT && packet.id === undefined && flags?.volatile === undefined;
 
 /** @param {Message} [message] @returns {Audience | undefined} */
 function audienceOf(message) {
@@ -55,7 +57,8 @@ function audienceOf(message) {
 const indexOf = (id) => Number(id.slice(2));
 
 /** Returns the index of the entry before this one. @param {number} index @param {string} text */
-const previousOf = (index, text) => Number(/^[\w-]+ \{"type":"resume","data":\{"after":(\d+)/.exec(text)?.[1] ?? index - 1);
+const previousOf = (index, text) =>
+  Number(/^[\w-]+ \{"type":"resume","data":\{"after":(\d+)/.exec(text)?.[1] ?? index - 1);
 
 /** @param {Entry} entry */
 const weightOf = (entry) => Buffer.byteLength(entry.line) + OVERHEAD;
@@ -65,7 +68,10 @@ class Log {
   constructor(fleet, options) {
     this.fleet = fleet;
     this.key = `${fleet.key}:log`;
-    this.durationMs = Math.min(Math.max(Math.ceil(options.connectionStateRecovery.maxDisconnectionDuration ?? 120_000), 1), DURATION_MAX_MS);
+    this.durationMs = Math.min(
+      Math.max(Math.ceil(options.connectionStateRecovery.maxDisconnectionDuration ?? 120_000), 1),
+      DURATION_MAX_MS,
+    );
     // A client can be gone for this long before its server notices.
     this.keepMs = this.durationMs + (options.pingInterval ?? 25_000) + (options.pingTimeout ?? 20_000);
     /** The entries after `floor`, up to `cursor`, by their index. @type {Map<number, Entry>} */
@@ -93,7 +99,9 @@ class Log {
     const { fleet } = this;
     const begin = () => this.append({ type: "start", data: {} });
     // In a full state, the first server has space for the log only when it is in the table.
-    this.history = await fleet.patiently(() => begin().catch((error) => (error.code === "OOM" ? fleet.writeRow().then(begin) : Promise.reject(error))));
+    this.history = await fleet.patiently(() =>
+      begin().catch((error) => (error.code === "OOM" ? fleet.writeRow().then(begin) : Promise.reject(error))),
+    );
     this.follow().catch((error) => fleet.fail(error));
     await this.reached(this.history);
   }
@@ -197,7 +205,8 @@ class Log {
     const { fleet } = this;
     // Whoever made the stream anew did not know of these entries, so the other servers may lack them.
     const isLeftOut = (/** @type {number} */ known) => known > previous && known < index;
-    if ([this.cursor, ...fleet.outbox.written.keys()].some(isLeftOut)) fleet.outbox.push(fleet.uid + fleet.line({ type: "lost", data: {} }));
+    if ([this.cursor, ...fleet.outbox.written.keys()].some(isLeftOut))
+      fleet.outbox.push(fleet.uid + fleet.line({ type: "lost", data: {} }));
     if (previous === this.cursor) this.jumps.set(previous, index);
     else this.skipTo(index - 1);
     if (index > previous + 1 && index > this.history) fleet.saveAgain();
@@ -247,7 +256,8 @@ class Log {
     const isLarge = stored.floorBytes > Math.max(fleet.shares.log / 2, 2 * OVERHEAD);
     const words = ["XTRIM", this.key, "MINID", `0-${stored.floor + (isLarge ? 1 : 0)}`];
     try {
-      if ((await fleet.patiently(() => fleet.writer.command(words, 0))) > 0 && isLarge) await this.append({ type: "start", data: {} });
+      if ((await fleet.patiently(() => fleet.writer.command(words, 0))) > 0 && isLarge)
+        await this.append({ type: "start", data: {} });
     } catch (error) {
       fleet.report("the log was not trimmed", error);
     }

@@ -49,7 +49,10 @@ class Outbox {
 
   #overflow() {
     const { fleet } = this;
-    const error = new QuorateError("LOST", `${this.#queuedBytes} bytes wait for the log, and the limit is ${QUEUE_BYTES_MAX}`);
+    const error = new QuorateError(
+      "LOST",
+      `${this.#queuedBytes} bytes wait for the log, and the limit is ${QUEUE_BYTES_MAX}`,
+    );
     fleet.report("messages did not reach the other processes", error);
     for (const { refused } of this.#queue.splice(0)) refused?.(error);
     this.#queuedBytes = 0;
@@ -85,14 +88,17 @@ class Outbox {
       if (!fleet.isLogged) return fleet.noteUnlogged();
       try {
         const results = await this.#write(batch.map(({ text }) => text));
-        for (const [at, result] of results.entries()) if (result instanceof Error) await this.#giveUp(batch[at], result);
+        for (const [at, result] of results.entries())
+          if (result instanceof Error) await this.#giveUp(batch[at], result);
         return;
       } catch (/** @type {any} */ error) {
-        const isTooLarge = error.code === "OOM" && failures >= ATTEMPTS_MAX && (batch.length > 1 || batch[0].text.length > LARGE_BYTES);
+        const isTooLarge =
+          error.code === "OOM" && failures >= ATTEMPTS_MAX && (batch.length > 1 || batch[0].text.length > LARGE_BYTES);
         // Readers of release 0.3 drop no copies.
         const mayRepeat = error.code !== "UNKNOWN" || !fleet.hasOlder(true);
         if (isTooLarge || !mayRepeat || !PASSING.has(error.code)) {
-          for (const item of batch) await (batch.length > 1 && mayRepeat ? this.#send([item]) : this.#giveUp(item, error));
+          for (const item of batch)
+            await (batch.length > 1 && mayRepeat ? this.#send([item]) : this.#giveUp(item, error));
           return;
         }
         fleet.report("messages wait for the cluster", error);
@@ -110,7 +116,9 @@ class Outbox {
     const audience = audienceOf(message);
     const lost = encode({ type: "lost", nsp: message?.nsp, relayed: message?.relayed, data: { opts: audience } });
     if (!audience && !message?.relayed) return;
-    await fleet.patiently(() => this.append(text.slice(0, text.indexOf(" ") + 1) + lost)).catch((cause) => fleet.fail(cause));
+    await fleet
+      .patiently(() => this.append(text.slice(0, text.indexOf(" ") + 1) + lost))
+      .catch((cause) => fleet.fail(cause));
   }
 
   /** Writes one entry past the queue, and returns its index. @param {string} text */
@@ -127,13 +135,16 @@ class Outbox {
     for (;;) {
       const { known } = repair;
       /** @type {any[]} */
-      const replies = commands.length === 1 ? [await writer.command(commands[0], 0)] : await writer.transaction(commands, 0);
+      const replies =
+        commands.length === 1 ? [await writer.command(commands[0], 0)] : await writer.transaction(commands, 0);
       if (replies.includes(null)) {
         await repair.resume();
       } else if (replies.some((id) => typeof id === "string" && indexOf(id) <= known)) {
         await repair.breakOff();
       } else {
-        return replies.map((id, at) => (typeof id === "string" ? this.#keep(indexOf(id), texts[at]) : new QuorateError(id.code, id.message)));
+        return replies.map((id, at) =>
+          typeof id === "string" ? this.#keep(indexOf(id), texts[at]) : new QuorateError(id.code, id.message),
+        );
       }
     }
   }

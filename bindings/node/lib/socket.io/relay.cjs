@@ -78,7 +78,10 @@ class Relay {
       return;
     }
     if (this.#bytes > PENDING_BYTES_MAX) {
-      this.fleet.report("packets of a Redis emitter are missing", { code: "LOST", message: `more than ${PENDING_BYTES_MAX} bytes wait for the log` });
+      this.fleet.report("packets of a Redis emitter are missing", {
+        code: "LOST",
+        message: `more than ${PENDING_BYTES_MAX} bytes wait for the log`,
+      });
       this.#write({ type: "lost", data: {} });
       this.reset();
     }
@@ -96,16 +99,21 @@ class Relay {
 
   /** @param {Message} message @param {string} [hash] */
   #write(message, hash) {
-    this.fleet.outbox.push(`${this.#uid}${(this.#seq += 1)} ${encode({ ...message, relayed: hash && [this.#term, this.fleet.uid, hash] })}`);
+    this.fleet.outbox.push(
+      `${this.#uid}${(this.#seq += 1)} ${encode({ ...message, relayed: hash && [this.#term, this.fleet.uid, hash] })}`,
+    );
   }
 
   #check() {
     const { fleet } = this;
     const now = performance.now();
-    for (const [hash, { time }] of this.#unsure) if (now - time > EARLY_MS || this.#unsure.size > EARLY_MAX) this.#unsure.delete(hash);
+    for (const [hash, { time }] of this.#unsure)
+      if (now - time > EARLY_MS || this.#unsure.size > EARLY_MAX) this.#unsure.delete(hash);
     const [oldest] = this.#pending;
     if (!oldest || this.#holder === fleet.uid || this.#isClaiming || !fleet.isStarted || fleet.isOver) return;
-    const older = [...fleet.peers].filter(([uid, { since = Infinity }]) => uid !== this.#holder && since < (fleet.own.since ?? 0));
+    const older = [...fleet.peers].filter(
+      ([uid, { since = Infinity }]) => uid !== this.#holder && since < (fleet.own.since ?? 0),
+    );
     const turns = older.length + (fleet.peers.has(this.#holder) ? 1 : 0);
     if (now - Math.max(oldest.time, this.#progressAt) < turns * PATIENCE_MS) return;
     this.#isClaiming = true;
@@ -160,7 +168,8 @@ class Relay {
     this.#pending.delete(packet);
     this.#bytes -= packet.bytes;
     // The relay writes in order, so what was heard before this packet is in the log.
-    for (const [other, unsure] of this.#unsure) if (other !== hash && unsure.time <= packet.time) this.#unsure.delete(other);
+    for (const [other, unsure] of this.#unsure)
+      if (other !== hash && unsure.time <= packet.time) this.#unsure.delete(other);
   }
 
   /** Begins anew, after a loss of which the clients are told. */

@@ -44,7 +44,15 @@ class Repair {
         return true;
       };
       const end = () => resolve(answers);
-      this.fleet.requests.ask([channel], { type: "tail", data }, data.after === undefined ? ANSWER_TIMEOUT_MS : FETCH_TIMEOUT_MS, take, true).then(end, end);
+      this.fleet.requests
+        .ask(
+          [channel],
+          { type: "tail", data },
+          data.after === undefined ? ANSWER_TIMEOUT_MS : FETCH_TIMEOUT_MS,
+          take,
+          true,
+        )
+        .then(end, end);
     });
   }
 
@@ -62,7 +70,13 @@ class Repair {
       entries.push([index, text]);
       if ((bytes += text.length + OVERHEAD) > ANSWER_BYTES_MAX) break;
     }
-    return { uid, known: this.known, hasNext: log?.entries.has(log.next(after)) ?? false, isServing: isStarted && !!log, entries };
+    return {
+      uid,
+      known: this.known,
+      hasNext: log?.entries.has(log.next(after)) ?? false,
+      isServing: isStarted && !!log,
+      entries,
+    };
   }
 
   /** Returns some entries after an index, in their order. @param {number} after */
@@ -111,7 +125,10 @@ class Repair {
   async #place(index, type, data) {
     const { fleet } = this;
     try {
-      await fleet.writer.command(["XADD", fleet.outbox.key, `0-${index}`, "m", fleet.uid + fleet.line({ type, data })], 0);
+      await fleet.writer.command(
+        ["XADD", fleet.outbox.key, `0-${index}`, "m", fleet.uid + fleet.line({ type, data })],
+        0,
+      );
     } catch (/** @type {any} */ error) {
       if (!/equal or smaller/.test(error.message)) throw error;
     }

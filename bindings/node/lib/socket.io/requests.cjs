@@ -58,7 +58,8 @@ class Requests {
     const line = fleet.line({ ...message, isRequest: true });
     const id = fleet.seq;
     return new Promise((resolve, reject) => {
-      const late = () => new QuorateError("TIMEOUT", `timeout reached: not every process has answered within ${timeoutMs} ms`);
+      const late = () =>
+        new QuorateError("TIMEOUT", `timeout reached: not every process has answered within ${timeoutMs} ms`);
       const timer = setTimeout(() => request.end(late()), timeoutMs);
       const end = (/** @type {Error | undefined} */ error) => {
         clearTimeout(timer);
@@ -69,7 +70,15 @@ class Requests {
         else resolve();
       };
       /** @type {Request} */
-      const request = { take, end, isLogged: !isBare && fleet.isLogged, copies: Infinity, confirmed: 0, heard: new Set(), open: new Set() };
+      const request = {
+        take,
+        end,
+        isLogged: !isBare && fleet.isLogged,
+        copies: Infinity,
+        confirmed: 0,
+        heard: new Set(),
+        open: new Set(),
+      };
       this.pending.set(id, request);
       if (!isBare) this.uncalled.set(request, performance.now());
       this.planRoll();
@@ -78,7 +87,9 @@ class Requests {
         fleet.route(channels, line, undefined, end);
         return this.expectAll(request);
       }
-      const counts = channels.map((channel) => new Promise((counted) => fleet.channels.send(channel, Kind.REQUEST, line, counted)));
+      const counts = channels.map(
+        (channel) => new Promise((counted) => fleet.channels.send(channel, Kind.REQUEST, line, counted)),
+      );
       Promise.all(counts).then((all) => {
         request.copies = all.reduce((sum, count) => sum + count, 0);
         this.check(request);
@@ -88,12 +99,15 @@ class Requests {
 
   planRoll() {
     if (this.timer || this.uncalled.size === 0) return;
-    this.timer = setTimeout(() => {
-      this.timer = undefined;
-      for (const [id, roll] of this.rolls) if (roll.size === 0) this.rolls.delete(id);
-      if (this.fleet.isStarted) for (const isLogged of [false, true]) this.callRoll(isLogged);
-      this.planRoll();
-    }, ROLL_CALL_MS + PER_SERVER_MS * this.fleet.peers.size).unref();
+    this.timer = setTimeout(
+      () => {
+        this.timer = undefined;
+        for (const [id, roll] of this.rolls) if (roll.size === 0) this.rolls.delete(id);
+        if (this.fleet.isStarted) for (const isLogged of [false, true]) this.callRoll(isLogged);
+        this.planRoll();
+      },
+      ROLL_CALL_MS + PER_SERVER_MS * this.fleet.peers.size,
+    ).unref();
   }
 
   /** @param {boolean} isLogged */
@@ -104,7 +118,8 @@ class Requests {
     for (const [request, began] of this.uncalled) {
       if (request.isLogged !== isLogged || performance.now() - began < ROLL_CALL_MS) continue;
       this.uncalled.delete(request);
-      if (request.confirmed < request.copies && !request.called?.every((uid) => request.heard.has(uid))) request.roll = roll.add(request);
+      if (request.confirmed < request.copies && !request.called?.every((uid) => request.heard.has(uid)))
+        request.roll = roll.add(request);
     }
     if (roll.size === 0) return;
     const line = fleet.line({ type: "roll", data: { requestId: fleet.seq + 1 } });
@@ -125,7 +140,8 @@ class Requests {
   check(request) {
     if (request.open.size > 0) return;
     const isAccountedFor = (/** @type {string} */ uid) => request.heard.has(uid) || !this.fleet.peers.has(uid);
-    if (request.confirmed >= request.copies || (!request.hasLoss && request.called?.every(isAccountedFor))) request.end();
+    if (request.confirmed >= request.copies || (!request.hasLoss && request.called?.every(isAccountedFor)))
+      request.end();
   }
 
   /** Notes the copy that came back to this server. @param {number} id */
@@ -145,10 +161,12 @@ class Requests {
     const request = this.pending.get(response.data.requestId);
     if (!request) return;
     request.heard.add(uid);
-    if (response.type === "failed") return request.end(new QuorateError("ERR", `a process could not answer: ${response.data.reason}`));
+    if (response.type === "failed")
+      return request.end(new QuorateError("ERR", `a process could not answer: ${response.data.reason}`));
     if (response.type === "got" || response.type === "pass") request.confirmed += 1;
     if (response.type === "got") request.open.add(uid);
-    if ((typeof response.type === "number" || response.type === "answer") && request.take(response, uid)) request.open.delete(uid);
+    if ((typeof response.type === "number" || response.type === "answer") && request.take(response, uid))
+      request.open.delete(uid);
     this.check(request);
   }
 

@@ -7,7 +7,14 @@
 
 const http = require("node:http");
 const { QuorateError } = require("../error.cjs");
-const { HEAD_MAX, describeRequest, disguise, forwardUpgrade, receiveUpgrade, restoreRequest } = require("../forwarded.cjs");
+const {
+  HEAD_MAX,
+  describeRequest,
+  disguise,
+  forwardUpgrade,
+  receiveUpgrade,
+  restoreRequest,
+} = require("../forwarded.cjs");
 const { connect, listen } = require("../stream.cjs");
 
 /** Carries the client's own request line, headers and address. Only requests on byte streams are searched for it. */
@@ -29,7 +36,13 @@ class Router {
   #stops = [];
   #isClosed = false;
   #agent = new http.Agent({ keepAlive: true, maxFreeSockets: IDLE_MAX });
-  #sweeper = setInterval(() => Object.values(this.#agent.freeSockets).flat().forEach((idle) => idle?.destroy()), SWEEP_INTERVAL_MS).unref();
+  #sweeper = setInterval(
+    () =>
+      Object.values(this.#agent.freeSockets)
+        .flat()
+        .forEach((idle) => idle?.destroy()),
+    SWEEP_INTERVAL_MS,
+  ).unref();
   /** A server that is attached to several HTTP servers has an engine for each. @type {Array<{ engine: any, serve: Function, upgrade: Function }>} */
   #engines = [];
   /** @type {Promise<void> | undefined} */
@@ -39,7 +52,10 @@ class Router {
   constructor(fleet, server) {
     this.fleet = fleet;
     Object.assign(this.#agent, {
-      createConnection: (/** @type {{ host: string }} */ { host }, /** @type {(error: Error | null, stream?: Duplex) => void} */ done) => {
+      createConnection: (
+        /** @type {{ host: string }} */ { host },
+        /** @type {(error: Error | null, stream?: Duplex) => void} */ done,
+      ) => {
         this.#connect(host, "poll").then((stream) => done(null, disguise(stream)), done);
       },
     });
@@ -53,7 +69,8 @@ class Router {
 
   /** @param {any} engine */
   #takeOver(engine) {
-    if (!engine.onWebSocket) throw new TypeError("attach needs an HTTP server of Node.js, and does not work with uWebSockets.js");
+    if (!engine.onWebSocket)
+      throw new TypeError("attach needs an HTTP server of Node.js, and does not work with uWebSockets.js");
     const [serve, upgrade] = [engine.handleRequest.bind(engine), engine.handleUpgrade.bind(engine)];
     this.#engines.push({ engine, serve, upgrade });
     const named = (/** @type {Function} */ generate) => async (/** @type {unknown} */ request) => {
@@ -70,17 +87,27 @@ class Router {
         generateId = named(own);
       },
     });
-    engine.handleRequest = (/** @type {http.IncomingMessage} */ request, /** @type {http.ServerResponse} */ response) => {
+    engine.handleRequest = (
+      /** @type {http.IncomingMessage} */ request,
+      /** @type {http.ServerResponse} */ response,
+    ) => {
       const owner = this.#ownerOf(request);
       if (owner) this.#forward(owner, request, response, () => serve(request, response));
       else serve(request, response);
     };
-    engine.handleUpgrade = (/** @type {http.IncomingMessage} */ request, /** @type {Duplex} */ socket, /** @type {Buffer} */ head) => {
+    engine.handleUpgrade = (
+      /** @type {http.IncomingMessage} */ request,
+      /** @type {Duplex} */ socket,
+      /** @type {Buffer} */ head,
+    ) => {
       const owner = this.#ownerOf(request);
       if (!owner) return upgrade(request, socket, head);
       socket.on("error", () => socket.destroy());
       this.#connect(owner, "upgrade")
-        .then((stream) => forwardUpgrade(stream, request, socket, head), () => false)
+        .then(
+          (stream) => forwardUpgrade(stream, request, socket, head),
+          () => false,
+        )
         .then((isTaken) => isTaken || upgrade(request, socket, head));
     };
   }
@@ -109,7 +136,8 @@ class Router {
     if (!(await this.fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the node has not joined its cluster");
     const [node, uid] = [owner.slice(0, NODE_ID_LENGTH), owner.slice(NODE_ID_LENGTH)];
     const stream = await connect(this.fleet.handle.shared, node, `socket.io:${service}:${uid}`).catch((error) => {
-      if (this.fleet.peers.has(uid) && !/nobody listens/.test(error.message)) this.fleet.report("a request was not forwarded", error);
+      if (this.fleet.peers.has(uid) && !/nobody listens/.test(error.message))
+        this.fleet.report("a request was not forwarded", error);
       throw error;
     });
     if (this.#track(stream).destroyed) throw new QuorateError("STOPPED", "the server is closed");
@@ -134,7 +162,9 @@ class Router {
       else stream.destroy();
     };
     this.#stops = await Promise.all([
-      listen(handle.shared, `socket.io:poll:${uid}`, (stream) => parser.emit("connection", disguise(this.#track(stream)))),
+      listen(handle.shared, `socket.io:poll:${uid}`, (stream) =>
+        parser.emit("connection", disguise(this.#track(stream))),
+      ),
       listen(handle.shared, `socket.io:upgrade:${uid}`, upgrade),
     ]);
     this.#name = (await handle.status()).node.id + uid;
@@ -145,7 +175,13 @@ class Router {
   #forward(owner, request, response, refuse) {
     const hasBody = request.method === "POST";
     const headers = { [DESCRIPTION]: describeRequest(request).toString("base64") };
-    const onward = http.request({ agent: this.#agent, host: owner, method: hasBody ? "POST" : "GET", headers, maxHeaderSize: HEAD_MAX });
+    const onward = http.request({
+      agent: this.#agent,
+      host: owner,
+      method: hasBody ? "POST" : "GET",
+      headers,
+      maxHeaderSize: HEAD_MAX,
+    });
     let isOver = false;
     // The owner must see that the client has hung up. This does nothing to a stream that is back in the pool.
     response.once("close", () => {
@@ -156,7 +192,10 @@ class Router {
     onward.once("close", () => request.unpipe(onward).resume());
     onward.once("response", (answer) => {
       if (isOver || response.headersSent) return void onward.destroy();
-      response.writeHead(answer.statusCode ?? 502, Object.fromEntries(Object.entries(answer.headers).filter(([name]) => !HOP_HEADERS.has(name))));
+      response.writeHead(
+        answer.statusCode ?? 502,
+        Object.fromEntries(Object.entries(answer.headers).filter(([name]) => !HOP_HEADERS.has(name))),
+      );
       answer.on("error", () => response.destroy()).pipe(response);
     });
     if (hasBody) request.pipe(onward);

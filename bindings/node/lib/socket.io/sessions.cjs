@@ -61,7 +61,8 @@ class Sessions {
     // Socket.IO does not try to recover a client that has never had a packet, and so has no offset.
     const nsp = /** @type {any} */ (adapter.nsp);
     const create = Object.getPrototypeOf(nsp)._createSocket;
-    nsp._createSocket = (/** @type {unknown} */ client, /** @type {any} */ auth) => create.call(nsp, client, auth?.pid ? { offset: "", ...auth } : auth);
+    nsp._createSocket = (/** @type {unknown} */ client, /** @type {any} */ auth) =>
+      create.call(nsp, client, auth?.pid ? { offset: "", ...auth } : auth);
     this.refreshMs = Math.max(log.durationMs / 2, TICK_MS);
     /** After a crash a session must last for the whole duration, however long ago it was written. */
     this.liveMs = Math.ceil(log.durationMs + this.refreshMs + TICK_MS);
@@ -77,7 +78,15 @@ class Sessions {
   connected(socket) {
     const since = this.log.position;
     /** @type {Session} */
-    const session = this.held.get(socket.id) ?? { key: this.keyOf(socket.pid), generation: 0, since, rooms: new Map(), past: [], floor: 0, spans: [] };
+    const session = this.held.get(socket.id) ?? {
+      key: this.keyOf(socket.pid),
+      generation: 0,
+      since,
+      rooms: new Map(),
+      past: [],
+      floor: 0,
+      spans: [],
+    };
     this.held.set(socket.id, session);
     this.restoring.delete(session.key);
     const rooms = new Map([...socket.rooms].map((room) => [room, session.rooms.get(room) ?? since]));
@@ -116,7 +125,9 @@ class Sessions {
     const span = session.spans.find((each) => each.offset === offset);
     if (span) return void Object.assign(span, { until, ticks: span.ticks + 1 });
     // The later packets may have gone into a dead connection, so earlier spans still count, and the longest most.
-    const earlier = session.spans.filter((each) => each.until.index >= this.log.floor).sort((a, b) => b.ticks - a.ticks);
+    const earlier = session.spans
+      .filter((each) => each.until.index >= this.log.floor)
+      .sort((a, b) => b.ticks - a.ticks);
     session.spans = [{ offset, until, ticks: 0 }, ...earlier.slice(0, SPANS_MAX - 1)];
   }
 
@@ -137,7 +148,11 @@ class Sessions {
   save(session, isNew) {
     if (session.isSettled) return undefined;
     session.savedAt = performance.now();
-    return this.fleet.writes.put(this.partOf(session), async () => session.isSettled || this.write(session, this.liveMs, this.textOf(session)), isNew);
+    return this.fleet.writes.put(
+      this.partOf(session),
+      async () => session.isSettled || this.write(session, this.liveMs, this.textOf(session)),
+      isNew,
+    );
   }
 
   /** Writes all sessions into a state that was flushed. */
@@ -209,10 +224,23 @@ class Sessions {
   /** Gives the empty text if the data cannot be encoded: old data must not be recovered. @param {Session} session */
   textOf(session) {
     // A server that still has older entries must not replay them without these rooms.
-    for (; session.past[0]?.[2].index < this.log.floor; session.past.shift()) session.floor = session.past[0][2].index + 1;
+    for (; session.past[0]?.[2].index < this.log.floor; session.past.shift())
+      session.floor = session.past[0][2].index + 1;
     const { since, rooms, past, floor, spans, socket } = session;
     session.data = this.dataOf(session);
-    return session.data && encode({ nsp: this.adapter.nsp.name, sid: socket.id, since, rooms: [...rooms], past, floor, spans, data: session.data });
+    return (
+      session.data &&
+      encode({
+        nsp: this.adapter.nsp.name,
+        sid: socket.id,
+        since,
+        rooms: [...rooms],
+        past,
+        floor,
+        spans,
+        data: session.data,
+      })
+    );
   }
 
   /** @param {Session} session */
@@ -235,7 +263,8 @@ class Sessions {
       if (!socket) continue;
       if (session.isQuiet) this.extend(session, this.reachOf(session, position));
       session.isQuiet = true;
-      if (now - savedAt >= this.refreshMs || (now - touchedAt < WATCH_MS && this.dataOf(session) !== session.data)) this.save(session);
+      if (now - savedAt >= this.refreshMs || (now - touchedAt < WATCH_MS && this.dataOf(session) !== session.data))
+        this.save(session);
     }
   }
 
@@ -268,7 +297,9 @@ class Sessions {
     if (this.ahead.get(former)?.delete(id) && this.ahead.get(former)?.size === 0) this.ahead.delete(former);
     if (!session.socket || session.isSettled) return;
     session.isSettled = true;
-    this.fleet.writes.end(this.partOf(session), () => (session.generation === 0 ? this.remove(session) : this.write(session, this.liveMs, "")));
+    this.fleet.writes.end(this.partOf(session), () =>
+      session.generation === 0 ? this.remove(session) : this.write(session, this.liveMs, ""),
+    );
   }
 
   /** Closes a socket whose client has reconnected before its old connection was seen to end. @param {string} id @param {number} generation */
@@ -286,7 +317,9 @@ class Sessions {
     // Two sockets with one id would share their rooms.
     if (!/^[\w-]{1,64}$/.test(pid) || this.restoring.has(key)) return null;
     this.restoring.add(key);
-    const restored = await this.claim(key, offset).catch((error) => this.fleet.report("a session was not recovered", error));
+    const restored = await this.claim(key, offset).catch((error) =>
+      this.fleet.report("a session was not recovered", error),
+    );
     if (restored) return { ...restored, pid, missedPackets: [] };
     this.restoring.delete(key);
     return null;
@@ -303,10 +336,12 @@ class Sessions {
     const text = fields[names.indexOf(String(last)) * 2 + 1];
     if (!text || this.adapter.isClosed) return undefined;
     const { nsp, sid, since, rooms, past = [], floor = 0, spans = [], data } = decode(text);
-    const from = spans.find((/** @type {{ offset: string }} */ span) => span.offset === offset)?.until ?? positionOf(offset);
+    const from =
+      spans.find((/** @type {{ offset: string }} */ span) => span.offset === offset)?.until ?? positionOf(offset);
     if (!from || nsp !== this.adapter.nsp.name) return undefined;
     const generation = last + 1;
-    if (!(await fleet.writer.command(["HSETEX", key, "FNX", "PX", this.liveMs, "FIELDS", 1, generation, text], 0))) return undefined;
+    if (!(await fleet.writer.command(["HSETEX", key, "FNX", "PX", this.liveMs, "FIELDS", 1, generation, text], 0)))
+      return undefined;
     this.takenOver(sid, generation);
     const told = log.append({ type: "takeover", nsp, data: { sid, generation } });
     const [index] = await Promise.all([told, fleet.writer.command(["HDEL", key, ...names], 0)]);
@@ -315,7 +350,8 @@ class Sessions {
     /** @type {Session} */
     const session = { key, generation, since, rooms: new Map(rooms), past, floor, spans: [], from };
     if (fleet.isOver || this.adapter.isClosed) return undefined;
-    if (!this.missed(session, from)) return void fleet.writes.put(this.partOf(session), () => this.write(session, this.liveMs, ""));
+    if (!this.missed(session, from))
+      return void fleet.writes.put(this.partOf(session), () => this.write(session, this.liveMs, ""));
     this.held.set(sid, session);
     return { sid, rooms: rooms.map((/** @type {[string]} */ [room]) => room), data: decode(data)[0] };
   }
@@ -329,7 +365,10 @@ class Sessions {
       if (!audience || audience.nsp !== this.adapter.nsp.name || !isAfter(entry, since)) continue;
       const wasIn = (/** @type {string} */ room) => {
         const joined = rooms.get(room);
-        return (joined && isAfter(entry, joined)) || past.some(([name, came, left]) => name === room && isAfter(entry, came) && !isAfter(entry, left));
+        return (
+          (joined && isAfter(entry, joined)) ||
+          past.some(([name, came, left]) => name === room && isAfter(entry, came) && !isAfter(entry, left))
+        );
       };
       if ((audience.rooms.length > 0 && !audience.rooms.some(wasIn)) || audience.except.some(wasIn)) continue;
       if (audience.isLost) return undefined;
@@ -343,11 +382,14 @@ class Sessions {
     const [{ log }, { socket }] = [this, session];
     for (const entry of entries) {
       const { packet } = /** @type {import("./fleet.cjs").Message} */ (this.fleet.read(entry.line)).data;
-      session.offset = offsetOf(entry.index <= log.cursor ? { ...from, index: entry.index } : { ...entry, index: log.cursor });
+      session.offset = offsetOf(
+        entry.index <= log.cursor ? { ...from, index: entry.index } : { ...entry, index: log.cursor },
+      );
       packet.data.push(session.offset);
       socket.packet(packet);
     }
-    if (from.uid !== this.fleet.uid) this.ahead.set(from.uid, (this.ahead.get(from.uid) ?? new Map()).set(socket.id, from.seq));
+    if (from.uid !== this.fleet.uid)
+      this.ahead.set(from.uid, (this.ahead.get(from.uid) ?? new Map()).set(socket.id, from.seq));
   }
 
   /** Gives the sockets that had this message from its sender before they came here. @param {string} uid @param {number} seq */

@@ -13,7 +13,8 @@ const NAME_MAX = 256;
 /** Gives the value with text in place of binary data. It copies only the parts that change. @param {any} value @returns {any} */
 function marked(value) {
   if (typeof value !== "object" || value === null) return value;
-  if (ArrayBuffer.isView(value)) return MARK + Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString("base64");
+  if (ArrayBuffer.isView(value))
+    return MARK + Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString("base64");
   if (value instanceof ArrayBuffer) return MARK + Buffer.from(value).toString("base64");
   const plain = typeof value.toJSON === "function" ? value.toJSON() : value;
   if (typeof plain !== "object" || plain === null) return value;

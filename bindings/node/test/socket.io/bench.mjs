@@ -8,11 +8,23 @@ import { RECOVERY, Servers, range } from "./servers.mjs";
 
 const text = (value) => ({ type: "string", default: value });
 const { values } = parseArgs({
-  options: { rounds: text("5"), seconds: text("2"), scale: text("1"), processes: text("2,6"), loads: text("large,small,together"), sides: text("redis,sharded,quorate") },
+  options: {
+    rounds: text("5"),
+    seconds: text("2"),
+    scale: text("1"),
+    processes: text("2,6"),
+    loads: text("large,small,together"),
+    sides: text("redis,sharded,quorate"),
+  },
 });
 const [rounds, seconds, scale] = [values.rounds, values.seconds, values.scale].map(Number);
 
-const SIDES = { redis: { adapter: "redis" }, sharded: { adapter: "sharded" }, quorate: {}, recovery: { server: RECOVERY } };
+const SIDES = {
+  redis: { adapter: "redis" },
+  sharded: { adapter: "sharded" },
+  quorate: {},
+  recovery: { server: RECOVERY },
+};
 /** `rate` is the broadcasts a second of all processes in the steady load; a burst sends as many as fast as it can. */
 const LOADS = {
   large: { rooms: 1, size: Math.ceil(1_000 * scale), rate: 8 },
@@ -26,7 +38,9 @@ const quantile = (list, share) => Float64Array.from(list).sort()[Math.floor((lis
 
 /** Milliseconds for which all threads of these processes have run. */
 function processorTime(pids) {
-  const threads = pids.flatMap((pid) => readdirSync(`/proc/${pid}/task`).map((task) => `/proc/${pid}/task/${task}/schedstat`));
+  const threads = pids.flatMap((pid) =>
+    readdirSync(`/proc/${pid}/task`).map((task) => `/proc/${pid}/task/${task}/schedstat`),
+  );
   return threads.reduce((sum, file) => sum + parseInt(readFileSync(file, "utf8"), 10), 0) / 1e6;
 }
 
@@ -37,7 +51,8 @@ function send({ io, seen }, rooms, count, gapMs, delayMs) {
   let sent = 0;
   const step = () => {
     const due = Math.min(count, gapMs ? Math.floor((clock() - began) / gapMs) + 1 : sent + 20);
-    for (; sent < due; sent += 1) io.to(rooms[(seen.next = (seen.next ?? 0) + 1) % rooms.length]).emit("move", clock(), "x".repeat(100));
+    for (; sent < due; sent += 1)
+      io.to(rooms[(seen.next = (seen.next ?? 0) + 1) % rooms.length]).emit("move", clock(), "x".repeat(100));
     if (sent < count && gapMs) setTimeout(step, began + sent * gapMs - clock());
     else if (sent < count) setImmediate(step);
   };
@@ -49,7 +64,9 @@ async function prepare(name, processes, { rooms, size, isTogether }) {
   const servers = await Servers.start(processes, SIDES[name]);
   const side = { name, servers, delays: [], turns: { steady: [], burst: [] }, roomsOf: servers.map(() => []) };
   let seed = 1;
-  const places = range(rooms * size).map((at) => (isTogether ? Math.floor(at / size) : (seed = (seed * 48_271) % 2_147_483_647)) % processes);
+  const places = range(rooms * size).map(
+    (at) => (isTogether ? Math.floor(at / size) : (seed = (seed * 48_271) % 2_147_483_647)) % processes,
+  );
   const connect = async (at) => {
     const room = `room-${Math.floor(at / size)}`;
     if (at % size === 0 || rooms === 1) side.roomsOf[places[at]].push(room);
@@ -57,7 +74,8 @@ async function prepare(name, processes, { rooms, size, isTogether }) {
     client.offAny().on("move", (sentAt) => side.delays.push(now() - sentAt) === side.expected && side.done());
   };
   try {
-    for (let at = 0; at < places.length; at += 100) await Promise.all(range(Math.min(100, places.length - at), at).map(connect));
+    for (let at = 0; at < places.length; at += 100)
+      await Promise.all(range(Math.min(100, places.length - at), at).map(connect));
   } catch (error) {
     await servers.stop();
     throw error;
@@ -71,15 +89,26 @@ async function turn(side, { size, rate }, isSteady, length = seconds) {
   const each = Math.ceil((rate * length) / servers.length);
   Object.assign(side, { delays: [], expected: each * servers.length * size });
   const done = new Promise((resolve, reject) => {
-    const timer = setTimeout(() => reject(new Error(`${side.name}: ${side.delays.length} of ${side.expected} deliveries`)), 120_000);
+    const timer = setTimeout(
+      () => reject(new Error(`${side.name}: ${side.delays.length} of ${side.expected} deliveries`)),
+      120_000,
+    );
     side.done = () => resolve(clearTimeout(timer));
   });
   const [began, before] = [now(), processorTime(pids)];
   const gapMs = isSteady ? (1_000 * servers.length) / rate : 0;
-  await Promise.all([done, ...servers.map((server, at) => server.run(send, roomsOf[at], each, gapMs, (gapMs * at) / servers.length))]);
+  await Promise.all([
+    done,
+    ...servers.map((server, at) => server.run(send, roomsOf[at], each, gapMs, (gapMs * at) / servers.length)),
+  ]);
   const perSecond = (side.expected / (now() - began)) * 1_000;
   await sleep(50);
-  return { perSecond, micros: ((processorTime(pids) - before) * 1_000) / side.expected, p50: median(side.delays), p99: quantile(side.delays, 0.99) };
+  return {
+    perSecond,
+    micros: ((processorTime(pids) - before) * 1_000) / side.expected,
+    p50: median(side.delays),
+    p99: quantile(side.delays, 0.99),
+  };
 }
 
 async function measure(load, processes) {
@@ -106,12 +135,18 @@ async function measure(load, processes) {
       return `${of(kind, "micros").toFixed(0)} (${median(ratios).toFixed(2)})`;
     };
     const delay = `${of("steady", "p50").toFixed(1)} / ${of("steady", "p99").toFixed(0)}`;
-    console.log(`| ${load.rooms} of ${load.size}${load.isTogether ? ", each on one process" : ""} | ${processes} | ${name} | ${delay} | ${cost("steady")} | ${of("burst", "perSecond").toFixed(0)} | ${cost("burst")} |`);
+    console.log(
+      `| ${load.rooms} of ${load.size}${load.isTogether ? ", each on one process" : ""} | ${processes} | ${name} | ${delay} | ${cost("steady")} | ${of("burst", "perSecond").toFixed(0)} | ${cost("burst")} |`,
+    );
   }
 }
 
-console.log(`Medians of ${rounds} rounds. Processor time is that of all servers and Redis for one delivery, with its ratio to the first side.`);
-console.log("| rooms | processes | adapter | steady: delay p50 / p99, ms | steady: µs | burst: deliveries a second | burst: µs |");
+console.log(
+  `Medians of ${rounds} rounds. Processor time is that of all servers and Redis for one delivery, with its ratio to the first side.`,
+);
+console.log(
+  "| rooms | processes | adapter | steady: delay p50 / p99, ms | steady: µs | burst: deliveries a second | burst: µs |",
+);
 console.log("|---|---:|---|---:|---:|---:|---:|");
 for (const load of values.loads.split(",")) {
   for (const processes of values.processes.split(",")) await measure(LOADS[load], Number(processes));

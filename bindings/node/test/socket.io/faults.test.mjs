@@ -5,15 +5,20 @@ import { test } from "node:test";
 import { until } from "../cluster.mjs";
 import { RECOVERY, drain, range, start } from "./servers.mjs";
 
-const MODES = [["", {}], [", with recovery", { server: RECOVERY }]];
+const MODES = [
+  ["", {}],
+  [", with recovery", { server: RECOVERY }],
+];
 const PATIENT = { requestTimeoutMs: 60_000 };
 const errorsOf = (server) => server.run(({ errors }) => errors);
-const membersOf = async (server, ...room) => (await server.run(({ io, roomMembers }, room) => roomMembers(io, ...room), room)).sort();
+const membersOf = async (server, ...room) =>
+  (await server.run(({ io, roomMembers }, room) => roomMembers(io, ...room), room)).sort();
 const sizeOf = (server, ...room) => server.run(({ io, roomSize }, room) => roomSize(io, ...room), room);
 const ids = (...clients) => clients.map(({ id }) => id).sort();
 const spread = (servers, options) => Promise.all(servers.map((server) => servers.connect(server, options)));
 /** Stops the event loop of a server, while its node goes on. */
-const block = (server) => server.run(() => void setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)));
+const block = (server) =>
+  server.run(() => void setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)));
 
 test("a room's broadcasts go only to processes with members", async (t) => {
   const servers = await start(t, 3, { node: {} });
@@ -40,7 +45,10 @@ for (const [mode, options] of MODES) {
     await Promise.all([servers[1].kill(), servers[2].kill()]);
     const isSent = await servers[0].run(({ io }, id) => {
       let isSent = false;
-      const socket = io.of("/").sockets.get(id).onAnyOutgoing(() => (isSent = true));
+      const socket = io
+        .of("/")
+        .sockets.get(id)
+        .onAnyOutgoing(() => (isSent = true));
       io.to("a").emit("news", 1);
       const atOnce = isSent;
       socket.emit("news", 2);
@@ -51,21 +59,31 @@ for (const [mode, options] of MODES) {
     assert.deepEqual([isSent, client.got("news")], [true, [1, 2]]);
   });
 
-  for (const [place, isApart] of [["one host", false], ["three hosts", true]]) {
+  for (const [place, isApart] of [
+    ["one host", false],
+    ["three hosts", true],
+  ]) {
     test(`requests end when the process that they wait for dies, on ${place}${mode}`, async (t) => {
       const servers = await start(t, 3, { ...options, isApart, settings: PATIENT });
       const [silent, ...others] = await spread(servers, { rooms: "a" });
       for (const client of others) client.on("ask", (ack) => ack(client.id));
       await servers[2].run(({ io }) => void io.on("ask", (ack) => ack("server")));
-      const ask = () => servers[1].run(({ io }) => Promise.all([io.to("a").timeout(60_000).emitWithAck("ask"), io.serverSideEmitWithAck("ask")]));
+      const ask = () =>
+        servers[1].run(({ io }) =>
+          Promise.all([io.to("a").timeout(60_000).emitWithAck("ask"), io.serverSideEmitWithAck("ask")]),
+        );
       // The victim has confirmed the first requests, and never sees the later ones.
       const confirmed = ask();
       await until("the victim's client is asked", () => silent.got("ask").length > 0);
       await block(servers[0]);
-      const [unseen, fetched] = [ask(), servers[1].run(async ({ io }) => (await io.fetchSockets()).map(({ id }) => id))];
+      const [unseen, fetched] = [
+        ask(),
+        servers[1].run(async ({ io }) => (await io.fetchSockets()).map(({ id }) => id)),
+      ];
       await until("the others are asked again", () => others[1].got("ask").length === 2);
       await servers[0].kill();
-      for (const [acks, answers] of [await confirmed, await unseen, await ask()]) assert.deepEqual([acks.sort(), answers], [ids(...others), ["server"]]);
+      for (const [acks, answers] of [await confirmed, await unseen, await ask()])
+        assert.deepEqual([acks.sort(), answers], [ids(...others), ["server"]]);
       assert.deepEqual((await fetched).sort(), ids(...others));
     });
   }
@@ -73,7 +91,10 @@ for (const [mode, options] of MODES) {
   test(`a process that lives and does not answer is a timeout${mode}`, async (t) => {
     const servers = await start(t, 2, { ...options, settings: { requestTimeoutMs: 400 } });
     await block(servers[1]);
-    await assert.rejects(servers[0].run(({ io }) => io.fetchSockets()), { code: "TIMEOUT" });
+    await assert.rejects(
+      servers[0].run(({ io }) => io.fetchSockets()),
+      { code: "TIMEOUT" },
+    );
   });
 
   test(`a process that was stopped comes back with its rooms${mode}`, async (t) => {
@@ -86,7 +107,10 @@ for (const [mode, options] of MODES) {
     leaver.disconnect();
     servers[2].child.kill("SIGCONT");
     await servers.know(3);
-    await until("its members are back", async () => String(await membersOf(servers[0], "a")) === String(ids(...clients)));
+    await until(
+      "its members are back",
+      async () => String(await membersOf(servers[0], "a")) === String(ids(...clients)),
+    );
     await drain(servers[0], clients);
     assert.equal(await servers[0].run(async ({ io }) => (await io.in("a").fetchSockets()).length), 3);
   });
@@ -122,20 +146,33 @@ test("who is online, and which rooms there are, is right after all keys were del
   const clients = await spread(servers, { rooms: "a" });
   await servers[0].run(async ({ node }) => node.del(...(await node.command("KEYS", "*"))));
   assert.deepEqual(await membersOf(servers[1], "a"), ids(...clients));
-  assert.deepEqual(await servers[2].run(async ({ io, allRooms }) => [...(await allRooms(io))].sort()), [...ids(...clients), "a"].sort());
-  await until("the set is written again", () => servers[0].run(async ({ io }) => (await io.of("/").adapter.online.size("a")) === 3));
+  assert.deepEqual(
+    await servers[2].run(async ({ io, allRooms }) => [...(await allRooms(io))].sort()),
+    [...ids(...clients), "a"].sort(),
+  );
+  await until("the set is written again", () =>
+    servers[0].run(async ({ io }) => (await io.of("/").adapter.online.size("a")) === 3),
+  );
 });
 
 test("who is online is right after joins, leaves and a crash", async (t) => {
   const servers = await start(t, 3, { settings: { online: true } });
   const clients = await spread(servers, { rooms: "a" });
   const other = await servers.connect(servers[1], { nsp: "/other", rooms: "a" });
-  assert.deepEqual([await membersOf(servers[0], "a"), await sizeOf(servers[1], "a"), await sizeOf(servers[1], "nobody")], [ids(...clients), 3, 0]);
+  assert.deepEqual(
+    [await membersOf(servers[0], "a"), await sizeOf(servers[1], "a"), await sizeOf(servers[1], "nobody")],
+    [ids(...clients), 3, 0],
+  );
   assert.deepEqual(await servers[0].run(({ io, roomMembers }) => roomMembers(io.of("/other"), "a")), [other.id]);
   await clients[1].emitWithAck("leave", "a");
-  assert.deepEqual([await membersOf(servers[0], "a"), await sizeOf(servers[0]), await sizeOf(servers[0], clients[1].id)], [ids(clients[0], clients[2]), 3, 1]);
+  assert.deepEqual(
+    [await membersOf(servers[0], "a"), await sizeOf(servers[0]), await sizeOf(servers[0], clients[1].id)],
+    [ids(clients[0], clients[2]), 3, 1],
+  );
   await servers[1].run(({ io, roomSize, seen }) => {
-    io.on("connection", (socket) => seen.push(roomSize(io), new Promise((resolve) => socket.on("disconnect", () => resolve(roomSize(io))))));
+    io.on("connection", (socket) =>
+      seen.push(roomSize(io), new Promise((resolve) => socket.on("disconnect", () => resolve(roomSize(io))))),
+    );
   });
   const guest = await servers.connect(servers[1]);
   assert.equal(await servers[1].run(({ seen }) => seen[0]), 4, "a process counts its own socket at once");
@@ -156,13 +193,25 @@ test("rooms, sockets and namespaces leave nothing behind", async (t) => {
   const count = () =>
     servers[0].run(async ({ io, node }) => {
       const { fleet, recovery, admitted, connected, joining } = io.of("/").adapter;
-      const tables = [fleet.channels.held, fleet.adapters, fleet.requests.pending, fleet.writes.waiting, fleet.log.unread, recovery.held, admitted, connected, joining];
+      const tables = [
+        fleet.channels.held,
+        fleet.adapters,
+        fleet.requests.pending,
+        fleet.writes.waiting,
+        fleet.log.unread,
+        recovery.held,
+        admitted,
+        connected,
+        joining,
+      ];
       return String([(await node.channels()).length, await node.command("DBSIZE"), ...tables.map(({ size }) => size)]);
     });
   await drain(servers[0], []);
   await until("nothing is under way", async () => (await count()).endsWith("0,0,0,0,0,0,0"));
   const before = await count();
-  await servers[0].run(({ io }) => void io.use((socket, next) => next(socket.handshake.auth.isRefused && new Error("refused"))));
+  await servers[0].run(
+    ({ io }) => void io.use((socket, next) => next(socket.handshake.auth.isRefused && new Error("refused"))),
+  );
   await assert.rejects(servers.connect(servers[0], { auth: { isRefused: true } }), /refused/);
   const client = await servers.connect(servers[0], { rooms: [...range(3_000).map(String), "x".repeat(100_000)] });
   await servers.connect(servers[0], { nsp: "/dynamic-1", rooms: "a" });
@@ -186,14 +235,22 @@ test("a process with more rooms than subscriptions gets each broadcast once", as
 test("strangers on the channels, and data that cannot be sent, break nothing", async (t) => {
   const servers = await start(t, 2, { node: {}, settings: PATIENT });
   const clients = await spread(servers);
-  await servers[0].run(({ node }) => node.psubscribe("*", () => {}).then(() => node.publish("socket.io:everyone", "what is this, then?")));
+  await servers[0].run(({ node }) =>
+    node.psubscribe("*", () => {}).then(() => node.publish("socket.io:everyone", "what is this, then?")),
+  );
   assert.equal(await servers[0].run(async ({ io }) => (await io.fetchSockets()).length), 2);
   assert.match(String(await errorsOf(servers[1])), /not from this adapter/);
-  await assert.rejects(servers[0].run(({ io }) => io.emit("news", 1n)), /BigInt/);
+  await assert.rejects(
+    servers[0].run(({ io }) => io.emit("news", 1n)),
+    /BigInt/,
+  );
   await servers[0].run(({ io }) => io.to("nobody").emit("news", "x".repeat(17 << 20)));
   await until("the size is refused", async () => /exceeds message_max/.test(await errorsOf(servers[0])));
   await servers[1].run(({ io }) => io.of("/").sockets.forEach((socket) => (socket.data.socket = socket.data)));
-  await assert.rejects(servers[0].run(({ io }) => io.fetchSockets()), /could not answer/);
+  await assert.rejects(
+    servers[0].run(({ io }) => io.fetchSockets()),
+    /could not answer/,
+  );
   await drain(servers[0], clients);
 });
 

@@ -5,9 +5,11 @@ import { until } from "../cluster.mjs";
 import { drain, start, through } from "./servers.mjs";
 
 const KINDS = [["polling"], ["polling", "websocket"]];
-const poll = (server, sid, options) => fetch(`http://127.0.0.1:${server.port}/socket.io/?EIO=4&transport=polling${sid ? `&sid=${sid}` : ""}`, options);
+const poll = (server, sid, options) =>
+  fetch(`http://127.0.0.1:${server.port}/socket.io/?EIO=4&transport=polling${sid ? `&sid=${sid}` : ""}`, options);
 const open = async (server) => JSON.parse((await (await poll(server)).text()).slice(1)).sid;
-const isPolled = (server, sid) => server.run(({ io }, sid) => io.engine.clients[sid]?.transport.writable ?? "closed", sid);
+const isPolled = (server, sid) =>
+  server.run(({ io }, sid) => io.engine.clients[sid]?.transport.writable ?? "closed", sid);
 
 async function forwarded(servers, owner, others, transports) {
   const client = await servers.connect(owner, { transports, agent: through(owner, others) });
@@ -22,7 +24,8 @@ test("forwarding on three processes", async (t) => {
   for (const transports of KINDS) {
     await t.test(`text and bytes go both ways by ${transports.at(-1)}`, async () => {
       const client = await forwarded(servers, owner, others, transports);
-      for (const value of ["é", "x".repeat(900_000), Buffer.alloc(300_000, 7)]) assert.deepEqual(await client.emitWithAck("echo", value), value);
+      for (const value of ["é", "x".repeat(900_000), Buffer.alloc(300_000, 7)])
+        assert.deepEqual(await client.emitWithAck("echo", value), value);
       await drain(others[0], [client]);
       client.disconnect();
       await until("the owner sees the end", () => owner.run(({ io }) => io.engine.clientsCount === 0));
@@ -40,7 +43,10 @@ test("forwarding on three processes", async (t) => {
     assert.match(sid, /_own/);
     await owner.run(({ io }, sid) => void io.engine.clients[sid].send("x".repeat(5_000)), sid);
     const response = await poll(others[0], sid, { headers: { cookie: "a=1", "quorate-request": "nonsense" } });
-    assert.deepEqual([response.headers.getSetCookie(), response.headers.get("content-encoding")], [["a=1", "from=127.0.0.1"], "gzip"]);
+    assert.deepEqual(
+      [response.headers.getSetCookie(), response.headers.get("content-encoding")],
+      [["a=1", "from=127.0.0.1"], "gzip"],
+    );
     assert.equal((await response.text()).length, 5_001);
   });
 
@@ -56,9 +62,18 @@ test("forwarding on three processes", async (t) => {
     const sid = await open(owner);
     for (const wrong of ["x", `${sid}x`, "0".repeat(13) + sid.slice(13), `${sid.slice(0, 13)}${"a".repeat(12)}_x`]) {
       const response = await poll(others[0], wrong, { headers: { origin: "http://localhost" } });
-      assert.deepEqual([response.status, (await response.json()).code, response.headers.get("access-control-allow-origin")], [400, 1, "http://localhost"]);
+      assert.deepEqual(
+        [response.status, (await response.json()).code, response.headers.get("access-control-allow-origin")],
+        [400, 1, "http://localhost"],
+      );
     }
-    assert.equal(await poll(others[0], sid, { method: "POST", body: "4".repeat(3e6) }).then(({ ok }) => ok, () => false), false);
+    assert.equal(
+      await poll(others[0], sid, { method: "POST", body: "4".repeat(3e6) }).then(
+        ({ ok }) => ok,
+        () => false,
+      ),
+      false,
+    );
     await drain(owner, [await forwarded(servers, owner, others, KINDS[0])]);
   });
 
@@ -74,7 +89,10 @@ test("forwarding on three processes", async (t) => {
   });
 });
 
-for (const [place, isApart] of [["one host", false], ["three hosts", true]]) {
+for (const [place, isApart] of [
+  ["one host", false],
+  ["three hosts", true],
+]) {
   test(`the clients of a dead owner are told without a ping, on ${place}`, async (t) => {
     const servers = await start(t, 3, { isAttached: true, isApart });
     const [owner, ...others] = servers;

@@ -22,11 +22,21 @@ function broadcast({ io, seen }, name) {
 
 /** Begins a request of each kind every 40 ms, and notes how each ends. */
 function ask({ io, seen }, timeoutMs) {
-  const kinds = { fetchSockets: () => io.in("game").fetchSockets(), acknowledgements: () => io.to("game").timeout(timeoutMs).emitWithAck("ask") };
+  const kinds = {
+    fetchSockets: () => io.in("game").fetchSockets(),
+    acknowledgements: () => io.to("game").timeout(timeoutMs).emitWithAck("ask"),
+  };
   seen.asking = setInterval(() => {
     for (const [kind, request] of Object.entries(kinds)) {
       const began = Date.now();
-      seen.push(request().then(({ length }) => length, () => -1).then((count) => ({ kind, began, ended: Date.now(), count })));
+      seen.push(
+        request()
+          .then(
+            ({ length }) => length,
+            () => -1,
+          )
+          .then((count) => ({ kind, began, ended: Date.now(), count })),
+      );
     }
   }, 40);
 }
@@ -50,9 +60,12 @@ async function round(options, victim) {
     if (options.server) await Promise.all(orphans.map((client, at) => reconnect(client, survivors[at % 2])));
     await sleep(2_500);
     const requests = await survivors[0].run(({ seen }) => clearInterval(seen.asking) ?? Promise.all(seen));
-    if (!options.adapter) for (const { count } of requests) assert.ok(count >= CLIENTS - orphans.length, `a request gave ${count}`);
+    if (!options.adapter)
+      for (const { count } of requests) assert.ok(count >= CLIENTS - orphans.length, `a request gave ${count}`);
     if (options.server) await checkRecovery(servers, victim, clients, orphans);
-    return requests.filter(({ ended }) => ended >= killedAt).map((request) => ({ ...request, isLater: request.began > killedAt + 2_500 }));
+    return requests
+      .filter(({ ended }) => ended >= killedAt)
+      .map((request) => ({ ...request, isLater: request.began > killedAt + 2_500 }));
   } finally {
     await servers.stop();
   }
@@ -78,7 +91,9 @@ const results = new Map(Object.keys(SIDES).map((side) => [side, []]));
 for (const victim of range(3)) {
   for (const [side, options] of Object.entries(SIDES)) results.get(side).push(...(await round(options, victim)));
 }
-console.log("| adapter | request | ended after the kill | failed | longest, ms | median from 2.5 s after the kill, ms |");
+console.log(
+  "| adapter | request | ended after the kill | failed | longest, ms | median from 2.5 s after the kill, ms |",
+);
 console.log("|---|---|---:|---:|---:|---:|");
 for (const [side, all] of results) {
   for (const kind of ["fetchSockets", "acknowledgements"]) {
@@ -86,7 +101,11 @@ for (const [side, all] of results) {
     const times = (list) => list.map(({ began, ended }) => ended - began).sort((a, b) => a - b);
     const later = times(requests.filter(({ isLater }) => isLater));
     const failed = requests.filter(({ count }) => count < 0).length;
-    console.log(`| ${side} | ${kind} | ${requests.length} | ${failed} | ${times(requests).at(-1)} | ${later[later.length >> 1]} |`);
+    console.log(
+      `| ${side} | ${kind} | ${requests.length} | ${failed} | ${times(requests).at(-1)} | ${later[later.length >> 1]} |`,
+    );
   }
 }
-console.log(`figure: with recovery, ${CLIENTS / 3} clients moved in each of 6 kills, and all ${CLIENTS} had every packet once and in order`);
+console.log(
+  `figure: with recovery, ${CLIENTS / 3} clients moved in each of 6 kills, and all ${CLIENTS} had every packet once and in order`,
+);

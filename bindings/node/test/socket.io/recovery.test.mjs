@@ -5,9 +5,11 @@ import { test } from "node:test";
 import { until } from "../cluster.mjs";
 import { RECOVERY, cut, drain, range, reconnect, start } from "./servers.mjs";
 
-const emit = (server, room, ...values) => server.run(({ io }, room, values) => values.forEach((value) => io.to(room).emit("n", value)), room, values);
+const emit = (server, room, ...values) =>
+  server.run(({ io }, room, values) => values.forEach((value) => io.to(room).emit("n", value)), room, values);
 const numbers = (client) => client.got("n").sort((a, b) => a - b);
-const stateOf = (server, id) => server.run(async ({ io }, id) => (await io.in(id).fetchSockets()).map(({ rooms, data }) => [[...rooms], data]), id);
+const stateOf = (server, id) =>
+  server.run(async ({ io }, id) => (await io.in(id).fetchSockets()).map(({ rooms, data }) => [[...rooms], data]), id);
 
 /** A client that can be recovered: it has had a packet, and its session is written. */
 async function player(servers, server, options) {
@@ -19,14 +21,22 @@ async function player(servers, server, options) {
 test("recovery on three processes", async (t) => {
   const servers = await start(t, 3, { server: RECOVERY, settings: { online: true } });
 
-  for (const [where, to] of [["another process", 1], ["the same process", 0]]) {
+  for (const [where, to] of [
+    ["another process", 1],
+    ["the same process", 0],
+  ]) {
     await t.test(`a client gets its id, rooms, data and missed packets on ${where}`, async () => {
       const client = await player(servers, servers[0], { auth: { data: { name: "ada" } } });
       const { id } = client;
       await emit(servers[0], "a", 0);
       await until("the first has come", () => client.got("n").length === 1);
       await cut(client);
-      await Promise.all([emit(servers[0], "a", 1), emit(servers[1], id, 2), emit(servers[2], [], 3), emit(servers[2], "b", -1)]);
+      await Promise.all([
+        emit(servers[0], "a", 1),
+        emit(servers[1], id, 2),
+        emit(servers[2], [], 3),
+        emit(servers[2], "b", -1),
+      ]);
       await servers[2].run(({ io }) => {
         io.except("a").emit("n", -2);
         io.of("/other").emit("n", -3);
@@ -34,7 +44,10 @@ test("recovery on three processes", async (t) => {
       });
       await reconnect(client, servers[to]);
       for (const server of servers) await drain(server, [client]);
-      assert.deepEqual([client.recovered, client.id, numbers(client), client.got("bytes")], [true, id, range(4), [Buffer.from([1])]]);
+      assert.deepEqual(
+        [client.recovered, client.id, numbers(client), client.got("bytes")],
+        [true, id, range(4), [Buffer.from([1])]],
+      );
       assert.deepEqual(await stateOf(servers[2], id), [[[id, "a"], { name: "ada" }]]);
     });
 
@@ -47,7 +60,10 @@ test("recovery on three processes", async (t) => {
       await cut(client);
       await emit(servers[0], id, 0);
       await reconnect(client, servers[to]);
-      await until("the old socket is gone", async () => (await servers[2].run(({ io, roomSize }, id) => roomSize(io, id), id)) === 1);
+      await until(
+        "the old socket is gone",
+        async () => (await servers[2].run(({ io, roomSize }, id) => roomSize(io, id), id)) === 1,
+      );
       await emit(servers[0], id, 1);
       await drain(servers[0], [client]);
       assert.deepEqual([client.recovered, numbers(client), (await stateOf(servers[2], id)).length], [true, [0, 1], 1]);
@@ -69,7 +85,11 @@ test("recovery on three processes", async (t) => {
   await t.test("clients that move all the time get every packet once, in each sender's order", async () => {
     const clients = await Promise.all(range(6).map((at) => player(servers, servers[at % 3], { rooms: "busy" })));
     for (const [at, server] of servers.entries()) {
-      await server.run(({ io, seen }, at) => void (seen.timer = setInterval(() => io.to("busy").emit(`from ${at}`, seen.push(0) - 1), 2)), at);
+      await server.run(
+        ({ io, seen }, at) =>
+          void (seen.timer = setInterval(() => io.to("busy").emit(`from ${at}`, seen.push(0) - 1), 2)),
+        at,
+      );
     }
     await Promise.all(
       clients.map(async (client, at) => {
@@ -90,7 +110,12 @@ test("recovery on three processes", async (t) => {
   await t.test("a wrong session, offset or namespace is not recovered", async () => {
     const client = await player(servers, servers[0]);
     const [pid, offset] = [client._pid, client._lastOffset];
-    const wrong = [{ pid: "unknown", offset }, { pid: "x".repeat(100_000), offset }, { pid, offset: "1-1" }, { pid, offset: `9999${offset}` }];
+    const wrong = [
+      { pid: "unknown", offset },
+      { pid: "x".repeat(100_000), offset },
+      { pid, offset: "1-1" },
+      { pid, offset: `9999${offset}` },
+    ];
     assert.notEqual((await servers.connect(servers[1], { nsp: "/other", auth: { pid, offset } })).id, client.id);
     for (const auth of wrong) assert.notEqual((await servers.connect(servers[1], { auth })).id, client.id);
   });
@@ -121,7 +146,10 @@ test("recovery on three processes", async (t) => {
     await emit(servers[1], "a", 0, 1);
     await reconnect(client, await servers.add());
     await drain(servers[1], [client]);
-    assert.deepEqual([client.recovered, numbers(client), await stateOf(servers[1], id)], [true, [0, 1], [[[id, "a"], { level: 7 }]]]);
+    assert.deepEqual(
+      [client.recovered, numbers(client), await stateOf(servers[1], id)],
+      [true, [0, 1], [[[id, "a"], { level: 7 }]]],
+    );
   });
 });
 
@@ -133,7 +161,8 @@ test("packets whose write is slow come once, whether the client had them or not"
       const { writer } = io.of("/").adapter.fleet;
       const command = writer.command.bind(writer);
       const isSlow = (words) => seen.length === 0 && words[0] === "XADD" && words.at(-1).includes('["n",');
-      writer.command = (words, manner) => (isSlow(words) ? new Promise((go) => seen.push(go)).then(() => command(words, manner)) : command(words, manner));
+      writer.command = (words, manner) =>
+        isSlow(words) ? new Promise((go) => seen.push(go)).then(() => command(words, manner)) : command(words, manner);
     });
   }
   await emit(servers[0], "a", 0);
@@ -163,7 +192,10 @@ test("packets that come while middlewares run are not lost", async (t) => {
 });
 
 test("a session ends after maxDisconnectionDuration, and not while its socket lives", async (t) => {
-  const servers = await start(t, 2, { node: {}, server: { connectionStateRecovery: { maxDisconnectionDuration: 1_000 } } });
+  const servers = await start(t, 2, {
+    node: {},
+    server: { connectionStateRecovery: { maxDisconnectionDuration: 1_000 } },
+  });
   const [stays, goes] = [await player(servers, servers[0]), await player(servers, servers[0])];
   const exists = (key) => servers[1].run(({ node }, key) => node.exists(key), key);
   await servers[1].run(({ node }) => node.set("longer than a session", "", { ttlMs: 4_000 }));
@@ -179,11 +211,16 @@ test("the log keeps recoveryBytesMax, and a client that has missed more is not r
   await cut(away);
   servers[2].child.kill("SIGSTOP");
   await emit(servers[0], "a", ...range(2_000));
-  await until("the stream is trimmed", () => servers[1].run(async ({ node }) => (await node.command("XRANGE", "socket.io:log", "-", "0-1000")).length === 0));
+  await until("the stream is trimmed", () =>
+    servers[1].run(async ({ node }) => (await node.command("XRANGE", "socket.io:log", "-", "0-1000")).length === 0),
+  );
   await reconnect(away, servers[1]);
   assert.deepEqual([away.recovered, away.got("n")], [false, []]);
   servers[2].child.kill("SIGCONT");
-  await until("the client of the stopped process has all, or is disconnected", () => !behind.connected || behind.got("n").length === 2_000);
+  await until(
+    "the client of the stopped process has all, or is disconnected",
+    () => !behind.connected || behind.got("n").length === 2_000,
+  );
   assert.deepEqual(behind.got("n"), range(behind.got("n").length));
 });
 
@@ -194,15 +231,26 @@ test("flushes and deletes under load cost no packet, connection or session", asy
   await servers.know(4);
   await cut(away);
   for (const [at, server] of servers.entries()) {
-    await server.run(({ io, seen }, at) => void (seen.timer = setInterval(() => io.emit(`from ${at}`, seen.push(0) - 1), 3)), at);
+    await server.run(
+      ({ io, seen }, at) => void (seen.timer = setInterval(() => io.emit(`from ${at}`, seen.push(0) - 1), 3)),
+      at,
+    );
   }
   for (const round of range(12)) {
     // One reader is behind at each flush.
-    await servers[round % 3].run(() => void setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100)));
-    await servers[3].run(async ({ node }, round) => (round % 2 ? node.del(...(await node.command("KEYS", "*"))) : node.command("FLUSHALL")), round);
+    await servers[round % 3].run(
+      () => void setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100)),
+    );
+    await servers[3].run(
+      async ({ node }, round) =>
+        round % 2 ? node.del(...(await node.command("KEYS", "*"))) : node.command("FLUSHALL"),
+      round,
+    );
     await drain(servers[round % 4], clients);
   }
-  await until("the sessions are written again", () => servers[1].run(async ({ node }) => (await node.command("KEYS", "*:session:*")).length === 4));
+  await until("the sessions are written again", () =>
+    servers[1].run(async ({ node }) => (await node.command("KEYS", "*:session:*")).length === 4),
+  );
   await reconnect(away, servers[1]);
   for (const [at, server] of servers.entries()) {
     const sent = await server.run(({ seen }) => clearInterval(seen.timer) ?? seen.length);
@@ -215,21 +263,27 @@ test("the log and the sessions keep to their shares of a small state", async (t)
   const servers = await start(t, 3, { node: { config: '[cluster]\nstate_max = "4 MiB"' }, server: RECOVERY });
   const [away, ...clients] = await Promise.all([0, 1, 2].map((at) => player(servers, servers[at])));
   await cut(away);
-  await servers[0].run(({ io }) => void Array.from({ length: 1_000 }, (_, at) => io.to("a").emit("n", at, "x".repeat(8_000))));
+  await servers[0].run(
+    ({ io }) => void Array.from({ length: 1_000 }, (_, at) => io.to("a").emit("n", at, "x".repeat(8_000))),
+  );
   await until("all have come", () => clients.every((client) => client.got("n").length >= 1_000), 60_000);
   await reconnect(away, servers[1]);
   for (const client of [away, ...clients]) assert.deepEqual(client.got("n"), range(1_000));
-  for (const at of range(100)) await cut(await servers.connect(servers[at % 3], { rooms: "b", auth: { data: "x".repeat(50_000) } }));
+  for (const at of range(100))
+    await cut(await servers.connect(servers[at % 3], { rooms: "b", auth: { data: "x".repeat(50_000) } }));
   await servers[0].run(({ io }) => io.to("a").emit("large", "x".repeat(2 << 20)));
   await until("it has come", () => clients.every((client) => client.got("large").length === 1));
-  await until("the state is small", () => servers[0].run(async ({ node }) => (await node.status()).state_bytes < (4 << 20) / 4));
+  await until("the state is small", () =>
+    servers[0].run(async ({ node }) => (await node.status()).state_bytes < (4 << 20) / 4),
+  );
   assert.match(String(await servers[0].run(({ errors }) => errors)), /their share of cluster.state_max/);
 });
 
 test("servers start and recover clients while the state is full", async (t) => {
   const servers = await start(t, 1, { node: { config: '[cluster]\nstate_max = "4 MiB"' } });
   await servers[0].run(async ({ node }) => {
-    for (const size of [50_000, 1]) while (await node.set(`leak:${Math.random()}`, "x".repeat(size)).catch(() => false));
+    for (const size of [50_000, 1])
+      while (await node.set(`leak:${Math.random()}`, "x".repeat(size)).catch(() => false));
   });
   const own = { server: RECOVERY, settings: { key: "own", online: true } };
   const client = await player(servers, await servers.add(own));
@@ -260,7 +314,9 @@ test("a packet that the log refuses disconnects its audience alone, and one that
 
 test("quiet clients are recovered when the log has left their offsets behind", async (t) => {
   const servers = await start(t, 2, { server: RECOVERY, settings: { recoveryBytesMax: 20_000 } });
-  const [quiet, deaf, loser] = await Promise.all(["a", "a", "busy"].map((rooms) => player(servers, servers[0], { rooms })));
+  const [quiet, deaf, loser] = await Promise.all(
+    ["a", "a", "busy"].map((rooms) => player(servers, servers[0], { rooms })),
+  );
   await drain(servers[0], [quiet, deaf, loser]);
   const never = await servers.connect(servers[0], { rooms: "a" });
   // These two have dead connections, which their server does not know.
@@ -272,17 +328,32 @@ test("quiet clients are recovered when the log has left their offsets behind", a
   await emit(servers[0], "a", 0);
   await servers[0].run(({ io }, id) => io.of("/").sockets.get(id).leave("a"), deaf.id);
   await Promise.all([cut(deaf), cut(loser)]);
-  await until("the sessions are written", () => servers[0].run(({ io }) => io.of("/").sockets.size === 0 && !io.of("/").adapter.fleet.writes.running));
+  await until("the sessions are written", () =>
+    servers[0].run(({ io }) => io.of("/").sockets.size === 0 && !io.of("/").adapter.fleet.writes.running),
+  );
   const clients = [quiet, never, deaf, loser];
   await Promise.all(clients.map((client) => reconnect(client, servers[1])));
   await drain(servers[0], clients);
-  assert.deepEqual(clients.map((client) => [client.recovered, client.got("n")]), [[true, [0]], [true, [0]], [true, [0]], [false, []]]);
+  assert.deepEqual(
+    clients.map((client) => [client.recovered, client.got("n")]),
+    [
+      [true, [0]],
+      [true, [0]],
+      [true, [0]],
+      [false, []],
+    ],
+  );
 });
 
 test("broadcasts go on after the stream has gone back to an older state", async (t) => {
   const servers = await start(t, 2, { node: {}, server: RECOVERY });
   const clients = [await player(servers, servers[0]), await player(servers, servers[1])];
-  await servers[0].run(({ node }) => node.transaction([["DEL", "socket.io:log"], ["XADD", "socket.io:log", "0-1", "m", ""]]));
+  await servers[0].run(({ node }) =>
+    node.transaction([
+      ["DEL", "socket.io:log"],
+      ["XADD", "socket.io:log", "0-1", "m", ""],
+    ]),
+  );
   await until("the clients are told", () => clients.every(({ connected }) => !connected));
   await drain(servers[0], [await servers.connect(servers[1])]);
   await emit(servers[0], "a", ...range(50));

@@ -21,7 +21,9 @@ if (adapter === "quorate") {
   if (isAttached) attach(io);
 } else {
   const [{ createClient }, adapters] = await Promise.all([import("redis"), import("@socket.io/redis-adapter")]);
-  const clients = await Promise.all([0, 1].map(() => createClient({ socket: { host: "127.0.0.1", port: redis } }).connect()));
+  const clients = await Promise.all(
+    [0, 1].map(() => createClient({ socket: { host: "127.0.0.1", port: redis } }).connect()),
+  );
   io.adapter(adapter === "sharded" ? adapters.createShardedAdapter(...clients) : adapters.createAdapter(...clients));
 }
 io.of("/").adapter.on("error", (error) => context.errors.push(`${error.code} ${error.message}`));

@@ -27,7 +27,8 @@ export async function freePort() {
 /** Returns an HTTP agent that sends its first request to `owner`, and the later ones to `others` in turn. */
 export function through(owner, others) {
   let count = 0;
-  const createConnection = () => connect({ host: "127.0.0.1", port: (count++ === 0 ? owner : others[count % others.length]).port, noDelay: true });
+  const createConnection = () =>
+    connect({ host: "127.0.0.1", port: (count++ === 0 ? owner : others[count % others.length]).port, noDelay: true });
   return Object.assign(new Agent(), { createConnection });
 }
 
@@ -71,7 +72,12 @@ export class Servers extends Array {
     const { isApart, ...options } = { ...this.options, ...own, redis: this.redis?.port };
     const host = `host-${this.length}`;
     if (isApart) options.node = { host, config: `[node]\nlock_dir = ${JSON.stringify(join(this.folder, host))}` };
-    if (options.node) options.node = { ...options.node, secret: this.secret, seeds: this.living().flatMap(({ address }) => address ?? []) };
+    if (options.node)
+      options.node = {
+        ...options.node,
+        secret: this.secret,
+        seeds: this.living().flatMap(({ address }) => address ?? []),
+      };
     const env = { QUORATE_RENDEZVOUS: join(this.folder, "meeting"), QUORATE_LOG: "off" };
     const server = new Member(options, env, { program: SERVER });
     server.run = (act, ...args) => server.call("run", String(act), ...args);
@@ -91,13 +97,19 @@ export class Servers extends Array {
 
   /** Asks the leader, because `voters` in a status also lists the nodes of a change that is half done. */
   async haveThreeVoters() {
-    const decisions = () => Promise.all(this.map((server) => server.run(async ({ node }) => (await node.status()).manager?.decision)));
+    const decisions = () =>
+      Promise.all(this.map((server) => server.run(async ({ node }) => (await node.status()).manager?.decision)));
     await until("three voters", async () => (await decisions()).includes("nothing: 3 of 3 voters answer"));
   }
 
   /** Connects a client, which notes its events in `events`. */
   async connect(server, { nsp = "/", rooms, ...options } = {}) {
-    const client = io(`http://127.0.0.1:${server.port}${nsp}`, { transports: ["websocket"], forceNew: true, reconnection: false, ...options });
+    const client = io(`http://127.0.0.1:${server.port}${nsp}`, {
+      transports: ["websocket"],
+      forceNew: true,
+      reconnection: false,
+      ...options,
+    });
     this.clients.push(client);
     client.events = [];
     client.onAny((...args) => client.events.push(args));

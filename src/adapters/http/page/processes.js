@@ -24,7 +24,8 @@ export const hasCrashed = ({ state }) => state === "died" || state === "gone";
 export const isUnsure = (event, now) => event.kind === "gone" && Math.abs(now - event.at_ms) < UNSURE_MS;
 
 /** @param {View} view @param {string} id */
-export const nameOf = ({ processes, status }, id) => processes[id]?.name ?? status.members.find((member) => member.id === id)?.name ?? id;
+export const nameOf = ({ processes, status }, id) =>
+  processes[id]?.name ?? status.members.find((member) => member.id === id)?.name ?? id;
 
 /** Replaces the ids of nodes in a text by the names of their processes. @param {string} text @param {View} view */
 export const named = (text, view) => text.replace(/\b[0-9a-f]{13,}\b/g, (id) => nameOf(view, id));
@@ -62,12 +63,15 @@ export function processesOf(view, events, isSilent, now) {
   const crashed = all.filter((process) => hasCrashed(process) && now - (process.endedAt ?? now) < CRASH_SHOWN_MS);
   crashed.sort((a, b) => (a.endedAt ?? now) - (b.endedAt ?? now));
   /** @param {Process} process */
-  const isCurrent = (process) => isUp(process) || process.session || (process.state !== "left" && view.status.voters.includes(process.id));
+  const isCurrent = (process) =>
+    isUp(process) || process.session || (process.state !== "left" && view.status.voters.includes(process.id));
   // The host alone does not tell one process from another.
   /** @param {Process} process */
   const place = (process) => (process.title === process.host ? process.id : `${process.host} ${process.title}`);
   const current = all.filter(isCurrent);
   const taken = new Set(current.map(place));
-  const missed = new Map(crashed.filter((process) => !taken.has(place(process))).map((process) => [place(process), process]));
+  const missed = new Map(
+    crashed.filter((process) => !taken.has(place(process))).map((process) => [place(process), process]),
+  );
   return { shown: [...current, ...missed.values()], crashed };
 }

@@ -8,7 +8,8 @@ const { KINDS, OBJECT } = require("./kinds.cjs");
 const { initializersOf, isNative, privateNamesOf, textOf } = require("./source.cjs");
 
 /** An initializer that needs neither `this` nor an argument of the constructor. */
-const SIMPLE = /^(?:\/\*.*?\*\/\s*)?(-?[\d._e]+|true|false|null|undefined|void 0|![01]|"[^"\\]*"|'[^'\\]*'|\[\]|\{\}|[A-Z][A-Z\d_]+|new [\w$.]+(?:\(\))?)\s*(?:$|[,}]|\/\/)/;
+const SIMPLE =
+  /^(?:\/\*.*?\*\/\s*)?(-?[\d._e]+|true|false|null|undefined|void 0|![01]|"[^"\\]*"|'[^'\\]*'|\[\]|\{\}|[A-Z][A-Z\d_]+|new [\w$.]+(?:\(\))?)\s*(?:$|[,}]|\/\/)/;
 
 /** @typedef {import("./kinds.cjs").Kind} Kind */
 /**
@@ -38,11 +39,22 @@ class Classes {
     let traits = this.#traits.get(Class ?? Object);
     if (traits) return traits;
     const chain = [];
-    for (let at = Class?.prototype; typeof at?.constructor === "function" && at.constructor !== kind.Base; at = Object.getPrototypeOf(at)) {
+    for (
+      let at = Class?.prototype;
+      typeof at?.constructor === "function" && at.constructor !== kind.Base;
+      at = Object.getPrototypeOf(at)
+    ) {
       if (!isNative(textOf(at.constructor))) chain.push(at.constructor);
     }
-    const tables = chain.flatMap((one) => this.program.homes.get(one)?.tables ?? []).filter((table) => this.program.names.has(table));
-    traits = { chain, tables, privates: chain.flatMap(privateNamesOf), declared: chain.flatMap((one) => [...initializersOf(one).keys()]) };
+    const tables = chain
+      .flatMap((one) => this.program.homes.get(one)?.tables ?? [])
+      .filter((table) => this.program.names.has(table));
+    traits = {
+      chain,
+      tables,
+      privates: chain.flatMap(privateNamesOf),
+      declared: chain.flatMap((one) => [...initializersOf(one).keys()]),
+    };
     this.#traits.set(Class ?? Object, traits);
     return traits;
   }
@@ -59,7 +71,10 @@ class Classes {
     const base = traits.chain.length > 0 ? Object.getPrototypeOf(traits.chain.at(-1)?.prototype) : prototype;
     const hasSlots = kind === OBJECT && base !== null && Object.getPrototypeOf(base) !== null;
     // These are the marks of wasm-bindgen and Emscripten, whose objects are addresses in another memory.
-    const isAddress = kind === OBJECT && traits.chain.length > 0 && ("__destroy_into_raw" in value || "__destroy__" in value || "$$" in value);
+    const isAddress =
+      kind === OBJECT &&
+      traits.chain.length > 0 &&
+      ("__destroy_into_raw" in value || "__destroy__" in value || "$$" in value);
     const isOpaque = !kind.isFinal && prototype !== null && (!isClass || hasSlots || isAddress);
     info = { ...traits, kind, Class, isOpaque, isBuiltIn: !prototype || (isClass && isNative(textOf(Class))) };
     // A proxy of a map has the prototype of all maps.
@@ -70,7 +85,8 @@ class Classes {
   /** Returns the private fields of an object, also those that a compiler keeps in weak collections. @param {object} value @param {Traits} traits @returns {Array<[string, any]>} */
   hiddenFields(value, { privates, tables }) {
     const fields = privates.length > 0 ? Object.entries(hiddenOf(value, privates)) : [];
-    for (const table of tables) if (table.has(value)) fields.push([String(this.program.names.get(table)), table.get?.(value)]);
+    for (const table of tables)
+      if (table.has(value)) fields.push([String(this.program.names.get(table)), table.get?.(value)]);
     return fields;
   }
 
@@ -87,7 +103,10 @@ class Classes {
     const Class = this.infoOf(object).chain.find((one) => initializersOf(one).has(field));
     if (!Class) return;
     const text = SIMPLE.exec(initializersOf(Class).get(field) ?? "")?.[1];
-    if (!text) throw new Error(`the new field ${Class.name}.${field} gets its value from a constructor with arguments. Give it a constant first value`);
+    if (!text)
+      throw new Error(
+        `the new field ${Class.name}.${field} gets its value from a constructor with arguments. Give it a constant first value`,
+      );
     object[field] = this.closures.make(text, Class, { cells: new Map() });
   }
 }

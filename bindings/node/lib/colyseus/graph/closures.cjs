@@ -5,7 +5,16 @@
 const { compileFunction } = require("node:vm");
 const { scopesOf } = require("./inspect.cjs");
 const { firstScopesOf, hasIdentity } = require("./program.cjs");
-const { assigns, digestOf, fieldsGiven, findByDigest, isArrow, methodsOf, textOf, variablesIn } = require("./source.cjs");
+const {
+  assigns,
+  digestOf,
+  fieldsGiven,
+  findByDigest,
+  isArrow,
+  methodsOf,
+  textOf,
+  variablesIn,
+} = require("./source.cjs");
 
 /** @typedef {import("./program.cjs").Home} Home */
 /** @typedef {import("./inspect.cjs").Scope} Scope */
@@ -33,7 +42,10 @@ const factories = new Map();
 
 /** Compiles a function that evaluates `text` in a given scope. Returns null if the text needs its class, as `super` does. @param {string} text */
 function factoryOf(text) {
-  for (const expression of [`(${text}\n)`, `Object.values(Object.values(Object.getOwnPropertyDescriptors({ ${text}\n }))[0]).find(Boolean)`]) {
+  for (const expression of [
+    `(${text}\n)`,
+    `Object.values(Object.values(Object.getOwnPropertyDescriptors({ ${text}\n }))[0]).find(Boolean)`,
+  ]) {
     try {
       const body = `with (this) return function () { "use strict"; return ${expression}; };`;
       if (!factories.has(text)) factories.set(text, compileFunction(body, [], { filename: "moved-closure" }));
@@ -50,17 +62,22 @@ const scopeWith = (scopes, name) => scopes.find(({ object }) => Object.hasOwn(ob
 
 /** Returns the smallest parts of a home that contain a text. @param {Home} home @param {string} text */
 function partsWith({ code }, text) {
-  const methods = methodsOf(code.prototype).map(([, method]) => method).filter((method) => textOf(method).includes(text));
+  const methods = methodsOf(code.prototype)
+    .map(([, method]) => method)
+    .filter((method) => textOf(method).includes(text));
   return methods.length > 0 ? methods : [code];
 }
 
 /** Returns the home that begins last before a location. @param {Site} site @param {import("./inspect.cjs").Location | undefined} location */
 function nearestHome({ homes, text }, location) {
   const position = (/** @type {any} */ at) => at.lineNumber * 2 ** 26 + at.columnNumber;
-  const starts = homes.flatMap((home) => partsWith(home, text).map((part) => ({ home, at: firstScopesOf(part).location })));
+  const starts = homes.flatMap((home) =>
+    partsWith(home, text).map((part) => ({ home, at: firstScopesOf(part).location })),
+  );
   const near = starts.filter(({ at }) => at && at.scriptId === location?.scriptId);
   if (near.length === 1) return near[0].home;
-  return near.filter(({ at }) => position(at) <= position(location)).sort((a, b) => position(b.at) - position(a.at))[0]?.home;
+  return near.filter(({ at }) => position(at) <= position(location)).sort((a, b) => position(b.at) - position(a.at))[0]
+    ?.home;
 }
 
 class Closures {
@@ -85,7 +102,15 @@ class Closures {
       const names = variablesIn(text);
       const homes = [...this.program.homes.values()].filter((home) => home.text !== text && home.text.includes(text));
       const fields = homes.flatMap((home) => fieldsGiven(home.text, text));
-      site = { text, digest: digestOf(text), names: [...names], usesThis: isArrow(text) && (names.has("this") || names.has("super")), homes, fields, mutable: new Map() };
+      site = {
+        text,
+        digest: digestOf(text),
+        names: [...names],
+        usesThis: isArrow(text) && (names.has("this") || names.has("super")),
+        homes,
+        fields,
+        mutable: new Map(),
+      };
       this.#sites.set(text, site);
     }
     return site;
@@ -97,7 +122,8 @@ class Closures {
     if (known) return known;
     const site = this.siteOf(textOf(callback));
     const closure = site.bare ?? this.#inspect(callback, site);
-    if (closure.variables.every(({ isMutable, value }) => !isMutable && value !== undefined)) this.#constant.set(callback, closure);
+    if (closure.variables.every(({ isMutable, value }) => !isMutable && value !== undefined))
+      this.#constant.set(callback, closure);
     return closure;
   }
 
@@ -115,14 +141,19 @@ class Closures {
       const cell = environments.get(scope.object)?.cells.get(name);
       if (cell || scopes.indexOf(scope) < scopes.length - outer) {
         const value = scope.object[name];
-        if (!site.mutable.has(name)) site.mutable.set(name, (home ? partsWith(home, site.text).map(textOf) : [site.text]).some((text) => assigns(text, name)));
+        if (!site.mutable.has(name))
+          site.mutable.set(
+            name,
+            (home ? partsWith(home, site.text).map(textOf) : [site.text]).some((text) => assigns(text, name)),
+          );
         const isMutable = Boolean(site.mutable.get(name)) || (!home && !hasIdentity(value));
         closure.variables.push({ name, value, isMutable, scope, cell });
       } else if (assigns(site.text, name)) {
         closure.written = name;
       }
     }
-    const isOnlyOne = home && site.homes.length === 1 && home.text.indexOf(site.text) === home.text.lastIndexOf(site.text);
+    const isOnlyOne =
+      home && site.homes.length === 1 && home.text.indexOf(site.text) === home.text.lastIndexOf(site.text);
     if (isOnlyOne && !made && closure.variables.length === 0) site.bare = closure;
     return closure;
   }
@@ -130,8 +161,13 @@ class Closures {
   /** Returns why a closure cannot be made from its text. @param {Closure} closure */
   faultOf({ site, written }) {
     if (written) return `assigns the module's variable '${written}'`;
-    const needsOuter = site.text.startsWith("class") || (isArrow(site.text) && /\barguments\b/.test(site.text)) || /\b(super|import)\s*[.(]/.test(site.text);
-    return needsOuter || !factoryOf(site.text) ? "uses a private name, `super`, `import` or `arguments`, or is a class" : undefined;
+    const needsOuter =
+      site.text.startsWith("class") ||
+      (isArrow(site.text) && /\barguments\b/.test(site.text)) ||
+      /\b(super|import)\s*[.(]/.test(site.text);
+    return needsOuter || !factoryOf(site.text)
+      ? "uses a private name, `super`, `import` or `arguments`, or is a class"
+      : undefined;
   }
 
   /** Returns this process' text with a digest. @param {Home | undefined} home @param {number} length @param {string} digest */
@@ -161,7 +197,13 @@ class Closures {
     for (const name of variablesIn(text)) {
       const cell = captured.cells.get(name);
       const scope = cell ? undefined : scopeWith(firstScopesOf(neighbour).scopes, name);
-      if (cell) Object.defineProperty(environment, name, { get: () => cell.value, set(value) { cell.value = value; } });
+      if (cell)
+        Object.defineProperty(environment, name, {
+          get: () => cell.value,
+          set(value) {
+            cell.value = value;
+          },
+        });
       if (!scope) continue;
       const isConstant = typeof scope.object[name] === "function" || /^[A-Z]|^import_|_\d$/.test(name);
       Object.defineProperty(environment, name, isConstant ? { value: read(name) } : { get: () => read(name) });
@@ -169,7 +211,8 @@ class Closures {
     environments.set(environment, captured);
     const made = /** @type {Function} */ (factoryOf(text)).call(environment).call(captured.self);
     if (typeof made === "function" && captured.self) this.selves.set(made, captured.self);
-    if (typeof made === "function" && captured.cells.size === 0) this.#constant.set(made, { site: this.siteOf(text), variables: [], home: captured.home, self: captured.self });
+    if (typeof made === "function" && captured.cells.size === 0)
+      this.#constant.set(made, { site: this.siteOf(text), variables: [], home: captured.home, self: captured.self });
     return made;
   }
 }

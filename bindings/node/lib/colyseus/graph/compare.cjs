@@ -46,14 +46,20 @@ function differences(classes, before, after, isService) {
   const pairs = new Map([...before.host.anchors].map(([name, value]) => [value, after.host.anchors.get(name)]));
   /** @type {Array<[string, any, any]>} */
   const queue = [];
-  const pair = (/** @type {string} */ path, /** @type {Map<string, any>} */ old, /** @type {Map<string, any>} */ now) => {
+  const pair = (
+    /** @type {string} */ path,
+    /** @type {Map<string, any>} */ old,
+    /** @type {Map<string, any>} */ now,
+  ) => {
     for (const key of new Set([...old.keys(), ...now.keys()])) queue.push([path + key, old.get(key), now.get(key)]);
   };
   pair("", new Map(before.roots), new Map(after.roots));
   for (const [path, old, now] of queue) {
     if (found.length >= DIFFERENCES_MAX) break;
     if (Object.is(old, now) || isService(old)) continue;
-    const [info, other] = [old, now].map((value) => (hasIdentity(value) && typeof value !== "symbol" ? classes.infoOf(value) : undefined));
+    const [info, other] = [old, now].map((value) =>
+      hasIdentity(value) && typeof value !== "symbol" ? classes.infoOf(value) : undefined,
+    );
     if (info && pairs.has(old)) {
       if (pairs.get(old) !== now) found.push(`${path} is no longer the same object as elsewhere`);
     } else if (!info || info.kind !== other?.kind || (!info.kind.isFinal && info.Class?.name !== other.Class?.name)) {

@@ -26,7 +26,8 @@ const bounds = new WeakMap();
 
 /** @param {Function} callback */
 function boundOf(callback) {
-  if (!bounds.has(callback)) bounds.set(callback, isNative(textOf(callback)) ? (partsOfBound(callback) ?? []) : undefined);
+  if (!bounds.has(callback))
+    bounds.set(callback, isNative(textOf(callback)) ? (partsOfBound(callback) ?? []) : undefined);
   return bounds.get(callback);
 }
 
@@ -39,7 +40,8 @@ function numberOf({ name, scope, cell }, { site, home }, writer) {
   const contents = cell ? [cell] : [home, name, scope?.description, ...Object.entries(scope?.object ?? {}).flat()];
   const key = contents.map((part) => writer.numberOf(part)).join();
   const uses = writer.memo(`users of ${key}`, () => new Set());
-  if (!cell && uses.has(site) && assigns(site.text, name)) writer.refuse(`may share its variable '${name}' with another function`, "Keep that value in a field");
+  if (!cell && uses.has(site) && assigns(site.text, name))
+    writer.refuse(`may share its variable '${name}' with another function`, "Keep that value in a field");
   uses.add(site);
   return writer.numberOf(key);
 }
@@ -55,7 +57,9 @@ function selvesOf(callback, { site, home, self }, writer) {
   if (self) return [self];
   // In a method of an object literal or of a local class, `this` is not that of the class around it.
   const locals = writer.memo("local methods", () => {
-    const all = [...writer.values, ...writer.origin.classes.values()].filter((value) => typeof value === "function" && !writer.classes.program.names.has(value));
+    const all = [...writer.values, ...writer.origin.classes.values()].filter(
+      (value) => typeof value === "function" && !writer.classes.program.names.has(value),
+    );
     return [...new Set(all.map(textOf))].filter((text) => !isArrow(text));
   });
   if (!home?.Class.prototype || locals.some((text) => text.includes(site.text))) return [];
@@ -64,12 +68,17 @@ function selvesOf(callback, { site, home, self }, writer) {
   if (writer.host.self instanceof home.Class) return [writer.host.self];
   const instances = writer.memo(home, () => writer.values.filter((value) => value instanceof home.Class));
   const holders = writer.memo(`holders of ${home.name} ${site.digest}`, () => {
-    const held = (/** @type {any} */ one) => site.fields.map((field) => Object.getOwnPropertyDescriptor(one, field)?.value);
-    return new Map(instances.flatMap((one) => held(one).map((value) => [writer.host.callbackOf?.(value) ?? value, one])));
+    const held = (/** @type {any} */ one) =>
+      site.fields.map((field) => Object.getOwnPropertyDescriptor(one, field)?.value);
+    return new Map(
+      instances.flatMap((one) => held(one).map((value) => [writer.host.callbackOf?.(value) ?? value, one])),
+    );
   });
   if (holders.has(callback)) return [holders.get(callback)];
   const born = instances.filter((one) => writer.origin.labels.has(one));
-  const isSure = writer.origin.counts.get(home.Class.prototype) === 1 && (instances.length === 1 || writer.origin.labels.has(callback));
+  const isSure =
+    writer.origin.counts.get(home.Class.prototype) === 1 &&
+    (instances.length === 1 || writer.origin.labels.has(callback));
   // Several of them tell the caller that `this` is in the save, but not which it is.
   return born.length === 1 && !isSure ? [born[0], born[0]] : born;
 }
@@ -79,7 +88,11 @@ function write(callback, writer) {
   const { closures } = writer.classes;
   const isBorn = writer.origin.labels.has(callback);
   const bound = boundOf(callback);
-  if (!canInspect()) return writer.refuse("is a function, and this runtime has no node:inspector", "Give the room onCacheRoom and onRestoreRoom");
+  if (!canInspect())
+    return writer.refuse(
+      "is a function, and this runtime has no node:inspector",
+      "Give the room onCacheRoom and onRestoreRoom",
+    );
   if (bound?.length === 0) return writer.refuse("is a native function", REMEDY);
   if (bound) return { bound: bound.map((part, at) => writer.put(part, `bound[${at}]`, true)), variables: [] };
   const closure = closures.describe(callback);
@@ -87,7 +100,11 @@ function write(callback, writer) {
   /** @type {Saved} */
   const saved = { home: home?.name, digest: site.digest, length: site.text.length, variables: [] };
   for (const variable of closure.variables) {
-    saved.variables.push([variable.name, writer.put(variable.value, `<${variable.name}>`, true), variable.isMutable ? numberOf(variable, closure, writer) : undefined]);
+    saved.variables.push([
+      variable.name,
+      writer.put(variable.value, `<${variable.name}>`, true),
+      variable.isMutable ? numberOf(variable, closure, writer) : undefined,
+    ]);
   }
   const needsText = !isBorn || closure.variables.some(({ isMutable }) => isMutable);
   const fault = needsText && (isBorn || home ? closures.faultOf(closure) : "is not written in the room's code");
@@ -98,7 +115,11 @@ function write(callback, writer) {
     const isOfProcess = !home || closures.program.services.has(home.Class);
     if (selves.length === 1) saved.self = selves[0];
     else if (!needsText && (selves.length > 0 || isOfProcess)) saved.candidates = selves;
-    else writer.refuse(`is a function whose \`this\` is an unknown ${home?.Class.name ?? "object"}`, "Keep it in a field of that object, and the object in a field of the room");
+    else
+      writer.refuse(
+        `is a function whose \`this\` is an unknown ${home?.Class.name ?? "object"}`,
+        "Keep it in a field of that object, and the object in a field of the room",
+      );
   });
   return saved;
 }
@@ -116,10 +137,15 @@ function fits(saved, twin, reader, seen = new Set()) {
   seen.add(saved);
   const isSame = (/** @type {any} */ reference, /** @type {any} */ own) => {
     const other = reader.peek(reference);
-    return other?.kind === FUNCTION ? other.twin === own && fits(other.data, own, reader, seen) : Object.is(reader.get(reference), own);
+    return other?.kind === FUNCTION
+      ? other.twin === own && fits(other.data, own, reader, seen)
+      : Object.is(reader.get(reference), own);
   };
   const bound = boundOf(twin);
-  if (saved.bound || bound) return saved.bound?.length === bound?.length && Boolean(saved.bound?.every((part, at) => isSame(part, bound?.[at])));
+  if (saved.bound || bound)
+    return (
+      saved.bound?.length === bound?.length && Boolean(saved.bound?.every((part, at) => isSame(part, bound?.[at])))
+    );
   const { site, variables } = reader.classes.closures.describe(twin);
   if (site.digest !== saved.digest && (!reader.isOtherRelease || ownSourceOf(saved, reader).text)) return false;
   const selves = saved.self ? [saved.self] : (saved.candidates ?? []);
@@ -145,15 +171,26 @@ function make(saved, _Class, reader, twin) {
   const own = typeof twin === "function" && !boundOf(twin) ? closures.describe(twin) : undefined;
   const isOfTwin = own && (own.site.digest === saved.digest || (!text && reader.isOtherRelease));
   if (isOfTwin) [home, text] = [own.home, own.site.text];
-  if (!text) throw new Error(`this release has changed a callback in ${saved.home ?? "a library"} that the room still holds. ${REMEDY}`);
+  if (!text)
+    throw new Error(
+      `this release has changed a callback in ${saved.home ?? "a library"} that the room still holds. ${REMEDY}`,
+    );
   const site = closures.siteOf(text);
-  const self = reader.get(saved.self) ?? (home?.Class.prototype && reader.host.self instanceof home.Class ? reader.host.self : undefined);
-  const fault = closures.faultOf(isOfTwin ? own : { site, variables: [] }) ?? (site.usesThis && !self && "has an unknown `this`");
-  if (fault) throw new Error(`a callback in ${saved.home ?? "a library"} has captured other values here, and ${fault}. Keep those values in fields`);
+  const self =
+    reader.get(saved.self) ??
+    (home?.Class.prototype && reader.host.self instanceof home.Class ? reader.host.self : undefined);
+  const fault =
+    closures.faultOf(isOfTwin ? own : { site, variables: [] }) ?? (site.usesThis && !self && "has an unknown `this`");
+  if (fault)
+    throw new Error(
+      `a callback in ${saved.home ?? "a library"} has captured other values here, and ${fault}. Keep those values in fields`,
+    );
   const cells = new Map();
-  for (const { name, value, isMutable, scope } of isOfTwin ? own.variables : []) cells.set(name, isMutable ? reader.cell(`${scope?.description} ${name}`, value) : { value });
+  for (const { name, value, isMutable, scope } of isOfTwin ? own.variables : [])
+    cells.set(name, isMutable ? reader.cell(`${scope?.description} ${name}`, value) : { value });
   for (const [name, , number] of saved.variables) cells.set(name, number === undefined ? {} : reader.cell(number));
-  for (const { name, isMutable, scope } of isOfTwin ? own.variables : []) if (isMutable) reader.moved.set(`${scope?.description} ${name}`, cells.get(name));
+  for (const { name, isMutable, scope } of isOfTwin ? own.variables : [])
+    if (isMutable) reader.moved.set(`${scope?.description} ${name}`, cells.get(name));
   cellsOf.set(saved, cells);
   return closures.make(text, home?.code ?? twin, { cells, home, self });
 }
@@ -166,9 +203,15 @@ function rebind(callback, reader) {
   const { site, home, variables } = closure;
   const moved = variables.map(({ name, scope, cell }) => !cell && reader.moved.get(`${scope?.description} ${name}`));
   if (!moved.some(Boolean)) return callback;
-  const self = home?.Class.prototype && reader.host.self instanceof home.Class ? reader.host.self : closures.selves.get(callback);
-  if (closures.faultOf(closure) || (site.usesThis && !self)) throw new Error(`a new callback in ${home?.name} uses a variable that has moved. Keep that value in a field`);
-  return closures.make(site.text, home?.code ?? callback, { cells: new Map(variables.map(({ name, value }, at) => [name, moved[at] || { value }])), home, self });
+  const self =
+    home?.Class.prototype && reader.host.self instanceof home.Class ? reader.host.self : closures.selves.get(callback);
+  if (closures.faultOf(closure) || (site.usesThis && !self))
+    throw new Error(`a new callback in ${home?.name} uses a variable that has moved. Keep that value in a field`);
+  return closures.make(site.text, home?.code ?? callback, {
+    cells: new Map(variables.map(({ name, value }, at) => [name, moved[at] || { value }])),
+    home,
+    self,
+  });
 }
 
 /** @type {import("./kinds.cjs").Kind} */
@@ -181,7 +224,8 @@ const FUNCTION = {
   make,
   fill(_, /** @type {Saved} */ saved, reader) {
     for (const part of saved.bound ?? [saved.self]) reader.get(part);
-    for (const [name, value] of saved.variables) Object.assign(cellsOf.get(saved)?.get(name) ?? {}, { value: reader.get(value) });
+    for (const [name, value] of saved.variables)
+      Object.assign(cellsOf.get(saved)?.get(name) ?? {}, { value: reader.get(value) });
   },
 };
 

@@ -41,7 +41,11 @@ function canInspect() {
 /** Returns the value that the inspector describes. @param {any} remote */
 function fetchValue({ objectId, unserializableValue, value }) {
   if (!objectId && !unserializableValue) return value;
-  post("Runtime.callFunctionOn", { objectId: boxId, functionDeclaration: "function (value) { this.value = value; }", arguments: [{ objectId, unserializableValue }] });
+  post("Runtime.callFunctionOn", {
+    objectId: boxId,
+    functionDeclaration: "function (value) { this.value = value; }",
+    arguments: [{ objectId, unserializableValue }],
+  });
   return box.value;
 }
 
@@ -56,9 +60,18 @@ function hiddenOf(object, names) {
   if (!canInspect()) return {};
   box.value = object;
   try {
-    const { objectId } = post("Runtime.callFunctionOn", { objectId: boxId, functionDeclaration: "function () { return this.value; }", objectGroup: GROUP }).result;
-    const { internalProperties = [], privateProperties = [] } = post("Runtime.getProperties", { objectId, ownProperties: true });
-    const found = [...internalProperties, ...privateProperties].filter(({ name, value }) => value && names.includes(name));
+    const { objectId } = post("Runtime.callFunctionOn", {
+      objectId: boxId,
+      functionDeclaration: "function () { return this.value; }",
+      objectGroup: GROUP,
+    }).result;
+    const { internalProperties = [], privateProperties = [] } = post("Runtime.getProperties", {
+      objectId,
+      ownProperties: true,
+    });
+    const found = [...internalProperties, ...privateProperties].filter(
+      ({ name, value }) => value && names.includes(name),
+    );
     return Object.fromEntries(found.map(({ name, value }) => [name, fetchValue(value)]));
   } finally {
     box.value = undefined;
@@ -76,7 +89,10 @@ function scopesOf(callback) {
   const hidden = hiddenOf(callback, ["[[Scopes]]", "[[FunctionLocation]]"]);
   /** @type {Scope[]} */
   const scopes = Array.from(hidden["[[Scopes]]"] ?? []);
-  return { scopes: scopes.filter(({ description }) => description !== "Global" && description !== "Script"), location: hidden["[[FunctionLocation]]"] };
+  return {
+    scopes: scopes.filter(({ description }) => description !== "Global" && description !== "Script"),
+    location: hidden["[[FunctionLocation]]"],
+  };
 }
 
 /** @type {Map<string, string>} */
@@ -98,7 +114,13 @@ function fileOf(scriptId) {
 /** Returns the target, the `this` and the arguments of a bound function. @param {Function} callback @returns {any[] | undefined} */
 function partsOfBound(callback) {
   const hidden = hiddenOf(callback, ["[[TargetFunction]]", "[[BoundThis]]", "[[BoundArgs]]"]);
-  return hidden["[[TargetFunction]]"] && [hidden["[[TargetFunction]]"], hidden["[[BoundThis]]"], ...Array.from(hidden["[[BoundArgs]]"])];
+  return (
+    hidden["[[TargetFunction]]"] && [
+      hidden["[[TargetFunction]]"],
+      hidden["[[BoundThis]]"],
+      ...Array.from(hidden["[[BoundArgs]]"]),
+    ]
+  );
 }
 
 /**
@@ -112,7 +134,12 @@ function setPrivate(object, name, value) {
   canInspect();
   const job = (box.value = { object, value, isDone: false });
   // Only the console's mode may name a private field outside its class.
-  post("Runtime.evaluate", { expression: `${BOX}.value.object.${name} = ${BOX}.value.value, ${BOX}.value.isDone = true`, replMode: true, silent: true, objectGroup: GROUP });
+  post("Runtime.evaluate", {
+    expression: `${BOX}.value.object.${name} = ${BOX}.value.value, ${BOX}.value.isDone = true`,
+    replMode: true,
+    silent: true,
+    objectGroup: GROUP,
+  });
   box.value = undefined;
   if (!job.isDone) throw new Error(`the private field ${name} cannot be set`);
 }

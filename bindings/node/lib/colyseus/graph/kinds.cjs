@@ -19,7 +19,20 @@ const { hasIdentity } = require("./program.cjs");
  * @property {Function} [Base] the class at which the game's own classes end
  */
 
-const VIEWS = [Int8Array, Uint8Array, Uint8ClampedArray, Int16Array, Uint16Array, Int32Array, Uint32Array, Float32Array, Float64Array, BigInt64Array, BigUint64Array, DataView];
+const VIEWS = [
+  Int8Array,
+  Uint8Array,
+  Uint8ClampedArray,
+  Int16Array,
+  Uint16Array,
+  Int32Array,
+  Uint32Array,
+  Float32Array,
+  Float64Array,
+  BigInt64Array,
+  BigUint64Array,
+  DataView,
+];
 
 const noKeys = () => [];
 
@@ -59,13 +72,24 @@ const KINDS = [
     name: "map",
     test: types.isMap,
     // Keys are often random ids, so an object's position is the better way to find its twin.
-    write: (map, writer) => Array.from(Map.prototype.entries.call(map), ([key, value], at) => [writer.put(key, `keys()[${at}]`), writer.put(value, typeof value === "function" && typeof key === "string" ? key : at)]),
+    write: (map, writer) =>
+      Array.from(Map.prototype.entries.call(map), ([key, value], at) => [
+        writer.put(key, `keys()[${at}]`),
+        writer.put(value, typeof value === "function" && typeof key === "string" ? key : at),
+      ]),
     make: blank(Map),
     fill(map, entries, reader) {
       Map.prototype.clear.call(map);
       for (const [key, value] of entries) Map.prototype.set.call(map, reader.get(key), reader.get(value));
     },
-    contents: (map) => [...map].flatMap(([key, value], at) => /** @type {Array<[string, any]>} */ ([[`.keys()[${at}]`, key], [hasIdentity(key) ? `[${at}]` : `.get(${key})`, value]])),
+    contents: (map) =>
+      [...map].flatMap(
+        ([key, value], at) =>
+          /** @type {Array<[string, any]>} */ ([
+            [`.keys()[${at}]`, key],
+            [hasIdentity(key) ? `[${at}]` : `.get(${key})`, value],
+          ]),
+      ),
   },
   {
     name: "set",
@@ -78,9 +102,31 @@ const KINDS = [
     },
     contents: numbered,
   },
-  { name: "date", test: types.isDate, write: (date) => date.getTime(), make: blank(Date), fill: (date, time) => date.setTime(time), contents: (date) => [[".getTime()", date.getTime()]] },
-  { name: "pattern", test: types.isRegExp, isFinal: true, write: ({ source, flags }) => [source, flags], make: ([source, flags]) => new RegExp(source, flags), contents: (pattern) => [["", String(pattern)]] },
-  { name: "url", test: (value) => value instanceof URL, isFinal: true, keys: noKeys, write: String, make: (text) => new URL(text), contents: (url) => [[".href", url.href]] },
+  {
+    name: "date",
+    test: types.isDate,
+    write: (date) => date.getTime(),
+    make: blank(Date),
+    fill: (date, time) => date.setTime(time),
+    contents: (date) => [[".getTime()", date.getTime()]],
+  },
+  {
+    name: "pattern",
+    test: types.isRegExp,
+    isFinal: true,
+    write: ({ source, flags }) => [source, flags],
+    make: ([source, flags]) => new RegExp(source, flags),
+    contents: (pattern) => [["", String(pattern)]],
+  },
+  {
+    name: "url",
+    test: (value) => value instanceof URL,
+    isFinal: true,
+    keys: noKeys,
+    write: String,
+    make: (text) => new URL(text),
+    contents: (url) => [[".href", url.href]],
+  },
   {
     name: "error",
     test: types.isNativeError,
@@ -113,7 +159,9 @@ const KINDS = [
     make(data, _, reader) {
       if (!Array.isArray(data)) return Buffer.from(data);
       const [type, memory, offset, length] = data;
-      return type < 0 ? Buffer.from(reader.get(memory), offset, length) : Reflect.construct(VIEWS[type], [reader.get(memory), offset, length]);
+      return type < 0
+        ? Buffer.from(reader.get(memory), offset, length)
+        : Reflect.construct(VIEWS[type], [reader.get(memory), offset, length]);
     },
     contents: (view) => [["", Buffer.from(view.buffer, view.byteOffset, view.byteLength).toString("hex")]],
   },

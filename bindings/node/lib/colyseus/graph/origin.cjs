@@ -54,7 +54,11 @@ class Origin {
     if ((firstSeen.get(value) ?? this.#number) === this.#number) firstSeen.set(value, this.#number);
     else common.add(value);
     for (const { prototype } of chain) this.counts.set(prototype, (this.counts.get(prototype) ?? 0) + 1);
-    if (chain.length > 0) this.classes.set(Class.name, !this.classes.has(Class.name) || this.classes.get(Class.name) === Class ? Class : null);
+    if (chain.length > 0)
+      this.classes.set(
+        Class.name,
+        !this.classes.has(Class.name) || this.classes.get(Class.name) === Class ? Class : null,
+      );
   }
 
   /** Returns whether another room was created with the same object. @param {object} value */
@@ -69,8 +73,18 @@ class Origin {
    * @param {(value: object) => boolean} isData whether to look inside an object
    */
   looksLikeService(value, isData) {
-    if (isConnection(value) || String(value[Symbol.toStringTag]).startsWith("Intl.") || value instanceof TextEncoder || value instanceof TextDecoder) return true;
-    if (typeof value.constructor === "function" && dataOf(value.constructor).some(([key, kept]) => kept === value && /inst|singleton|shared/i.test(key))) return true;
+    if (
+      isConnection(value) ||
+      String(value[Symbol.toStringTag]).startsWith("Intl.") ||
+      value instanceof TextEncoder ||
+      value instanceof TextDecoder
+    )
+      return true;
+    if (
+      typeof value.constructor === "function" &&
+      dataOf(value.constructor).some(([key, kept]) => kept === value && /inst|singleton|shared/i.test(key))
+    )
+      return true;
     const has = (/** @type {string} */ method) => method in value;
     if (["child", "info", "warn", "error"].every(has)) return true;
     if (!["on", "connect"].every(has) || !["close", "end", "quit", "disconnect"].some(has)) return false;
@@ -78,8 +92,11 @@ class Origin {
     for (let depth = 0; depth < SERVICE_DEPTH; depth++) {
       const fields = level.flatMap(dataOf);
       // A client that has not connected yet has only an address.
-      if (fields.some(([key, field]) => isConnection(field) || /^(host|hosts|url|connectionString)$/.test(key))) return true;
-      level = [...new Set(fields.map(([, field]) => field))].filter((field) => typeof field === "object" && field && !types.isProxy(field) && isData(field));
+      if (fields.some(([key, field]) => isConnection(field) || /^(host|hosts|url|connectionString)$/.test(key)))
+        return true;
+      level = [...new Set(fields.map(([, field]) => field))].filter(
+        (field) => typeof field === "object" && field && !types.isProxy(field) && isData(field),
+      );
     }
     return false;
   }

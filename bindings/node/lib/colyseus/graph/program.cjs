@@ -7,13 +7,44 @@ const { EventEmitter } = require("node:events");
 const { builtinModules } = require("node:module");
 const { types } = require("node:util");
 const { fileOf, partsOfBound, scopesOf } = require("./inspect.cjs");
-const { assigns, countsWith, digestOf, isNative, methodsOf, setsOnce, textOf, variablesIn, wordsIn } = require("./source.cjs");
+const {
+  assigns,
+  countsWith,
+  digestOf,
+  isNative,
+  methodsOf,
+  setsOnce,
+  textOf,
+  variablesIn,
+  wordsIn,
+} = require("./source.cjs");
 
 /** The search is breadth first, so these limits cut off the depths of libraries and not the game. */
 const [FUNCTIONS_MAX, LIBRARY_FUNCTIONS_MAX, VALUES_MAX, DEPTH_MAX] = [3_000, 300, 100_000, 8];
 const ID_FIELD = /^_*((next|last)\w*(Id|ID|_id)|\w*[iI][dD]_?([cC]ounter|COUNTER|[sS]eq))$/;
 const LATE_MAX = 16;
-const GLOBALS = { Math, JSON, console, process, globalThis, EventEmitter, Object, Array, Map, Set, Date, RegExp, Number, String, Boolean, Error, TypeError, RangeError, SyntaxError, ReferenceError };
+const GLOBALS = {
+  Math,
+  JSON,
+  console,
+  process,
+  globalThis,
+  EventEmitter,
+  Object,
+  Array,
+  Map,
+  Set,
+  Date,
+  RegExp,
+  Number,
+  String,
+  Boolean,
+  Error,
+  TypeError,
+  RangeError,
+  SyntaxError,
+  ReferenceError,
+};
 
 /**
  * A function or class in whose text closures are found.
@@ -37,7 +68,8 @@ function firstScopesOf(code) {
 }
 
 /** @param {unknown} value */
-const hasIdentity = (value) => (typeof value === "object" ? value !== null : typeof value === "function" || typeof value === "symbol");
+const hasIdentity = (value) =>
+  typeof value === "object" ? value !== null : typeof value === "function" || typeof value === "symbol";
 
 /** Returns the fields of an object without calling a getter. @param {object} object @returns {Array<[string, any]>} */
 const dataOf = (object) => Object.keys(object).map((key) => [key, Object.getOwnPropertyDescriptor(object, key)?.value]);
@@ -54,7 +86,9 @@ function nameOfElement(element) {
 /** Returns the loaded modules of Node.js and what they export. */
 function builtIns() {
   const loaded = new Set(/** @type {any} */ (process).moduleLoadList);
-  const modules = builtinModules.filter((name) => name[0] !== "_" && loaded.has(`NativeModule ${name}`)).map((name) => require(name));
+  const modules = builtinModules
+    .filter((name) => name[0] !== "_" && loaded.has(`NativeModule ${name}`))
+    .map((name) => require(name));
   return modules.flatMap((exported) => [exported, ...dataOf(exported).map(([, value]) => value)]);
 }
 
@@ -94,7 +128,8 @@ class Program {
     for (const [name, value] of Object.entries(GLOBALS)) this.#name(value, `global ${name}`, "");
     for (const [name, method] of [...methodsOf(Math), ...methodsOf(Date)]) this.#name(method, `global ${name}`, "");
     for (const [name, method] of methodsOf(console)) this.#name(method, `console.${name}`, "");
-    for (const symbol of [Symbol.iterator, Symbol.toStringTag, ...Object.getOwnPropertySymbols(new EventEmitter())]) this.#name(symbol, String(symbol), "");
+    for (const symbol of [Symbol.iterator, Symbol.toStringTag, ...Object.getOwnPropertySymbols(new EventEmitter())])
+      this.#name(symbol, String(symbol), "");
     const [once] = partsOfBound(new EventEmitter().once("", () => {}).rawListeners("")[0]) ?? [];
     if (once) this.#name(once, "global once", "");
     for (const [name, value] of roots) this.#add(value, name, "", 1);
@@ -107,7 +142,12 @@ class Program {
     }
     this.#queue = [];
     // A variable that rooms set again and again holds the data of one of them.
-    this.#late = this.#late.filter(({ variable }) => ![...this.homes.values()].some(({ text }) => text.includes(variable) && assigns(text, variable) && !setsOnce(text, variable)));
+    this.#late = this.#late.filter(
+      ({ variable }) =>
+        ![...this.homes.values()].some(
+          ({ text }) => text.includes(variable) && assigns(text, variable) && !setsOnce(text, variable),
+        ),
+    );
     /** Differs between releases whose code differs. */
     this.digest = digestOf([...this.homes.values()].map((home) => home.text).join());
   }
@@ -142,11 +182,17 @@ class Program {
   /** @param {any} value @param {string} wish @param {string} user the name of the code that uses it @param {number} depth */
   #add(value, wish, user, depth) {
     if (!hasIdentity(value) || this.names.has(value) || (depth > 1 && this.names.size > VALUES_MAX)) return;
-    const isOpen = typeof value !== "symbol" && !types.isProxy(value) && !ArrayBuffer.isView(value) && !this.#closed.has(value);
+    const isOpen =
+      typeof value !== "symbol" && !types.isProxy(value) && !ArrayBuffer.isView(value) && !this.#closed.has(value);
     if (isOpen && this.#isRoomData(value)) return;
-    if (isOpen && typeof value === "function" && textOf(value).startsWith("class") && typeof value.name === "string") wish = value.name || wish;
+    if (isOpen && typeof value === "function" && textOf(value).startsWith("class") && typeof value.name === "string")
+      wish = value.name || wish;
     // A minifier gives the same short name to something else in the next release.
-    if (isOpen && wish.length <= 2 && (typeof value === "function" || Object.getPrototypeOf(value) === Object.prototype)) {
+    if (
+      isOpen &&
+      wish.length <= 2 &&
+      (typeof value === "function" || Object.getPrototypeOf(value) === Object.prototype)
+    ) {
       wish += `~${digestOf(Object.getOwnPropertyNames(value.prototype ?? value).join())}`;
     }
     const name = /** @type {string} */ (this.#name(value, wish, user));
@@ -154,20 +200,26 @@ class Program {
     for (const [key, field] of Array.isArray(value) || types.isModuleNamespaceObject(value) ? [] : dataOf(value)) {
       if (Number.isInteger(field) && ID_FIELD.test(key)) this.idFields.set(`${name}.${key}`, [value, key]);
     }
-    this.#queue.push(() => (typeof value === "function" ? this.#searchFunction(value, name) : this.#searchObject(value, name, depth)));
+    this.#queue.push(() =>
+      typeof value === "function" ? this.#searchFunction(value, name) : this.#searchObject(value, name, depth),
+    );
   }
 
   /** @param {any} object @param {string} name @param {number} depth */
   #searchObject(object, name, depth) {
     const Class = Object.getPrototypeOf(object)?.constructor ?? Object;
-    if (depth === 0 && (Class === Map || Class === Object)) this.registries.set(object, new Set(Class === Map ? object.keys() : Object.keys(object)));
+    if (depth === 0 && (Class === Map || Class === Object))
+      this.registries.set(object, new Set(Class === Map ? object.keys() : Object.keys(object)));
     this.services.add(Class);
     this.#add(Class, Class.name ?? "", name, 1);
     if (object instanceof EventEmitter || types.isModuleNamespaceObject(object)) return;
     if (Array.isArray(object) || types.isSet(object)) {
-      for (const element of object) if (hasIdentity(element) && this.names.size <= VALUES_MAX) this.#add(element, `${name}[${nameOfElement(element)}]`, "", depth + 1);
+      for (const element of object)
+        if (hasIdentity(element) && this.names.size <= VALUES_MAX)
+          this.#add(element, `${name}[${nameOfElement(element)}]`, "", depth + 1);
     } else {
-      for (const [key, value] of types.isMap(object) ? object : dataOf(object)) if (!hasIdentity(key)) this.#add(value, `${name}.${key}`, "", depth + 1);
+      for (const [key, value] of types.isMap(object) ? object : dataOf(object))
+        if (!hasIdentity(key)) this.#add(value, `${name}.${key}`, "", depth + 1);
     }
   }
 
@@ -205,7 +257,14 @@ class Program {
     for (const variable of variablesIn(text)) {
       const scope = scopes.find(({ object }) => Object.hasOwn(object, variable));
       const value = scope?.object[variable];
-      if (!isLibrary && scope && (value ?? null) === null && this.#late.length < LATE_MAX && (setsOnce(text, variable) || !assigns(text, variable))) this.#late.push({ code, variable, user: name });
+      if (
+        !isLibrary &&
+        scope &&
+        (value ?? null) === null &&
+        this.#late.length < LATE_MAX &&
+        (setsOnce(text, variable) || !assigns(text, variable))
+      )
+        this.#late.push({ code, variable, user: name });
       if (!isLibrary && typeof value === "number" && countsWith(text, variable)) this.counters.add(variable);
       if (types.isWeakMap(value) || types.isWeakSet(value)) home.tables.push(value);
       // The loader of modules leads to everything.
@@ -220,7 +279,11 @@ class Program {
    */
   #addUsed(value, variable, user, words, depth) {
     const isObject = typeof value === "object" && value !== null && !types.isProxy(value);
-    const isModule = isObject && (types.isModuleNamespaceObject(value) || Object.hasOwn(value, "__esModule") || /^import_|_exports\d*$/.test(variable));
+    const isModule =
+      isObject &&
+      (types.isModuleNamespaceObject(value) ||
+        Object.hasOwn(value, "__esModule") ||
+        /^import_|_exports\d*$/.test(variable));
     if (!isModule) return this.#add(value, variable, user, 0);
     this.#name(value, `module ${variable}`, user);
     if (this.#closed.has(value) || depth > DEPTH_MAX) return;

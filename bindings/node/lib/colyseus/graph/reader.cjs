@@ -41,9 +41,16 @@ class Reader {
   #typeOf({ kind: name, where, declared }) {
     const kind = this.classes.kinds.find((one) => one.name === name);
     if (!kind) throw new Error(`this process knows no ${name}`);
-    const { Class, added = [] } = (where?.[0] === "host" && this.host.classOfNumber?.(where[1])) || { Class: this.get(where) ?? kind.Base };
+    const { Class, added = [] } = (where?.[0] === "host" && this.host.classOfNumber?.(where[1])) || {
+      Class: this.get(where) ?? kind.Base,
+    };
     const traits = this.classes.traitsOf(Class, kind);
-    return { kind, Class, hasPrivates: traits.privates.length > 0, added: [...new Set([...added, ...traits.declared.filter((field) => !declared.includes(field))])] };
+    return {
+      kind,
+      Class,
+      hasPrivates: traits.privates.length > 0,
+      added: [...new Set([...added, ...traits.declared.filter((field) => !declared.includes(field))])],
+    };
   }
 
   /** Returns the roots. A second call puts the same objects back as they were saved. @returns {Map<string, any>} */
@@ -75,17 +82,32 @@ class Reader {
     if (typeof where === "number") return this.#reach(where);
     if (where === "symbol") return Symbol.for(name);
     /** @type {Record<string, Map<any, any>>} */
-    const places = { anchor: this.host.anchors, program: this.classes.program.values, twin: this.origin.twins, origin: this.origin.classes };
+    const places = {
+      anchor: this.host.anchors,
+      program: this.classes.program.values,
+      twin: this.origin.twins,
+      origin: this.origin.classes,
+    };
     const value = places[where]?.get(name);
     if (!value) throw new Error(`the room holds ${path ?? name}, which this process lacks`);
-    if (identity !== undefined && identity !== identityOf(value)) throw new Error(`${path} is shared with other rooms, and onCreate has chosen another here. Keep its name in the field instead`);
+    if (identity !== undefined && identity !== identityOf(value))
+      throw new Error(
+        `${path} is shared with other rooms, and onCreate has chosen another here. Keep its name in the field instead`,
+      );
     return value;
   }
 
   /** Returns what is saved of an object without making it. @param {any} reference */
   peek(reference) {
-    const row = Array.isArray(reference) && typeof reference[0] === "number" ? this.#graph.rows[reference[0]] : undefined;
-    return row && { kind: this.#types[this.#graph.layouts[row[0]][0]].kind, data: row[2], twin: this.origin.twins.get(row[1]) };
+    const row =
+      Array.isArray(reference) && typeof reference[0] === "number" ? this.#graph.rows[reference[0]] : undefined;
+    return (
+      row && {
+        kind: this.#types[this.#graph.layouts[row[0]][0]].kind,
+        data: row[2],
+        twin: this.origin.twins.get(row[1]),
+      }
+    );
   }
 
   /** Returns the variable that closures share under a key. @param {unknown} key @param {unknown} [value] */
@@ -128,7 +150,10 @@ class Reader {
 
   /** @param {any} value @param {Row} row */
   #fill(value, [layout, label, data, extras = {}, ...fields]) {
-    if (extras.lock && Object.isFrozen(value)) return [...fields, ...(Array.isArray(value) && Array.isArray(data) ? data : [])].forEach((field) => this.get(field));
+    if (extras.lock && Object.isFrozen(value))
+      return [...fields, ...(Array.isArray(value) && Array.isArray(data) ? data : [])].forEach((field) =>
+        this.get(field),
+      );
     const [type, names] = this.#graph.layouts[layout];
     const { kind } = this.#types[type];
     const info = this.classes.infoOf(value);
@@ -136,15 +161,21 @@ class Reader {
     const isLeftOut = leftOutOf(this.host, value, info);
     const own = (kind.keys ?? Reflect.ownKeys)(value).filter((key) => !isLeftOut(key));
     // In another release, a field that only the twin has is new. Otherwise the game has deleted it, or changed the order.
-    if ((info.isBuiltIn || !this.isOtherRelease) && own.some((key, at) => key !== names[at] || extras.special)) for (const key of own) Reflect.deleteProperty(value, key);
+    if ((info.isBuiltIn || !this.isOtherRelease) && own.some((key, at) => key !== names[at] || extras.special))
+      for (const key of own) Reflect.deleteProperty(value, key);
     kind.fill?.(value, data, this);
     const special = extras.special ?? [];
     for (let at = 0, next = 0; at <= names.length; at++) {
       for (; special[next]?.[2] === at; next++) {
         const [key, parts] = special[next];
-        Object.defineProperty(value, this.get(key), Object.fromEntries(parts.map((/** @type {any[]} */ [part, held]) => [part, this.get(held)])));
+        Object.defineProperty(
+          value,
+          this.get(key),
+          Object.fromEntries(parts.map((/** @type {any[]} */ [part, held]) => [part, this.get(held)])),
+        );
       }
-      if (at < names.length && !isLeftOut(names[at])) this.#set(value, names[at], this.get(fields[at]), this.#types[type].added);
+      if (at < names.length && !isLeftOut(names[at]))
+        this.#set(value, names[at], this.get(fields[at]), this.#types[type].added);
     }
     for (const [key, field] of news) this.#set(value, key, field, []);
     for (const [name, field] of extras.hidden ?? []) this.classes.setHidden(value, name, this.get(field));
@@ -160,8 +191,11 @@ class Reader {
 
   /** Returns the fields that this release has added to an object literal of `onCreate`. @param {any} twin @param {string[]} names */
   #newFields(twin, names) {
-    const isInSource = (/** @type {string} */ key) => /^[a-z_]/i.test(key) && [...this.classes.program.homes.values()].some(({ text }) => text.includes(`${key}:`));
-    return (this.origin.records.get(twin) ?? []).filter((key) => !names.includes(key) && isInSource(key)).map((key) => [key, twin[key]]);
+    const isInSource = (/** @type {string} */ key) =>
+      /^[a-z_]/i.test(key) && [...this.classes.program.homes.values()].some(({ text }) => text.includes(`${key}:`));
+    return (this.origin.records.get(twin) ?? [])
+      .filter((key) => !names.includes(key) && isInSource(key))
+      .map((key) => [key, twin[key]]);
   }
 }
 

@@ -8,7 +8,10 @@ const NAME = "[\\p{ID_Start}_$][\\p{ID_Continue}$]*";
 const VARIABLES = new RegExp(`(?<![\\p{ID_Continue}$#]|[^.]\\.)${NAME}`, "gu");
 const WORDS = new RegExp(NAME, "gu");
 const ARROW = new RegExp(`^(async\\s*)?(\\(|${NAME}\\s*=>)`, "u");
-const FIELDS = new RegExp(`(?:this\\.|[;{}\\n]\\s*)(#?${NAME})\\s*=(?![=>])\\s*(?=([^;\\n]*))|\\(this,\\s*"(${NAME})",\\s*(?=([^;\\n]*)\\))`, "gu");
+const FIELDS = new RegExp(
+  `(?:this\\.|[;{}\\n]\\s*)(#?${NAME})\\s*=(?![=>])\\s*(?=([^;\\n]*))|\\(this,\\s*"(${NAME})",\\s*(?=([^;\\n]*)\\))`,
+  "gu",
+);
 
 /** The methods behind the wrappers that this package has put on prototypes. @type {WeakMap<Function, Function>} */
 const wrapped = new WeakMap();
@@ -48,23 +51,34 @@ function assigns(text, name) {
 }
 
 /** Returns whether the text uses the value of `name++`, as code that hands out ids does. @param {string} text @param {string} name */
-const countsWith = (text, name) => new RegExp(`(?:[=(:+]|\\$\\{|return|=>)\\s*(?:${wordPattern(name)}\\+\\+|\\+\\+${wordPattern(name)})`).test(text);
+const countsWith = (text, name) =>
+  new RegExp(`(?:[=(:+]|\\$\\{|return|=>)\\s*(?:${wordPattern(name)}\\+\\+|\\+\\+${wordPattern(name)})`).test(text);
 
 /** Returns whether the text asks if a variable is set, as code that makes a service at its first use does. @param {string} text @param {string} name */
-const setsOnce = (text, name) => new RegExp(`!${wordPattern(name)}|${wordPattern(name)}\\s*(\\?\\?|\\|\\||[!=]=)|if\\s*\\(${wordPattern(name)}\\)`).test(text);
+const setsOnce = (text, name) =>
+  new RegExp(
+    `!${wordPattern(name)}|${wordPattern(name)}\\s*(\\?\\?|\\|\\||[!=]=)|if\\s*\\(${wordPattern(name)}\\)`,
+  ).test(text);
 
 /** Returns the methods and accessors of a prototype, or the static ones of a class. @param {any} holder @returns {Array<[string, Function]>} */
 function methodsOf(holder) {
   return Object.entries(Object.getOwnPropertyDescriptors(holder ?? {})).flatMap(([name, { value, get, set }]) => {
     /** @type {Array<[string, any]>} */
-    const all = [[name, wrapped.get(value) ?? value], [`get ${name}`, get], [`set ${name}`, set]];
+    const all = [
+      [name, wrapped.get(value) ?? value],
+      [`get ${name}`, get],
+      [`set ${name}`, set],
+    ];
     return name === "constructor" ? [] : all.filter(([, method]) => typeof method === "function");
   });
 }
 
 /** Returns the fields that a class declares or its constructor sets, each with the rest of its statement. @param {Function} Class */
 function initializersOf(Class) {
-  const text = methodsOf(Class.prototype).reduce((rest, [, method]) => rest.replace(textOf(method), ";"), textOf(Class));
+  const text = methodsOf(Class.prototype).reduce(
+    (rest, [, method]) => rest.replace(textOf(method), ";"),
+    textOf(Class),
+  );
   return new Map([...text.matchAll(FIELDS)].map((found) => [found[1] ?? found[3], found[2] ?? found[4]]));
 }
 
@@ -74,7 +88,10 @@ const privateNamesOf = (Class) => [...new Set(textOf(Class).match(/(?<=\.)#[\w$]
 /** Returns the field that is given the function, or its timer, as in `this.turn = setTimeout(HERE`. @param {string} outer @param {string} text */
 function fieldsGiven(outer, text) {
   const given = /(?:(?:this\.|[;{}\n]\s*)([\w$]+)\s*=|\(this,\s*"([\w$]+)",)\s*(?:\/\*[^*]*\*\/\s*|[\w$.]+\(\s*)*$/;
-  return outer.split(text).slice(0, -1).flatMap((before) => given.exec(before.slice(-200))?.slice(1).filter(Boolean) ?? []);
+  return outer
+    .split(text)
+    .slice(0, -1)
+    .flatMap((before) => given.exec(before.slice(-200))?.slice(1).filter(Boolean) ?? []);
 }
 
 /** Returns the whole expression in `outer` that has this length and digest. @param {string} outer @param {number} length @param {string} digest */
@@ -93,4 +110,21 @@ function excerpt(callback) {
   return `\`${text.length > 60 ? `${text.slice(0, 60)}…` : text}\``;
 }
 
-module.exports = { assigns, countsWith, digestOf, excerpt, fieldsGiven, findByDigest, initializersOf, isArrow, isNative, methodsOf, privateNamesOf, setsOnce, textOf, variablesIn, wordsIn, wrapped };
+module.exports = {
+  assigns,
+  countsWith,
+  digestOf,
+  excerpt,
+  fieldsGiven,
+  findByDigest,
+  initializersOf,
+  isArrow,
+  isNative,
+  methodsOf,
+  privateNamesOf,
+  setsOnce,
+  textOf,
+  variablesIn,
+  wordsIn,
+  wrapped,
+};

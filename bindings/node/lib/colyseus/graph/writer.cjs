@@ -11,7 +11,8 @@ const { dataOf, hasIdentity } = require("./program.cjs");
 
 const OBJECTS_MAX = 500_000;
 const PATH_MAX = 12;
-const LEAVE_OUT = "If onCreate makes it anew, name its field in 'leaveOut'; else carry it with onCacheRoom and onRestoreRoom";
+const LEAVE_OUT =
+  "If onCreate makes it anew, name its field in 'leaveOut'; else carry it with onCacheRoom and onRestoreRoom";
 
 /**
  * What the graph belongs to.
@@ -34,11 +35,16 @@ const LEAVE_OUT = "If onCreate makes it anew, name its field in 'leaveOut'; else
 /** @typedef {import("./classes.cjs").Info} Info */
 
 /** @param {Host} host @param {any} object @param {Info} info @returns {(key: string | symbol) => boolean} */
-const leftOutOf = ({ leaveOut, self }, object, { chain }) => (key) =>
-  leaveOut.size > 0 && typeof key === "string" && ((object === self && leaveOut.has(key)) || chain.some(({ name }) => leaveOut.has(`${name}.${key}`)));
+const leftOutOf =
+  ({ leaveOut, self }, object, { chain }) =>
+  (key) =>
+    leaveOut.size > 0 &&
+    typeof key === "string" &&
+    ((object === self && leaveOut.has(key)) || chain.some(({ name }) => leaveOut.has(`${name}.${key}`)));
 
 /** Tells apart the objects of a cache, such as levels. @param {object} value */
-const identityOf = (value) => String(dataOf(value).filter(([key, field]) => ["id", "name", "key"].includes(key) && !hasIdentity(field)));
+const identityOf = (value) =>
+  String(dataOf(value).filter(([key, field]) => ["id", "name", "key"].includes(key) && !hasIdentity(field)));
 
 class Writer {
   /** The object of each row. @type {any[]} */
@@ -69,7 +75,10 @@ class Writer {
     this.classes = classes;
     this.origin = origin;
     this.host = host;
-    const ids = Array.from(classes.program.idFields, ([name, [holder, key]]) => /** @type {[string, number]} */ ([name, holder[key]]));
+    const ids = Array.from(
+      classes.program.idFields,
+      ([name, [holder, key]]) => /** @type {[string, number]} */ ([name, holder[key]]),
+    );
     this.#graph = { release: classes.program.digest, ids, classes: [], layouts: [], rows: [], roots: [] };
     for (const [name, value] of host.anchors) if (hasIdentity(value)) this.#references.set(value, ["anchor", name]);
   }
@@ -111,11 +120,23 @@ class Writer {
     if (current !== value) return this.put(current, key);
     const name = classes.program.names.get(value);
     if (name !== undefined) return ["program", name];
-    if (typeof value === "symbol") return Symbol.keyFor(value) === undefined ? this.refuse(`holds ${String(value)}`, "Use Symbol.for, or a constant of a module") : ["symbol", Symbol.keyFor(value)];
+    if (typeof value === "symbol")
+      return Symbol.keyFor(value) === undefined
+        ? this.refuse(`holds ${String(value)}`, "Use Symbol.for, or a constant of a module")
+        : ["symbol", Symbol.keyFor(value)];
     if (this.values.length >= OBJECTS_MAX) return this.refuse(`leads to more than ${OBJECTS_MAX} objects`);
     if (this.#isFirst) this.#note(value, key);
-    const isShared = this.values[this.#at] === this.host.self && origin.isCommon(value) && ![Object, Array].includes(value.constructor);
-    if (origin.services.has(value) || (isShared && origin.labels.has(value))) return ["twin", origin.labels.get(value), `${this.#path()}.${String(key)}`, origin.services.has(value) ? undefined : identityOf(value)];
+    const isShared =
+      this.values[this.#at] === this.host.self &&
+      origin.isCommon(value) &&
+      ![Object, Array].includes(value.constructor);
+    if (origin.services.has(value) || (isShared && origin.labels.has(value)))
+      return [
+        "twin",
+        origin.labels.get(value),
+        `${this.#path()}.${String(key)}`,
+        origin.services.has(value) ? undefined : identityOf(value),
+      ];
     this.#parents.push(this.#at);
     this.#keys.push(key);
     return [this.values.push(value) - 1];
@@ -129,7 +150,10 @@ class Writer {
     if (info.kind !== OBJECT) return;
     if (info.Class === Object && !info.isOpaque) {
       if (typeof key === "string") origin.records.set(value, Object.keys(value));
-    } else if (host.isService?.(value) || origin.looksLikeService(value, (inner) => !classes.infoOf(inner).kind.isFinal)) {
+    } else if (
+      host.isService?.(value) ||
+      origin.looksLikeService(value, (inner) => !classes.infoOf(inner).kind.isFinal)
+    ) {
       origin.services.add(value);
     }
   }
@@ -165,14 +189,19 @@ class Writer {
         names.push(key);
         row.push(this.put(field.value, key));
       } else {
-        const parts = Object.entries(field).map(([part, held]) => [part, this.put(held, part === "value" ? key : `${part} ${String(key)}`)]);
+        const parts = Object.entries(field).map(([part, held]) => [
+          part,
+          this.put(held, part === "value" ? key : `${part} ${String(key)}`),
+        ]);
         ((row[3] ??= {}).special ??= []).push([this.put(key, key), parts, names.length]);
       }
     }
     if (info.privates.length + info.tables.length > 0) (row[3] ??= {}).hidden = this.#hidden(value, info, isLeftOut);
-    if (!Object.isExtensible(value)) (row[3] ??= {}).lock = Object.isFrozen(value) ? "freeze" : Object.isSealed(value) ? "seal" : "preventExtensions";
+    if (!Object.isExtensible(value))
+      (row[3] ??= {}).lock = Object.isFrozen(value) ? "freeze" : Object.isSealed(value) ? "seal" : "preventExtensions";
     if (origin.records.get(value)?.every((key) => Object.hasOwn(value, key))) (row[3] ??= {}).isRecord = true;
-    if (!info.isBuiltIn || typeof value === "function" || row[3]?.isRecord || origin.captured.has(value)) row[1] = origin.labels.get(value) ?? 0;
+    if (!info.isBuiltIn || typeof value === "function" || row[3]?.isRecord || origin.captured.has(value))
+      row[1] = origin.labels.get(value) ?? 0;
     row[0] = this.#layout(info, names);
     return row;
   }
@@ -180,10 +209,21 @@ class Writer {
   /** @param {object} value @param {Info} info @param {(key: string) => boolean} isLeftOut */
   #hidden(value, info, isLeftOut) {
     const { privates, Class } = info;
-    if (privates.length > 0 && (!canInspect() || new Set(privates).size < privates.length || (Class.length > 0 && !this.origin.labels.has(value)))) {
-      this.refuse(`is a ${Class.name} with the private field ${privates[0]}`, "Use ordinary fields, or give the arguments of its constructor defaults");
+    if (
+      privates.length > 0 &&
+      (!canInspect() ||
+        new Set(privates).size < privates.length ||
+        (Class.length > 0 && !this.origin.labels.has(value)))
+    ) {
+      this.refuse(
+        `is a ${Class.name} with the private field ${privates[0]}`,
+        "Use ordinary fields, or give the arguments of its constructor defaults",
+      );
     }
-    return this.classes.hiddenFields(value, info).filter(([name]) => !isLeftOut(name)).map(([name, field]) => [name, this.put(field, name)]);
+    return this.classes
+      .hiddenFields(value, info)
+      .filter(([name]) => !isLeftOut(name))
+      .map(([name, field]) => [name, this.put(field, name)]);
   }
 
   /** Returns the number of a class with a list of fields. @param {Info} info @param {string[]} names */
@@ -212,14 +252,20 @@ class Writer {
     if (isBuiltIn && program.values.has(`global ${Class.name}`)) return ["program", `global ${Class.name}`];
     if (program.names.has(Class)) return ["program", program.names.get(Class)];
     if (this.origin.classes.get(Class.name) === Class) return ["origin", Class.name];
-    return this.refuse(`is a ${Class.name || "nameless class"}, which the room's code does not name`, "Add the class to 'classes', or name the field in 'leaveOut'");
+    return this.refuse(
+      `is a ${Class.name || "nameless class"}, which the room's code does not name`,
+      "Add the class to 'classes', or name the field in 'leaveOut'",
+    );
   }
 
   #path() {
     const steps = [];
     for (let at = this.#at; at >= 0; at = this.#parents[at]) {
       const [title, key] = [this.host.titleOf?.(this.values[at]), this.#keys[at]];
-      steps.push(title ?? (this.#parents[at] < 0 ? key : typeof key === "number" ? `[${key}]` : key && `.${String(key).slice(0, 40)}`));
+      steps.push(
+        title ??
+          (this.#parents[at] < 0 ? key : typeof key === "number" ? `[${key}]` : key && `.${String(key).slice(0, 40)}`),
+      );
       if (title) break;
     }
     steps.reverse();
