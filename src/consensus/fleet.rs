@@ -36,6 +36,14 @@ impl Consensus {
         all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
+    pub(crate) fn set_fleet_size(&self, size: usize) {
+        self.shared.replica.links.peers.set_fleet_size(size);
+    }
+
+    pub(crate) fn pace(&self) -> u32 {
+        self.shared.replica.pace()
+    }
+
     pub(crate) fn set_surroundings(&self, discovery: DiscoveryState) {
         *self.shared.census.discovery.lock() = discovery;
     }

@@ -101,7 +101,7 @@ pub(super) struct Signals {
     /// Notified when chitchat's state or the set of links changes.
     pub(super) changed: Notify,
     pub(super) linked: parking_lot::Mutex<BTreeSet<NodeId>>,
-    /// The factor by which CPU overload stretches this node's intervals and timeouts.
+    /// The factor by which this node gossips less, because it is late or the fleet is large.
     pub(super) slowdown: AtomicU32,
 }
 
@@ -135,6 +135,8 @@ pub(super) async fn run(
             let version = state.self_node_state().max_version();
             if version != local_change.0 {
                 local_change = (version, rounds.round);
+                // News of this node, such as its leave, does not wait for a slowed round.
+                skipped = roster.slowdown;
             }
             let (linked, now) = (signals.linked.lock(), Instant::now());
             let has_changed = roster.update(state.node_states(), &linked, now);
@@ -157,9 +159,9 @@ pub(super) async fn run(
             if partners.into_iter().any(|partner| engine.0.gossip(partner).is_err()) {
                 return;
             }
-        } else if has_changed {
+        } else if has_changed || roster.slowdown > 1 {
             // Each view copies all facts, so pause to batch further changes.
-            sleep(interval / 4 * roster.slowdown).await;
+            sleep(interval / 4 * roster.slowdown.min(4)).await;
         }
     }
 }

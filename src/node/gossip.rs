@@ -28,7 +28,10 @@ pub(super) async fn report_links(node: Node) {
         tokio::select! {
             biased;
             () = node.ends() => return,
-            _ = ticks.tick() => node.0.membership.set_slowdown(node.0.transport.load().slowdown()),
+            _ = ticks.tick() => {
+                let slowdown = node.0.transport.load().slowdown();
+                node.0.membership.set_slowdown(slowdown.max(node.0.consensus.pace()));
+            }
             changed = linked.changed() => match changed {
                 Ok(()) => node.0.membership.set_linked(&linked.borrow_and_update()),
                 Err(_) => return,

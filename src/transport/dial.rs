@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::close::{self, REFUSED};
 use super::frame::{FrameReceiver, FrameSender};
 use super::health::{Breaker, Health};
 use super::links::{DialOutcome, Entry, Link};
+use super::load::SMALL_FLEET;
 use super::monitor::Dialler;
 use super::notice::Kind;
 use super::{Capabilities, Class, Config, Error, Peer, Remote, Shared, hello};
@@ -23,8 +24,11 @@ use crate::ids::NodeId;
 
 /// How long an unanswered dial holds its slot, since its peer may be dead.
 const SLOT_TIMEOUT: Duration = Duration::from_millis(500);
-/// The shorter timeout for a peer whose last dial has failed.
+/// Replaces [`SLOT_TIMEOUT`] if the previous dial to the peer failed.
 const RETRY_SLOT_TIMEOUT: Duration = Duration::from_millis(100);
+/// The pause between two dials for the mesh of a large fleet, for each unit of pressure.
+const MESH_SPACING: Duration = Duration::from_millis(150);
+const MESH_SPACING_MAX: Duration = Duration::from_secs(1);
 /// How long a handshake may take once the peer has answered, as a multiple of `handshake_timeout`.
 const LATE_FACTOR: u32 = 4;
 
@@ -112,6 +116,11 @@ async fn dial_in_turn(shared: &Arc<Shared>, peer: &Peer, class: Class) -> Result
         return join_dial(shared, peer, None).await;
     }
     let turn = slots.next.lock().await;
+    let pressure = shared.load().pressure();
+    if class == Class::Publish && pressure > 0 && !has_failed && shared.links.len() > SMALL_FLEET {
+        // Otherwise the handshakes of a large start take all the time that a machine has.
+        sleep((MESH_SPACING * pressure).min(MESH_SPACING_MAX)).await;
+    }
     // A busy node takes more permits per dial: concurrent handshakes would delay its heartbeats.
     let permits = match shared.load() {
         load if load.slowdown() > 1 => slots.mesh_max,

@@ -209,6 +209,11 @@ impl Links {
         self.0.lock().entry(address).or_default().insert(link);
     }
 
+    /// Returns the number of addresses that are linked or were recently dialled.
+    pub(super) fn len(&self) -> usize {
+        self.0.lock().len()
+    }
+
     /// Returns `true` if `peer` was recently dialled without success.
     pub(super) fn has_failed(&self, peer: &Peer) -> bool {
         self.0.lock().get(&peer.address).is_some_and(|it| it.backoffs.contains_key(&peer.id))

@@ -18,6 +18,11 @@ const BUSY_LAG: Duration = Duration::from_millis(10);
 const BUSY_PERIOD: Duration = Duration::from_secs(1);
 /// How long peers may need to come back after this node was stalled or cut off.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(8);
+/// Up to this many nodes, background work is too little to matter.
+pub(super) const SMALL_FLEET: usize = 16;
+/// Like [`LAG_STEP`], for background work. It must give way before the voters run late.
+const PACE_STEP: Duration = Duration::from_millis(6);
+const PACE_MAX: u32 = 16;
 const GRACE_FACTOR_MAX: u32 = 4;
 
 /// This process's recent timer lag and outages.
@@ -45,6 +50,22 @@ impl Load {
     /// Returns the factor by which to stretch timeouts and intervals. It is 1 for a healthy node.
     pub(crate) fn slowdown(&self) -> u32 {
         1 + u32::try_from(self.lag.as_micros() / LAG_STEP.as_micros()).unwrap_or(0)
+    }
+
+    /// Returns the factor by which to space out polls, retries and gossip in a fleet of `nodes`.
+    ///
+    /// Each node's retries go to the same few voters, and each gossip message lists all nodes.
+    pub(crate) fn pace(&self, nodes: usize) -> u32 {
+        if nodes <= SMALL_FLEET {
+            return 1;
+        }
+        let by_size = u32::try_from(nodes.div_ceil(SMALL_FLEET)).unwrap_or(PACE_MAX);
+        by_size.saturating_add(self.pressure()).min(PACE_MAX)
+    }
+
+    /// Returns the average lag in units of [`PACE_STEP`].
+    pub(super) fn pressure(&self) -> u32 {
+        u32::try_from(self.lag.as_micros() / PACE_STEP.as_micros()).unwrap_or(0)
     }
 
     /// Returns the factor by which a leader extends its grace periods for silent nodes.
@@ -84,5 +105,7 @@ mod tests {
         assert_eq!(slowdown_after(50, 60), 3);
         assert_eq!(slowdown_after(50, 5_000), 8);
         assert_eq!(slowdown_after(20, 1), 1);
+        assert_eq!(slowdown_after(50, 1), 1);
+        assert_eq!([16, 17, 100, 1_000].map(|nodes| load.pace(nodes)), [1, 2, 7, PACE_MAX]);
     }
 }

@@ -170,8 +170,14 @@ async fn try_sources(
         if !shared.must_follow() || shared.replica.links.formation() != formation {
             return None;
         }
+        if let pace @ 2.. = shared.replica.pace() {
+            tokio::time::sleep(RETRY_DELAY / 10 * pace).await;
+        }
     }
-    tokio::time::sleep(shared.replica.stretched(RETRY_DELAY)).await;
+    tokio::time::sleep(
+        shared.replica.stretched(RETRY_DELAY).max(RETRY_DELAY * shared.replica.pace()),
+    )
+    .await;
     None
 }
 
@@ -381,7 +387,7 @@ impl SourceStream<'_> {
             return Some("another source is closer");
         }
         let age = alive.map_or(Duration::ZERO, |alive| Duration::from_millis(alive.age_ms));
-        if age.saturating_add(silent) > stale_after {
+        if age.saturating_add(silent) > stale_after * shared.replica.pace().div_ceil(2) {
             return Some("it has not heard of a leader lately");
         }
         let depth = alive.map_or(0, |alive| alive.depth.saturating_add(1));

@@ -30,7 +30,13 @@ pub(crate) async fn run(shared: Arc<Observers>) {
         let timeout = shared.replica.timing().election_max;
         let is_patient =
             !is_leader && shared.contact.silence() + timeout < shared.replica.stretched(timeout);
-        raft.runtime_config().tick(!is_patient && (is_missed || !shared.has_live_leader()));
+        // The many observers of a large fleet must not all get busy when the leader is late.
+        let replica = &shared.replica;
+        let is_bystander = !is_leader
+            && replica.pace() > 1
+            && replica.membership().get_node(&replica.node).is_none();
+        raft.runtime_config()
+            .tick(!is_patient && !is_bystander && (is_missed || !shared.has_live_leader()));
         if is_leader {
             // `tasks::failed` reports a stopped engine.
             let _stopped = raft.trigger().heartbeat().await;

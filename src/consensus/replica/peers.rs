@@ -4,6 +4,7 @@
 //! election timeouts.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -16,6 +17,8 @@ pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 const WINDOW_LEN: usize = 20;
 /// Number of sampling rounds after which a disconnected node is forgotten.
 const MISSED_MAX: u32 = 120;
+/// A longer round trip is more likely due to load than to distance.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(300);
 /// Nodes with a longer round trip are in different regions.
 pub(crate) const REGION_RTT_MAX: Duration = Duration::from_millis(25);
 
@@ -51,6 +54,7 @@ pub(crate) fn with_hysteresis(known: Duration, measured: Duration) -> Duration {
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
     traits: Mutex<BTreeMap<NodeId, NodeTraits>>,
+    fleet_size: AtomicUsize,
     paths: Mutex<BTreeMap<NodeId, PeerPath>>,
 }
 
@@ -68,6 +72,15 @@ impl Peers {
 
     pub(crate) fn traits(&self, node: NodeId) -> Option<NodeTraits> {
         self.traits.lock().get(&node).copied()
+    }
+
+    /// Returns the number of nodes that gossip shows alive.
+    pub(crate) fn fleet_size(&self) -> usize {
+        self.fleet_size.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_fleet_size(&self, size: usize) {
+        self.fleet_size.store(size, Ordering::Relaxed);
     }
 
     pub(crate) fn may_vote(&self, node: NodeId) -> bool {
@@ -93,23 +106,23 @@ impl Peers {
             if path.samples.len() == WINDOW_LEN {
                 path.samples.pop_front();
             }
-            // Load inflates the smoothed time, so use the minimum instead.
-            path.samples.push_back(if is_loaded {
-                shortest.max(path.round_trip)
-            } else {
-                smoothed
-            });
+            // Under load, only a steady and plausible round trip says something about the distance.
+            let is_steady = shortest <= ROUND_TRIP_MAX && smoothed <= shortest * 5 / 4;
+            let is_trusted = !is_loaded || is_steady;
+            path.samples.push_back(if is_trusted { smoothed } else { path.round_trip });
             let measured = match path.samples.len() {
                 // The handshake inflates a link's first sample.
                 0 | 1 => continue,
                 WINDOW_LEN => path.samples.iter().copied().min().unwrap_or(shortest),
                 // On a new link under load, even the minimum may be inflated.
-                _ if is_loaded && shortest > REGION_RTT_MAX => continue,
+                _ if shortest > if is_loaded { REGION_RTT_MAX } else { ROUND_TRIP_MAX } => continue,
                 _ => shortest,
             };
             path.round_trip = with_hysteresis(path.round_trip, measured);
-            path.is_measured = true;
-            path.distance = with_hysteresis(path.distance, shortest);
+            if !is_loaded || shortest <= path.round_trip.max(REGION_RTT_MAX) {
+                path.is_measured = true;
+                path.distance = with_hysteresis(path.distance, shortest);
+            }
         }
     }
 

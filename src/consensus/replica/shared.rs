@@ -53,6 +53,11 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    /// Returns the factor by which to space out polls and retries. It is 1 in a small fleet.
+    pub(crate) fn pace(&self) -> u32 {
+        self.links.transport.load().pace(self.links.peers.fleet_size())
+    }
+
     /// Scales a timeout up while this process is starved of CPU.
     pub(crate) fn stretched(&self, time: Duration) -> Duration {
         time.saturating_mul(self.links.transport.load().slowdown())

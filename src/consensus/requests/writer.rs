@@ -108,7 +108,8 @@ impl Writer {
                     self.stream = None;
                     // Reconnect on a tick: an immediate retry would spin while there is no leader.
                     ticks.reset_after(self.backoff);
-                    self.backoff = self.backoff.saturating_mul(2).min(POLL_INTERVAL);
+                    self.backoff =
+                        self.backoff.saturating_mul(2).min(POLL_INTERVAL * shared.replica.pace());
                     continue;
                 }
                 count = self.queue.recv_many(&mut incoming, space), if space > 0 => {
@@ -121,6 +122,9 @@ impl Writer {
                 _ = tick(&mut ticks, &mut idle_ticks, is_idle) => {
                     if metrics.is_none() {
                         metrics = Some(shared.replica.raft().server_metrics());
+                    }
+                    if let pace @ 2.. = shared.replica.pace() {
+                        ticks.reset_after(POLL_INTERVAL * pace);
                     }
                     self.maintain();
                 }
@@ -219,7 +223,12 @@ impl Writer {
                 shared.open_session(nonce, node, placement).await
             } else {
                 let call = Call::Open { nonce, node, placement };
-                match shared.replica.links.call(&peer, &call, OPEN_TIMEOUT).await {
+                match shared
+                    .replica
+                    .links
+                    .call(&peer, &call, OPEN_TIMEOUT * shared.replica.pace())
+                    .await
+                {
                     Ok(answer) => answer,
                     Err(error) => Answer::Refused { reason: error.to_string() },
                 }
@@ -228,6 +237,10 @@ impl Writer {
                 shared.replica.state.pending.announce_session(nonce, session);
             } else {
                 tracing::debug!(?opened, "no session yet");
+                if let pace @ 2.. = shared.replica.pace() {
+                    // Each attempt can cost the leader an entry.
+                    tokio::time::sleep(OPEN_TIMEOUT / 5 * pace).await;
+                }
             }
         }));
     }

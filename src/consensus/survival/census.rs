@@ -140,6 +140,13 @@ fn targets(shared: &Survival) -> Option<Vec<Candidate>> {
         // Give an ordinary election time to finish first.
         let count = u32::try_from(shared.living.lock().len()).unwrap_or(u32::MAX);
         let delay = DELAY_PER_NODE.saturating_mul(count).max(MEMBER_INTERVAL);
+        let voters = replica.voters();
+        let is_voter = |it: &&Candidate| voters.contains(&it.node);
+        let alive =
+            shared.living.lock().iter().filter(is_voter).count() + usize::from(replica.votes());
+        // If most voters live, they are probably only busy.
+        let delay =
+            if alive > voters.len() / 2 { delay.saturating_mul(replica.pace()) } else { delay };
         return (leaderless >= replica.stretched(delay)).then(living);
     }
     let is_remembered = replica.state.awaited_snapshot().is_some()

@@ -21,6 +21,8 @@ use crate::node::{Config, Node};
 use crate::time::beat;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The most intervals between two steps in a large fleet.
+const PACE_MAX: u32 = 5;
 /// How long a new node waits to be dialled by existing members, which retry at least every 1.2 s.
 const INBOUND_WAIT: Duration = Duration::from_secs(2);
 /// How long a seed must be silent, and any cluster absent, before a node bootstraps.
@@ -340,7 +342,10 @@ pub(in crate::node) async fn seek_cluster(
         has_joined: false,
     };
     while node.phase() < Phase::Leaving {
-        ticks.tick().await;
+        // A step copies the list of members.
+        for _ in 0..node.0.consensus.pace().min(PACE_MAX) {
+            ticks.tick().await;
+        }
         if let Err(error) = join_loop.step().await {
             return node.fail(&error.to_string());
         }

@@ -67,6 +67,7 @@ fn traits(facts: &Facts) -> Option<NodeTraits> {
 
 pub(super) fn forward_traits(node: &Node, view: &View) {
     let all = view.values().filter_map(|it| Some((it.id, traits(&it.facts)?)));
+    node.0.consensus.set_fleet_size(view.values().filter(|it| it.alive).count());
     node.0.consensus.set_traits(all.collect());
 }
 
