@@ -21,7 +21,7 @@ DEADLINE = 120
 
 
 def cut(_nodes: Fleet) -> None:
-    rules = "table ip cut { chain all { type filter hook input priority 0; ip protocol udp drop; }; }"
+    rules = "table ip cut { chain inbound { type filter hook input priority 0; ip protocol udp drop; }; }"
     subprocess.run(["nft", rules], check=True)
     time.sleep(3)
     subprocess.run(["nft", "delete table ip cut"], check=True)
