@@ -83,6 +83,7 @@ impl ClaimRecord {
     }
 }
 
+/// All claims, indexed by name, owner and deadline.
 #[derive(Clone, Debug, Default)]
 pub struct Claims {
     pub(super) epochs: Epochs,
