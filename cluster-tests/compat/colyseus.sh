@@ -65,7 +65,7 @@ for word in "${words[@]}"; do
     browser) run 0.18 200 moving-browser.mjs ;;
     kill-apart | cut) wrapper=(unshare --net --map-root-user env QUORATE_TEST_NETWORK=1) ;&
     deploy | kill | freeze) run "$newest" $((200 + 90 * rounds)) moving-load.mjs "$word" "$rounds" "${rooms:-100}" ;;
-    overload) run "$newest" 900 overload.mjs ;;
+    overload) QUORATE_TEST_ADDON=quorate run "$newest" 900 overload.mjs ;;
     saving) run "$newest" 200 saving.mjs ;;
     cost) run "$newest" 1000 moving-cost.mjs "${rooms:-1000}" ;;
     play) for line in "${lines[@]}"; do run "$line" 300 presence.mjs "$place"; done ;;
