@@ -28,6 +28,8 @@ const SERVER_ROW: &[u8] = br#"{"hasLog":"#;
 /// The adapter may exceed the limit by this many reserves: one for sessions, one for its log and
 /// the margin of queues, and one that Colyseus may have taken.
 const RESERVES: u64 = 3;
+/// Clients can invent prefixes. From this many on, none gets space beyond the reserves.
+const PREFIXES_MAX: usize = 8;
 
 /// Upper bounds on what the log needs to wrap one command and its reply, and for a `MOVE` without
 /// its key.
@@ -161,10 +163,14 @@ impl Keyspace {
 
     /// Returns `true` if a flush has any keys to keep. Cost: O(bound keys).
     fn has_protected_keys(&self) -> bool {
+        self.has_colyseus() || self.server_tables().any(|prefix| self.has_servers(prefix))
+    }
+
+    /// Returns the prefix of each bound key that is named like a table of servers.
+    fn server_tables(&self) -> impl Iterator<Item = &[u8]> {
         let shards = self.bound.databases().first().into_iter().flatten();
-        let mut keys = shards.flat_map(|shard| shard.keys()).filter_map(|key| parse(key));
-        self.has_colyseus()
-            || keys.any(|(prefix, kind)| kind == Kind::Servers && self.has_servers(prefix))
+        let keys = shards.flat_map(|shard| shard.keys()).filter_map(|key| parse(key));
+        keys.filter(|(_, kind)| *kind == Kind::Servers).map(|(prefix, _)| prefix)
     }
 
     /// Returns `true` if the leader should run `requests` on its fork before it logs them.
@@ -202,11 +208,10 @@ impl Keyspace {
             // A server cannot work without these keys, so they fit even if the limit was set far
             // below the size of the state.
             let size = self.live(0, key).map_or(0, |record| record.footprint(key));
-            // Clients can invent prefixes, so those need a known capacity to bound their sum.
-            let is_bounded = shared.capacity.state_max < u64::MAX
-                || parse(key).is_some_and(|(prefix, _)| prefix == DEFAULT_PREFIX);
-            let ceiling = if is_bounded { ceiling.max(shared.capacity.state_max) } else { ceiling };
-            size.saturating_add(added) <= reserve && after <= ceiling.saturating_add(reserve)
+            size.saturating_add(added) <= reserve
+                && (after <= ceiling.saturating_add(reserve)
+                    || after <= shared.capacity.state_max.saturating_add(reserve)
+                        && self.server_tables().count() < PREFIXES_MAX)
         })
     }
 
