@@ -64,7 +64,7 @@ impl Load {
     }
 
     /// Returns the average lag in units of [`PACE_STEP`].
-    pub(super) fn pressure(&self) -> u32 {
+    pub(crate) fn pressure(&self) -> u32 {
         u32::try_from(self.lag.as_micros() / PACE_STEP.as_micros()).unwrap_or(0)
     }
 

@@ -387,7 +387,10 @@ impl SourceStream<'_> {
             return Some("another source is closer");
         }
         let age = alive.map_or(Duration::ZERO, |alive| Duration::from_millis(alive.age_ms));
-        if age.saturating_add(silent) > stale_after * shared.replica.pace().div_ceil(2) {
+        // On a busy machine the leader is probably only late, and a search would add to the load.
+        let is_busy = shared.replica.links.transport.load().pressure() > 0;
+        let factor = if is_busy { shared.replica.pace().div_ceil(2) } else { 1 };
+        if age.saturating_add(silent) > stale_after * factor {
             return Some("it has not heard of a leader lately");
         }
         let depth = alive.map_or(0, |alive| alive.depth.saturating_add(1));

@@ -41,13 +41,13 @@ impl SessionClocks {
     }
 
     /// Returns the sessions that have timed out, and starts the clocks of new ones.
-    pub(crate) fn timed_out(&self, replica: &Replica, has_quorum: bool) -> Vec<SessionId> {
+    pub(crate) fn timed_out(&self, replica: &Replica, is_reachable: bool) -> Vec<SessionId> {
         let now = Instant::now();
         let open = replica.state.open_sessions();
         let mut inner = self.0.lock();
         // A new or stalled leader cannot know which sessions were silent, so restart all clocks.
         let is_fresh = inner.last_check.is_none_or(|at| now.duration_since(at) > STALL_THRESHOLD);
-        if let Some(before) = inner.last_check.replace(now).filter(|_| !has_quorum) {
+        if let Some(before) = inner.last_check.replace(now).filter(|_| !is_reachable) {
             // This leader may be the one that is cut off, so the time does not count.
             inner.last_seen.values_mut().for_each(|at| *at = now.min(*at + (now - before)));
         }

@@ -20,6 +20,10 @@ use crate::time::beat;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Minimum interval, so that keys that expire in quick succession share one entry.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// After this long without a leader, observers have begun to search for other sources.
+const LONG_HALT: Duration = Duration::from_secs(2);
+/// How long that search can take in a large fleet. No session ends meanwhile.
+const SEARCH_GRACE: Duration = Duration::from_secs(8);
 
 impl Requests {
     /// Renews a session, if this node leads and knows it.
@@ -65,17 +69,24 @@ impl Requests {
 /// Compacts the log and, on the leader, expires sessions and keys. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Requests>) {
     let (mut pause, mut compaction) = (POLL_INTERVAL_MIN, Compaction::default());
+    let (mut last_led, mut grace_end) = (Instant::now(), Instant::now());
     loop {
         if pause < POLL_INTERVAL { sleep(pause) } else { beat::next(POLL_INTERVAL) }.await;
         pause = POLL_INTERVAL;
         compaction.trim_log(&shared.observers).await;
         shared.drop_idle_fork();
+        let (has_quorum, now) = (shared.observers.has_live_leader(), Instant::now());
+        if has_quorum {
+            last_led = now;
+        } else if now - last_led > LONG_HALT && shared.replica.pace() > 1 {
+            grace_end = now + SEARCH_GRACE;
+        }
         if !shared.replica.is_leader() {
             shared.session_clocks.step_down();
             continue;
         }
-        let has_quorum = shared.observers.has_live_leader();
-        let silent = shared.session_clocks.timed_out(&shared.replica, has_quorum);
+        let silent =
+            shared.session_clocks.timed_out(&shared.replica, has_quorum && now >= grace_end);
         // Without a quorum, no expiry can commit.
         if !has_quorum {
             continue;

@@ -141,7 +141,8 @@ fn targets(shared: &Survival) -> Option<Vec<Candidate>> {
         let count = u32::try_from(shared.living.lock().len()).unwrap_or(u32::MAX);
         let delay = DELAY_PER_NODE.saturating_mul(count).max(MEMBER_INTERVAL);
         let voters = replica.voters();
-        let is_voter = |it: &&Candidate| voters.contains(&it.node);
+        let is_voter =
+            |it: &&Candidate| voters.contains(&it.node) && it.formation == Some(history.formation);
         let alive =
             shared.living.lock().iter().filter(is_voter).count() + usize::from(replica.votes());
         // If most voters live, they are probably only busy.
