@@ -36,7 +36,7 @@ const pick = (object, names) =>
 const describeRequest = (request) =>
   Buffer.from(JSON.stringify([pick(request, OF_REQUEST), pick(request.socket, OF_SOCKET)]));
 
-/** Gives a byte stream the methods of a TCP socket. @param {any} stream */
+/** Adds the methods of a TCP socket to a byte stream. @param {any} stream */
 function disguise(stream) {
   const { push, write } = stream;
   return Object.assign(

@@ -25,7 +25,7 @@ const SAVES_MAX = 4;
 class Gaps {
   /** @type {Map<string, Gap>} */
   #gaps = new Map();
-  /** What the searches for each type of room wait for. @type {Map<unknown, Promise<unknown>>} */
+  /** The promise that searches await, by room type. @type {Map<unknown, Promise<unknown>>} */
   #searches = new Map();
   /** @type {Map<Gap, (isListed: boolean) => void>} */
   #polled = new Map();

@@ -122,7 +122,7 @@ class QuorateAdapter extends ClusterAdapter {
     /** @type {any} */ (this).apply({ rooms: new Set(rooms), except: new Set(except) }, visit);
   }
 
-  /** Tells clients that they have missed packets: they reconnect, and are not recovered. @param {{ rooms: string[], except: string[] }} opts */
+  /** Disconnects clients that have missed packets. They reconnect, and are not recovered. @param {{ rooms: string[], except: string[] }} opts */
   drop(opts) {
     this.each(opts, (socket) => {
       this.recovery?.sent(socket.id, undefined);

@@ -139,7 +139,7 @@ class Fleet {
     if (gone.length > 0) this.requests.gone(gone);
   }
 
-  /** Tells the log, if there is one, that it lacks a packet. */
+  /** Reports a missing packet to the log, if there is one. */
   noteUnlogged() {
     const { log, writer, outbox } = this;
     if (this.hasNotedUnlogged || !this.hasCluster) return;

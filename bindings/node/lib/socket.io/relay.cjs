@@ -23,7 +23,7 @@ const PENDING_BYTES_MAX = 64 * 1024 * 1024;
 /** @typedef {{ message: Message, hash: string, bytes: number, time: number }} Packet */
 
 class Relay {
-  /** What was heard and is not in the log, in its order. @type {Set<Packet>} */
+  /** Received packets that are not logged yet, in order. @type {Set<Packet>} */
   #pending = new Set();
   /** @type {Map<string, Packet[]>} */
   #byHash = new Map();
@@ -50,7 +50,7 @@ class Relay {
     this.key = `${fleet.key}:emitter`;
   }
 
-  /** What emitters have sent while no server listened is in no log. */
+  /** Packets that emitters sent while no server listened are in no log. */
   async start() {
     const { fleet } = this;
     if (!(await fleet.patiently(() => fleet.reader.command(["EXISTS", this.key], 0)))) return;

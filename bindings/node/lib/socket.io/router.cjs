@@ -146,7 +146,7 @@ class Router {
 
   async #listen() {
     const { handle, uid } = this.fleet;
-    // It has no port, and only parses what comes on the streams.
+    // This server has no port. It only parses forwarded requests.
     const parser = http.createServer({ maxHeaderSize: HEAD_MAX }, (request, response) => {
       try {
         restoreRequest(Buffer.from(String(request.headers[DESCRIPTION]), "base64"), request);

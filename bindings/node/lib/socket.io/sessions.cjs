@@ -18,7 +18,7 @@ const [TICK_MS, WATCH_MS] = [1_000, 3_000];
 /** How many quiet spans, and how many rooms that it has left, a session keeps. */
 const [SPANS_MAX, PAST_MAX] = [3, 32];
 const OFFSET_MAX = 64;
-/** What a session takes in the state beside its text. */
+/** Bytes that a session takes in the state beyond its text. */
 const OVERHEAD = 550;
 
 /** @typedef {import("./log.cjs").Position} Position */

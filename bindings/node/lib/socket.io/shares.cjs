@@ -7,7 +7,7 @@ const REFRESH_INTERVAL_MS = 2_000;
 class Shares {
   #limit = Infinity;
   #refreshAt = 0;
-  /** What the sessions that this server has written take. */
+  /** Total size of the sessions that this server has written. */
   sessionBytes = 0;
 
   /** @param {import("./fleet.cjs").Fleet} fleet */
