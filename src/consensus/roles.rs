@@ -23,7 +23,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a call waits for this node to get a copy.
 const COPY_TIMEOUT: Duration = Duration::from_secs(25);
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Pause of a call that arrives in the moment in which the role changes.
+/// Retry delay for a call that arrives during a change of role.
 const SWITCH_PAUSE: Duration = Duration::from_millis(1);
 /// Number of light nodes at which the others meet when all replicas are gone.
 const MEETING_POINTS: usize = 8;
@@ -53,7 +53,7 @@ impl Consensus {
         self.shared.replica.state.replicas()
     }
 
-    /// Returns the nodes whose gateway this one is.
+    /// Returns the light nodes attached to this gateway.
     pub(crate) fn light_nodes(&self) -> Vec<NodeId> {
         self.shared.replica.state.feeds.open.borrow().keys().copied().collect()
     }
@@ -113,7 +113,7 @@ impl Consensus {
         self.light.handler.get_or_init(|| handler);
     }
 
-    /// Sets what runs in a leave or a demotion, after the light nodes have been sent away.
+    /// Sets the hook that runs in a leave or a demotion, after the light nodes have been sent away.
     pub(crate) fn set_hand_over_hook(&self, hook: HandOverHook) {
         self.shared.voters.hand_over_hook.get_or_init(|| hook);
     }
@@ -164,7 +164,7 @@ impl Consensus {
             && roles::stand_by(&self.light)
     }
 
-    /// On a light node, returns for how long word of a leader has been overdue.
+    /// On a light node, returns how long the next report of a live leader is overdue.
     pub(crate) fn leader_overdue(&self) -> Duration {
         self.shared.replica.leader_overdue()
     }

@@ -1,4 +1,4 @@
-//! Tells pub/sub about the replicas and this node's gateway, and marks the node as ready.
+//! Passes the replicas and this node's gateway to pub/sub, and marks the node as ready.
 //!
 //! Invariant: a node is ready only after its session is open and the messages of all other nodes
 //! reach it, so its subscriptions miss nothing.

@@ -40,7 +40,7 @@ pub(super) struct OpenPorts {
 }
 
 impl OpenPorts {
-    /// Returns what gossip would say about a ready node with these ports.
+    /// Builds the gossip entry of a ready node with these ports.
     pub(super) fn member(&self, id: NodeId, placement: &Placement) -> Member {
         let mut facts = Facts::new(placement.name.as_str(), placement.address, State::Ready);
         (facts.http, facts.resp, facts.host) = (self.http, self.redis, placement.host.clone());

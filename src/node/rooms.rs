@@ -124,7 +124,7 @@ impl Node {
         self.query_by(&RoomSessions { process_id: process_id.to_owned() }, deadline).await
     }
 
-    /// Frees what this node has cached from a copy that it no longer has.
+    /// Clears the cache after this node has dropped its copy.
     pub(super) fn free_room_cache(&self) {
         if let Ok(mut cache) = self.0.rooms.try_lock() {
             *cache = Cache::default();

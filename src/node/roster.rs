@@ -11,7 +11,7 @@ use crate::consensus;
 use crate::ids::{NodeId, Placement, SessionId};
 use crate::membership::{Member, State};
 
-/// What each source knows about one member.
+/// One member's data from gossip, the Raft group and the sessions.
 #[derive(Default)]
 pub(super) struct Record<'a> {
     pub(super) gossip: Option<&'a Member>,

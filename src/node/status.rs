@@ -79,7 +79,7 @@ pub(crate) struct Counts {
     pub(crate) replicas: usize,
     pub(crate) replicas_alive: usize,
     pub(crate) light: usize,
-    /// The light nodes whose gateway this node is.
+    /// The light nodes attached to this gateway.
     pub(crate) served: usize,
 }
 

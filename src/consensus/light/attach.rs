@@ -23,7 +23,7 @@ use crate::transport::{Class, Error, FrameSender, Peer, Purpose};
 
 /// How long a replica may take to accept this node, dialling included.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a replica is tried alone, before the next one is tried beside it.
+/// Delay before the next replica is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
@@ -194,7 +194,7 @@ async fn find_better(shared: &Light, formation: FormationId, gateway: Peer) -> O
     }
 }
 
-/// Waits for a replica in this node's region if the gateway is not, and volunteers to be one.
+/// While the gateway is far, looks for a replica in this node's region or offers to become one.
 async fn find_nearer(shared: &Light, formation: FormationId, gateway: Peer) -> Offer {
     let transport = &shared.replica.links.transport;
     let is_far = |peer: &Peer| transport.min_rtt(peer).is_some_and(|it| it > REGION_RTT_MAX);

@@ -38,7 +38,7 @@ impl Light {
             && self.survival.promises.all().is_empty()
     }
 
-    /// Returns what this node and its machine know of earlier states.
+    /// Returns the records of earlier states on this node and its machine.
     fn records(&self) -> Vec<Record> {
         let mut records = self.survival.machine_records();
         records.extend(self.replica.light_trace().into_iter().chain(self.survival.log_record()));

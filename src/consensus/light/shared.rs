@@ -62,7 +62,7 @@ impl Light {
         }
     }
 
-    /// Returns why this node cannot take a copy, if so.
+    /// Returns the reason why this node cannot take a copy, if any.
     pub(crate) fn copy_obstacle(&self) -> Option<String> {
         match self.replica.local.policy.copy {
             CopyMode::Never => Some("this node has copy=never".to_owned()),

@@ -42,10 +42,10 @@ pub(crate) struct Feed {
     filled: Notify,
     /// The size of all queues of this gateway.
     total: Arc<AtomicUsize>,
-    /// The newest session that the node has been told of.
+    /// The newest session sent to the node.
     roster: Mutex<SessionId>,
     pub(crate) session: Mutex<Option<SessionId>>,
-    /// Whether the node has shown life since the last renewal.
+    /// Whether a frame has arrived from the node since the last renewal.
     pub(crate) is_heard: AtomicBool,
     pub(crate) is_late: AtomicBool,
 }
@@ -78,12 +78,12 @@ impl Feed {
         self.filled.notify_one();
     }
 
-    /// Returns `true` if the node has not been told of `session` yet.
+    /// Returns `true` if `session` has not been sent to the node yet.
     pub(crate) fn is_behind(&self, session: SessionId) -> bool {
         *self.roster.lock() < session
     }
 
-    /// Queues the message that `wrap` makes of the roster's changes.
+    /// Queues the roster's changes, using `wrap` to build the message.
     pub(crate) fn push_roster(
         &self,
         roster: &Roster,
@@ -108,7 +108,7 @@ impl Drop for Feed {
     }
 }
 
-/// What light nodes need to know of an entry, beside its [`Outcome`].
+/// The effects of an entry on light nodes, in addition to its [`Outcome`].
 #[derive(Debug, Default)]
 pub(super) struct FeedEffects {
     pub(super) changes: BTreeMap<SessionId, Vec<ExcerptChange>>,
@@ -123,7 +123,7 @@ pub(super) struct FeedEffects {
 pub(crate) struct Feeds {
     pub(crate) open: watch::Sender<BTreeMap<NodeId, Arc<Feed>>>,
     total: Arc<AtomicUsize>,
-    /// The ends of sessions that not all light nodes have been told of.
+    /// Ended sessions that have not yet been reported to all light nodes.
     pub(crate) ended: Mutex<Vec<EndedSession>>,
     /// The last excerpts of ended sessions with their sizes, oldest first, and their total size.
     remembered: Mutex<(VecDeque<(Excerpt, usize)>, usize)>,
@@ -194,7 +194,7 @@ impl Feeds {
         }
     }
 
-    /// Copies what [`Self::distribute`] needs of an outcome, if it has anything to do.
+    /// Clones the parts of `outcome` that [`Self::distribute`] needs, if any.
     pub(super) fn select(&self, outcome: &Outcome, effects: &FeedEffects) -> Option<Outcome> {
         (!self.is_empty() || effects.last_excerpt.is_some()).then(|| Outcome {
             event: outcome.event.clone(),

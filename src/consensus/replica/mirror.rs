@@ -62,7 +62,7 @@ impl Replica {
         Some((session, mirrored.unwrap_or_else(|| self.state.roster.role(session))?))
     }
 
-    /// Describes how far a light node has seen its history go.
+    /// Returns a record of the last log position that this light node has seen.
     pub(crate) fn light_trace(&self) -> Option<Record> {
         let trace = self.with_mirror(|it| {
             let position = Position { index: it.index, ..it.position.clone() };

@@ -80,7 +80,7 @@ impl Replica {
         is_led.then(|| self.uplink.status().leader)?
     }
 
-    /// On a light node, returns for how long word of a leader has been overdue.
+    /// On a light node, returns how long the next report of a live leader is overdue.
     pub(crate) fn leader_overdue(&self) -> Duration {
         self.uplink.leaderless_for().saturating_sub(self.timing().session_timeout / 4)
     }

@@ -197,7 +197,7 @@ pub(crate) struct Lookup {
     pub(crate) can_follow: bool,
 }
 
-/// What a node outside gossip should do, in ascending order of precedence.
+/// The next step for a node outside gossip, in ascending order of precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Advice {
     /// The other node is searching too.

@@ -23,7 +23,7 @@ struct Inner {
     /// Time of the last check. `None` unless this node leads.
     last_check: Option<Instant>,
     last_seen: BTreeMap<SessionId, Instant>,
-    /// The sessions that a gateway has last renewed, each with that gateway unless one was late.
+    /// The gateway that last renewed each session, or `None` if the renewal was marked as late.
     gateway_of: BTreeMap<SessionId, Option<NodeId>>,
     /// The gateways that report without a break, with the times of their first and last report.
     gateways: BTreeMap<NodeId, (Instant, Instant)>,

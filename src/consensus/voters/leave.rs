@@ -180,7 +180,7 @@ async fn announce_leave(shared: &Voters) {
     futures_util::future::join_all(others.map(notify)).await;
 }
 
-/// Tells the next leader which replicas are leaving, so that it gives them no vote. It has missed
+/// Sends the list of leaving replicas to the next leader, so that they get no vote. It has missed
 /// their announcements if it was outside the Raft group then.
 pub(super) async fn pass_on_leavers(shared: &Voters, successor: NodeId) {
     let (replica, membership) = (&shared.replica, shared.replica.membership());

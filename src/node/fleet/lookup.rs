@@ -35,7 +35,7 @@ const FEW_ADDRESSES: usize = 8;
 /// A round that begins this late shows that the machine is busy.
 const LATE_AFTER: Duration = Duration::from_millis(20);
 const GUIDED_ROUNDS: usize = 8;
-/// The delay before a node joins gossip by itself grows by this for each node before it.
+/// Extra delay, for each node ranked ahead, before a node joins gossip by itself.
 const RANK_DELAY: Duration = Duration::from_millis(400);
 /// Number of addresses that are asked in each round, because they are the first to gossip.
 const FIRST_ADDRESSES: usize = 3;
@@ -82,11 +82,11 @@ struct Search<'a> {
     started: Instant,
     knows_state: bool,
     in_flight: BTreeSet<SocketAddr>,
-    /// Counts the addresses that were of no use, and so selects the next.
+    /// Number of addresses that returned no advice. Selects the next address.
     misses: usize,
     /// The address whose advice this node follows, and how often it was asked in a row.
     guide: Option<(SocketAddr, usize)>,
-    /// Since when this node has had no advice. May lie in the future.
+    /// The start of the current period without advice. May be in the future.
     quiet_since: Instant,
     next_round: Instant,
 }

@@ -1,6 +1,6 @@
-//! What a light node tells its gateway for the page: its profile, and the events that only it saw.
+//! Sends a light node's profile and local events to its gateway, for the status page.
 //!
-//! So the page learns of names, stalls and moved rooms from the replicas alone. Invariants: a light
+//! The page then needs to ask only replicas for names, stalls and moved rooms. Invariants: a light
 //! node sends only after a change, and repeated news has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,7 +85,7 @@ impl Node {
         sent.inspect_err(|error| tracing::debug!(error, "the gateway got no news")).ok().map(drop)
     }
 
-    /// Tells the gateway, if there is one, that the coming end of the session is no crash.
+    /// Notifies the gateway, if any, that this node is leaving and has not crashed.
     pub(in crate::node) async fn announce_leave(&self) {
         if self.consensus().is_light() {
             self.0.history.mark_changed();

@@ -22,7 +22,7 @@ pub(super) struct Report {
     version: &'static str,
     copy: bool,
     gateway: Option<String>,
-    /// The number of light nodes whose gateway this node is.
+    /// The number of light nodes attached to this gateway.
     served: usize,
     state: State,
     reason: Option<String>,

@@ -178,7 +178,7 @@ impl State {
         self.peer_streams.iter().filter(|(id, _)| !is_pruner(id)).map(target).collect()
     }
 
-    /// Returns where a message goes next that has come from `sender` by `hop`.
+    /// Returns the next targets of a message received from `sender` by `hop`.
     fn next_hops(&mut self, hop: Hop, sender: NodeId, kind: Kind, channel: &[u8]) -> Targets {
         let peers = match hop {
             Hop::Gateway => self.targets(kind, channel),

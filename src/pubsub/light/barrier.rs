@@ -17,7 +17,7 @@ pub(super) const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 const LEAVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Hub {
-    /// Returns `true` once each peer has received what this node has sent, and the reverse.
+    /// Returns `true` once all earlier messages to and from each peer have arrived.
     pub(super) async fn barrier(self: &Arc<Self>) -> bool {
         let peers: BTreeSet<NodeId> = {
             let mut state = self.state();
@@ -67,7 +67,7 @@ impl Hub {
         is_complete && log == Ok(true)
     }
 
-    /// Returns a position after which this replica has not yet delivered anything of the log.
+    /// Returns an upper bound on the log position that this replica has delivered.
     pub(super) fn log_position(&self) -> u64 {
         // A node without a log reports the maximum.
         let applied = Some(self.positions.applied()).filter(|applied| *applied != u64::MAX);

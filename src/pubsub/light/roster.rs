@@ -227,7 +227,7 @@ impl State {
         self.on_light_node_moved(node, attachment);
     }
 
-    /// Tells all replicas that this one now serves `node`, which is itself after a promotion.
+    /// Announces to all replicas that this one now serves `node`. A promoted node announces itself.
     pub(super) fn announce_served(&mut self, node: NodeId, attachment: Attachment) {
         self.on_served(self.node, node, attachment);
         for stream in self.peer_streams.values() {
@@ -247,7 +247,7 @@ impl State {
         }
     }
 
-    /// Tells all replicas that the responders of `node` are unknown until it attaches again.
+    /// Notifies all replicas that the responders of `node` are unknown until it attaches again.
     pub(super) fn announce_detached(&mut self, node: NodeId, attachment: Attachment) {
         self.on_detached(node, attachment);
         for stream in self.peer_streams.values() {

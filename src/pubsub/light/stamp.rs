@@ -95,7 +95,7 @@ impl<K: Ord, V: Default> Recent<K, V> {
     }
 }
 
-/// What to do with a stamped message.
+/// The result of checking a message's stamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Verdict {
     pub(super) is_new: bool,

@@ -25,7 +25,7 @@ use crate::pubsub::hub::{Hub, State};
 use crate::transport::Peer;
 
 const DRAIN_TIMEOUT: Duration = BARRIER_TIMEOUT.saturating_mul(2);
-/// How long stamps tell of a lost gateway. By then, the replicas report its broken peer streams.
+/// How long stamps flag a lost gateway. By then, the replicas report its broken peer streams.
 const RESUMED_TIME: Duration = Duration::from_secs(10);
 
 /// Keeps this node on the path that the roster requires, until pub/sub has stopped.

@@ -1,4 +1,4 @@
-//! What a light node has to tell its gateway: changed topics, and a bounded queue of calls.
+//! A light node's pending output to its gateway: changed topics, and a bounded queue of calls.
 //!
 //! The writer of the stream takes both from here. Invariants: a topic is sent before any later
 //! call; a published message is kept until the gateway has acknowledged it.
@@ -62,7 +62,7 @@ impl Link {
     }
 }
 
-/// What has been sent on a stream.
+/// The state already sent on a stream.
 #[derive(Debug, Default)]
 pub(super) struct Told {
     topics: BTreeMap<Topic, u64>,
@@ -187,7 +187,7 @@ impl State {
         self.current_link().map(Link::node)
     }
 
-    /// Returns `true` unless a stream to a gateway still has to send or to end.
+    /// Returns `true` if no stream to a gateway is still sending or closing.
     pub(crate) fn is_uplink_closed(&self) -> bool {
         self.uplink.queue.is_empty() && self.current_link().is_none()
     }

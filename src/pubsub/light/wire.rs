@@ -27,7 +27,7 @@ pub(crate) struct Attachment {
     pub(crate) number: u64,
 }
 
-/// Something that a light node listens to.
+/// A subscription or a responder's channel on a light node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Topic {
     Messages(Kind, Bytes),

@@ -61,7 +61,7 @@ impl Fleet {
         self.gateways.keys().for_each(|it| self.node(*it).set_roster(self.roster(*it)));
     }
 
-    /// Gives each node its roster, and waits until all are attached.
+    /// Sets each node's roster, and waits until all are attached.
     pub(super) async fn settle(&self) {
         self.tell_all();
         let settle = async {

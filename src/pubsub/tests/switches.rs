@@ -63,7 +63,7 @@ impl World {
         Self { fleet, rng, load, subscribers: Vec::new() }
     }
 
-    /// Gives the nodes their rosters one by one. `demoted` does not become light yet.
+    /// Sets the nodes' rosters one by one. `demoted` does not become light yet.
     async fn tell(&mut self, demoted: Option<u8>) {
         let mut numbers: Vec<u8> = self.fleet.gateways.keys().copied().collect();
         numbers.shuffle(&mut self.rng);
