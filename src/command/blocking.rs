@@ -162,14 +162,7 @@ const POP_FIRST: &str = "write blocking movablekeys";
 pub(super) const SPECS: &[Spec] = &[
     ROWS.keyed("blpop", -3, POP, (1, -2, 1), "Takes an element off the left, or waits.", pop),
     ROWS.keyed("brpop", -3, POP, (1, -2, 1), "Takes an element off the right, or waits.", pop),
-    ROWS.keyed(
-        "blmpop",
-        -5,
-        POP_FIRST,
-        (0, 0, 0),
-        "Takes from the first list, or waits.",
-        pop_first,
-    ),
+    ROWS.keyless("blmpop", -5, POP_FIRST, "Takes from the first list, or waits.", pop_first),
     ROWS.keyed("blmove", 6, MOVE, (1, 2, 1), "Moves an element, or waits.", move_element),
     ROWS.keyed("brpoplpush", 4, MOVE, (1, 2, 1), "Moves an element, or waits.", move_element),
 ];

@@ -209,45 +209,21 @@ pub(crate) fn error_quoting(before: &str, word: &[u8], after: &str) -> Error {
 }
 
 const ROWS: Rows = Rows("scripting");
-const CONTAINER: Spec = Spec {
-    name: "function",
-    arity: -2,
-    flags: "",
-    keys: NO_KEYS,
-    group: "scripting",
-    summary: "Keeps libraries of Lua functions and tells of them.",
-    parse: None,
-};
-const NO_KEYS: (i8, i8, i8) = (0, 0, 0);
 const LOAD_FLAGS: &str = "write denyoom noscript";
 
 pub(super) const SPECS: &[Spec] = &[
-    CONTAINER,
-    ROWS.keyed("fcall", -3, script::RUN_FLAGS, NO_KEYS, "Calls a function.", call),
-    ROWS.keyed(
-        "fcall_ro",
-        -3,
-        script::RO_FLAGS,
-        NO_KEYS,
-        "Calls a function that only reads.",
-        call,
-    ),
-    ROWS.keyed("function|load", -3, LOAD_FLAGS, NO_KEYS, "Loads a library.", load),
-    ROWS.keyed(
-        "function|restore",
-        -3,
-        LOAD_FLAGS,
-        NO_KEYS,
-        "Loads libraries of a payload.",
-        restore,
-    ),
-    ROWS.keyed("function|delete", 3, "write noscript", NO_KEYS, "Removes a library.", delete),
-    ROWS.keyed("function|flush", -2, "write noscript", NO_KEYS, "Removes all libraries.", flush),
-    ROWS.keyed("function|list", -2, "noscript", NO_KEYS, "Describes libraries.", list),
-    ROWS.keyed("function|dump", 2, "noscript", NO_KEYS, "Gives them as a payload.", |_| {
+    ROWS.container("function", "Keeps libraries of Lua functions and tells of them."),
+    ROWS.keyless("fcall", -3, script::RUN_FLAGS, "Calls a function.", call),
+    ROWS.keyless("fcall_ro", -3, script::RO_FLAGS, "Calls a function that only reads.", call),
+    ROWS.keyless("function|load", -3, LOAD_FLAGS, "Loads a library.", load),
+    ROWS.keyless("function|restore", -3, LOAD_FLAGS, "Loads libraries of a payload.", restore),
+    ROWS.keyless("function|delete", 3, "write noscript", "Removes a library.", delete),
+    ROWS.keyless("function|flush", -2, "write noscript", "Removes all libraries.", flush),
+    ROWS.keyless("function|list", -2, "noscript", "Describes libraries.", list),
+    ROWS.keyless("function|dump", 2, "noscript", "Gives them as a payload.", |_| {
         Ok(FunctionCommand::Dump.into())
     }),
-    ROWS.keyed("function|stats", 2, "noscript allow_busy", NO_KEYS, "Counts them.", |_| {
+    ROWS.keyless("function|stats", 2, "noscript allow_busy", "Counts them.", |_| {
         Ok(FunctionCommand::Stats.into())
     }),
 ];

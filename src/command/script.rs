@@ -306,28 +306,19 @@ pub const fn no_script() -> Error {
 }
 
 const ROWS: Rows = Rows("scripting");
-const CONTAINER: Spec = Spec {
-    name: "script",
-    arity: -2,
-    flags: "",
-    keys: (0, 0, 0),
-    group: "scripting",
-    summary: "Keeps Lua scripts and tells of them.",
-    parse: None,
-};
 pub(super) const RUN_FLAGS: &str = "noscript stale skip_monitor no_mandatory_keys movablekeys";
 pub(super) const RO_FLAGS: &str =
     "readonly noscript stale skip_monitor no_mandatory_keys movablekeys";
 
 pub(super) const SPECS: &[Spec] = &[
-    CONTAINER,
-    ROWS.keyed("eval", -3, RUN_FLAGS, (0, 0, 0), "Runs a Lua script.", run),
-    ROWS.keyed("evalsha", -3, RUN_FLAGS, (0, 0, 0), "Runs a Lua script by its name.", run),
-    ROWS.keyed("eval_ro", -3, RO_FLAGS, (0, 0, 0), "Runs a Lua script that only reads.", run),
-    ROWS.keyed("evalsha_ro", -3, RO_FLAGS, (0, 0, 0), "The same by its name.", run),
-    ROWS.keyed("script|load", 3, "noscript stale", (0, 0, 0), "Keeps a Lua script.", load),
-    ROWS.keyed("script|exists", -3, "noscript", (0, 0, 0), "Tells which are kept.", exists),
-    ROWS.keyed("script|flush", -2, "noscript", (0, 0, 0), "Forgets all Lua scripts.", flush),
+    ROWS.container("script", "Keeps Lua scripts and tells of them."),
+    ROWS.keyless("eval", -3, RUN_FLAGS, "Runs a Lua script.", run),
+    ROWS.keyless("evalsha", -3, RUN_FLAGS, "Runs a Lua script by its name.", run),
+    ROWS.keyless("eval_ro", -3, RO_FLAGS, "Runs a Lua script that only reads.", run),
+    ROWS.keyless("evalsha_ro", -3, RO_FLAGS, "The same by its name.", run),
+    ROWS.keyless("script|load", 3, "noscript stale", "Keeps a Lua script.", load),
+    ROWS.keyless("script|exists", -3, "noscript", "Tells which are kept.", exists),
+    ROWS.keyless("script|flush", -2, "noscript", "Forgets all Lua scripts.", flush),
 ];
 
 fn run(arguments: &mut Arguments<'_>) -> Result<Command, Error> {

@@ -69,6 +69,39 @@ impl Rows {
     ) -> Spec {
         Spec { name, arity, flags, keys, group: self.0, summary, parse: Some(parse) }
     }
+
+    /// Builds the row of a command that has no keys at fixed positions.
+    pub(super) const fn keyless(
+        self,
+        name: &'static str,
+        arity: i8,
+        flags: &'static str,
+        summary: &'static str,
+        parse: Parse,
+    ) -> Spec {
+        self.keyed(name, arity, flags, (0, 0, 0), summary, parse)
+    }
+
+    /// Builds the row of a command that only groups subcommands.
+    pub(super) const fn container(self, name: &'static str, summary: &'static str) -> Spec {
+        Spec { name, arity: -2, flags: "", keys: (0, 0, 0), group: self.0, summary, parse: None }
+    }
+
+    /// Builds the row of a subcommand whose first argument is its key.
+    pub(super) const fn sub(
+        self,
+        name: &'static str,
+        arity: i8,
+        flags: &'static str,
+        summary: &'static str,
+        parse: Parse,
+    ) -> Spec {
+        self.keyed(name, arity, flags, (2, 2, 1), summary, parse)
+    }
+
+    pub(super) const fn help(self, name: &'static str, parse: Parse) -> Spec {
+        self.keyless(name, 2, "readonly loading stale", "Explains the subcommands.", parse)
+    }
 }
 
 impl Spec {

@@ -107,8 +107,8 @@ const SERVER: Rows = Rows("server");
 const FLAGS: &str = "write admin noscript";
 
 pub(in crate::command) const SPECS: &[Spec] = &[
-    SERVER.keyed("quorate.set", -3, FLAGS, (0, 0, 0), "Changes shared settings.", set),
-    SERVER.keyed("quorate.upgrade", 1, FLAGS, (0, 0, 0), "Raises the feature level.", |_| {
+    SERVER.keyless("quorate.set", -3, FLAGS, "Changes shared settings.", set),
+    SERVER.keyless("quorate.upgrade", 1, FLAGS, "Raises the feature level.", |_| {
         Ok(Command::Cluster(ClusterCommand::Upgrade(Level::NEWEST)))
     }),
 ];

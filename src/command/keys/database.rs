@@ -11,7 +11,7 @@ use crate::command::Command;
 use crate::command::arguments::{Arguments, parse_integer};
 use crate::command::reply::Error;
 use crate::command::scan::Page;
-use crate::command::table::{Parse, Spec};
+use crate::command::table::{Rows, Spec};
 
 /// A command on all keys of a database.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -99,25 +99,17 @@ impl DatabaseCommand {
     }
 }
 
-const fn spec(
-    name: &'static str,
-    arity: i8,
-    flags: &'static str,
-    group: &'static str,
-    summary: &'static str,
-    parse: Parse,
-) -> Spec {
-    Spec { name, arity, flags, keys: (0, 0, 0), group, summary, parse: Some(parse) }
-}
+const GENERIC: Rows = Rows("generic");
+const SERVER: Rows = Rows("server");
 
 pub(in crate::command) const SPECS: &[Spec] = &[
-    spec("keys", 2, "readonly", "generic", "Lists the keys that match a pattern.", keys),
-    spec("scan", -2, "readonly", "generic", "Walks the keys page by page.", scan),
-    spec("randomkey", 1, "readonly", "generic", "Gives any key.", random),
-    spec("dbsize", 1, "readonly fast", "server", "Counts the keys of the database.", size),
-    spec("flushdb", -1, "write", "server", "Deletes all keys of the database.", flush),
-    spec("flushall", -1, "write", "server", "Deletes all keys of all databases.", flush),
-    spec("swapdb", 3, "write fast", "server", "Exchanges the keys of two databases.", swap),
+    GENERIC.keyless("keys", 2, "readonly", "Lists the keys that match a pattern.", keys),
+    GENERIC.keyless("scan", -2, "readonly", "Walks the keys page by page.", scan),
+    GENERIC.keyless("randomkey", 1, "readonly", "Gives any key.", random),
+    SERVER.keyless("dbsize", 1, "readonly fast", "Counts the keys of the database.", size),
+    SERVER.keyless("flushdb", -1, "write", "Deletes all keys of the database.", flush),
+    SERVER.keyless("flushall", -1, "write", "Deletes all keys of all databases.", flush),
+    SERVER.keyless("swapdb", 3, "write fast", "Exchanges the keys of two databases.", swap),
 ];
 
 fn keys(arguments: &mut Arguments<'_>) -> Result<Command, Error> {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::Command;
 use crate::command::arguments::Arguments;
 use crate::command::reply::Error;
-use crate::command::table::{Parse, Spec};
+use crate::command::table::{Rows, Spec};
 
 /// A command that inspects the value of a key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -122,37 +122,19 @@ pub const MEMORY_HELP: &[&str] = &[
     "    Print this help.",
 ];
 
-const fn spec(
-    name: &'static str,
-    arity: i8,
-    group: &'static str,
-    summary: &'static str,
-    parse: Parse,
-) -> Spec {
-    Spec { name, arity, flags: "readonly", keys: (2, 2, 1), group, summary, parse: Some(parse) }
-}
-
-const fn container(name: &'static str, group: &'static str, summary: &'static str) -> Spec {
-    Spec { name, arity: -2, flags: "", keys: (0, 0, 0), group, summary, parse: None }
-}
-
-const fn help(name: &'static str, group: &'static str, parse: Parse) -> Spec {
-    let (flags, summary) = ("readonly loading stale", "Explains the subcommands.");
-    Spec { name, arity: 2, flags, keys: (0, 0, 0), group, summary, parse: Some(parse) }
-}
+const GENERIC: Rows = Rows("generic");
+const SERVER: Rows = Rows("server");
 
 pub(in crate::command) const SPECS: &[Spec] = &[
-    container("object", "generic", "Tells how the value of a key is kept."),
-    spec("object|encoding", 3, "generic", "Names how a value is kept.", encoding),
-    spec("object|refcount", 3, "generic", "Counts the references to a value.", references),
-    spec("object|idletime", 3, "generic", "Tells how long a key was not used.", idle),
-    spec("object|freq", 3, "generic", "Tells how often a key was used.", frequency),
-    help("object|help", "generic", |_| {
-        Ok(Command::Inspect(InspectCommand::Help { memory: false }))
-    }),
-    container("memory", "server", "Tells how much memory a key takes."),
-    spec("memory|usage", -3, "server", "Estimates the memory of a key.", usage),
-    help("memory|help", "server", |_| Ok(Command::Inspect(InspectCommand::Help { memory: true }))),
+    GENERIC.container("object", "Tells how the value of a key is kept."),
+    GENERIC.sub("object|encoding", 3, "readonly", "Names how a value is kept.", encoding),
+    GENERIC.sub("object|refcount", 3, "readonly", "Counts the references to a value.", references),
+    GENERIC.sub("object|idletime", 3, "readonly", "Tells how long a key was not used.", idle),
+    GENERIC.sub("object|freq", 3, "readonly", "Tells how often a key was used.", frequency),
+    GENERIC.help("object|help", |_| Ok(Command::Inspect(InspectCommand::Help { memory: false }))),
+    SERVER.container("memory", "Tells how much memory a key takes."),
+    SERVER.sub("memory|usage", -3, "readonly", "Estimates the memory of a key.", usage),
+    SERVER.help("memory|help", |_| Ok(Command::Inspect(InspectCommand::Help { memory: true }))),
 ];
 
 fn encoding(arguments: &mut Arguments<'_>) -> Result<Command, Error> {

@@ -319,24 +319,23 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     ),
     ROWS.row("lpop", -2, "write fast", "Takes elements off the left.", parse::pop),
     ROWS.row("rpop", -2, "write fast", "Takes elements off the right.", parse::pop),
-    Spec {
-        keys: (0, 0, 0),
-        ..ROWS.row("lmpop", -4, "write movablekeys", "Takes from the first list.", parse::pop_first)
-    },
-    Spec {
-        keys: (1, 2, 1),
-        ..ROWS.row(
-            "lmove",
-            5,
-            "write denyoom",
-            "Moves an element between lists.",
-            parse::move_element,
-        )
-    },
-    Spec {
-        keys: (1, 2, 1),
-        ..ROWS.row("rpoplpush", 3, "write denyoom", "Moves an element.", parse::move_element)
-    },
+    ROWS.keyless("lmpop", -4, "write movablekeys", "Takes from the first list.", parse::pop_first),
+    ROWS.keyed(
+        "lmove",
+        5,
+        "write denyoom",
+        (1, 2, 1),
+        "Moves an element between lists.",
+        parse::move_element,
+    ),
+    ROWS.keyed(
+        "rpoplpush",
+        3,
+        "write denyoom",
+        (1, 2, 1),
+        "Moves an element.",
+        parse::move_element,
+    ),
     ROWS.row("llen", 2, "readonly fast", "Counts the elements of a list.", parse::length),
     ROWS.row("lrange", 4, "readonly", "Gives a range of a list.", parse::range),
     ROWS.row("lindex", 3, "readonly", "Gives an element by its index.", parse::index),

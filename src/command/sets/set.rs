@@ -187,10 +187,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("scard", 2, "readonly fast", "Counts the members of a set.", length),
     ROWS.row("spop", -2, "write fast", "Takes random members out of a set.", pop),
     ROWS.row("srandmember", -2, "readonly", "Gives random members of a set.", random),
-    Spec {
-        keys: (1, 2, 1),
-        ..ROWS.row("smove", 4, "write fast", "Moves a member to another set.", move_member)
-    },
+    ROWS.keyed("smove", 4, "write fast", (1, 2, 1), "Moves a member to another set.", move_member),
     ROWS.row("sscan", -3, "readonly", "Walks the members of a set.", scan),
 ];
 

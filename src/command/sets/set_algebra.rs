@@ -110,10 +110,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
         "Keeps what the first set has and no other.",
         store,
     ),
-    Spec {
-        keys: (0, 0, 0),
-        ..ROWS.row("sintercard", -3, "readonly movablekeys", "Counts what all sets have.", count)
-    },
+    ROWS.keyless("sintercard", -3, "readonly movablekeys", "Counts what all sets have.", count),
 ];
 
 fn combination(name: &str) -> Combination {

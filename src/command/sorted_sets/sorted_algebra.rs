@@ -106,13 +106,13 @@ const READ: &str = "readonly movablekeys";
 const STORE: &str = "write denyoom movablekeys";
 
 pub(in crate::command) const SPECS: &[Spec] = &[
-    ROWS.keyed("zunion", -3, READ, (0, 0, 0), "Gives what any sorted set has.", combine),
-    ROWS.keyed("zinter", -3, READ, (0, 0, 0), "Gives what all sorted sets have.", combine),
-    ROWS.keyed("zdiff", -3, READ, (0, 0, 0), "Gives what only the first sorted set has.", combine),
+    ROWS.keyless("zunion", -3, READ, "Gives what any sorted set has.", combine),
+    ROWS.keyless("zinter", -3, READ, "Gives what all sorted sets have.", combine),
+    ROWS.keyless("zdiff", -3, READ, "Gives what only the first sorted set has.", combine),
     ROWS.row("zunionstore", -4, STORE, "Keeps what any sorted set has.", store),
     ROWS.row("zinterstore", -4, STORE, "Keeps what all sorted sets have.", store),
     ROWS.row("zdiffstore", -4, STORE, "Keeps what only the first sorted set has.", store),
-    ROWS.keyed("zintercard", -3, READ, (0, 0, 0), "Counts what all sorted sets have.", count),
+    ROWS.keyless("zintercard", -3, READ, "Counts what all sorted sets have.", count),
 ];
 
 const fn wrap(command: SortedAlgebraCommand) -> Result<Command, Error> {

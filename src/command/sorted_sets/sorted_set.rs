@@ -346,11 +346,10 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("zremrangebylex", 4, "write", "Removes members by their names.", parse::span),
     ROWS.row("zpopmin", -2, "write fast", "Takes the members with the lowest scores.", parse::pop),
     ROWS.row("zpopmax", -2, "write fast", "Takes the members with the highest scores.", parse::pop),
-    ROWS.keyed(
+    ROWS.keyless(
         "zmpop",
         -4,
         "write movablekeys",
-        (0, 0, 0),
         "Takes members of the first sorted set that has any.",
         parse::pop_first,
     ),
@@ -363,11 +362,10 @@ pub(in crate::command) const SPECS: &[Spec] = &[
         "Takes the highest member, or waits.",
         parse::bzpop,
     ),
-    ROWS.keyed(
+    ROWS.keyless(
         "bzmpop",
         -5,
         "write blocking movablekeys",
-        (0, 0, 0),
         "Takes members of the first sorted set that has any, or waits.",
         parse::bzmpop,
     ),

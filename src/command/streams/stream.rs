@@ -197,11 +197,10 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("xlen", 2, "readonly fast", "Counts the entries of a stream.", parse::length),
     ROWS.row("xrange", -4, "readonly", "Gives entries by their IDs.", parse::range),
     ROWS.row("xrevrange", -4, "readonly", "The same, the last first.", parse::range),
-    ROWS.keyed(
+    ROWS.keyless(
         "xread",
         -4,
         "readonly blocking movablekeys",
-        (0, 0, 0),
         "Gives what came behind some IDs, or waits.",
         parse::read,
     ),

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::group_parse as parse;
 use super::stream::After;
 use super::stream_id::StreamId;
-use crate::command::table::{Parse, Rows, Spec};
+use crate::command::table::{Rows, Spec};
 
 /// The arguments of `XREADGROUP`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -352,35 +352,13 @@ pub const INFO_HELP: &[&str] = &[
 
 const ROWS: Rows = Rows("stream");
 
-const fn container(name: &'static str, summary: &'static str) -> Spec {
-    let (flags, keys, group) = ("", (0, 0, 0), "stream");
-    Spec { name, arity: -2, flags, keys, group, summary, parse: None }
-}
-
-/// Builds the row of a subcommand whose first argument is its key.
-const fn sub(
-    name: &'static str,
-    arity: i8,
-    flags: &'static str,
-    summary: &'static str,
-    parse: Parse,
-) -> Spec {
-    ROWS.keyed(name, arity, flags, (2, 2, 1), summary, parse)
-}
-
-const fn help(name: &'static str, parse: Parse) -> Spec {
-    let (flags, summary) = ("readonly loading stale", "Explains the subcommands.");
-    ROWS.keyed(name, 2, flags, (0, 0, 0), summary, parse)
-}
-
 const WRITE: &str = "write denyoom";
 
 pub(in crate::command) const SPECS: &[Spec] = &[
-    ROWS.keyed(
+    ROWS.keyless(
         "xreadgroup",
         -7,
         "write blocking movablekeys",
-        (0, 0, 0),
         "Gives a consumer entries that nobody else of its group gets, or waits.",
         parse::read,
     ),
@@ -400,22 +378,28 @@ pub(in crate::command) const SPECS: &[Spec] = &[
         parse::claim,
     ),
     ROWS.row("xautoclaim", -6, "write fast", "The same for the next ones.", parse::claim_next),
-    container("xgroup", "Makes, changes and removes consumer groups."),
-    sub("xgroup|create", -5, WRITE, "Makes a consumer group.", parse::create),
-    sub("xgroup|setid", -5, "write", "Lets a group go on behind another entry.", parse::set_id),
-    sub("xgroup|destroy", 4, "write", "Removes a consumer group.", parse::key_group),
-    sub("xgroup|createconsumer", 5, WRITE, "Makes a consumer.", parse::consumer),
-    sub("xgroup|delconsumer", 5, "write", "Removes a consumer.", parse::consumer),
-    help("xgroup|help", parse::help),
-    container("xinfo", "Tells about streams and their consumer groups."),
-    sub("xinfo|stream", -3, "readonly", "Tells about a stream.", parse::stream),
-    sub("xinfo|groups", 3, "readonly", "Tells about the groups of a stream.", parse::groups),
-    sub(
+    ROWS.container("xgroup", "Makes, changes and removes consumer groups."),
+    ROWS.sub("xgroup|create", -5, WRITE, "Makes a consumer group.", parse::create),
+    ROWS.sub(
+        "xgroup|setid",
+        -5,
+        "write",
+        "Lets a group go on behind another entry.",
+        parse::set_id,
+    ),
+    ROWS.sub("xgroup|destroy", 4, "write", "Removes a consumer group.", parse::key_group),
+    ROWS.sub("xgroup|createconsumer", 5, WRITE, "Makes a consumer.", parse::consumer),
+    ROWS.sub("xgroup|delconsumer", 5, "write", "Removes a consumer.", parse::consumer),
+    ROWS.help("xgroup|help", parse::help),
+    ROWS.container("xinfo", "Tells about streams and their consumer groups."),
+    ROWS.sub("xinfo|stream", -3, "readonly", "Tells about a stream.", parse::stream),
+    ROWS.sub("xinfo|groups", 3, "readonly", "Tells about the groups of a stream.", parse::groups),
+    ROWS.sub(
         "xinfo|consumers",
         4,
         "readonly",
         "Tells about the consumers of a group.",
         parse::key_group,
     ),
-    help("xinfo|help", parse::help),
+    ROWS.help("xinfo|help", parse::help),
 ];

@@ -130,11 +130,10 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("delex", -2, "write fast", "Deletes a key if its value passes a comparison.", delex),
     ROWS.row("delifeq", 3, "write fast", "Deletes a key if it has a value.", delifeq),
     ROWS.row("digest", 2, "readonly fast", "Gives a hash of the value of a key.", digest),
-    ROWS.keyed(
+    ROWS.keyless(
         "msetex",
         -4,
         "write denyoom movablekeys",
-        (0, 0, 0),
         "Sets several keys with one deadline.",
         msetex,
     ),
