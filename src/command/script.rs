@@ -9,7 +9,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::arguments::{Arguments, parse_integer};
+use super::arguments::Arguments;
 use super::entry::{Binding, Operation};
 use super::function::FunctionCommand;
 use super::reply::{Error, Reply};
@@ -337,7 +337,7 @@ pub(super) fn parse_run(
     arguments: &mut Arguments<'_>,
 ) -> Result<Command, Error> {
     let is_read_only = arguments.name().ends_with("_ro");
-    let count = parse_integer(&arguments.take()?).ok_or(Error::NotInteger)?;
+    let count = arguments.integer()?;
     let mut rest = arguments.remaining();
     let count =
         usize::try_from(count).map_err(|_| Error::text("ERR Number of keys can't be negative"))?;

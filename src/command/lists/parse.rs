@@ -20,13 +20,7 @@ fn named_end(arguments: &Arguments<'_>) -> End {
 }
 
 pub(crate) fn end(arguments: &mut Arguments<'_>) -> Result<End, Error> {
-    if arguments.keyword("left") {
-        Ok(End::Left)
-    } else if arguments.keyword("right") {
-        Ok(End::Right)
-    } else {
-        Err(Error::Syntax)
-    }
+    arguments.one_of([("left", End::Left), ("right", End::Right)]).ok_or(Error::Syntax)
 }
 
 /// Reads `numkeys key [key …] <LEFT | RIGHT> [COUNT count]`.
@@ -110,10 +104,7 @@ pub(crate) fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 pub(crate) fn insert(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let key = arguments.take()?;
-    let after = arguments.keyword("after");
-    if !after && !arguments.keyword("before") {
-        return Err(Error::Syntax);
-    }
+    let after = arguments.one_of([("after", true), ("before", false)]).ok_or(Error::Syntax)?;
     let (pivot, element) = (arguments.take()?, arguments.take()?);
     wrap(ListCommand::Insert { key, after, pivot, element })
 }
@@ -133,9 +124,9 @@ pub(crate) fn position(arguments: &mut Arguments<'_>) -> Result<Command, Error> 
         if arguments.keyword("rank") {
             rank = self::rank(arguments)?;
         } else if arguments.keyword("count") {
-            count = Some(not_negative(arguments, "ERR COUNT can't be negative")?);
+            count = Some(arguments.unsigned(Error::text("ERR COUNT can't be negative"))?);
         } else if arguments.keyword("maxlen") {
-            compared_max = not_negative(arguments, "ERR MAXLEN can't be negative")?;
+            compared_max = arguments.unsigned(Error::text("ERR MAXLEN can't be negative"))?;
         } else {
             return Err(Error::Syntax);
         }
@@ -151,9 +142,4 @@ fn rank(arguments: &mut Arguments<'_>) -> Result<i64, Error> {
         i64::MIN => Err(negation_overflow()),
         rank => Ok(rank),
     }
-}
-
-fn not_negative(arguments: &mut Arguments<'_>, text: &'static str) -> Result<u64, Error> {
-    let number = parse_integer(&arguments.take()?).and_then(|number| u64::try_from(number).ok());
-    number.ok_or(Error::text(text))
 }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::arguments::Arguments;
 use crate::command::reply::Error;
 use crate::command::table::{Rows, Spec};
 use crate::command::{Command, SetCommand};
@@ -135,14 +135,18 @@ fn store(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 fn count(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let keys = arguments
         .counted_keys(Error::text("ERR Number of keys can't be greater than number of args"))?;
-    let mut limit = None;
+    let limit = count_limit(arguments)?;
+    Ok(Command::Set(SetCommand::Algebra(AlgebraCommand::CountIntersection { keys, limit })))
+}
+
+/// Parses the trailing `[LIMIT limit]` of `SINTERCARD` and `ZINTERCARD`, where 0 means no limit.
+pub(in crate::command) fn count_limit(arguments: &mut Arguments<'_>) -> Result<Option<u64>, Error> {
+    let mut limit = 0;
     while !arguments.is_empty() {
         if !arguments.keyword("limit") || arguments.is_empty() {
             return Err(Error::Syntax);
         }
-        let parsed = parse_integer(&arguments.take()?).and_then(|limit| u64::try_from(limit).ok());
-        let parsed = parsed.ok_or(Error::text("ERR LIMIT can't be negative"))?;
-        limit = Some(parsed).filter(|limit| *limit > 0);
+        limit = arguments.unsigned(Error::text("ERR LIMIT can't be negative"))?;
     }
-    Ok(Command::Set(SetCommand::Algebra(AlgebraCommand::CountIntersection { keys, limit })))
+    Ok((limit > 0).then_some(limit))
 }

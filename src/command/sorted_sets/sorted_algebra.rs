@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::score::parse_score;
 use super::sorted_set::{ROWS, SortedSetCommand};
 use crate::command::Command;
-use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::arguments::Arguments;
 use crate::command::reply::Error;
-use crate::command::set_algebra::Combination;
+use crate::command::set_algebra::{Combination, count_limit};
 use crate::command::table::Spec;
 
 /// The function that combines the scores of a member found in several sets.
@@ -150,15 +150,9 @@ fn combined(arguments: &mut Arguments<'_>) -> Result<(Combined, bool), Error> {
             };
             weights = keys.iter().map(weight).collect::<Result<_, _>>()?;
         } else if has_scores && arguments.len() > 1 && arguments.keyword("aggregate") {
-            aggregate = if arguments.keyword("sum") {
-                Aggregate::Sum
-            } else if arguments.keyword("min") {
-                Aggregate::Lowest
-            } else if arguments.keyword("max") {
-                Aggregate::Highest
-            } else {
-                return Err(Error::Syntax);
-            };
+            let choices =
+                [("sum", Aggregate::Sum), ("min", Aggregate::Lowest), ("max", Aggregate::Highest)];
+            aggregate = arguments.one_of(choices).ok_or(Error::Syntax)?;
         } else if !name.ends_with("store") && arguments.keyword("withscores") {
             with_scores = true;
         } else {
@@ -181,14 +175,6 @@ fn store(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 fn count(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let keys = keys(arguments)?;
-    let mut limit = None;
-    while !arguments.is_empty() {
-        if arguments.len() < 2 || !arguments.keyword("limit") {
-            return Err(Error::Syntax);
-        }
-        let parsed = parse_integer(&arguments.take()?).and_then(|limit| u64::try_from(limit).ok());
-        let parsed = parsed.ok_or(Error::text("ERR LIMIT can't be negative"))?;
-        limit = Some(parsed).filter(|limit| *limit > 0);
-    }
+    let limit = count_limit(arguments)?;
     wrap(SortedAlgebraCommand::CountIntersection { keys, limit })
 }

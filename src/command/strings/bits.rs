@@ -324,8 +324,7 @@ fn fields(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 fn overflow_mode(arguments: &mut Arguments<'_>) -> Result<Overflow, Error> {
     let modes = [("wrap", Overflow::Wrap), ("sat", Overflow::Saturate), ("fail", Overflow::Fail)];
-    let mode = modes.into_iter().find(|(word, _)| arguments.keyword(word));
-    mode.map(|(_, mode)| mode).ok_or(Error::text("ERR Invalid OVERFLOW type specified"))
+    arguments.one_of(modes).ok_or(Error::text("ERR Invalid OVERFLOW type specified"))
 }
 
 /// ```text

@@ -64,6 +64,11 @@ impl<'a> Arguments<'a> {
         parse_integer(&self.take()?).ok_or(Error::NotInteger)
     }
 
+    /// Takes the next argument as a non-negative integer, or fails with `invalid`.
+    pub(crate) fn unsigned(&mut self, invalid: Error) -> Result<u64, Error> {
+        parse_integer(&self.take()?).and_then(|number| u64::try_from(number).ok()).ok_or(invalid)
+    }
+
     /// If the next argument equals `keyword`, ignoring case, consumes it and returns `true`.
     pub fn keyword(&mut self, keyword: &str) -> bool {
         match self.rest.split_first() {
@@ -73,6 +78,11 @@ impl<'a> Arguments<'a> {
             }
             _ => false,
         }
+    }
+
+    /// If the next argument is one of the keywords, consumes it and returns the keyword's value.
+    pub(crate) fn one_of<T, const N: usize>(&mut self, choices: [(&str, T); N]) -> Option<T> {
+        choices.into_iter().find(|(keyword, _)| self.keyword(keyword)).map(|(_, value)| value)
     }
 
     /// Takes all remaining arguments.

@@ -3,7 +3,7 @@
 //! Invariant: a parsed count asks for at most [`REPEATS_MAX`] draws with repetition. The size of
 //! the collection bounds draws without repetition.
 
-use super::arguments::{Arguments, parse_integer};
+use super::arguments::Arguments;
 use crate::command::reply::Error;
 
 /// The maximum number of draws for a negative count. Redis has no limit and can exhaust memory.
@@ -35,6 +35,5 @@ pub(in crate::command) const fn negation_overflow() -> Error {
 
 /// Reads a count that must not be negative.
 pub(in crate::command) fn positive_count(arguments: &mut Arguments<'_>) -> Result<u64, Error> {
-    let count = parse_integer(&arguments.take()?);
-    count.and_then(|count| u64::try_from(count).ok()).ok_or(Error::NotPositive)
+    arguments.unsigned(Error::NotPositive)
 }
