@@ -66,7 +66,6 @@ pub use self::strings::bits::BitCommand;
 pub use self::strings::counter::CounterCommand;
 pub use self::strings::string::StringCommand;
 pub use self::strings::{bits, conditional, counter, hyperloglog, lcs, string};
-use self::syntax::arguments::Arguments;
 pub use self::syntax::{arguments, number, random, scan};
 
 /// A command on the keyspace, by the type of value it concerns.
@@ -157,10 +156,7 @@ impl Command {
     /// # Errors
     /// Returns Redis' error if the command is unknown or its arguments are invalid.
     pub fn parse(words: &[Bytes]) -> Result<Self, Error> {
-        let spec = table::resolve(words)?;
-        let parse = spec.parse.ok_or_else(|| Error::Text(unknown_command(words).into()))?;
-        let name_words = if spec.name.contains('|') { 2 } else { 1 };
-        parse(&mut Arguments::new(spec.name, words.get(name_words..).unwrap_or_default()))
+        table::resolve(words)?.parse_request(words)
     }
 
     /// Checks that no key in a request is longer than `key_max` bytes.

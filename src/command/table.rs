@@ -117,6 +117,13 @@ impl Spec {
         let wanted = usize::from(self.arity.unsigned_abs());
         if self.arity < 0 { words >= wanted } else { words == wanted }
     }
+
+    /// Parses a request that [`resolve`] has matched to this row.
+    pub(crate) fn parse_request(&self, words: &[Bytes]) -> Result<Command, Error> {
+        let parse = self.parse.ok_or_else(|| Error::Text(unknown_command(words).into()))?;
+        let name_words = if self.name.contains('|') { 2 } else { 1 };
+        parse(&mut Arguments::new(self.name, words.get(name_words..).unwrap_or_default()))
+    }
 }
 
 const GROUPS: &[&[Spec]] = &[

@@ -9,9 +9,8 @@ use super::commands::{self, PortCommand};
 use super::connection::Connection;
 use super::login::NO_AUTH;
 use super::transaction::{Limits, QueuedCommand};
-use crate::command::arguments::Arguments;
 use crate::command::table::{self, Spec};
-use crate::command::{Command, Error, unknown_command};
+use crate::command::{Command, unknown_command};
 
 /// Word limit for port commands that run without yielding.
 const WORDS_MAX: usize = 4_096;
@@ -122,12 +121,6 @@ fn word_count_error(route: &Route, words: &[Bytes]) -> Option<String> {
     let name = row.name;
     (count > WORDS_MAX && !row.has(commands::MANY_ARGS))
         .then(|| format!("ERR '{name}' with {count} words exceeds limit of {WORDS_MAX}"))
-}
-
-pub(super) fn parse(spec: &'static Spec, words: &[Bytes]) -> Result<Command, Error> {
-    let parse = spec.parse.ok_or_else(|| Error::Text(unknown_command(words).into()))?;
-    let name_words = if spec.name.contains('|') { 2 } else { 1 };
-    parse(&mut Arguments::new(spec.name, words.get(name_words..).unwrap_or_default()))
 }
 
 pub(super) fn route(words: &[Bytes]) -> Result<Route, String> {

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::admit::{Route, parse};
+use super::admit::Route;
 use super::batch::{BulkReadLimit, CommandBatch, ReceiverCounts, ReplySlot, ReplySource};
 use super::commands::{Handler, PortCommand};
 use super::connection::{Connection, ReplyMode};
@@ -535,8 +535,8 @@ async fn parse_owned(
     words: Vec<Bytes>,
 ) -> (Result<Command, Error>, Vec<Bytes>) {
     if words.len() < OFFLOAD_WORDS_MIN {
-        return (parse(spec, &words), words);
+        return (spec.parse_request(&words), words);
     }
-    let parsed = tokio::task::spawn_blocking(move || (parse(spec, &words), words)).await;
+    let parsed = tokio::task::spawn_blocking(move || (spec.parse_request(&words), words)).await;
     parsed.unwrap_or_else(|_| (Err(Error::text("ERR the server is stopping")), Vec::new()))
 }

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use super::admit::{Route, parse, route};
+use super::admit::{Route, route};
 use super::connection::Connection;
 use super::restore;
 use super::transaction::{QueuedCommand, Transaction};
@@ -132,11 +132,15 @@ impl Connection {
         {
             Err(text) => QueuedCommand::Refused(Error::Text(text.into())),
             Ok(Route::Port(row)) => QueuedCommand::Port(row, words.clone()),
-            Ok(Route::Keyspace(spec)) => match (parse(spec, words), key_before_payload(words)) {
-                (Ok(command), _) => QueuedCommand::Command(command, self.verbatim(words)),
-                (Err(error), Some(key)) => QueuedCommand::Restore(key, error, self.verbatim(words)),
-                (Err(error), None) => QueuedCommand::Refused(error),
-            },
+            Ok(Route::Keyspace(spec)) => {
+                match (spec.parse_request(words), key_before_payload(words)) {
+                    (Ok(command), _) => QueuedCommand::Command(command, self.verbatim(words)),
+                    (Err(error), Some(key)) => {
+                        QueuedCommand::Restore(key, error, self.verbatim(words))
+                    }
+                    (Err(error), None) => QueuedCommand::Refused(error),
+                }
+            }
         };
         let mut transaction =
             Transaction::from_parts(commands.iter().map(queued).collect(), commands);

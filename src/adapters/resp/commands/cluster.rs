@@ -10,7 +10,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-use super::super::admit::parse;
 use super::super::config::Config;
 use super::super::connection::Connection;
 use super::super::discovery::{host, host_name, live_endpoints};
@@ -18,7 +17,7 @@ use super::super::slots::{SLOTS, range, slot};
 use super::sentinel::long_id;
 use super::{PortCommand, help, word};
 use crate::command::arguments::parse_integer;
-use crate::command::{Error, Operation, Reply, Request, table};
+use crate::command::{Command, Error, Operation, Reply, Request};
 use crate::node::RedisEndpoint;
 use crate::resp::Encoder;
 
@@ -252,8 +251,7 @@ async fn find_keys(
     while matching.len() < limit {
         let words =
             [Bytes::from_static(b"SCAN"), cursor, "COUNT".into(), Bytes::from_static(b"1000")];
-        let spec = table::resolve(&words).map_err(|error| error.to_string())?;
-        let command = parse(spec, &words).map_err(|error| error.to_string())?;
+        let command = Command::parse(&words).map_err(|error| error.to_string())?;
         let request = Request::One(Operation::new(0, command));
         let reply = connection.shared.backend.execute(vec![request]).await.pop();
         let Some(Ok(Reply::Array(page))) = reply else {
