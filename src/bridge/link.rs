@@ -42,9 +42,7 @@ impl Pipeline {
     }
 
     pub(super) fn push(&mut self, words: &[&[u8]]) {
-        let mut encoder = Encoder::new(&mut self.bytes, Version::Resp2);
-        encoder.array(words.len());
-        words.iter().for_each(|word| encoder.bulk(word));
+        Encoder::new(&mut self.bytes, Version::Resp2).bulk_array(words.iter());
         self.count = self.count.saturating_add(1);
     }
 

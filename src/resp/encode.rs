@@ -63,6 +63,11 @@ impl<'a> Encoder<'a> {
         self.header(b':', number);
     }
 
+    /// Writes an unsigned integer, saturating at `i64::MAX`.
+    pub(crate) fn unsigned(&mut self, number: impl TryInto<i64>) {
+        self.integer(number.try_into().unwrap_or(i64::MAX));
+    }
+
     /// Writes a string of bytes.
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.out.reserve(bytes.len().saturating_add(HEADER_MAX));
@@ -100,6 +105,12 @@ impl<'a> Encoder<'a> {
     /// Begins an array of `count` elements.
     pub fn array(&mut self, count: usize) {
         self.length(b'*', count);
+    }
+
+    /// Writes a complete array of bulk strings.
+    pub(crate) fn bulk_array(&mut self, items: impl ExactSizeIterator<Item = impl AsRef<[u8]>>) {
+        self.array(items.len());
+        items.for_each(|item| self.bulk(item.as_ref()));
     }
 
     /// Begins a map of `count` keys, each followed by its value; a flat array in RESP2.

@@ -478,7 +478,7 @@ impl Driver {
                     Ok(count) => {
                         self.fan_out = usize::try_from(count).unwrap_or(usize::MAX).max(1);
                         if !is_silent {
-                            self.connection.reply().integer(count.try_into().unwrap_or(i64::MAX));
+                            self.connection.reply().unsigned(count);
                         }
                     }
                     Err(error) if !is_silent => self.connection.error(&format!("ERR {error}")),

@@ -140,7 +140,7 @@ fn write_lost(lost: &Lost, to: &mut Encoder<'_>) {
     to.bulk(b"quorate.lost");
     to.bulk(cause);
     match lost.count {
-        Some(count) => to.integer(i64::try_from(count).unwrap_or(i64::MAX)),
+        Some(count) => to.unsigned(count),
         None => to.nil(),
     }
     match publisher {

@@ -170,8 +170,7 @@ fn write(to: &mut Encoder<'_>, keys: &[Bytes]) {
     if keys.is_empty() {
         return to.nil();
     }
-    to.array(keys.len());
-    keys.iter().for_each(|key| to.bulk(key));
+    to.bulk_array(keys.iter());
 }
 
 impl Connection {
@@ -211,7 +210,7 @@ impl Connection {
             let mut to = self.reply();
             to.push(2);
             to.bulk(b"tracking-redir-broken");
-            to.integer(id.try_into().unwrap_or(i64::MAX));
+            to.unsigned(id);
         }
     }
 }

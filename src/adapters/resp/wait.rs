@@ -30,10 +30,6 @@ fn parse(words: &[Bytes]) -> Result<(usize, Option<Duration>), Error> {
     Ok((usize::try_from(wanted).unwrap_or(0), (millis > 0).then(|| Duration::from_millis(millis))))
 }
 
-fn integer(count: usize) -> i64 {
-    i64::try_from(count).unwrap_or(i64::MAX)
-}
-
 /// WAIT inside MULTI: replies with the current number of copies without waiting for more.
 pub(super) async fn count(connection: &mut Connection, words: &[Bytes]) {
     if let Err(error) = parse(words) {
@@ -43,7 +39,7 @@ pub(super) async fn count(connection: &mut Connection, words: &[Bytes]) {
         return connection.reply().integer(0);
     }
     let count = connection.shared.backend.await_copies(0, Box::pin(std::future::pending())).await;
-    connection.reply().integer(integer(count));
+    connection.reply().unsigned(count);
 }
 
 impl Driver {
@@ -75,7 +71,7 @@ impl Driver {
         let reply = if reason == Some(Interrupt::Error) {
             Error::text("UNBLOCKED client unblocked via CLIENT UNBLOCK").into()
         } else {
-            Reply::Integer(integer(count))
+            Reply::count(count)
         };
         self.write_reply(Ok(reply), is_silent).await;
         Ok(())

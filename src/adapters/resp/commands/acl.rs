@@ -130,9 +130,7 @@ async fn list(connection: &mut Connection) {
 
 fn names(connection: &mut Connection, _: &[Bytes]) {
     let users = connection.login.users().all();
-    let mut reply = connection.reply();
-    reply.array(users.len());
-    users.keys().for_each(|name| reply.bulk(name));
+    connection.reply().bulk_array(users.keys());
 }
 
 fn categories(connection: &mut Connection, words: &[Bytes]) {
@@ -146,9 +144,7 @@ fn categories(connection: &mut Connection, words: &[Bytes]) {
         }
         _ => return arity_error(connection, words),
     };
-    let mut reply = connection.reply();
-    reply.array(names.len());
-    names.iter().for_each(|name| reply.bulk(name.as_bytes()));
+    connection.reply().bulk_array(names.iter());
 }
 
 /// ```text
@@ -218,7 +214,7 @@ fn log(connection: &mut Connection, words: &[Bytes]) {
     for Entry { id, count, key, client, first, last } in entries {
         let number = |reply: &mut Encoder<'_>, name: &str, number: u64| {
             reply.bulk(name.as_bytes());
-            reply.integer(i64::try_from(number).unwrap_or(i64::MAX));
+            reply.unsigned(number);
         };
         reply.map(10);
         number(&mut reply, "count", count);

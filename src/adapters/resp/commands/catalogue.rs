@@ -27,8 +27,7 @@ fn command(connection: &mut Connection, _: &[Bytes]) {
 }
 
 fn count(connection: &mut Connection, _: &[Bytes]) {
-    let count = table::all().count();
-    connection.reply().integer(i64::try_from(count).unwrap_or(i64::MAX));
+    connection.reply().unsigned(table::all().count());
 }
 
 fn info(connection: &mut Connection, words: &[Bytes]) {
@@ -128,11 +127,7 @@ fn list(connection: &mut Connection, words: &[Bytes]) {
     };
     let matching = table::everything().filter(|spec| filter(spec));
     let names: Vec<&str> = matching.map(|spec| spec.name).collect();
-    let mut reply = connection.reply();
-    reply.array(names.len());
-    for name in names {
-        reply.bulk(name.as_bytes());
-    }
+    connection.reply().bulk_array(names.iter());
 }
 
 fn keys(connection: &mut Connection, words: &[Bytes]) {
@@ -151,11 +146,7 @@ fn keys(connection: &mut Connection, words: &[Bytes]) {
     if keys.is_empty() && !spec.has("no_mandatory_keys") {
         return connection.error("ERR Invalid arguments specified for command");
     }
-    let mut reply = connection.reply();
-    reply.array(keys.len());
-    for key in keys {
-        reply.bulk(&key);
-    }
+    connection.reply().bulk_array(keys.iter());
 }
 
 fn command_help(connection: &mut Connection, _: &[Bytes]) {

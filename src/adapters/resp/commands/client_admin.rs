@@ -240,7 +240,7 @@ async fn kill(connection: &mut Connection, words: &[Bytes]) {
     match (words.len(), clients.len() + others) {
         (3, 0) => connection.error("ERR No such client"),
         (3, _) => connection.ok(),
-        (_, count) => connection.reply().integer(i64::try_from(count).unwrap_or(i64::MAX)),
+        (_, count) => connection.reply().unsigned(count),
     }
 }
 

@@ -19,7 +19,6 @@ use super::{PortCommand, help, word};
 use crate::command::arguments::parse_integer;
 use crate::command::{Command, Error, Operation, Reply, Request};
 use crate::node::RedisEndpoint;
-use crate::resp::Encoder;
 
 pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::now("asking", 0, reply_ok),
@@ -91,18 +90,14 @@ fn slot_ranges(
     })
 }
 
-fn integer(reply: &mut Encoder<'_>, number: usize) {
-    reply.integer(i64::try_from(number).unwrap_or(i64::MAX));
-}
-
 fn slots(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
     let shared = Arc::clone(&connection.shared);
     let mut reply = connection.reply();
     reply.array(endpoints.len());
     for (first, last, endpoint) in slot_ranges(endpoints) {
         reply.array(3);
-        integer(&mut reply, first);
-        integer(&mut reply, last);
+        reply.unsigned(first);
+        reply.unsigned(last);
         reply.array(4);
         reply.bulk(host(&shared, endpoint).as_bytes());
         reply.integer(endpoint.address.port().into());
@@ -122,8 +117,8 @@ fn shards(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
         reply.map(2);
         reply.bulk(b"slots");
         reply.array(2);
-        integer(&mut reply, first);
-        integer(&mut reply, last);
+        reply.unsigned(first);
+        reply.unsigned(last);
         reply.bulk(b"nodes");
         reply.array(1);
         let tls_port = shared.access.tls.as_ref().map(|_| "tls-port");
@@ -204,7 +199,7 @@ fn key_slot(connection: &mut Connection, words: &[Bytes]) {
     if !connection.shared.config.cluster {
         return answer(connection, |_| {});
     }
-    integer(&mut connection.reply(), slot(word(words, 2)).into());
+    connection.reply().unsigned(slot(word(words, 2)));
 }
 
 /// ```text
@@ -231,12 +226,8 @@ fn keys_in_slot<'a>(connection: &'a mut Connection, words: &'a [Bytes]) -> BoxFu
         };
         match find_keys(connection, slot, limit).await {
             Err(text) => connection.error(&text),
-            Ok(keys) if words.len() == 3 => integer(&mut connection.reply(), keys.len()),
-            Ok(keys) => {
-                let mut reply = connection.reply();
-                reply.array(keys.len());
-                keys.iter().for_each(|key| reply.bulk(key));
-            }
+            Ok(keys) if words.len() == 3 => connection.reply().unsigned(keys.len()),
+            Ok(keys) => connection.reply().bulk_array(keys.iter()),
         }
     })
 }

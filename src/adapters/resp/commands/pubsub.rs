@@ -69,7 +69,7 @@ fn confirm(connection: &mut Connection, command: &str, kind: Kind, name: Option<
         Some(name) => reply.bulk(name),
         None => reply.nil(),
     }
-    reply.integer(i64::try_from(count).unwrap_or(i64::MAX));
+    reply.unsigned(count);
 }
 
 async fn subscribe(connection: &mut Connection, kind: Kind, words: &[Bytes]) {
@@ -151,7 +151,7 @@ pub(super) async fn publish(connection: &mut Connection, kind: Kind, words: &[By
     match connection.shared.backend.publish(kind, channel, payload.clone()) {
         Ok(count) => {
             let count = count.await;
-            connection.reply().integer(i64::try_from(count).unwrap_or(i64::MAX));
+            connection.reply().unsigned(count);
         }
         Err(error) => connection.error(&format!("ERR {error}")),
     }
@@ -207,7 +207,7 @@ fn counts<'a>(connection: &'a mut Connection, kind: Kind, words: &'a [Bytes]) ->
                 counts.get(at).copied().filter(|_| share.contains(name)).unwrap_or_default();
             let mut reply = connection.reply();
             reply.bulk(name);
-            reply.integer(i64::try_from(count).unwrap_or(i64::MAX));
+            reply.unsigned(count);
             connection.budget.spend(1).await;
         }
     })
@@ -216,7 +216,7 @@ fn counts<'a>(connection: &'a mut Connection, kind: Kind, words: &'a [Bytes]) ->
 async fn patterns(connection: &mut Connection) {
     let count = connection.shared.backend.pattern_count().await;
     let count = SlotShare::current(&connection.shared).await.part(count);
-    connection.reply().integer(i64::try_from(count).unwrap_or(i64::MAX));
+    connection.reply().unsigned(count);
 }
 
 fn pubsub_help(connection: &mut Connection, _: &[Bytes]) {

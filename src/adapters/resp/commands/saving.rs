@@ -29,7 +29,7 @@ pub(super) const ROWS: &[PortCommand] = &[
     }),
     PortCommand::now("lastsave", 0, |connection, _| {
         let seconds = connection.shared.backend.dumps().status().saved_at.as_millis() / 1_000;
-        connection.reply().integer(i64::try_from(seconds).unwrap_or(i64::MAX));
+        connection.reply().unsigned(seconds);
     }),
     PortCommand::now("replconf", 0, configure),
     // The driver intercepts SYNC if REPLCONF asked for just an RDB file.

@@ -27,7 +27,7 @@ pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::now("slowlog|get", 0, get),
     PortCommand::now("slowlog|len", 0, |connection, _| {
         let len = connection.shared.slow_log.len();
-        connection.reply().integer(i64::try_from(len).unwrap_or(i64::MAX));
+        connection.reply().unsigned(len);
     }),
     PortCommand::now("slowlog|reset", 0, |connection, _| {
         connection.shared.slow_log.reset();
@@ -54,7 +54,7 @@ fn role(connection: &mut Connection, _: &[Bytes]) {
     let mut reply = connection.reply();
     reply.array(3);
     reply.bulk(b"master");
-    reply.integer(i64::try_from(applied).unwrap_or(i64::MAX));
+    reply.unsigned(applied);
     reply.array(0);
 }
 
@@ -137,13 +137,11 @@ fn get(connection: &mut Connection, words: &[Bytes]) {
     let mut reply = connection.reply();
     reply.array(entries.len());
     for entry in entries {
-        let number = |number: u128| i64::try_from(number).unwrap_or(i64::MAX);
         reply.array(6);
-        reply.integer(number(entry.id.into()));
-        reply.integer(number(u128::from(entry.at.as_millis() / 1000)));
-        reply.integer(number(entry.duration.as_micros()));
-        reply.array(entry.words.len());
-        entry.words.iter().for_each(|word| reply.bulk(word));
+        reply.unsigned(entry.id);
+        reply.unsigned(entry.at.as_millis() / 1000);
+        reply.unsigned(entry.duration.as_micros());
+        reply.bulk_array(entry.words.iter());
         reply.bulk(entry.client.as_bytes());
         reply.bulk(entry.name.as_bytes());
     }

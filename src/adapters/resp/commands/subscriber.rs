@@ -85,6 +85,6 @@ fn write_status(connection: &mut Connection) {
     }
     for (name, value) in numbers {
         reply.bulk(name.as_bytes());
-        reply.integer(i64::try_from(value).unwrap_or(i64::MAX));
+        reply.unsigned(value);
     }
 }

@@ -207,8 +207,7 @@ fn tracking_info(connection: &mut Connection, _: &[Bytes]) {
     reply.bulk(b"redirect");
     reply.integer(id);
     reply.bulk(b"prefixes");
-    reply.array(prefixes.len());
-    prefixes.iter().for_each(|prefix| reply.bulk(prefix));
+    reply.bulk_array(prefixes.iter());
 }
 
 fn redirection(connection: &mut Connection, _: &[Bytes]) {

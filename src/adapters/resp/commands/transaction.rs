@@ -198,7 +198,7 @@ async fn write_replies(
             }
             Slot::Count => match (replies.next(), counts.next().unwrap_or(0)) {
                 (Some(Reply::Error(error)), _) => connection.error(&error.to_string()),
-                (_, count) => connection.reply().integer(count.try_into().unwrap_or(i64::MAX)),
+                (_, count) => connection.reply().unsigned(count),
             },
             Slot::Refused(error) => connection.error(&error.to_string()),
             Slot::Port(row, words) => size = connection.run(row, &words, size).await,
