@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::super::connection::{Connection, ReplyMode};
 use super::connection::{printable, set_name};
-use super::{PortCommand, help, is, word};
+use super::{PortCommand, help, is, parse_on_off, word};
 use crate::command::Error;
 
 pub(super) const ROWS: &[PortCommand] = &[
@@ -59,10 +59,6 @@ fn set_library(connection: &mut Connection, words: &[Bytes]) {
         *(if is_name { &mut info.library_name } else { &mut info.library_version }) = text;
     });
     connection.ok();
-}
-
-fn parse_on_off(text: &[u8]) -> Option<bool> {
-    if is(text, "on") { Some(true) } else { is(text, "off").then_some(false) }
 }
 
 fn exempt_from_eviction(connection: &mut Connection, words: &[Bytes]) {

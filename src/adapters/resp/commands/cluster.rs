@@ -14,7 +14,7 @@ use super::super::config::Config;
 use super::super::connection::Connection;
 use super::super::discovery::{host, host_name, live_endpoints};
 use super::super::slots::{SLOTS, range, slot};
-use super::sentinel::long_id;
+use super::sentinel::{long_id, my_id};
 use super::{PortCommand, help, word};
 use crate::command::arguments::parse_integer;
 use crate::command::{Command, Error, Operation, Reply, Request};
@@ -28,8 +28,8 @@ pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::later("cluster|shards", 0, |connection, _| with_endpoints(connection, shards)),
     PortCommand::later("cluster|nodes", 0, |connection, _| with_endpoints(connection, nodes)),
     PortCommand::later("cluster|info", 0, |connection, _| with_endpoints(connection, info)),
-    PortCommand::now("cluster|myid", 0, |connection, _| answer(connection, id)),
-    PortCommand::now("cluster|myshardid", 0, |connection, _| answer(connection, id)),
+    PortCommand::now("cluster|myid", 0, |connection, _| answer(connection, my_id)),
+    PortCommand::now("cluster|myshardid", 0, |connection, _| answer(connection, my_id)),
     PortCommand::now("cluster|links", 0, |connection, _| {
         answer(connection, |connection| connection.reply().array(0));
     }),
@@ -172,11 +172,6 @@ fn info(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
          cluster_stats_messages_received:0\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\n"
     );
     connection.reply().verbatim(text.as_bytes());
-}
-
-fn id(connection: &mut Connection) {
-    let id = long_id(connection.shared.backend.node_info().node_id);
-    connection.reply().bulk(id.as_bytes());
 }
 
 /// Replies with an empty list, because every node is a master with its own slots.

@@ -121,6 +121,10 @@ const fn is(word: &[u8], keyword: &str) -> bool {
     word.eq_ignore_ascii_case(keyword.as_bytes())
 }
 
+fn parse_on_off(word: &[u8]) -> Option<bool> {
+    if is(word, "on") { Some(true) } else { is(word, "off").then_some(false) }
+}
+
 fn help(connection: &mut Connection, lines: &[&str]) {
     let mut reply = connection.reply();
     reply.array(lines.len());

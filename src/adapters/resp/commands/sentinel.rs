@@ -36,7 +36,7 @@ pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::later("sentinel|ckquorum", 0, |connection, words| {
         Box::pin(quorum(connection, words))
     }),
-    PortCommand::now("sentinel|myid", 0, id),
+    PortCommand::now("sentinel|myid", 0, |connection, _| my_id(connection)),
     PortCommand::now("sentinel|help", 0, sentinel_help),
 ];
 
@@ -233,7 +233,7 @@ async fn quorum(connection: &mut Connection, words: &[Bytes]) {
     }
 }
 
-fn id(connection: &mut Connection, _: &[Bytes]) {
+pub(super) fn my_id(connection: &mut Connection) {
     let id = long_id(connection.shared.backend.node_info().node_id);
     connection.reply().bulk(id.as_bytes());
 }

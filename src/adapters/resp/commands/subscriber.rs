@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::super::connection::Connection;
 use super::super::subscriptions::SubscriberOptions;
-use super::{PortCommand, SUBSCRIBER, is};
+use super::{PortCommand, SUBSCRIBER, is, parse_on_off};
 use crate::command::Error;
 use crate::pubsub::{Counters, Policy, QueueReport};
 
@@ -55,10 +55,6 @@ fn parse(mut options: SubscriberOptions, args: &[Bytes]) -> Option<SubscriberOpt
         }
     }
     Some(options)
-}
-
-fn parse_on_off(word: &[u8]) -> Option<bool> {
-    if is(word, "on") { Some(true) } else { is(word, "off").then_some(false) }
 }
 
 fn write_status(connection: &mut Connection) {
