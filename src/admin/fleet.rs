@@ -9,7 +9,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use serde_json::Value;
 use tokio::io::AsyncReadExt;
@@ -18,7 +17,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::target::Target;
 use super::{Failure, plain};
-use crate::membership::resolve;
+use crate::membership::resolve_all;
 use crate::node::operator::{OPERATOR_NAME, Request, SERVICE, exchange};
 use crate::rendezvous::{guest_transport, lookup};
 use crate::transport::{Incoming, Remote, Transport};
@@ -105,16 +104,8 @@ impl Drop for FleetConnection {
 
 /// Resolves the seeds. The processes of this machine count as seeds.
 async fn resolve_seeds(target: &Target) -> Result<Vec<SocketAddr>, Failure> {
-    let names: Vec<_> = target.local_addresses.iter().chain(&target.url.seeds).collect();
-    let (mut addresses, mut failures) = (Vec::new(), Vec::new());
-    for (name, resolved) in
-        names.iter().zip(join_all(names.iter().map(|it| resolve(it, None))).await)
-    {
-        match resolved {
-            Ok(resolved) => addresses.extend(resolved),
-            Err(reason) => failures.push(format!("seed {name} cannot be resolved: {reason}")),
-        }
-    }
+    let names: Vec<_> = target.local_addresses.iter().chain(&target.url.seeds).cloned().collect();
+    let (addresses, failures) = resolve_all(&names).await;
     if addresses.is_empty() { Err(Failure::Fatal(failures.join("; "))) } else { Ok(addresses) }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
+use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -66,6 +67,19 @@ pub(crate) async fn resolve(
         },
     };
     if resolved.is_empty() { Err("the name has no address".to_owned()) } else { Ok(resolved) }
+}
+
+/// Resolves the seeds concurrently. Returns their addresses, and a message for each failure.
+pub(crate) async fn resolve_all(seeds: &[String]) -> (Vec<SocketAddr>, Vec<String>) {
+    let (mut addresses, mut failures) = (Vec::new(), Vec::new());
+    let results = join_all(seeds.iter().map(|seed| resolve(seed, None))).await;
+    for (seed, resolved) in seeds.iter().zip(results) {
+        match resolved {
+            Ok(resolved) => addresses.extend(resolved),
+            Err(reason) => failures.push(format!("seed {seed} cannot be resolved: {reason}")),
+        }
+    }
+    (addresses, failures)
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -8,11 +8,10 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::Error;
-use crate::membership::resolve;
+use crate::membership::resolve_all;
 
 const PORT_ATTEMPTS: u16 = 256;
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
@@ -52,15 +51,7 @@ pub(super) fn choose(seeds: &[SocketAddr]) -> Result<SocketAddr, String> {
 pub(super) async fn find(seeds: &[String]) -> SocketAddr {
     let mut next_warning = Instant::now() + FIRST_WARNING_DELAY;
     loop {
-        let (mut addresses, mut failures) = (Vec::new(), Vec::new());
-        for (seed, resolved) in
-            seeds.iter().zip(join_all(seeds.iter().map(|it| resolve(it, None))).await)
-        {
-            match resolved {
-                Ok(resolved) => addresses.extend(resolved),
-                Err(why) => failures.push(format!("seed {seed} cannot be resolved: {why}")),
-            }
-        }
+        let (addresses, mut failures) = resolve_all(seeds).await;
         match choose(&addresses) {
             Ok(local) => return local,
             Err(why) if !addresses.is_empty() => failures.push(why),
