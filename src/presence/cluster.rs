@@ -179,14 +179,7 @@ impl ClusterPresence {
         let node = &self.inner.node;
         let mut budget = RetryBudget::new(self.inner.retry_timeout);
         ready(node, &mut budget).await?;
-        let interrupt = async move {
-            match time {
-                Some(time) => tokio::time::sleep(time).await,
-                None => std::future::pending().await,
-            }
-            Interrupt::Timeout
-        };
-        let interrupt = interrupt.shared();
+        let interrupt = crate::time::after(time).map(|()| Interrupt::Timeout).shared();
         loop {
             let before = budget.spent();
             let reply = budget.charge(node.wait(operation.clone(), interrupt.clone())).await;

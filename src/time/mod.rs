@@ -30,6 +30,14 @@ pub(crate) async fn until(deadline: Option<tokio::time::Instant>) {
     }
 }
 
+/// Sleeps for `duration`, or forever if it is `None`.
+pub(crate) async fn after(duration: Option<Duration>) {
+    match duration {
+        Some(duration) => tokio::time::sleep(duration).await,
+        None => std::future::pending().await,
+    }
+}
+
 /// Milliseconds since the Unix epoch, on either the wall clock or a monotonic clock.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, sleep_until};
+use tokio::time::sleep_until;
 
 use super::admit::Route;
 use super::driver::{CloseReason, Driver};
@@ -66,8 +66,7 @@ impl Driver {
             self.connection.login.blocked_command = Some(words.clone());
             let version = self.connection.login.version();
             let is_recalled = Arc::new(AtomicBool::new(false));
-            let (wake_tx, wake_rx) = oneshot::channel();
-            self.connection.handle.begin_wait(wake_tx);
+            let wake_rx = self.connection.handle.begin_wait();
             let for_redis =
                 verbatim.as_ref().filter(|_| permit.as_ref().is_some_and(RoutePermit::is_redis));
             // Redis enforces the timeout itself.
@@ -156,8 +155,7 @@ impl Driver {
         };
         let time = if time == 0 { Duration::MAX } else { Duration::from_millis(time) };
         self.write().await?;
-        let (wake_tx, wake_rx) = oneshot::channel();
-        self.connection.handle.begin_wait(wake_tx);
+        let wake_rx = self.connection.handle.begin_wait();
         let backend = Arc::clone(&self.connection.shared.backend);
         let mut request = backend.request(channel.clone(), payload.clone(), time);
         let mut unblocked = Box::pin(interrupt(None, wake_rx));
@@ -242,14 +240,8 @@ pub(super) async fn interrupt(
     timeout: Option<Duration>,
     wake_rx: oneshot::Receiver<Interrupt>,
 ) -> Interrupt {
-    let time_is_up = async {
-        match timeout {
-            Some(timeout) => sleep(timeout).await,
-            None => std::future::pending().await,
-        }
-    };
     tokio::select! {
-        () = time_is_up => Interrupt::Timeout,
+        () = crate::time::after(timeout) => Interrupt::Timeout,
         Ok(reason) = wake_rx => reason,
         else => std::future::pending().await,
     }

@@ -174,9 +174,11 @@ impl ClientHandle {
         self.is_killed.load(Ordering::Acquire)
     }
 
-    /// Marks the client as blocked; `wake` interrupts the wait.
-    pub(super) fn begin_wait(&self, wake: oneshot::Sender<Interrupt>) {
-        *self.unblock_tx.lock() = Some(wake);
+    /// Marks the client as blocked. The returned receiver fires when the wait is interrupted.
+    pub(super) fn begin_wait(&self) -> oneshot::Receiver<Interrupt> {
+        let (wake_tx, wake_rx) = oneshot::channel();
+        *self.unblock_tx.lock() = Some(wake_tx);
+        wake_rx
     }
 
     pub(super) fn end_wait(&self) {

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tokio::sync::oneshot;
 
 use super::blocking::{interrupt, or_recalled};
 use super::connection::Connection;
@@ -62,8 +61,7 @@ impl Driver {
             self.connection.out.add_bytes(if is_silent { BytesMut::new() } else { reply });
             return Ok(());
         }
-        let (wake_tx, wake_rx) = oneshot::channel();
-        self.connection.handle.begin_wait(wake_tx);
+        let wake_rx = self.connection.handle.begin_wait();
         let (backend, mut reason) = (Arc::clone(&self.connection.shared.backend), None);
         let stop = Box::pin(async { reason = Some(interrupt(time, wake_rx).await) });
         let count = self.pump_until(backend.await_copies(wanted, stop)).await?;
@@ -84,8 +82,7 @@ impl Driver {
             return Ok(None);
         };
         let Some(mut proxy) = self.connection.proxy.take() else { return Ok(None) };
-        let (wake_tx, wake_rx) = oneshot::channel();
-        self.connection.handle.begin_wait(wake_tx);
+        let wake_rx = self.connection.handle.begin_wait();
         let is_recalled = Arc::new(AtomicBool::new(false));
         let stop = or_recalled(interrupt(None, wake_rx), permit.as_ref(), Arc::clone(&is_recalled));
         let reply = self.pump_until(Box::pin(proxy.wait(&command, stop))).await;
