@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::value::{Collection, Record, Value};
-use crate::command::Error;
+use crate::command::{Error, Reply};
 use crate::ids::SessionId;
 use crate::keyspace::KeyStats;
 use crate::keyspace::expiry::deadline::{Clocks, Deadline};
@@ -203,6 +203,29 @@ impl Writer<'_> {
         if is_stream {
             self.keyspace.grown_streams.insert(self.database, key);
         }
+    }
+
+    /// Stores a set or sorted set of `len` members, or deletes the key if it is empty. Replies with
+    /// `len`.
+    pub(crate) fn store_members(
+        &mut self,
+        key: &Bytes,
+        len: usize,
+        set: impl Collection,
+        what: What,
+    ) -> Reply {
+        if set.is_empty() {
+            self.delete(key);
+        } else {
+            let value = set.into_value();
+            if let Err(error) = self.check_value(key, &value) {
+                return error.into();
+            }
+            self.put(key, value, None);
+            self.notify(key, what);
+            self.bind_all(key);
+        }
+        Reply::count(len)
     }
 
     /// Removes a key and returns its record if it was live.

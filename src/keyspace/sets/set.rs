@@ -10,7 +10,7 @@ use crate::keyspace::What;
 use crate::keyspace::answer::LazyReply;
 use crate::keyspace::collections::{sample, walk};
 use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
-use crate::keyspace::records::value::{Collection, Set};
+use crate::keyspace::records::value::Set;
 
 impl Reader<'_> {
     pub(crate) fn set(&self, command: &SetCommand) -> Result<Reply, Error> {
@@ -214,22 +214,5 @@ impl Writer<'_> {
             self.set_add(destination, std::slice::from_ref(member))?;
         }
         Ok(Reply::Integer(1))
-    }
-
-    /// Stores `set` at `key`, or deletes the key if `set` is empty. Replies with the member count.
-    pub(crate) fn set_store(&mut self, key: &Bytes, set: Set, what: What) -> Reply {
-        let count = Reply::count(set.len());
-        if set.is_empty() {
-            self.delete(key);
-        } else {
-            let value = set.into_value();
-            if let Err(error) = self.check_value(key, &value) {
-                return error.into();
-            }
-            self.put(key, value, None);
-            self.notify(key, what);
-            self.bind_all(key);
-        }
-        count
     }
 }

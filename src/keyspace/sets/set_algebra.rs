@@ -93,7 +93,7 @@ impl Writer<'_> {
             Combination::Union => What::StoreUnion,
             Combination::Difference => What::StoreDifference,
         };
-        Ok(self.set_store(destination, combined, what))
+        Ok(self.store_members(destination, combined.len(), combined, what))
     }
 }
 

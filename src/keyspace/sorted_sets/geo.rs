@@ -108,7 +108,7 @@ impl Writer<'_> {
             set.insert(&member, if *as_distance { distance } else { score });
         }
         let what = if *is_radius { What::StoreRadius } else { What::StoreArea };
-        Ok(self.sorted_store(destination, set, what))
+        Ok(self.store_members(destination, set.len(), set, what))
     }
 }
 

@@ -218,6 +218,6 @@ impl Writer<'_> {
             Combination::Union => What::StoreSortedUnion,
             Combination::Difference => What::StoreSortedDifference,
         };
-        Ok(self.sorted_store(destination, result, what))
+        Ok(self.store_members(destination, result.len(), result, what))
     }
 }

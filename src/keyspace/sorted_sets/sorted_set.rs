@@ -16,7 +16,6 @@ use crate::keyspace::What;
 use crate::keyspace::answer::LazyReply;
 use crate::keyspace::collections::{sample, walk};
 use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
-use crate::keyspace::records::value::Collection;
 
 impl Reader<'_> {
     pub(crate) fn sorted_set(&self, command: &SortedSetCommand) -> Result<Reply, Error> {
@@ -205,7 +204,7 @@ impl Writer<'_> {
                 for (member, score) in self.reader().sorted_range(source, query)? {
                     part.insert(&member, score);
                 }
-                Ok(self.sorted_store(destination, part, What::StoreRange))
+                Ok(self.store_members(destination, part.len(), part, What::StoreRange))
             }
             SortedSetCommand::Algebra(command) => self.sorted_algebra(command),
             SortedSetCommand::Geo(command) => self.geo(command),
@@ -389,23 +388,6 @@ impl Writer<'_> {
             }
         }
         Ok(None)
-    }
-
-    /// Stores `set` at `key`, or deletes the key if `set` is empty. Replies with the member count.
-    pub(crate) fn sorted_store(&mut self, key: &Bytes, set: SortedSet, what: What) -> Reply {
-        let count = Reply::count(set.len());
-        if set.is_empty() {
-            self.delete(key);
-        } else {
-            let value = set.into_value();
-            if let Err(error) = self.check_value(key, &value) {
-                return error.into();
-            }
-            self.put(key, value, None);
-            self.notify(key, what);
-            self.bind_all(key);
-        }
-        count
     }
 }
 
