@@ -113,16 +113,9 @@ const fn is_flush(operation: &Operation) -> bool {
     )
 }
 
-fn operations(request: &Request) -> &[Operation] {
-    match request {
-        Request::One(operation) => std::slice::from_ref(operation),
-        Request::Transaction { operations, .. } => operations,
-    }
-}
-
 /// Returns `false` if [`Keyspace::needs_protection`] does for every state.
 pub(crate) fn may_need_protection(requests: &[Request]) -> bool {
-    requests.iter().flat_map(operations).any(|it| is_flush(it) || written_key(it).is_some())
+    requests.iter().flat_map(Request::as_slice).any(|it| is_flush(it) || written_key(it).is_some())
 }
 
 /// Groups bound keys by the reserve that they may use, since a transaction is refused as a whole.
@@ -180,10 +173,10 @@ impl Keyspace {
 
     /// Returns `true` if the leader should run `requests` on its fork before it logs them.
     pub(crate) fn needs_protection(&self, requests: &[Request]) -> bool {
-        let all = || requests.iter().flat_map(operations);
+        let all = || requests.iter().flat_map(Request::as_slice);
         // Start a reserve below the limit, because this state lacks the writes in flight.
         let is_nearly_full = |limit: u64| {
-            let added = requests.iter().map(|it| growth_of_all(operations(it)));
+            let added = requests.iter().map(|it| growth_of_all(it.as_slice()));
             added.fold(self.footprint(), std::ops::Add::add).total > limit - limit / RESERVE_DIVISOR
         };
         all().any(is_flush) && self.has_protected_keys()
@@ -196,7 +189,7 @@ impl Keyspace {
     pub(super) fn grants_reserve(&self, request: &Request, effects: &Effects) -> bool {
         let Some(run) = &effects.speculative_run else { return false };
         let (Some(limit), Some(shared)) = (self.state_max(), &self.shared) else { return false };
-        let operations = operations(request);
+        let operations = request.as_slice();
         if operations.len().saturating_mul(WRAPPER_BYTES) > run.limits.bytes_max
             || !operations.iter().all(|it| self.is_adapter_write(it))
             || self.check_transaction(operations).is_ok()

@@ -168,12 +168,9 @@ impl Keyspace {
             let extra = if is_opaque { KEY_COST + codec::size_of(command) as u64 } else { 0 };
             growth.added(command).total.saturating_add(extra)
         };
-        let sizes = requests.iter().map(|request| match request {
-            Request::One(operation) => estimate(operation),
-            Request::Transaction { operations, .. } => {
-                operations.iter().map(estimate).fold(0, u64::saturating_add)
-            }
-        });
+        let sizes = requests
+            .iter()
+            .map(|request| request.as_slice().iter().map(estimate).fold(0, u64::saturating_add));
         sizes.filter(|bytes| *bytes <= limit).fold(0, u64::saturating_add)
     }
 }
