@@ -35,6 +35,11 @@ impl ScriptError {
             if is_native == Some(true) { hide_name(&text) } else { with_location(lua, &text) };
         Error::external(Self { text, is_reply: false })
     }
+
+    /// Creates Lua's error for an invalid argument at the 1-based position `at`.
+    pub(super) fn bad_argument(lua: &Lua, at: usize, function: &str, reason: &str) -> Error {
+        Self::at_call(lua, format!("bad argument #{at} to '{function}' ({reason})"))
+    }
 }
 
 /// Chunk name of the prelude. Errors raised there report the script's location instead.

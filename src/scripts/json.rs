@@ -119,10 +119,7 @@ fn single_argument<'a>(
 ) -> mlua::Result<&'a Value> {
     match arguments.as_slices().0 {
         [value] => Ok(value),
-        _ => {
-            let text = format!("bad argument #1 to '{name}' (expected 1 argument)");
-            Err(ScriptError::at_call(lua, text))
-        }
+        _ => Err(ScriptError::bad_argument(lua, 1, name, "expected 1 argument")),
     }
 }
 
@@ -139,9 +136,8 @@ fn number(
         let value = integer(lua, arguments, at, name)?;
         if !range.contains(&value) {
             let (min, max) = range.into_inner();
-            let text =
-                format!("bad argument #1 to '{name}' (expected integer between {min} and {max})");
-            return Err(ScriptError::at_call(lua, text));
+            let reason = format!("expected integer between {min} and {max}");
+            return Err(ScriptError::bad_argument(lua, 1, name, &reason));
         }
         *setting = value;
     }
@@ -158,8 +154,8 @@ fn flag(lua: &Lua, arguments: &MultiValue, name: &str, setting: &mut bool) -> ml
             b"off" => *setting = false,
             other => {
                 let other = String::from_utf8_lossy(other);
-                let text = format!("bad argument #1 to '{name}' (invalid option '{other}')");
-                return Err(ScriptError::at_call(lua, text));
+                let reason = format!("invalid option '{other}'");
+                return Err(ScriptError::bad_argument(lua, 1, name, &reason));
             }
         },
     }

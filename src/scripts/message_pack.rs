@@ -16,8 +16,8 @@ pub(super) fn library(lua: &Lua, memory_max: usize) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let pack = move |lua: &Lua, arguments: MultiValue| {
         if arguments.is_empty() {
-            let text = "bad argument #0 to 'pack' (MessagePack pack needs input.)";
-            return Err(ScriptError::at_call(lua, text));
+            let reason = "MessagePack pack needs input.";
+            return Err(ScriptError::bad_argument(lua, 0, "pack", reason));
         }
         let mut out = Writer { out: Vec::new(), memory_max };
         arguments.iter().try_for_each(|value| out.value(value, 0))?;

@@ -41,8 +41,7 @@ impl Random {
             };
             if from > to {
                 let at = arguments.len();
-                let text = format!("bad argument #{at} to 'random' (interval is empty)");
-                return Err(ScriptError::at_call(lua, text));
+                return Err(ScriptError::bad_argument(lua, at, "random", "interval is empty"));
             }
             let (from, to) = (from as f64, to as f64);
             Ok((fraction * (to - from + 1.0)).floor() + from)

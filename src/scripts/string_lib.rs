@@ -164,8 +164,8 @@ fn replace(
     let template = replacement.and_then(text);
     if template.is_none() && !matches!(replacement, Some(Value::Table(_))) {
         let got = type_name(replacement);
-        let text = format!("bad argument #3 to 'gsub' (string/function/table expected, got {got})");
-        return Err(ScriptError::at_call(lua, text));
+        let reason = format!("string/function/table expected, got {got}");
+        return Err(ScriptError::bad_argument(lua, 3, "gsub", &reason));
     }
     let max_count = match arguments.get(3) {
         None | Some(Value::Nil) => i64::MAX,

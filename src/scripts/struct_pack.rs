@@ -36,10 +36,7 @@ impl<'a> Format<'a> {
     }
 
     fn bad_argument(&self, at: usize, reason: &str) -> mlua::Error {
-        ScriptError::at_call(
-            self.lua,
-            format!("bad argument #{at} to '{}' ({reason})", self.function),
-        )
+        ScriptError::bad_argument(self.lua, at, self.function, reason)
     }
 
     fn count(&mut self, default: usize) -> mlua::Result<usize> {

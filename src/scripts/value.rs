@@ -110,10 +110,7 @@ pub(super) fn number(
     };
     number.ok_or_else(|| {
         let got = type_name(value);
-        ScriptError::at_call(
-            lua,
-            format!("bad argument #{at} to '{function}' (number expected, got {got})"),
-        )
+        ScriptError::bad_argument(lua, at, function, &format!("number expected, got {got}"))
     })
 }
 
@@ -137,10 +134,7 @@ pub(super) fn string(
     let value = arguments.get(at - 1);
     value.and_then(text).ok_or_else(|| {
         let got = type_name(value);
-        ScriptError::at_call(
-            lua,
-            format!("bad argument #{at} to '{function}' (string expected, got {got})"),
-        )
+        ScriptError::bad_argument(lua, at, function, &format!("string expected, got {got}"))
     })
 }
 
