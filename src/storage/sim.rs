@@ -62,9 +62,8 @@ pub struct SimDisk(Arc<Mutex<State>>, u64);
 
 #[derive(Debug)]
 struct SimFile {
-    disk: Arc<Mutex<State>>,
+    disk: SimDisk,
     file: u64,
-    generation: u64,
 }
 
 fn power_error() -> io::Error {
@@ -250,7 +249,7 @@ impl SimDisk {
     }
 
     fn file(&self, file: u64) -> Box<dyn DiskFile> {
-        Box::new(SimFile { disk: Arc::clone(&self.0), file, generation: self.1 })
+        Box::new(SimFile { disk: self.clone(), file })
     }
 }
 
@@ -312,20 +311,10 @@ impl Disk for SimDisk {
     }
 }
 
-impl SimFile {
-    fn with_state<T>(&self, f: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
-        let mut state = self.disk.lock();
-        if state.generation != self.generation {
-            return Err(power_error());
-        }
-        f(&mut state)
-    }
-}
-
 impl DiskFile for SimFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        self.with_state(|state| {
+        self.disk.with_state(|state| {
             let result = state.count_call();
             let space = state.capacity.map(|max| max.saturating_sub(state.used_bytes()));
             let file = state.files.get_mut(&self.file).ok_or_else(power_error)?;
@@ -343,7 +332,7 @@ impl DiskFile for SimFile {
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        self.with_state(|state| {
+        self.disk.with_state(|state| {
             let file = state.files.get(&self.file).ok_or_else(power_error)?;
             let available = file.current.get(offset..).unwrap_or_default();
             let count = available.len().min(buffer.len());
@@ -355,7 +344,7 @@ impl DiskFile for SimFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.with_state(|state| {
+        self.disk.with_state(|state| {
             state.count_call()?;
             if state.sync_fails {
                 return Err(io::Error::other("simulated failure of a sync"));
@@ -375,7 +364,7 @@ impl DiskFile for SimFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.with_state(|state| {
+        self.disk.with_state(|state| {
             let file = state.files.get(&self.file).ok_or_else(power_error)?;
             Ok(file.current.len() as u64)
         })
