@@ -200,7 +200,6 @@ pub(super) fn to_lua(lua: &Lua, reply: &Reply, version: Version) -> mlua::Result
     }
 }
 
-/// Converts a script's return value to a reply.
 pub(super) fn to_reply(value: &Value, version: Version, memory_max: usize) -> mlua::Result<Reply> {
     ReplyBuilder { version, budget: memory_max }.value(value, 0)
 }

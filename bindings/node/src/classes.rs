@@ -33,7 +33,6 @@ use crate::{project, watchdog};
 /// Time that DNS gets even if the node leaves at once, so that a short script completes its calls.
 const DNS_GRACE: Duration = Duration::from_secs(1);
 
-/// A string or bytes.
 pub(crate) type Word = Either<String, Buffer>;
 
 pub(crate) fn bytes(word: Word) -> Bytes {

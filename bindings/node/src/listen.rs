@@ -130,7 +130,6 @@ fn count(count: u64) -> Value {
     Value::Number(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
-/// Forwards the node's events to JavaScript.
 pub(crate) async fn forward_events(node: Node, port: Arc<Port>) {
     let mut events = node.events();
     let mut failed = pin!(node.stopped());

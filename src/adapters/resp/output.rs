@@ -47,7 +47,6 @@ impl Output {
         Encoder::new(&mut self.tail, version)
     }
 
-    /// Adds a reply of `size` bytes.
     pub(super) fn add(&mut self, reply: Reply, size: usize, version: Version) {
         if size < LARGE_REPLY_BYTES {
             return reply::write(&reply, &mut self.encoder(version));

@@ -74,7 +74,6 @@ impl Delta {
         Some(Self { digest: xxh3_64(base), pieces })
     }
 
-    /// Returns the length of the new state.
     pub(crate) fn state_len(&self) -> u64 {
         let lengths = self.pieces.iter().flat_map(|piece| [piece.literal.len() as u64, piece.len]);
         lengths.fold(0, u64::saturating_add)

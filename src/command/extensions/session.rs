@@ -62,7 +62,6 @@ pub enum SessionChange {
 }
 
 impl Action {
-    /// Creates a [`SessionChange::Open`].
     pub(crate) fn open_light(
         nonce: u64,
         node: NodeId,
@@ -72,7 +71,6 @@ impl Action {
         Self::change_session(SessionChange::Open { nonce, node, placement, role })
     }
 
-    /// Creates a [`SessionChange::SetRole`].
     pub(crate) fn set_role(session: SessionId, from: SessionRole, to: SessionRole) -> Self {
         Self::change_session(SessionChange::SetRole { session, from, to })
     }

@@ -246,7 +246,6 @@ impl<T: Clone> Chunks<T> {
         }
     }
 
-    /// Returns the chunk with the given number.
     pub(crate) fn part(&self, number: usize) -> Option<Part<'_, T>> {
         match self {
             Self::One(elements) => (number == 0).then_some(Part { elements, shared: None }),
