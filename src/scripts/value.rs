@@ -115,7 +115,7 @@ pub(super) fn number(
 }
 
 /// Like [`number`], but truncates toward zero.
-#[expect(clippy::cast_possible_truncation, reason = "as in C, but for what C leaves open")]
+#[expect(clippy::cast_possible_truncation, reason = "matches C wherever C defines the result")]
 pub(super) fn integer(
     lua: &Lua,
     arguments: &MultiValue,

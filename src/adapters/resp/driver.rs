@@ -341,10 +341,10 @@ impl Driver {
 
     async fn queue_reply(
         &mut self,
-        queue_reply: ReplySource,
+        source: ReplySource,
         is_silent: bool,
     ) -> Result<(), CloseReason> {
-        self.batch.push(queue_reply, is_silent);
+        self.batch.push(source, is_silent);
         self.flush_if_full().await
     }
 

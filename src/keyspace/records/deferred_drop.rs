@@ -28,7 +28,7 @@ pub struct Removed {
 
 /// Only held to be dropped.
 #[derive(Debug)]
-#[expect(dead_code, reason = "what is in it is never looked at")]
+#[expect(dead_code, reason = "the contents are only held to be dropped")]
 enum Garbage {
     Value(Value),
     Database(Database),

@@ -28,10 +28,10 @@ pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::later("cluster|shards", 0, |connection, _| with_endpoints(connection, shards)),
     PortCommand::later("cluster|nodes", 0, |connection, _| with_endpoints(connection, nodes)),
     PortCommand::later("cluster|info", 0, |connection, _| with_endpoints(connection, info)),
-    PortCommand::now("cluster|myid", 0, |connection, _| answer(connection, my_id)),
-    PortCommand::now("cluster|myshardid", 0, |connection, _| answer(connection, my_id)),
+    PortCommand::now("cluster|myid", 0, |connection, _| in_cluster_mode(connection, my_id)),
+    PortCommand::now("cluster|myshardid", 0, |connection, _| in_cluster_mode(connection, my_id)),
     PortCommand::now("cluster|links", 0, |connection, _| {
-        answer(connection, |connection| connection.reply().array(0));
+        in_cluster_mode(connection, |connection| connection.reply().array(0));
     }),
     PortCommand::later("cluster|replicas", 0, replicas),
     PortCommand::later("cluster|slaves", 0, replicas),
@@ -39,7 +39,7 @@ pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::later("cluster|countkeysinslot", 0, keys_in_slot),
     PortCommand::later("cluster|getkeysinslot", 0, keys_in_slot),
     PortCommand::now("cluster|reset", 0, |connection, _| {
-        answer(connection, |connection| {
+        in_cluster_mode(connection, |connection| {
             connection
                 .error("ERR CLUSTER RESET has no meaning here: nodes join and leave by themselves");
         });
@@ -53,9 +53,9 @@ pub(super) const fn mode(config: &Config) -> &'static str {
 }
 
 /// Runs the handler in cluster mode, and replies with an error otherwise.
-fn answer(connection: &mut Connection, answer: fn(&mut Connection)) {
+fn in_cluster_mode(connection: &mut Connection, handler: fn(&mut Connection)) {
     if connection.shared.config.cluster {
-        answer(connection);
+        handler(connection);
     } else {
         connection.error("ERR This instance has cluster support disabled");
     }
@@ -68,7 +68,7 @@ fn with_endpoints(
 ) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         if !connection.shared.config.cluster {
-            return answer(connection, |_| {});
+            return in_cluster_mode(connection, |_| {});
         }
         let endpoints = live_endpoints(&connection.shared).await;
         write(connection, &endpoints);
@@ -76,7 +76,7 @@ fn with_endpoints(
 }
 
 fn reply_ok(connection: &mut Connection, _: &[Bytes]) {
-    answer(connection, Connection::ok);
+    in_cluster_mode(connection, Connection::ok);
 }
 
 /// Yields the first and last slot of each endpoint.
@@ -178,7 +178,7 @@ fn info(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
 fn replicas<'a>(connection: &'a mut Connection, words: &'a [Bytes]) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         if !connection.shared.config.cluster {
-            return answer(connection, |_| {});
+            return in_cluster_mode(connection, |_| {});
         }
         let requested = word(words, 2);
         let endpoints = live_endpoints(&connection.shared).await;
@@ -192,7 +192,7 @@ fn replicas<'a>(connection: &'a mut Connection, words: &'a [Bytes]) -> BoxFuture
 
 fn key_slot(connection: &mut Connection, words: &[Bytes]) {
     if !connection.shared.config.cluster {
-        return answer(connection, |_| {});
+        return in_cluster_mode(connection, |_| {});
     }
     connection.reply().unsigned(slot(word(words, 2)));
 }
@@ -205,7 +205,7 @@ fn key_slot(connection: &mut Connection, words: &[Bytes]) {
 fn keys_in_slot<'a>(connection: &'a mut Connection, words: &'a [Bytes]) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         if !connection.shared.config.cluster {
-            return answer(connection, |_| {});
+            return in_cluster_mode(connection, |_| {});
         }
         let Some(requested) = parse_integer(word(words, 2)) else {
             return connection.error(&Error::NotInteger.to_string());
