@@ -26,7 +26,9 @@ impl Bound {
     /// # Cancel safety
     /// The requests may still take effect.
     pub async fn execute(&self, mut requests: Vec<Request>) -> Vec<Result<Reply, Error>> {
-        each_operation(&mut requests, |operation| operation.binding = Binding::Node);
+        for operation in requests.iter_mut().flat_map(Request::as_mut_slice) {
+            operation.binding = Binding::Node;
+        }
         self.0.execute_as_bound(requests).await
     }
 
@@ -73,7 +75,7 @@ impl Node {
         if patterns.is_empty() {
             return;
         }
-        each_operation(requests, |operation| {
+        for operation in requests.iter_mut().flat_map(Request::as_mut_slice) {
             let is_unbound = operation.binding == Binding::None;
             if let Command::Script(ScriptCommand::Run(run)) = &mut operation.command {
                 let to_node = |(pattern, _)| (pattern, Binding::Node);
@@ -84,15 +86,6 @@ impl Node {
             {
                 operation.binding = Binding::Node;
             }
-        });
-    }
-}
-
-fn each_operation(requests: &mut [Request], mut change: impl FnMut(&mut Operation)) {
-    for request in requests {
-        match request {
-            Request::One(operation) => change(operation),
-            Request::Transaction { operations, .. } => operations.iter_mut().for_each(&mut change),
         }
     }
 }

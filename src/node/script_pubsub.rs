@@ -24,11 +24,7 @@ const RUNS_MAX: usize = 8;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 fn scripts(request: &Request) -> impl Iterator<Item = &ScriptCommand> {
-    let operations = match request {
-        Request::One(operation) => std::slice::from_ref(operation),
-        Request::Transaction { operations, .. } => operations.as_slice(),
-    };
-    operations.iter().filter_map(|operation| {
+    request.as_slice().iter().filter_map(|operation| {
         if let Command::Script(command) = &operation.command { Some(command) } else { None }
     })
 }

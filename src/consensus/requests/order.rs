@@ -55,12 +55,7 @@ pub(super) enum ProposeError {
 fn has_scripts(action: &Action) -> bool {
     let Action::Batch { requests, .. } = action else { return false };
     let needs_lua = |command: &Command| matches!(command, Command::Script(it) if it.needs_lua());
-    requests.iter().any(|request| match request {
-        Request::One(operation) => needs_lua(&operation.command),
-        Request::Transaction { operations, .. } => {
-            operations.iter().any(|operation| needs_lua(&operation.command))
-        }
-    })
+    requests.iter().flat_map(Request::as_slice).any(|operation| needs_lua(&operation.command))
 }
 
 impl Requests {

@@ -78,10 +78,7 @@ fn sole_caller(requests: &[Request]) -> Option<&Caller> {
         return None;
     };
     let is_plain = |operation: &Operation| !matches!(operation.command, Command::Cluster(_));
-    let are_plain = rest.iter().all(|request| match request {
-        Request::One(operation) => is_plain(operation),
-        Request::Transaction { operations, .. } => operations.iter().all(is_plain),
-    });
+    let are_plain = rest.iter().flat_map(Request::as_slice).all(is_plain);
     (are_plain && *count == rest.len() as u64).then_some(caller)
 }
 
