@@ -107,11 +107,7 @@ pub(super) async fn run(node: Node) {
         // The node that asks logs a failure.
         let _ignored = timeout(QUERY_TIMEOUT, answer(node, query)).await;
     });
-    tokio::select! {
-        biased;
-        () = node.ends() => {}
-        () = serve => {}
-    }
+    node.run_until_end(serve).await;
 }
 
 async fn answer(node: &Node, mut stream: ByteStream) -> io::Result<()> {

@@ -198,6 +198,15 @@ impl Node {
         }
     }
 
+    /// Runs `work`, and cancels it when the node starts leaving or fails.
+    async fn run_until_end(&self, work: impl Future<Output = ()>) {
+        tokio::select! {
+            biased;
+            () = self.ends() => {}
+            () = work => {}
+        }
+    }
+
     /// Reloads the certificate files for new connections. Changed files are also reloaded
     /// automatically.
     ///

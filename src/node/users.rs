@@ -120,11 +120,7 @@ impl Node {
 }
 
 pub(super) async fn run(node: Node) {
-    tokio::select! {
-        biased;
-        () = node.ends() => {}
-        () = keep_current(&node) => {}
-    }
+    node.run_until_end(keep_current(&node)).await;
 }
 
 async fn keep_current(node: &Node) {

@@ -65,11 +65,7 @@ pub(super) async fn run(node: &Node) {
             }
         }
     };
-    tokio::select! {
-        biased;
-        () = node.ends() => {}
-        () = work => {}
-    }
+    node.run_until_end(work).await;
 }
 
 fn stretched(node: &Node, time: Duration) -> Duration {

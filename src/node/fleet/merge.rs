@@ -51,11 +51,7 @@ pub(super) async fn start(node: &Node, branch: DivergedState) {
                 node.0.membership.put(MERGE_PROGRESS, &format!("{position} done")).await;
             }
         };
-        tokio::select! {
-            biased;
-            () = node.ends() => {}
-            () = work => {}
-        }
+        node.run_until_end(work).await;
         // Keep `branch`, including its guard, alive until the merge ends.
         drop(branch);
     });
