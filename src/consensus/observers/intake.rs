@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use openraft::EntryPayload;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::entry::RaftEntry;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
@@ -77,8 +78,8 @@ impl<'a> Intake<'a> {
     ) -> Option<(u64, Option<Timestamp>)> {
         let last = request.entries.last()?;
         let at = match &last.payload {
-            openraft::EntryPayload::Normal(proposal) => Some(proposal.0.at),
-            openraft::EntryPayload::Blank | openraft::EntryPayload::Membership(_) => None,
+            EntryPayload::Normal(proposal) => Some(proposal.0.at),
+            EntryPayload::Blank | EntryPayload::Membership(_) => None,
         };
         Some((last.index(), at))
     }
@@ -322,7 +323,7 @@ mod tests {
     fn request(term: u64, ids: &[(u64, u64)]) -> AppendEntriesRequest<Types> {
         let blank = |&(term, index): &(u64, u64)| LogEntry {
             log_id: id(term, index),
-            payload: openraft::EntryPayload::Blank,
+            payload: EntryPayload::Blank,
         };
         AppendEntriesRequest {
             vote: Vote { leader_id: leader(term), committed: true },

@@ -22,7 +22,7 @@ use crate::codec;
 use crate::consensus::config::Config;
 use crate::host::Host;
 use crate::ids::{FormationId, GroupId, NodeId, Placement};
-use crate::transport::{CAPABILITIES_SINCE, Class, Peer, Purpose, Transport};
+use crate::transport::{self, CAPABILITIES_SINCE, Class, Peer, Purpose, Transport};
 
 /// The only Raft group.
 const GROUP: GroupId = GroupId(0);
@@ -185,7 +185,7 @@ impl Links {
         peer: &Peer,
         call: &Call,
         deadline: Duration,
-    ) -> Result<Answer, crate::transport::Error> {
+    ) -> Result<Answer, transport::Error> {
         self.call_for(self.purpose(Class::Control), peer, call, deadline).await
     }
 
@@ -196,7 +196,7 @@ impl Links {
         peer: &Peer,
         call: &Call,
         deadline: Duration,
-    ) -> Result<Answer, crate::transport::Error> {
+    ) -> Result<Answer, transport::Error> {
         self.call_in(FormationId::NONE, peer, call, deadline).await
     }
 
@@ -206,7 +206,7 @@ impl Links {
         peer: &Peer,
         call: &Call,
         deadline: Duration,
-    ) -> Result<Answer, crate::transport::Error> {
+    ) -> Result<Answer, transport::Error> {
         let purpose = Purpose { formation, ..self.purpose(Class::Control) };
         self.call_for(purpose, peer, call, deadline).await
     }
@@ -217,8 +217,8 @@ impl Links {
         peer: &Peer,
         call: &Call,
         deadline: Duration,
-    ) -> Result<Answer, crate::transport::Error> {
+    ) -> Result<Answer, transport::Error> {
         let answer = self.transport.call(peer, purpose, codec::encode(call), deadline).await?;
-        codec::decode(&answer).map_err(|_| crate::transport::Error::Malformed { what: "answer" })
+        codec::decode(&answer).map_err(|_| transport::Error::Malformed { what: "answer" })
     }
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
+use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
@@ -97,7 +98,7 @@ impl LogStore {
             let entry: Option<LogEntry> = codec::decode(&bytes).ok();
             let entry = entry.filter(|entry| entry.index() == index);
             let entry = entry.ok_or_else(damaged("an entry that this version does not know"))?;
-            if let openraft::EntryPayload::Normal(proposal) = &entry.payload
+            if let EntryPayload::Normal(proposal) = &entry.payload
                 && proposal.0.raises_to() > Some(Level::NEWEST)
             {
                 return Err(damaged("a feature level that only a later version supports")());
@@ -432,18 +433,16 @@ pub(crate) struct LogSlice {
 fn size_on_disk(entry: &LogEntry) -> usize {
     const ENVELOPE: usize = 64;
     match &entry.payload {
-        openraft::EntryPayload::Normal(proposal) => {
-            codec::size_of(proposal).saturating_add(ENVELOPE)
-        }
-        openraft::EntryPayload::Blank | openraft::EntryPayload::Membership(_) => ENVELOPE,
+        EntryPayload::Normal(proposal) => codec::size_of(proposal).saturating_add(ENVELOPE),
+        EntryPayload::Blank | EntryPayload::Membership(_) => ENVELOPE,
     }
 }
 
 /// Estimates an entry's size in memory, which for small values is several times that on disk.
 fn size_in_memory(entry: &LogEntry) -> usize {
     let requests = match &entry.payload {
-        openraft::EntryPayload::Normal(proposal) => proposal.0.requests(),
-        openraft::EntryPayload::Blank | openraft::EntryPayload::Membership(_) => &[],
+        EntryPayload::Normal(proposal) => proposal.0.requests(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => &[],
     };
     let commands = requests.iter().map(|request| match request {
         Request::One(_) => 1,
@@ -526,7 +525,7 @@ impl RaftLogStorage<Types> for LogStore {
         let sized = |entry: LogEntry| (entry.index(), size_of(&entry), entry);
         let entries: Vec<_> = entries.into_iter().map(sized).collect();
         let changes_members =
-            |entry: &LogEntry| matches!(entry.payload, openraft::EntryPayload::Membership(_));
+            |entry: &LogEntry| matches!(entry.payload, EntryPayload::Membership(_));
         if let Some((index, ..)) = entries.iter().rfind(|(_, _, entry)| changes_members(entry)) {
             // A membership takes effect when appended, so the lease's majority may be outdated.
             self.invalidate_lease();
