@@ -129,7 +129,7 @@ impl Claims {
     }
 
     /// Returns the owned names that start with `prefix`, each with its owner.
-    pub(crate) fn owned_under(
+    pub(crate) fn owned_with_prefix(
         &self,
         prefix: &'static [u8],
     ) -> impl Iterator<Item = (&Bytes, SessionId)> {

@@ -48,7 +48,7 @@ impl Users {
     }
 
     /// Returns `true` if any user was added or `default` was modified.
-    pub(crate) fn are_in_use(&self) -> bool {
+    pub(crate) fn is_customized(&self) -> bool {
         !self.stored.is_empty()
     }
 

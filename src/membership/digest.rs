@@ -104,9 +104,9 @@ fn ids(digest: &[u8]) -> Option<Vec<&[u8]>> {
     let Some((_count, mut rest)) = digest.split_first_chunk::<2>() else { return Some(Vec::new()) };
     let mut ids = Vec::new();
     while let Some((length, _)) = rest.split_first_chunk::<2>() {
-        let address = usize::from(u16::from_le_bytes(*length)).checked_add(10)?;
-        let port = address + if *rest.get(address)? == 4 { 5 } else { 17 };
-        let (id, tail) = rest.split_at_checked(port + 2)?;
+        let address_at = usize::from(u16::from_le_bytes(*length)).checked_add(10)?;
+        let port_at = address_at + if *rest.get(address_at)? == 4 { 5 } else { 17 };
+        let (id, tail) = rest.split_at_checked(port_at + 2)?;
         ids.push(id);
         rest = tail.get(VERSIONS_LEN..)?;
     }

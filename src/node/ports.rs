@@ -120,7 +120,7 @@ impl Node {
     /// Passes the ports that are announced by claims to `visit`. The caller must hold the copy.
     fn visit_claimed_ports(&self, mut visit: impl FnMut(NodeId, &Placement, OpenPorts)) {
         self.consensus().with_claims(|claims, sessions| {
-            for (name, session) in claims.owned_under(CLAIM_PREFIX) {
+            for (name, session) in claims.owned_with_prefix(CLAIM_PREFIX) {
                 // Later releases may append fields.
                 let decoded = codec::decode_prefix::<(NodeId, _)>(&name[CLAIM_PREFIX.len()..]);
                 if let (Ok(((_, ports), _)), Some(owner)) = (decoded, sessions.get(&session)) {

@@ -102,7 +102,7 @@ impl PubSubExchange {
         let plain_len = if self.runs > 0 {
             0
         } else {
-            node.plain_prefix_len(requests, self.is_stored_code_plain)
+            node.count_before_pubsub(requests, self.is_stored_code_plain)
         };
         if plain_len > 0 {
             return requests.split_off(batch_len(&requests[..plain_len]));
@@ -172,7 +172,7 @@ impl PubSubExchange {
 
 impl Node {
     /// Returns the number of requests before the first that may call `PUBSUB`.
-    fn plain_prefix_len(&self, requests: &[Request], is_stored_code_plain: bool) -> usize {
+    fn count_before_pubsub(&self, requests: &[Request], is_stored_code_plain: bool) -> usize {
         // The code of a function loaded earlier in this batch is not in the local state yet.
         let mut is_after_load = false;
         let mut may_query = |command: &ScriptCommand| {

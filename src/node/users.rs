@@ -149,9 +149,9 @@ async fn keep_current(node: &Node) {
             }
             warning = problem;
         }
-        is_current &= !users.are_in_use() || node.consensus().confirm_read().await.is_ok();
+        is_current &= !users.is_customized() || node.consensus().confirm_read().await.is_ok();
         set_current(node, is_current);
-        if users.are_in_use() || file.is_some() {
+        if users.is_customized() || file.is_some() {
             beat::next(if is_current { CONFIRM_INTERVAL } else { RETRY_DELAY }).await;
         } else if changes.changed().await.is_err() {
             return;

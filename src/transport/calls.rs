@@ -160,14 +160,14 @@ async fn run(shared: Arc<Shared>, key: Key, caller: Arc<Caller>, inbox: mpsc::Re
 }
 
 async fn unregister_when_unused(shared: &Shared, key: Key, caller: &Arc<Caller>, timer: IdleTimer) {
-    let mut before = None;
+    let mut last_count = None;
     loop {
         timer.tick().await;
         // Each call holds a reference, and takes it under this lock. The table and the task hold
         // the other two.
         let mut callers = shared.callers.0.lock();
         let count = caller.state.lock().next_number;
-        if before.replace(count) == Some(count) && Arc::strong_count(caller) == 2 {
+        if last_count.replace(count) == Some(count) && Arc::strong_count(caller) == 2 {
             callers.remove(&key);
             return;
         }

@@ -117,7 +117,7 @@ impl Connection {
         let (password, port) = (Some(PasswordHash::of(password)), self.shared.port_password(name));
         let is_internal = self.shared.is_private && password == port;
         let known = self.login.changes.borrow().clone();
-        let is_local = !known.users.are_in_use() && (known.is_current || password == port);
+        let is_local = !known.users.is_customized() && (known.is_current || password == port);
         if !is_internal && !is_local {
             self.shared.backend.confirm_users().await.map_err(|error| error.to_string())?;
         }

@@ -116,12 +116,12 @@ impl Area {
         let (start, end) = middle.corners();
         let mut cells = Vec::new();
         for (east, north) in NEIGHBOURS {
-            let is_beyond = (north < 0 && start.latitude < low.latitude)
+            let is_outside = (north < 0 && start.latitude < low.latitude)
                 || (north > 0 && end.latitude > high.latitude)
                 || (east < 0 && start.longitude < low.longitude)
                 || (east > 0 && end.longitude > high.longitude);
             let cell = middle.offset_by(east, north);
-            if (depth == 1 || !is_beyond) && !cells.contains(&cell) {
+            if (depth == 1 || !is_outside) && !cells.contains(&cell) {
                 cells.push(cell);
             }
         }
