@@ -22,7 +22,7 @@ pub enum Value {
     Nil,
     /// An integer. A script's `true` and `false` are 1 and 0.
     Integer(i64),
-    /// A score.
+    /// A floating-point number, such as a score or a coordinate.
     Double(f64),
     /// A string, or a status such as `OK`.
     Bytes(Bytes),

@@ -158,8 +158,8 @@ impl Host {
         }
     }
 
-    /// Claims the right to continue formation `over` as `next`, without `other`. Returns `true` if
-    /// this is the first claim.
+    /// Claims the right to replace formation `over` with `next`, which excludes node `other`.
+    /// Returns `true` if this is the first claim.
     ///
     /// Call this only after the process has stopped acting in `over`. Creates and links one file.
     ///

@@ -116,7 +116,7 @@ pub(super) struct ContactFilter {
     withdrawn: Vec<SocketAddr>,
     /// The seeds, and the nodes that seem to gossip.
     allowed: Vec<SocketAddr>,
-    /// Addresses that are allowed once.
+    /// Addresses that may be contacted once despite the filter.
     pub(super) requested: BTreeSet<SocketAddr>,
 }
 

@@ -1,4 +1,4 @@
-//! The errors of a presence, by what the caller can do about them.
+//! Errors of `Presence` calls, grouped by how the caller can handle them.
 //!
 //! Invariant: [`Error::effect_is_none`] says whether the command certainly had no effect.
 

@@ -1,4 +1,4 @@
-//! The arguments that `SCAN`, `SSCAN` and `HSCAN` share: cursor, filter and count.
+//! The arguments shared by `SCAN`, `SSCAN`, `HSCAN` and `ZSCAN`: cursor, filter and count.
 //!
 //! The scanned collection defines what a cursor means. Invariant: a parsed count is at least one.
 

@@ -94,7 +94,7 @@ pub(crate) struct CopyState {
     pub(crate) following: watch::Sender<bool>,
     pub(crate) is_pinned: AtomicBool,
     pub(crate) is_draining: AtomicBool,
-    /// Whether this node sends its light nodes away, in order to become light itself.
+    /// Whether this node is moving its light nodes to other gateways, before it becomes light.
     pub(crate) is_demoting: AtomicBool,
     /// Why this process has too little memory for the state, if so.
     pub(crate) too_small: Mutex<Option<String>>,

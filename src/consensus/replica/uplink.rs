@@ -35,7 +35,7 @@ struct Inner {
     ping: Option<Up>,
     /// When the first ping since the gateway's last frame was queued.
     waiting_since: Option<Instant>,
-    /// When a gateway with a leader was last heard.
+    /// When this node last heard from a gateway that had a leader.
     last_led: Option<Instant>,
 }
 

@@ -192,7 +192,7 @@ pub(crate) struct Lookup {
     pub(crate) placement: Placement,
     /// The last entry that the node or its machine knows of, or 0.
     pub(crate) index: u64,
-    /// Whether the node's machine has a copy, or has run a node that may have had the newest.
+    /// Whether the node's machine stores a copy of the state, or may have held the newest one.
     pub(crate) is_witness: bool,
     pub(crate) can_follow: bool,
 }

@@ -60,7 +60,7 @@ impl Hub {
         false
     }
 
-    /// Like [`Hub::barrier`], and also waits for the messages of the log up to `position`.
+    /// Like [`Hub::barrier`], but also waits for the messages from log entries up to `position`.
     pub(super) async fn drain(self: &Arc<Self>, position: u64) -> bool {
         let log = timeout(BARRIER_TIMEOUT, self.positions.notified(position));
         let (is_complete, log) = tokio::join!(self.barrier(), log);
