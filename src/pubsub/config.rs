@@ -85,6 +85,8 @@ pub struct Config {
 
 /// Hard cap on `name_max`, so that lists of names always fit in frames.
 pub(super) const NAME_MAX_CAP: u64 = 512 * 1024;
+/// All light nodes of a gateway together may use this many times the limits of one node.
+pub(super) const GATEWAY_FACTOR: usize = 8;
 
 impl Config {
     pub(super) fn name_limit(&self) -> u64 {

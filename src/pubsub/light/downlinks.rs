@@ -7,19 +7,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::intake::Path;
 use super::wire::{self, Attachment, Down, Loss, Topic};
 use crate::ids::NodeId;
+use crate::pubsub::config::GATEWAY_FACTOR;
 use crate::pubsub::datagram::{SendCounters, Target};
 use crate::pubsub::hub::State;
 use crate::pubsub::interest::Event;
+use crate::pubsub::peers::budget::Budget;
 use crate::pubsub::peers::outbox::Outbox;
 use crate::pubsub::peers::wire::{Control, control};
 use crate::pubsub::subscribers::table::{Limits, SubscriberId, Table};
 use crate::pubsub::{Config, Kind};
 use crate::transport::{Peer, Remote};
+
+/// Maximum number of unanswered calls of all light nodes. Beyond it, reading pauses.
+const ALL_CALLS_MAX: usize = 512 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
@@ -53,6 +58,10 @@ pub(crate) struct Downlinks {
     /// Each downlink is one subscriber. The value is its node's number of subscriptions to a name.
     pub(crate) table: Table<u64>,
     pub(crate) links: BTreeMap<SubscriberId, Downlink>,
+    /// Bounds the total size of the outboxes.
+    pub(crate) budget: Arc<Budget>,
+    /// Each unanswered call of any light node holds a permit.
+    pub(super) calls: Arc<Semaphore>,
     pub(super) is_serving: bool,
     /// Whether a hand-over has timed out since the last light node attached.
     pub(super) is_stuck: bool,
@@ -67,6 +76,8 @@ impl Downlinks {
         Self {
             table: Table::with_distinct_ids(Limits::of_light_nodes(config)),
             links: BTreeMap::new(),
+            budget: Budget::new(config.outbox_max.as_u64().saturating_mul(GATEWAY_FACTOR as u64)),
+            calls: Arc::new(Semaphore::new(ALL_CALLS_MAX)),
             is_serving: false,
             is_stuck: false,
             announced_index: 0,
@@ -122,10 +133,13 @@ impl Downlinks {
         reached: &mut [u64],
     ) {
         let frames = std::cell::LazyCell::new(frames);
+        let charge = std::cell::LazyCell::new(|| {
+            Arc::new(self.budget.charge(frames.iter().map(|it| it.len() as u64).sum()))
+        });
         for (link, count) in self.matching(kind, channel) {
             if Some(link.node) != publisher {
                 // A full outbox reports its losses. Its subscribers count, since they exist.
-                link.outbox.push_messages(&frames);
+                link.outbox.push_shared(&frames, Some(&*charge));
                 reached.iter_mut().for_each(|sum| *sum = sum.saturating_add(count));
             }
         }
@@ -192,7 +206,7 @@ impl State {
             let next = outbox.start_stream();
             return (id, outbox, Down::Welcome { is_resumed: true, next });
         }
-        let outbox = Arc::new(Outbox::new(self.uplink.limit));
+        let outbox = Arc::new(Outbox::with_budget(self.uplink.limit, &self.downlinks.budget));
         let link = Downlink {
             node,
             peer: remote.peer(),

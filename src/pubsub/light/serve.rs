@@ -53,6 +53,8 @@ struct Server {
     outbox: Arc<Outbox>,
     /// Each unanswered call holds a permit.
     calls: Arc<Semaphore>,
+    /// Like `calls`, shared by all light nodes of this gateway.
+    all_calls: Arc<Semaphore>,
     /// Size of the calls that are not yet acknowledged.
     unacked: AtomicU64,
     ack_due: Notify,
@@ -73,7 +75,8 @@ pub(crate) async fn serve(hub: Arc<Hub>, inbound: Inbound) {
     let (id, outbox, welcome) = hub.state().open_downlink(&remote, (attachment, resumes), stream);
     let (calls, unacked) = (Arc::new(Semaphore::new(CALLS_MAX)), AtomicU64::new(0));
     let (node, ack_due) = (remote.id, Notify::new());
-    let server = Server { hub, id, node, attachment, outbox, calls, unacked, ack_due };
+    let all_calls = Arc::clone(&hub.state().downlinks.calls);
+    let server = Server { hub, id, node, attachment, outbox, calls, all_calls, unacked, ack_due };
     let (jobs, job_queue) = mpsc::channel(JOBS_MAX);
     // A drain has its own queue, so that it does not wait for grafts.
     let (drains, drain_queue) = mpsc::channel(1);
@@ -229,6 +232,7 @@ impl Server {
 
     async fn call(&self, id: u64, call: Call) -> Result<(), StreamError> {
         let permit = Arc::clone(&self.calls).acquire_owned().await;
+        let shared_permit = Arc::clone(&self.all_calls).acquire_owned().await;
         let size = call.cost();
         let outcome = self.begin(id, call)?;
         match self.unacked.fetch_add(size, Ordering::Relaxed) {
@@ -252,7 +256,7 @@ impl Server {
                 outcome = outcome => finish(&outbox, id, outcome),
                 () = outbox.ended() => {}
             }
-            drop(permit);
+            drop((permit, shared_permit));
         });
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Both ends of the peer streams, which carry messages between nodes, and their frames.
 
 pub(super) mod arrivals;
+pub(super) mod budget;
 pub(super) mod outbox;
 pub(super) mod peer_stream;
 pub(super) mod server;

@@ -4,11 +4,13 @@
 //! the losses.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use super::budget::{Budget, Charge};
 use super::wire::{self, Control};
 
 /// Maximum bytes per write, unless a single frame is larger.
@@ -19,11 +21,14 @@ const OVERHEAD: u64 = size_of::<Entry>() as u64;
 const URGENT_RESERVE: u64 = 64 * 1024;
 /// Size of a frame's length prefix on the wire.
 const PREFIX_LEN: u64 = 4;
+/// Number of slots that an outbox with a budget may keep allocated while it is empty.
+const IDLE_SLOTS_MAX: usize = 256;
 
 /// A bounded queue of frames that survives reconnects of its stream.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     limit: u64,
+    budget: Option<Arc<Budget>>,
     queue: Mutex<QueuedFrames>,
     notify: Notify,
     status: watch::Sender<Status>,
@@ -42,6 +47,8 @@ enum Status {
 struct QueuedFrames {
     entries: VecDeque<Entry>,
     bytes: u64,
+    /// Covers the unshared cost of all entries, if the outbox has a budget.
+    charge: Option<Charge>,
     /// The sequence number of the next message pushed.
     next: u64,
     /// One past the last sequence number that was sent or reported to the receiver as lost.
@@ -52,16 +59,46 @@ struct QueuedFrames {
     sent_bytes: u64,
 }
 
+impl QueuedFrames {
+    fn push(&mut self, entry: Entry) {
+        self.bytes += entry.cost();
+        if let Some(charge) = &mut self.charge {
+            charge.grow(entry.unshared_cost());
+        }
+        self.entries.push_back(entry);
+    }
+
+    fn pop(&mut self) -> Option<Entry> {
+        let entry = self.entries.pop_front()?;
+        self.bytes = self.bytes.saturating_sub(entry.cost());
+        if let Some(charge) = &mut self.charge {
+            charge.shrink(entry.unshared_cost());
+            // The budget does not cover unused slots, so free them after a burst.
+            let slots = IDLE_SLOTS_MAX.max(self.entries.len() * 4);
+            if self.entries.capacity() > slots {
+                self.entries.shrink_to(slots / 2);
+            }
+        }
+        Some(entry)
+    }
+}
+
 #[derive(Debug)]
 struct Entry {
     /// The sequence number, if the frame is a message.
     number: Option<u64>,
     frame: Bytes,
+    /// Covers the frame if other outboxes may hold it too.
+    shared: Option<Arc<Charge>>,
 }
 
 impl Entry {
     const fn cost(&self) -> u64 {
         OVERHEAD + self.frame.len() as u64
+    }
+
+    const fn unshared_cost(&self) -> u64 {
+        if self.shared.is_some() { OVERHEAD } else { self.cost() }
     }
 }
 
@@ -79,10 +116,18 @@ impl Outbox {
         Self::starting_at(0, limit)
     }
 
+    /// Creates an outbox that also counts against `budget`.
+    pub(crate) fn with_budget(limit: u64, budget: &Arc<Budget>) -> Self {
+        let mut outbox = Self { budget: Some(Arc::clone(budget)), ..Self::new(limit) };
+        outbox.queue.get_mut().charge = Some(budget.charge(0));
+        outbox
+    }
+
     /// Creates an outbox whose sequence starts at `number`. A nonzero start signals earlier losses.
     pub(crate) fn starting_at(number: u64, limit: u64) -> Self {
         Self {
             limit,
+            budget: None,
             queue: Mutex::new(QueuedFrames {
                 next: number,
                 announced: number,
@@ -100,10 +145,15 @@ impl Outbox {
 
     /// Numbers all messages and queues them until one does not fit. Returns the number queued.
     pub(crate) fn push_messages(&self, frames: &[Bytes]) -> usize {
+        self.push_shared(frames, None)
+    }
+
+    /// Like [`Outbox::push_messages`], for frames that `charge` covers once for all outboxes.
+    pub(crate) fn push_shared(&self, frames: &[Bytes], charge: Option<&Arc<Charge>>) -> usize {
         let size =
             |frames: &[Bytes]| frames.iter().map(|it| OVERHEAD + it.len() as u64).sum::<u64>();
         let mut queue = self.queue.lock();
-        let space = if self.is_open() { self.limit.saturating_sub(queue.bytes) } else { 0 };
+        let space = if self.is_open() { self.limit().saturating_sub(queue.bytes) } else { 0 };
         let is_partial = space < size(frames);
         let (mut kept, mut bytes) = (0, 0);
         for (number, frame) in (queue.next..).zip(frames) {
@@ -113,9 +163,8 @@ impl Outbox {
             }
             // The frames share one allocation. Copy them so that a few do not pin all of it.
             let frame = if is_partial { Bytes::copy_from_slice(frame) } else { frame.clone() };
-            let entry = Entry { number: Some(number), frame };
-            queue.bytes += entry.cost();
-            queue.entries.push_back(entry);
+            let shared = charge.filter(|_| !is_partial).cloned();
+            queue.push(Entry { number: Some(number), frame, shared });
             kept += 1;
         }
         queue.next += frames.len() as u64;
@@ -128,7 +177,7 @@ impl Outbox {
 
     /// Queues a control frame. Returns `false` if it was dropped.
     pub(crate) fn push_control(&self, control: &Control) -> bool {
-        self.push_within(self.limit, wire::control(control))
+        self.push_within(self.limit(), wire::control(control))
     }
 
     /// Queues a critical control frame, which may use the reserve beyond the limit.
@@ -138,16 +187,18 @@ impl Outbox {
 
     /// Like [`Outbox::push_urgent`], for an encoded frame.
     pub(crate) fn push_urgent_frame(&self, frame: Bytes) -> bool {
-        self.push_within(self.limit.saturating_add(URGENT_RESERVE), frame)
+        let is_exhausted = self.budget.as_ref().is_some_and(|it| it.is_exhausted());
+        let limit = if is_exhausted { self.limit() } else { self.limit };
+        self.push_within(limit.saturating_add(URGENT_RESERVE), frame)
     }
 
     /// Queues an unnumbered frame. Returns `false` if it was dropped.
     pub(crate) fn push_frame(&self, frame: Bytes) -> bool {
-        self.push_within(self.limit, frame)
+        self.push_within(self.limit(), frame)
     }
 
     fn push_within(&self, limit: u64, frame: Bytes) -> bool {
-        let entry = Entry { number: None, frame };
+        let entry = Entry { number: None, frame, shared: None };
         let is_queued = self.push(&mut self.queue.lock(), limit, entry);
         if is_queued {
             self.notify.notify_one();
@@ -160,8 +211,7 @@ impl Outbox {
         if bytes > limit || *self.status.borrow() != Status::Open {
             return false;
         }
-        queue.bytes = bytes;
-        queue.entries.push_back(entry);
+        queue.push(entry);
         true
     }
 
@@ -202,8 +252,7 @@ impl Outbox {
             if size > 0 && size + entry.frame.len() > BATCH_MAX {
                 break;
             }
-            let Some(entry) = queue.entries.pop_front() else { break };
-            queue.bytes = queue.bytes.saturating_sub(entry.cost());
+            let Some(entry) = queue.pop() else { break };
             if let Some(number) = entry.number {
                 queue.sent += 1;
                 if expected != Some(number) {
@@ -238,6 +287,7 @@ impl Outbox {
         queue.entries = VecDeque::new();
         queue.announced = queue.next;
         queue.bytes = 0;
+        queue.charge = None;
         drop(queue);
         self.notify.notify_one();
     }
@@ -262,9 +312,9 @@ impl Outbox {
         let _ended = status.wait_for(|status| *status == Status::Discarded).await;
     }
 
-    /// Returns the capacity in bytes.
-    pub(crate) const fn limit(&self) -> u64 {
-        self.limit
+    /// Returns the current capacity in bytes.
+    pub(crate) fn limit(&self) -> u64 {
+        self.budget.as_ref().map_or(self.limit, |budget| budget.capacity(self.limit))
     }
 
     pub(crate) fn stats(&self) -> OutboxStats {
@@ -325,6 +375,22 @@ mod tests {
             assert_eq!(runs(outbox.take().await.unwrap()), [Some(number), None]);
         }
         assert_eq!(runs(outbox.take().await.unwrap()), [Some(2), None, None]);
+    }
+
+    #[test]
+    fn a_budget_bounds_all_outboxes_and_is_released_with_their_frames() {
+        let budget = Budget::new(2 << 20);
+        let outboxes = [(); 50].map(|()| Outbox::with_budget(1 << 20, &budget));
+        let frames = vec![payload(10_000); 100];
+        let kept = outboxes.each_ref().map(|it| it.push_messages(&frames));
+        assert_eq!((kept[0], kept[2], kept[49]), (100, 3, 0));
+        assert!(budget.used() < (2 << 20) + 32 * 1024);
+        assert!(outboxes[49].push_urgent(&Control::Attached { id: 1 }));
+        assert_eq!(runs(outboxes[49].try_take()), [None, Some(100)]);
+        outboxes[0].discard();
+        assert_eq!(outboxes[49].push_messages(&frames), 3);
+        drop(outboxes);
+        assert_eq!(budget.used(), 0);
     }
 
     #[tokio::test]

@@ -11,7 +11,7 @@ use super::inbox::Origin;
 use super::pending::{Event, ResponderSite};
 use super::responders::{Choice, Limits, ResponderId, Responders};
 use crate::ids::NodeId;
-use crate::pubsub::config::NAME_MAX_CAP;
+use crate::pubsub::config::{GATEWAY_FACTOR, NAME_MAX_CAP};
 use crate::pubsub::hub::State;
 use crate::pubsub::subscribers::deliver::detach;
 use crate::pubsub::subscribers::table::SubscriberId;
@@ -27,14 +27,15 @@ pub(in crate::pubsub) struct Relay {
     downlinks: BTreeMap<ResponderId, SubscriberId>,
     /// The unanswered requests, by downlink and id.
     sent: BTreeMap<(SubscriberId, u64), (ResponderId, Origin)>,
+    sent_max: usize,
 }
 
 impl Relay {
     pub(super) fn new(config: &Config) -> Self {
         // The light node enforces the limits of each responder.
         let requests = config.requests_max as u64;
-        let limits =
-            Limits { name: NAME_MAX_CAP, responders: usize::MAX, requests, ..Limits::of(config) };
+        let responders = config.subscriptions_max.saturating_mul(GATEWAY_FACTOR);
+        let limits = Limits { name: NAME_MAX_CAP, responders, requests, ..Limits::of(config) };
         let (by_downlink, downlinks, sent) = Default::default();
         Self {
             responders: Responders::new(limits),
@@ -42,6 +43,7 @@ impl Relay {
             by_downlink,
             downlinks,
             sent,
+            sent_max: config.requests_max.saturating_mul(GATEWAY_FACTOR),
         }
     }
 
@@ -93,6 +95,10 @@ impl State {
         origin: Origin,
     ) -> Option<Refusal> {
         let (id, relay) = (self.next_number(), &mut self.requests.relay);
+        if relay.sent.len() >= relay.sent_max && relay.responders.has(channel) {
+            let (waiting, limit) = (relay.sent.len() as u64, relay.sent_max as u64);
+            return Some(Refusal::Busy { waiting, limit, is_bytes: false });
+        }
         let responder = match relay.responders.choose(channel, 0) {
             Choice::Chosen(responder) => responder,
             Choice::Busy { waiting, limit, .. } => {

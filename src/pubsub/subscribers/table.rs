@@ -8,7 +8,7 @@ use bytes::Bytes;
 use indexmap::{IndexMap, IndexSet};
 
 use super::patterns::Patterns;
-use crate::pubsub::config::NAME_MAX_CAP;
+use crate::pubsub::config::{GATEWAY_FACTOR, NAME_MAX_CAP};
 use crate::pubsub::{Config, Error, Kind};
 
 /// Identifies a local subscriber for the lifetime of the process.
@@ -46,7 +46,11 @@ impl Limits {
 
     /// Returns the limits of a table in which each subscriber is a whole light node.
     pub(crate) const fn of_light_nodes(config: &Config) -> Self {
-        Self { name: NAME_MAX_CAP, per_subscriber: config.subscriptions_max, total: usize::MAX }
+        Self {
+            name: NAME_MAX_CAP,
+            per_subscriber: config.subscriptions_max,
+            total: config.subscriptions_max.saturating_mul(GATEWAY_FACTOR),
+        }
     }
 }
 

@@ -289,3 +289,45 @@ async fn a_light_node_that_leaves_loses_nothing_and_one_that_dies_is_reported() 
     assert_eq!(timeout(TIMEOUT, subscriber.receive()).await, Ok(Ok(Delivery::Lost(lost))));
     assert!(fleet.node(1).hub().state().downlinks.links.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_bounds_the_sum_of_its_queues_and_counts_the_losses() {
+    let config = Config { outbox_max: bytesize::ByteSize::kib(64), ..Config::default() };
+    let (fleet, mut subscribers) = (Fleet::start(1, &[1; 13], config).await, Vec::new());
+    for number in 2..=13 {
+        subscribers.push(fleet.subscribe(number, Kind::Pattern, &format!("*<{number}>*")).await);
+    }
+    let budget = Arc::clone(&fleet.node(1).hub().state().downlinks.budget);
+    let separate: Vec<_> = (2..=13).map(|number| format!("<{number}>")).collect();
+    // A message for all nodes is stored once, so it fits.
+    for (channels, fits) in [(vec![separate.concat()], true), (separate, false)] {
+        for channel in &channels {
+            publish(fleet.node(1), channel, vec![0; 60_000]);
+        }
+        assert!(budget.used() <= 8 * 64 * 1024);
+        let mut lost = 0;
+        for subscriber in &subscribers {
+            let delivery = timeout(TIMEOUT, subscriber.receive()).await.unwrap().unwrap();
+            if let Delivery::Lost(report) = delivery {
+                lost += report.count.unwrap();
+            }
+        }
+        assert_eq!((lost, budget.used()), (if fits { 0 } else { 8 }, 0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscription_beyond_the_total_of_a_gateway_reports_a_loss() {
+    let config = Config { subscriptions_max: 1, ..Config::default() };
+    let (fleet, mut subscribers) = (Fleet::start(1, &[1; 10], config).await, Vec::new());
+    for number in 2..=9 {
+        subscribers.push(fleet.subscribe(number, Kind::Channel, "c").await);
+    }
+    let refused = fleet.subscribe(10, Kind::Channel, "c").await;
+    assert!(matches!(refused.try_receive(), Ok(Some(Delivery::Lost(_)))));
+    assert_eq!(count(fleet.node(1), Kind::Channel, "c").await, 8);
+    subscribers.pop();
+    fleet.settle().await;
+    publish(fleet.node(1), "c", "later");
+    wait_until("the message", || try_next(&refused).is_some()).await;
+}
