@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::Node;
@@ -148,8 +148,7 @@ async fn execute(node: &Node, request: Option<Request>) -> Result<Body, String> 
 /// Starts a backup, or an RDB file for [`Request::Rdb`]. A light node relays its gateway's, so that
 /// it needs no copy.
 pub(crate) async fn backup(node: &Node, format: Request) -> Result<Chunks, String> {
-    let gateway = node.consensus().gateway().borrow().as_ref().and_then(|peer| peer.id);
-    let Some(gateway) = gateway else {
+    if node.consensus().gateway().borrow().is_none() {
         let chunks = if format == Request::Rdb {
             node.backup_for_redis().await
         } else {
@@ -157,7 +156,36 @@ pub(crate) async fn backup(node: &Node, format: Request) -> Result<Chunks, Strin
         };
         let mut chunks = chunks.map_err(|error| error.to_string())?;
         return Ok(stream::poll_fn(move |cx| chunks.poll_recv(cx)).map(Ok).boxed());
-    };
+    }
+    backup_at_gateway(node, format).await
+}
+
+/// Like [`backup`] on a light node, but returns a channel, which closes early if the stream breaks.
+pub(super) async fn relay_backup(
+    node: &Node,
+    format: Request,
+) -> Result<mpsc::Receiver<Bytes>, String> {
+    let mut chunks = backup_at_gateway(node, format).await?;
+    let (sender, receiver) = mpsc::channel(1);
+    tokio::spawn(async move {
+        while let Ok(permit) = sender.reserve().await
+            && let Some(chunk) = chunks.next().await
+        {
+            match chunk {
+                Ok(chunk) => permit.send(chunk),
+                Err(error) => {
+                    tracing::error!(%error, "the backup from the gateway is incomplete");
+                    break;
+                }
+            }
+        }
+    });
+    Ok(receiver)
+}
+
+async fn backup_at_gateway(node: &Node, format: Request) -> Result<Chunks, String> {
+    let gateway = node.consensus().gateway().borrow().as_ref().and_then(|peer| peer.id);
+    let gateway = gateway.ok_or("this node has no gateway")?;
     let source = node.connect(gateway, SERVICE).await.map_err(|error| error.to_string())?;
     let source = exchange(source, format, &gateway.to_string()).await?;
     Ok(stream::try_unfold(source, read_chunk).boxed())

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::reads::Freshness;
 use super::script_pubsub::PubSubExchange;
-use super::{Error, Node};
+use super::{Error, Node, operator};
 use crate::codec;
 use crate::command::users::{self, Caller};
 use crate::command::{Command, ListCommand, Operation, Reply, Request};
@@ -247,14 +247,23 @@ impl Node {
     /// The state is encoded on a separate thread as the chunks are consumed. The last chunk marks
     /// the file as complete. A light node takes a copy of the state first.
     ///
+    /// A node that cannot take a copy streams the backup from its gateway. If that gateway fails,
+    /// or no chunk is consumed for 30 s, the channel closes early. Use
+    /// [`Backup::read`](consensus::Backup::read) to verify such a file.
+    ///
     /// # Errors
-    /// Fails if no leader confirms the read in time, or the node has stopped. A node that cannot
-    /// take a copy logs why, and returns [`Error::Stopped`]: use another node.
+    /// Fails if no leader confirms the read in time, or the node has stopped. Returns
+    /// [`Error::TryAgain`] if the gateway does not start the backup.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn backup(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
-        self.consensus().backup().await.map_err(|error| self.backup_error(error))
+        match self.consensus().backup().await {
+            Err(consensus::Error::Fatal(_)) if !self.has_copy() => {
+                self.relay_backup(operator::Request::Backup).await
+            }
+            result => result.map_err(|error| self.client_error(error)),
+        }
     }
 
     /// Like [`Node::backup`], but produces an RDB file that Redis can load. Bound state is omitted.
@@ -265,15 +274,25 @@ impl Node {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn backup_for_redis(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
-        self.consensus().backup_for_redis().await.map_err(|error| self.backup_error(error))
+        match self.consensus().backup_for_redis().await {
+            Err(consensus::Error::Fatal(_)) if !self.has_copy() => {
+                self.relay_backup(operator::Request::Rdb).await
+            }
+            result => result.map_err(|error| self.client_error(error)),
+        }
     }
 
-    fn backup_error(&self, error: consensus::Error) -> Error {
-        // The public error has no variant that could carry the reason.
-        if let consensus::Error::Fatal(reason) = &error {
-            tracing::warn!("cannot make a backup: {reason}");
-        }
-        self.client_error(error)
+    async fn relay_backup(
+        &self,
+        format: operator::Request,
+    ) -> Result<mpsc::Receiver<Bytes>, Error> {
+        // Waits for a gateway, and fails as on a replica if there is no leader.
+        self.confirm(self.consensus().deadline()).await?;
+        operator::relay_backup(self, format).boxed().await.map_err(|reason| {
+            // The public error has no variant that could carry the reason.
+            tracing::warn!("cannot get a backup from the gateway: {reason}");
+            Error::TryAgain
+        })
     }
 
     pub(super) async fn confirm(&self, deadline: Instant) -> Result<Timestamp, Error> {

@@ -135,6 +135,29 @@ async fn a_light_node_relays_a_backup() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_cannot_take_a_copy_makes_complete_backups() {
+    let network = MemoryNetwork::new(1);
+    let (_voters, [light, _other]) = fleet(&network).await;
+    light.command(command("SET a needle")).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("backup");
+    for (chunks, is_rdb) in [(light.backup().await, false), (light.backup_for_redis().await, true)]
+    {
+        let (mut chunks, mut bytes) = (chunks.unwrap(), Vec::new());
+        while let Some(chunk) = chunks.recv().await {
+            bytes.extend(chunk);
+        }
+        assert_eq!(bytes.starts_with(b"REDIS"), is_rdb);
+        assert!(bytes.windows(6).any(|it| it == b"needle"));
+        std::fs::write(&path, bytes).unwrap();
+        crate::consensus::Backup::read(&path, Default::default()).unwrap();
+    }
+    assert!(!light.has_copy());
+    network.isolate(light.address());
+    assert_ne!(light.backup().await.unwrap_err(), crate::node::Error::Stopped);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_demotion_is_not_a_death() {
     let network = MemoryNetwork::new(1);
     let start_one = |number| start_as(&network, number, CopyMode::Count(3));
