@@ -145,7 +145,7 @@ pub(crate) async fn run(shared: Arc<Observers>) {
     }
 }
 
-fn fill_ring(shared: &Observers) {
+pub(crate) fn fill_ring(shared: &Observers) {
     let bytes_max =
         usize::try_from(shared.replica.config.relay_bytes.as_u64()).unwrap_or(usize::MAX);
     let applied = shared.replica.state.applied_index();

@@ -2,11 +2,14 @@
 //!
 //! Entries that other nodes may rely on must stay in the log.
 
-use openraft::raft::AppendEntriesRequest;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::vote::RaftLeaderId;
 
 use super::*;
 use crate::consensus::observers::intake::Intake;
+use crate::consensus::observers::relay::fill_ring;
+use crate::consensus::observers::ring::Lookup;
 use crate::consensus::replica::raft::{LogEntry, LogId, SnapshotMeta, Types, Vote};
 use crate::consensus::witness::{Look, Seen, Witness};
 use crate::storage::SimDisk;
@@ -129,4 +132,46 @@ async fn possibly_committed_entries_stay_until_a_snapshot_covers_them() {
     let more = AppendEntriesRequest { prev_log_id: Some(id(5, 9)), ..request(5, &[(5, 10)]) };
     intake.append(more).await.unwrap();
     until("what is behind it", || shared.replica.state.applied_index() == 10).await;
+}
+
+/// Relays entry `index` of term 3 under the vote of `term`, and waits until it is applied.
+async fn relay_entry(node: &TestNode, term: u64, index: u64) {
+    let (replica, mut partial_snapshot) = (&node.consensus.shared.replica, None);
+    let mut intake = Intake::new(replica, &mut partial_snapshot);
+    let prev_log_id = index.checked_sub(1).map(|index| id(3, index));
+    let entry = AppendEntriesRequest { prev_log_id, ..request(term, &[(3, index)]) };
+    intake.append(entry).await.unwrap();
+    until("the entry", || replica.state.position().0 == Some(id(3, index))).await;
+    intake.close().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_observer_accepts_a_frame_from_before_an_election() {
+    let node = node(&MemoryNetwork::new(1), 1).await;
+    relay_entry(&node, 4, 0).await;
+    relay_entry(&node, 3, 1).await;
+    assert_eq!(node.consensus.shared.replica.log.vote().unwrap().leader_id, leader(4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_frame_encoded_during_an_election_is_dropped_when_it_is_won() {
+    let node = node(&MemoryNetwork::new(1), 1).await;
+    let observers = &node.consensus.shared.requests.observers;
+    let (raft, ring) = (observers.replica.raft(), &observers.followers.ring);
+    let current_vote = || raft.server_metrics().borrow_watched().vote;
+    relay_entry(&node, 3, 0).await;
+    relay_entry(&node, 3, 1).await;
+    let vote = Vote { leader_id: leader(4), committed: false };
+    let request =
+        VoteRequest { leadership_transfer: true, ..VoteRequest::new(vote, Some(id(3, 2))) };
+    assert!(raft.vote(request).await.unwrap().vote_granted);
+    until("the election", || current_vote() == vote).await;
+    ring.lock().reset(Some(0));
+    fill_ring(observers);
+    assert!(matches!(ring.lock().find(1), Lookup::Frames { .. }));
+
+    relay_entry(&node, 4, 2).await;
+    until("the new leader", || current_vote().committed).await;
+    fill_ring(observers);
+    assert_eq!(ring.lock().find(1), Lookup::Log { until: 1 });
 }
