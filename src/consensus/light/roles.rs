@@ -35,7 +35,8 @@ const SWITCH_TIMEOUT: Duration = Duration::from_millis(200);
 const SWITCH_LAG_MAX: u64 = 1024;
 /// How long light nodes get to move away, and how long a switch must last before the next step.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
-
+/// How long a switch to the copy waits for a gateway to report the end of this node's session.
+const SESSION_END_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a light node may take to find the other survivors before a recovery.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -220,6 +221,11 @@ pub(crate) fn stand_by(shared: &Light) -> bool {
 
 async fn switch_to_copy(shared: &Light) {
     let (replica, state) = (&shared.replica, &shared.replica.state);
+    // A snapshot does not show which values an ended session still owned, but a feed does.
+    let deadline = Instant::now() + SESSION_END_TIMEOUT;
+    while replica.has_missed_session_end() && !replica.votes() && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
+    }
     let (formation, before) = (replica.links.formation(), state.mirror.lock().history.formation);
     if replica.cursor(formation).index > state.applied_index().saturating_add(SWITCH_LAG_MAX) {
         return;

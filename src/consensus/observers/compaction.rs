@@ -36,6 +36,7 @@ impl Compaction {
     /// In-memory snapshots are cheap, so they start at a third of the limit.
     pub(crate) async fn trim_log(&mut self, shared: &Observers) {
         let replica = &*shared.replica;
+        replica.state.feeds.trim_excerpts(replica.log.purged().map_or(0, |id| id.index()));
         let limit =
             usize::try_from(replica.config.snapshot_log_bytes.as_u64()).unwrap_or(usize::MAX);
         let size = replica.log.size().1;

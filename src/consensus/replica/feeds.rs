@@ -23,8 +23,10 @@ use crate::keyspace::{Event, Excerpt, ExcerptChange, Keyspace, Outcome};
 /// Once all queues together exceed this size, each one above [`BACKLOG_MIN`] is closed.
 const QUEUED_MAX: usize = 256 * 1024 * 1024;
 const BACKLOG_MIN: usize = 1024 * 1024;
-/// Maximum total size of the remembered excerpts of ended sessions.
-const REMEMBERED_MAX: usize = 32 * 1024 * 1024;
+/// Up to this total size, the excerpts of ended sessions are kept even after the log is purged.
+const REMEMBERED_MIN: usize = 32 * 1024 * 1024;
+/// Maximum total size of the excerpts of ended sessions.
+const REMEMBERED_MAX: usize = 256 * 1024 * 1024;
 /// Estimated memory of an excerpt beyond its encoded size.
 const EXCERPT_COST: usize = 2048;
 
@@ -119,14 +121,23 @@ pub(super) struct FeedEffects {
     pub(super) has_messages: bool,
 }
 
+/// The last excerpt of an ended session.
+#[derive(Debug)]
+struct Remembered {
+    /// The entry that ended the session.
+    index: u64,
+    excerpt: Excerpt,
+    size: usize,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Feeds {
     pub(crate) open: watch::Sender<BTreeMap<NodeId, Arc<Feed>>>,
     total: Arc<AtomicUsize>,
     /// Ended sessions that have not yet been reported to all light nodes.
     pub(crate) ended: Mutex<Vec<EndedSession>>,
-    /// The last excerpts of ended sessions with their sizes, oldest first, and their total size.
-    remembered: Mutex<(VecDeque<(Excerpt, usize)>, usize)>,
+    /// The last excerpts of ended sessions, oldest first, and their total size.
+    remembered: Mutex<(VecDeque<Remembered>, usize)>,
 }
 
 impl Feeds {
@@ -181,16 +192,28 @@ impl Feeds {
         let is_wanted = |it: &&Excerpt| {
             it.session.as_ref().is_some_and(|(id, it)| (*id, it.node) == (session, node))
         };
-        self.remembered.lock().0.iter().map(|(excerpt, _)| excerpt).rfind(is_wanted).cloned()
+        self.remembered.lock().0.iter().map(|it| &it.excerpt).rfind(is_wanted).cloned()
     }
 
-    fn remember(&self, excerpt: Excerpt) {
+    fn remember(&self, index: u64, excerpt: Excerpt) {
         let size = codec::size_of(&excerpt) + EXCERPT_COST;
         let (excerpts, total) = &mut *self.remembered.lock();
-        excerpts.push_back((excerpt, size));
+        excerpts.push_back(Remembered { index, excerpt, size });
         *total += size;
-        while let Some((_, size)) = excerpts.pop_front_if(|_| *total > REMEMBERED_MAX) {
-            *total -= size;
+        while let Some(oldest) = excerpts.pop_front_if(|_| *total > REMEMBERED_MAX) {
+            *total -= oldest.size;
+        }
+    }
+
+    /// Drops old excerpts of sessions that ended at or before `purged`.
+    ///
+    /// Later ones stay, because a replica could still learn of their end from the log.
+    pub(crate) fn trim_excerpts(&self, purged: u64) {
+        let (excerpts, total) = &mut *self.remembered.lock();
+        while let Some(oldest) =
+            excerpts.pop_front_if(|it| *total > REMEMBERED_MIN && it.index <= purged)
+        {
+            *total -= oldest.size;
         }
     }
 
@@ -214,7 +237,7 @@ impl Feeds {
     ) {
         let ended = ended_session(&outcome.event);
         if let Some(excerpt) = effects.last_excerpt.filter(|_| ended.is_some()) {
-            self.remember(*excerpt);
+            self.remember(index, *excerpt);
         }
         let open = self.open.borrow();
         if open.is_empty() {
@@ -295,4 +318,29 @@ pub(super) fn excerpt_before(keyspace: &Keyspace, action: &Action) -> Option<Box
     // A node stays light for a while after its role has changed, so look at the whole fleet.
     let has_light_nodes = sessions.values().any(|it| it.role != SessionRole::Pinned);
     ending.filter(|_| has_light_nodes).map(|it| Box::new(keyspace.excerpt(it.node)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::Placement;
+    use crate::keyspace::Session;
+
+    #[test]
+    fn an_excerpt_stays_while_its_end_is_in_the_log_up_to_a_limit() {
+        let (feeds, node) = (Feeds::default(), NodeId::from_random(1));
+        let name = Bytes::from(vec![0; REMEMBERED_MIN * 3 / 4]);
+        for index in 1..=12 {
+            let placement = Placement::new("light", ([10, 0, 0, 1], 7000).into());
+            let mut excerpt = Excerpt::default();
+            excerpt.session = Some((SessionId(index), Session::new(node, placement, 0)));
+            excerpt.claims.insert(name.clone(), (1, false));
+            feeds.remember(index, excerpt);
+        }
+        for (purged, oldest) in [(0, 3), (5, 6), (12, 12)] {
+            feeds.trim_excerpts(purged);
+            let found = (1..=12).find(|id| feeds.recall(node, SessionId(*id)).is_some());
+            assert_eq!(found, Some(oldest));
+        }
+    }
 }

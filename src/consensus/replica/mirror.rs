@@ -174,6 +174,17 @@ impl Replica {
         gate.exclusive(work)
     }
 
+    /// Returns `true` if this node's session has ended in the copy, but not yet in the mirror.
+    pub(crate) fn has_missed_session_end(&self) -> bool {
+        let has_missed = |mirror: &mut Mirror| {
+            let has_ended = |id: &SessionId| self.state.with(|it| !it.sessions().contains_key(id));
+            self.links.is_formation(mirror.history.formation)
+                && self.state.applied_index() > mirror.index
+                && mirror.excerpt.session.as_ref().is_some_and(|(id, _)| has_ended(id))
+        };
+        self.with_mirror(has_missed) == Some(true)
+    }
+
     /// Starts to serve from the copy. Returns `false` if the copy is older than the mirror.
     pub(crate) fn switch_to_copy(&self) -> bool {
         let state = &self.state;
