@@ -17,7 +17,7 @@ use crate::consensus::CopyMode;
 use crate::node::*;
 use crate::pubsub::Kind;
 use crate::rooms::{Conditions, Order, Row, Search, Sort};
-use crate::transport::MemoryNetwork;
+use crate::transport::{Link, MemoryNetwork};
 
 const AUTO: CopyMode = CopyMode::Count(3);
 
@@ -267,6 +267,22 @@ async fn a_cut_ends_claims_and_bound_state_comes_back() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_value_deleted_during_a_cut_stays_deleted_if_the_node_fetches_a_copy() {
+    let TestFleet { network, light, other, .. } = TestFleet::start(AUTO).await;
+    eventually(|| !*light.consensus().watch_following().borrow()).await;
+    for words in ["SET kept 1", "SET deleted 1"] {
+        light.bound().command(command(words)).await.unwrap();
+    }
+    network.isolate(light.address());
+    assert_eq!(exec(&other, "DEL deleted").await, Reply::Integer(1));
+    until(&other, "GET kept", &Reply::Nil).await;
+    assert!(light.consensus().follow());
+    network.heal();
+    until(&other, "GET kept", &bulk("1")).await;
+    assert_eq!(exec(&other, "GET deleted").await, Reply::Nil);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_program_that_hangs_loses_its_bound_state_until_it_resumes() {
     let TestFleet { light, other, .. } = TestFleet::start(CopyMode::Never).await;
     light.bound().command(command("SET mine 1")).await.unwrap();
@@ -333,4 +349,35 @@ async fn calls_survive_when_all_replicas_leave_at_once() {
     let never = join(&network, 6, CopyMode::Never).await;
     check_calls_survive(&never, &light, join_all(replicas.iter().map(Node::leave)).map(drop)).await;
     assert!(light.has_copy() && !never.has_copy());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_far_region_gets_one_replica_as_its_gateway() {
+    let network = MemoryNetwork::new(1);
+    let slow = Link { delay: Duration::from_millis(30), ..Link::default() };
+    for near in [1, 2, 3].map(address) {
+        for far in [4, 5].map(address) {
+            network.set_link(near, far, slow);
+            network.set_link(far, near, slow);
+        }
+    }
+    let _near = join_all([1, 2, 3].map(|number| join(&network, number, AUTO))).await;
+    let mut far = Vec::new();
+    for number in [4, 5] {
+        // A node that may bootstrap would start as a replica.
+        let mut config = config(number, &[1, 2, 3], Config::default().cluster.bootstrap_expect);
+        config.cluster.join_only = true;
+        let node = Node::assemble_with_copy(config, parts(&network, number), AUTO).await.unwrap();
+        in_time(node.ready()).await;
+        far.push(node);
+    }
+    assert!(!far.iter().any(Node::has_copy));
+    eventually(|| far.iter().any(Node::has_copy)).await;
+    far.sort_by_key(Node::has_copy);
+    let [light, replica] = far.try_into().unwrap();
+    let is_served = || replica.consensus().light_nodes() == [light.id()];
+    eventually(is_served).await;
+    // Long enough for a demotion, or for the leader to accept a second volunteer.
+    assert!(timeout(Duration::from_secs(35), eventually(|| !is_served())).await.is_err());
+    assert_eq!(exec(&light, "INCR n").await, Reply::Integer(1));
 }
