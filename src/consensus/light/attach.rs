@@ -148,7 +148,9 @@ fn is_silent(shared: &Light, gateway: Peer) -> bool {
     // Just under one interval of pings, or two in a large fleet, where a false alarm costs more.
     let intervals = if may_be_crowded(shared) { 2 } else { 1 };
     let round_trip = replica.links.transport.min_rtt(&gateway).unwrap_or_default();
-    let limit = replica.stretched(replica.timing().session_timeout / 5 * intervals);
+    // The leader may wait only three timeouts, however slow this node is. The move needs two.
+    let session_timeout = replica.timing().session_timeout;
+    let limit = replica.stretched(session_timeout / 5 * intervals).min(session_timeout);
     replica.uplink.silence() > limit.max(round_trip * 3)
         || gateway.id.is_some_and(|id| shared.survival.dead.borrow().contains(&id))
 }
@@ -261,6 +263,7 @@ async fn search(shared: &Light, formation: FormationId, current: Option<Peer>) -
         let mut peers = candidates(shared).into_iter().filter(|it| Some(*it) != current);
         let mut attempts = FuturesUnordered::new();
         let head_start = replica.stretched(HEAD_START) * if may_be_crowded(shared) { 4 } else { 1 };
+        let head_start = head_start.min(HELLO_TIMEOUT);
         loop {
             attempts.extend(peers.next().map(|peer| greet(shared, formation, peer, is_urgent)));
             match timeout(head_start, attempts.next()).await {

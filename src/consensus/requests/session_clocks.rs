@@ -17,6 +17,11 @@ const STALL_THRESHOLD: Duration = Duration::from_millis(500);
 
 /// A light node's timeout is this many times longer while its gateway is silent too.
 const ORPHAN_FACTOR: u32 = 3;
+/// The factor while other light nodes still come back late. Those of a dead gateway all dial at
+/// once, so the rest may be waiting for their turn.
+const QUEUE_FACTOR: u32 = 10;
+/// With fewer sessions, no such queue forms.
+const QUEUE_SESSIONS_MIN: usize = 64;
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -30,6 +35,44 @@ struct Inner {
     /// The effective timeout, and when it last matched the setting. A shorter setting takes effect
     /// only once the old timeout has elapsed, so that every live node learns of it first.
     timeout: Option<(Duration, Instant)>,
+    /// When a session last came back after more than the timeout.
+    last_return: Option<Instant>,
+}
+
+impl Inner {
+    /// Restarts the clock of `session`. Returns `false` if it has none.
+    fn touch(&mut self, session: SessionId, now: Instant) -> bool {
+        let Some(seen_at) = self.last_seen.get_mut(&session) else { return false };
+        if self.timeout.is_some_and(|(timeout, _)| now - *seen_at > timeout) {
+            self.last_return = Some(now);
+        }
+        *seen_at = now;
+        true
+    }
+
+    /// Returns the sessions that have been silent for longer than their limit.
+    fn silent(
+        &self,
+        now: Instant,
+        timeout: Duration,
+        is_replica: impl Fn(&SessionId) -> bool,
+    ) -> Vec<SessionId> {
+        let has_queue = self.last_seen.len() >= QUEUE_SESSIONS_MIN
+            && self.last_return.is_some_and(|at| now - at <= timeout);
+        let orphan_timeout =
+            timeout.saturating_mul(if has_queue { QUEUE_FACTOR } else { ORPHAN_FACTOR });
+        let is_silent = |(session, seen_at): &(&SessionId, &Instant)| {
+            let is_orphan = || match self.gateway_of.get(session) {
+                Some(gateway) => gateway
+                    .and_then(|it| self.gateways.get(&it))
+                    .is_none_or(|(first, _)| first > *seen_at),
+                None => !is_replica(session),
+            };
+            let silence = now.duration_since(**seen_at);
+            silence > timeout && (silence > orphan_timeout || !is_orphan())
+        };
+        self.last_seen.iter().filter(is_silent).map(|(id, _)| *id).collect()
+    }
 }
 
 /// The time of each session's last activity, as seen by the leader.
@@ -38,9 +81,7 @@ pub(crate) struct SessionClocks(Mutex<Inner>);
 
 impl SessionClocks {
     pub(crate) fn touch(&self, session: SessionId) {
-        if let Some(seen_at) = self.0.lock().last_seen.get_mut(&session) {
-            *seen_at = Instant::now();
-        }
+        self.0.lock().touch(session, Instant::now());
     }
 
     pub(crate) fn touch_directly(&self, session: SessionId) {
@@ -52,8 +93,7 @@ impl SessionClocks {
         let (inner, now) = (&mut *self.0.lock(), Instant::now());
         inner.gateways.entry(gateway).or_insert((now, now)).1 = now;
         for (session, is_late) in sessions {
-            if let Some(seen_at) = inner.last_seen.get_mut(session) {
-                *seen_at = now;
+            if inner.touch(*session, now) {
                 inner.gateway_of.insert(*session, (!is_late).then_some(gateway));
             }
         }
@@ -96,20 +136,38 @@ impl SessionClocks {
         let (timeout, _) = *inner.timeout.insert(longer.unwrap_or((setting, now)));
         let timeout = timeout.saturating_mul(replica.links.transport.load().grace_factor());
         inner.gateways.retain(|_, (_, last)| now - *last <= setting / 2);
-        let is_silent = |(session, seen_at): &(&SessionId, &Instant)| {
-            let is_orphan = || match inner.gateway_of.get(session) {
-                Some(gateway) => gateway
-                    .and_then(|it| inner.gateways.get(&it))
-                    .is_none_or(|(first, _)| first > *seen_at),
-                None => !replicas.contains_key(session),
-            };
-            let silence = now.duration_since(**seen_at);
-            silence > timeout && (silence > timeout.saturating_mul(ORPHAN_FACTOR) || !is_orphan())
-        };
-        inner.last_seen.iter().filter(is_silent).map(|(id, _)| *id).collect()
+        inner.silent(now, timeout, |session| replicas.contains_key(session))
     }
 
     pub(crate) fn step_down(&self) {
         *self.0.lock() = Inner::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the second in which a dead orphan times out, if `returns` others come back one a
+    /// second.
+    fn expiry(sessions: u64, returns: u64) -> Option<u64> {
+        let (start, timeout, dead) = (Instant::now(), Duration::from_secs(2), SessionId(sessions));
+        let last_seen = (1..=sessions).map(|id| (SessionId(id), start)).collect();
+        let mut inner = Inner { last_seen, timeout: Some((timeout, start)), ..Inner::default() };
+        (1..60).find(|second| {
+            let now = start + Duration::from_secs(*second);
+            if *second <= returns {
+                inner.touch(SessionId(*second), now);
+            }
+            inner.silent(now, timeout, |_| false).contains(&dead)
+        })
+    }
+
+    #[test]
+    fn orphans_get_more_time_only_while_a_crowd_comes_back() {
+        assert_eq!(expiry(100, 0), Some(7));
+        assert_eq!(expiry(100, 10), Some(13));
+        assert_eq!(expiry(100, 50), Some(21));
+        assert_eq!(expiry(20, 10), Some(7));
     }
 }
