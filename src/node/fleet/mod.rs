@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use tokio::time::Instant;
 
 pub(super) use self::bootstrap::BootstrapMode;
 pub(super) use self::facts::{initial_facts, is_in_memory};
@@ -30,6 +31,11 @@ use super::{Node, StartError};
 use crate::consensus::{Backup, Record};
 use crate::ids::FormationId;
 use crate::transport::{self, Socket};
+
+/// How long a node that returns to gossip stays there, whatever the seeds advise.
+///
+/// Two seeds may disagree until both see the node. Each return adds a member to everyone's gossip.
+const REJOIN_STAY: Duration = Duration::from_secs(2);
 
 /// A fleet node's interface to the other processes and stored state of its machine.
 #[async_trait]
@@ -70,8 +76,8 @@ impl Fleet {
 
 /// Keeps the node in a cluster and reports problems, until the node leaves.
 pub(super) async fn run(node: &Node, mode: BootstrapMode, mut backup: Option<Backup>) {
-    let (mut following, started) =
-        (node.0.consensus.watch_following(), tokio::time::Instant::now());
+    let (mut following, started) = (node.0.consensus.watch_following(), Instant::now());
+    let mut stay = Duration::ZERO;
     let search = async {
         loop {
             let (is_following, backup) = (*following.borrow_and_update(), backup.take());
@@ -81,7 +87,7 @@ pub(super) async fn run(node: &Node, mode: BootstrapMode, mut backup: Option<Bac
                 if is_following {
                     tokio::join!(
                         bootstrap::seek_cluster(node, mode, backup, started),
-                        seeds::run(node, may_stand_by),
+                        seeds::run(node, may_stand_by.then(|| Instant::now() + stay)),
                         facts::run(node)
                     );
                 } else {
@@ -94,6 +100,7 @@ pub(super) async fn run(node: &Node, mode: BootstrapMode, mut backup: Option<Bac
                 () = Box::pin(work) => return,
             }
             if is_following {
+                stay = REJOIN_STAY;
                 node.0.membership.set_formation(FormationId::NONE).await;
             }
         }

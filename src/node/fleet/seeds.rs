@@ -137,10 +137,12 @@ impl Contact {
     }
 }
 
-pub(super) async fn run(node: &Node, may_stand_by: bool) {
+/// Resolves and dials the seeds. From `stand_by_from` on, their advice may take the node out of
+/// gossip.
+pub(super) async fn run(node: &Node, stand_by_from: Option<Instant>) {
     tokio::select! {
         () = resolve_loop(node) => {}
-        () = dial_loop(node, may_stand_by) => {}
+        () = dial_loop(node, stand_by_from) => {}
     }
 }
 
@@ -208,7 +210,7 @@ fn dialable(
     Ok(all)
 }
 
-async fn dial_loop(node: &Node, may_stand_by: bool) {
+async fn dial_loop(node: &Node, stand_by_from: Option<Instant>) {
     let (consensus, contacts) = (&node.0.consensus, &node.0.fleet.contacts);
     let (mut ticks, mut dials) = (beat::every(DIAL_INTERVAL), FuturesUnordered::new());
     let mut in_flight = BTreeSet::new();
@@ -223,6 +225,7 @@ async fn dial_loop(node: &Node, may_stand_by: bool) {
             }
             Some((address, (outcome, directions))) = dials.next() => {
                 in_flight.remove(&address);
+                let may_stand_by = stand_by_from.is_some_and(|at| at <= Instant::now());
                 if may_stand_by && directions.as_ref().is_some_and(|it| consensus.stand_by(it)) {
                     continue;
                 }

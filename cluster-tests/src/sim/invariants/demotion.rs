@@ -1,9 +1,10 @@
 //! A node that becomes light drops its log only after its removal from the voters is committed.
 //!
 //! Source: `docs/design/light-nodes.md`. A voter that forgets its log and its vote could help to
-//! elect a leader that lacks committed entries.
+//! elect a leader that lacks committed entries. A node also must not flap between its roles.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use quorate::consensus::witness::Seen;
 use quorate::ids::{FormationId, NodeId};
@@ -11,6 +12,9 @@ use quorate::ids::{FormationId, NodeId};
 use super::Violations;
 use super::facts::{Facts, Quorums};
 use super::witnesses::Observation;
+
+/// How often a node may become light within a second.
+const CHANGES_MAX: usize = 3;
 
 /// The latest committed voters of each formation, with the index of their entry.
 #[derive(Debug, Default)]
@@ -22,6 +26,11 @@ impl super::Rule for Rule {
     }
 
     fn before(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        let times = facts.became_light.get(&node).map_or(&[][..], Vec::as_slice);
+        if times.windows(CHANGES_MAX + 1).any(|it| it[CHANGES_MAX] - it[0] < Duration::from_secs(1))
+        {
+            errors.push(format!("it became light more than {CHANGES_MAX} times in a second"));
+        }
         let Some(state) = facts.nodes.get(&node) else { return };
         if let Seen::Applied(applied) = &obs.event
             && let Some(voters) = applied.logged.voters.as_ref().filter(|_| !state.is_switching)

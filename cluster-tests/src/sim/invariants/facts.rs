@@ -246,6 +246,8 @@ pub(super) struct Facts {
     pub(super) departures: BTreeSet<(FormationId, NodeId)>,
     /// The running nodes that have no copy.
     pub(super) light: BTreeSet<NodeId>,
+    /// The times at which each node became light.
+    pub(super) became_light: BTreeMap<NodeId, Vec<Duration>>,
     /// The formation in which each node was last light.
     pub(super) light_formations: BTreeMap<NodeId, FormationId>,
     /// Whether there may be several lineages and branches.
@@ -271,7 +273,11 @@ impl Facts {
     pub(super) fn track_absences(&mut self, view: &View<'_>) {
         let before = std::mem::replace(&mut self.now, view.now);
         let nodes = view.hosts.iter().filter_map(|host| host.node);
-        self.light = nodes.filter(|node| !node.has_copy()).map(quorate::Node::id).collect();
+        let light = nodes.filter(|node| !node.has_copy()).map(quorate::Node::id).collect();
+        let were_light = std::mem::replace(&mut self.light, light);
+        for node in self.light.difference(&were_light) {
+            self.became_light.entry(*node).or_default().push(view.now);
+        }
         let stays = |host: &&HostView<'_>| !host.is_ending;
         let present: BTreeSet<_> =
             view.hosts.iter().filter(stays).filter_map(|host| Some(host.node?.id())).collect();
