@@ -307,7 +307,7 @@ impl Server {
             state.mute_downlink(self.id, Stage::Drained);
             // It has a number, so that the light node first learns of any dropped messages.
             let drained = Down::Drained { is_complete: is_complete && stage != Stage::Gone };
-            if self.outbox.push_messages(&[wire::encode(&drained)]) == 0 {
+            if !self.outbox.push_last(wire::encode(&drained)) {
                 return Err(StreamError::Abandoned);
             }
         }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Above half of the budget, the limit of each outbox is divided by this.
+/// Above half of the budget, an outbox takes no more once it holds its limit divided by this.
 const PRESSURE_DIVISOR: u64 = 32;
 /// Capacity that each outbox keeps when the budget is exhausted.
 const LIMIT_MIN: u64 = 4 * 1024;
@@ -30,13 +30,17 @@ impl Budget {
         self.used() >= self.limit
     }
 
-    /// Returns the current capacity of an outbox whose own limit is `limit`.
-    pub(super) fn capacity(&self, limit: u64) -> u64 {
-        if self.used() < self.limit / 2 {
-            return limit;
+    /// Returns the current capacity of an outbox that holds `queued` of its `limit` bytes.
+    pub(super) fn capacity(&self, limit: u64, queued: u64) -> u64 {
+        let share = limit / PRESSURE_DIVISOR;
+        if self.is_exhausted() {
+            LIMIT_MIN.min(limit)
+        } else if self.used() >= self.limit / 2 && queued > share {
+            share
+        } else {
+            // A node that keeps up can still get a large message.
+            limit
         }
-        let share = if self.is_exhausted() { 0 } else { limit / PRESSURE_DIVISOR };
-        share.max(LIMIT_MIN).min(limit)
     }
 
     pub(crate) fn charge(self: &Arc<Self>, bytes: u64) -> Charge {

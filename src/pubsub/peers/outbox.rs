@@ -49,6 +49,8 @@ struct QueuedFrames {
     bytes: u64,
     /// Covers the unshared cost of all entries, if the outbox has a budget.
     charge: Option<Charge>,
+    /// By how much urgent frames have grown the queue while the budget was exhausted.
+    overdraft: u64,
     /// The sequence number of the next message pushed.
     next: u64,
     /// One past the last sequence number that was sent or reported to the receiver as lost.
@@ -71,6 +73,7 @@ impl QueuedFrames {
     fn pop(&mut self) -> Option<Entry> {
         let entry = self.entries.pop_front()?;
         self.bytes = self.bytes.saturating_sub(entry.cost());
+        self.overdraft = self.overdraft.saturating_sub(entry.cost());
         if let Some(charge) = &mut self.charge {
             charge.shrink(entry.unshared_cost());
             // The budget does not cover unused slots, so free them after a burst.
@@ -150,11 +153,20 @@ impl Outbox {
 
     /// Like [`Outbox::push_messages`], for frames that `charge` covers once for all outboxes.
     pub(crate) fn push_shared(&self, frames: &[Bytes], charge: Option<&Arc<Charge>>) -> usize {
+        self.push_numbered(self.limit(), frames, charge)
+    }
+
+    /// Queues the last numbered frame, whatever the budget. Returns `false` if it was dropped.
+    pub(crate) fn push_last(&self, frame: Bytes) -> bool {
+        self.push_numbered(self.limit, &[frame], None) > 0
+    }
+
+    fn push_numbered(&self, limit: u64, frames: &[Bytes], charge: Option<&Arc<Charge>>) -> usize {
         let size =
             |frames: &[Bytes]| frames.iter().map(|it| OVERHEAD + it.len() as u64).sum::<u64>();
         let mut queue = self.queue.lock();
-        let space = if self.is_open() { self.limit().saturating_sub(queue.bytes) } else { 0 };
-        let is_partial = space < size(frames);
+        let space = if self.is_open() { limit.saturating_sub(queue.bytes) } else { 0 };
+        let must_copy = charge.is_none() && space < size(frames);
         let (mut kept, mut bytes) = (0, 0);
         for (number, frame) in (queue.next..).zip(frames) {
             bytes += size(std::slice::from_ref(frame));
@@ -162,9 +174,8 @@ impl Outbox {
                 break;
             }
             // The frames share one allocation. Copy them so that a few do not pin all of it.
-            let frame = if is_partial { Bytes::copy_from_slice(frame) } else { frame.clone() };
-            let shared = charge.filter(|_| !is_partial).cloned();
-            queue.push(Entry { number: Some(number), frame, shared });
+            let frame = if must_copy { Bytes::copy_from_slice(frame) } else { frame.clone() };
+            queue.push(Entry { number: Some(number), frame, shared: charge.cloned() });
             kept += 1;
         }
         queue.next += frames.len() as u64;
@@ -187,9 +198,14 @@ impl Outbox {
 
     /// Like [`Outbox::push_urgent`], for an encoded frame.
     pub(crate) fn push_urgent_frame(&self, frame: Bytes) -> bool {
-        let is_exhausted = self.budget.as_ref().is_some_and(|it| it.is_exhausted());
-        let limit = if is_exhausted { self.limit() } else { self.limit };
-        self.push_within(limit.saturating_add(URGENT_RESERVE), frame)
+        if self.budget.as_ref().is_some_and(|it| it.is_exhausted()) {
+            let (mut queue, cost) = (self.queue.lock(), OVERHEAD + frame.len() as u64);
+            if queue.overdraft + cost > URGENT_RESERVE {
+                return false;
+            }
+            queue.overdraft += cost;
+        }
+        self.push_within(self.limit.saturating_add(URGENT_RESERVE), frame)
     }
 
     /// Queues an unnumbered frame. Returns `false` if it was dropped.
@@ -314,7 +330,9 @@ impl Outbox {
 
     /// Returns the current capacity in bytes.
     pub(crate) fn limit(&self) -> u64 {
-        self.budget.as_ref().map_or(self.limit, |budget| budget.capacity(self.limit))
+        self.budget
+            .as_ref()
+            .map_or(self.limit, |it| it.capacity(self.limit, self.queue.lock().bytes))
     }
 
     pub(crate) fn stats(&self) -> OutboxStats {
@@ -383,12 +401,18 @@ mod tests {
         let outboxes = [(); 50].map(|()| Outbox::with_budget(1 << 20, &budget));
         let frames = vec![payload(10_000); 100];
         let kept = outboxes.each_ref().map(|it| it.push_messages(&frames));
-        assert_eq!((kept[0], kept[2], kept[49]), (100, 3, 0));
-        assert!(budget.used() < (2 << 20) + 32 * 1024);
+        assert_eq!((kept[0], kept[2], kept[3]), (100, 100, 0));
+        assert!(budget.used() < 3 << 20);
+        // Even a long queue keeps its reserve.
+        assert!(outboxes[0].push_urgent_frame(payload(40_000)));
+        assert!(!outboxes[0].push_urgent_frame(payload(40_000)));
+        assert!(outboxes[0].push_last(payload(10)));
         assert!(outboxes[49].push_urgent(&Control::Attached { id: 1 }));
         assert_eq!(runs(outboxes[49].try_take()), [None, Some(100)]);
         outboxes[0].discard();
-        assert_eq!(outboxes[49].push_messages(&frames), 3);
+        // Under pressure, only a short queue takes more.
+        assert_eq!(outboxes[49].push_messages(&frames[..4]), 4);
+        assert_eq!(outboxes[49].push_messages(&frames[..1]), 0);
         drop(outboxes);
         assert_eq!(budget.used(), 0);
     }

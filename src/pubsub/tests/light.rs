@@ -312,7 +312,7 @@ async fn a_gateway_bounds_the_sum_of_its_queues_and_counts_the_losses() {
                 lost += report.count.unwrap();
             }
         }
-        assert_eq!((lost, budget.used()), (if fits { 0 } else { 8 }, 0));
+        assert_eq!((lost, budget.used()), (if fits { 0 } else { 4 }, 0));
     }
 }
 
