@@ -148,6 +148,10 @@ async fn execute(node: &Node, request: Option<Request>) -> Result<Body, String> 
 /// Starts a backup, or an RDB file for [`Request::Rdb`]. A light node relays its gateway's, so that
 /// it needs no copy.
 pub(crate) async fn backup(node: &Node, format: Request) -> Result<Chunks, String> {
+    if !node.has_copy() {
+        // Waits for a gateway. The channel of `Node::backup` could not report a broken stream.
+        node.confirm(node.consensus().deadline()).await.map_err(|error| error.to_string())?;
+    }
     if node.consensus().gateway().borrow().is_none() {
         let chunks = if format == Request::Rdb {
             node.backup_for_redis().await
