@@ -90,6 +90,19 @@ fn find_owners(run: &Run<'_>) -> Vec<Owner> {
     owners
 }
 
+/// Returns the index of the process that has served `bind`.
+fn owner_of(owners: &[Owner], bind: &Operation) -> Option<usize> {
+    let of_node = || owners.iter().enumerate().filter(|(_, owner)| owner.node == bind.node);
+    let running = of_node().find(|(_, owner)| (owner.start..=owner.end).contains(&bind.invoked));
+    // A bind sent while the node was down belongs to its next process. If it was acknowledged
+    // before that started, the previous one has served it during its leave.
+    let next = of_node()
+        .find(|(_, owner)| owner.start >= bind.invoked)
+        .filter(|(_, owner)| !bind.is_ok() || owner.start <= bind.returned);
+    let leaving = of_node().rfind(|(_, owner)| owner.end < bind.invoked);
+    running.or(next).or(leaving).map(|(index, _)| index)
+}
+
 /// Checks that no running process loses its session during a fault-free period.
 fn check_sessions(run: &Run<'_>, owners: &[Owner], verdict: &mut Verdict) {
     for owner in owners.iter().filter(|_| run.rules.sessions_survive_calm) {
@@ -170,17 +183,8 @@ impl<'r, 'a> KeyHistory<'r, 'a> {
         for operation in operations {
             match (&operation.call, operation.answer()) {
                 (Call::Bind { field, value }, _) => {
-                    let owner = owners.iter().position(|owner| {
-                        owner.node == operation.node
-                            && (owner.start..=owner.end).contains(&operation.invoked)
-                    });
-                    // A bind sent while the node was down belongs to its next process.
-                    let next = || {
-                        owners.iter().position(|owner| {
-                            owner.node == operation.node && owner.start >= operation.invoked
-                        })
-                    };
-                    binds.extend(owner.or_else(next).map(|owner| (*value, (*operation, owner))));
+                    let owner = owner_of(owners, operation);
+                    binds.extend(owner.map(|owner| (*value, (*operation, owner))));
                     changes.entry(*field).or_default().push(operation);
                 }
                 (Call::FieldSet { field, .. } | Call::FieldDelete(field), _) => {

@@ -245,3 +245,15 @@ fn a_session_that_ends_without_a_reason_is_found() {
     let text = "a session ended while its process lived and nothing was wrong";
     assert!(verdict.findings.iter().any(|finding| finding.text == text), "{verdict}");
 }
+
+#[test]
+fn a_bind_during_a_leave_ends_with_the_leaving_process() {
+    let visible_until = |ms| {
+        let mut history = alter(10_030, ms, |hash| hash.extend([(7, 107)]));
+        history[3] = process(10_000, 0, ProcessEvent::Left);
+        history.push(bind(0, 10_020, 7, 107));
+        history
+    };
+    assert!(!is_found_by(&verdict(&visible_until(12_000)), "bound"));
+    assert_finding(&visible_until(13_000), "half gone");
+}
