@@ -99,11 +99,11 @@ for (const [mode, server] of [
   test(`a worker without a port may emit and close at once${mode}`, async (t) => {
     const servers = await start(t, 2, { server });
     const client = await servers.connect(servers[0]);
-    await servers[1].run(async ({ io, createAdapter }) => {
-      const worker = new io.constructor({ adapter: createAdapter() });
+    await servers[1].run(async ({ io, createAdapter }, options) => {
+      const worker = new io.constructor({ adapter: createAdapter(options) });
       worker.emit("n", 0);
       await worker.of("/").adapter.close();
-    });
+    }, servers.replica?.options ?? {});
     await drain(servers[1], [client]);
     assert.deepEqual(client.got("n"), [0]);
   });
