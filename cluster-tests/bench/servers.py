@@ -130,13 +130,13 @@ class Cluster(Servers):
 
 
 class Fleet(Cluster):
-    """A full mesh of one QUORATE_URL. Each node counts as a machine of its own: it shares no host name and no lock folder."""
+    """A fleet of one QUORATE_URL, by default a full mesh. Each node counts as a machine of its own: it shares no host name and no lock folder."""
 
-    def __init__(self, seeds, voters, slow=1):
+    def __init__(self, seeds, voters, slow=1, copy="always"):
         """The clocks of the nodes run `slow` times slower, which gives them so many times the processor time in each of their seconds."""
         hosts = ",".join(f"127.0.0.1:{port}" for port in seeds)
         self.setting, self.voters = f"QUORATE_URL=quorate://{secrets.token_hex(32)}@{hosts}?voters={voters}", voters
-        self.seeds, self.slow, self.clock = seeds, slow, []
+        self.seeds, self.slow, self.copy, self.clock = seeds, slow, copy, []
         if slow != 1:
             found = [*Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), *Path("/usr/lib").glob("faketime/libfaketimeMT.so.1")]
             if not found:
@@ -147,7 +147,7 @@ class Fleet(Cluster):
         """The host name of the next process, and the words before its program."""
         folder = self.folder / f"machine-{len(self.started)}"
         folder.mkdir()
-        return folder.name, ["env", self.setting, "QUORATE_COPY=always", *self.clock, f"TMPDIR={folder}"]
+        return folder.name, ["env", self.setting, f"QUORATE_COPY={self.copy}", *self.clock, f"TMPDIR={folder}"]
 
     def launch(self, port, *flags):
         """Starts a node and does not wait for it."""
