@@ -1,13 +1,13 @@
 # Plays deploy/game behind HAProxy with the settings of each platform's file, while it is deployed, rolled back and scaled.
 # Invariant: a run changes no network of this machine. The logs stay in target/deploy.
-options="[--players N] [--pods N] [--only PART_OF_A_STEP] [kubernetes|compose|pm2]..."
+options="[--players N] [--pods N] [--minutes N] [--only PART_OF_A_STEP] [kubernetes|compose|pm2|soak]..."
 
-players=200 pods=12 only= platforms=()
+players=200 pods=12 minutes=60 only= platforms=()
 while (($#)); do
   case $1 in
-    --players | --pods) [[ ${2:-} =~ ^[1-9][0-9]*$ ]] || usage "$options"; declare "${1#--}=$2" && shift ;;
+    --players | --pods | --minutes) [[ ${2:-} =~ ^[1-9][0-9]*$ ]] || usage "$options"; declare "${1#--}=$2" && shift ;;
     --only) only=${2:?$options} && shift ;;
-    kubernetes | compose | pm2) platforms+=("$1") ;;
+    kubernetes | compose | pm2 | soak) platforms+=("$1") ;;
     *) usage "$options" ;;
   esac
   shift
@@ -31,6 +31,6 @@ for platform in "${platforms[@]}"; do
   echo "== $platform"
   rm -rf "$target/deploy/$platform" && mkdir -p "$target/deploy/$platform" || exit 1
   # The shell stays as process 1, to reap the daemons of PM2.
-  "${apart[@]}" bash -c '"$@"; exit' - node run.mjs "$platform" "$target/deploy/$platform" "$players" "$pods" "$only" || code=1
+  "${apart[@]}" bash -c '"$@"; exit' - node run.mjs "$platform" "$target/deploy/$platform" "$players" "$pods" "$minutes" "$only" || code=1
 done
 exit $code

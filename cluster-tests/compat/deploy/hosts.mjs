@@ -12,7 +12,7 @@ import { ADDRESS, SECRET, isHealthy, launch, startBalancer, terminate } from "./
 const DISCOVERY_MS = 5000;
 
 /** Boots machines, lists them in DNS, and returns what `start` makes of each. */
-function boot(network, count, start) {
+export function boot(network, count, start) {
   const one = async () => {
     const machine = network.add();
     await machine.boot();
@@ -22,7 +22,7 @@ function boot(network, count, start) {
   return Promise.all(Array.from({ length: count }, one));
 }
 
-async function balance(network, env) {
+export async function balance(network, env) {
   startBalancer(network, "haproxy.cfg", env);
   await until(() => isHealthy(`${ADDRESS}/readyz`));
 }

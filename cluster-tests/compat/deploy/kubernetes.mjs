@@ -173,7 +173,7 @@ class Deployment {
 }
 
 /** Starts the fleet, and returns the steps. */
-export async function kubernetes(network, players, peak) {
+export async function kubernetes(network, { players, peak }) {
   await network.serveDns(headless.metadata.name);
   startService(network);
   const game = new Deployment(network);
