@@ -25,6 +25,7 @@ const REFERRALS_MAX: usize = 16;
 /// Time without a leader before a light node moves to a cluster that does not replace its own.
 const YIELD_DELAY: Duration = Duration::from_secs(5);
 /// The same for a cluster of lower rank. It applies only to nodes that cannot join gossip.
+/// With `lost_majority=continue`, `lost_majority_after` takes its place.
 const YIELD_DELAY_LONG: Duration = Duration::from_secs(60);
 
 impl Light {
@@ -116,8 +117,10 @@ impl Light {
         let count = (living.len() + 1).max(if has_leader { replica.state.roster.len() } else { 0 });
         let has_room = count + admitted.len() < replica.local.policy.copy.small_fleet();
         let is_needed = || {
-            let records = self.records();
+            let (records, members) = (self.records(), self.requests.members());
             let holders = newest(&records).into_iter().flat_map(|it| &it.position.holders);
+            // A recovery may wait for the machine of any replica, not only those of the voters.
+            let mut awaited = holders.map(|(_, it)| it).chain(members.values());
             let is_there = |it: &Placement| is_same_machine(it, &lookup.placement);
             let present = living.iter().map(|it| &it.placement).chain([&replica.placement]);
             let is_covered =
@@ -125,9 +128,9 @@ impl Light {
             let gossiped = survival.census.discovery.lock().stored.values().copied().max();
             let indexes = records.iter().map(|it| it.position.index).chain(gossiped);
             let known = indexes.chain(admitted.values().map(|(it, _)| it.index)).max();
-            !is_covered && (lookup.is_witness || holders.map(|(_, it)| it).any(is_there))
+            !is_covered && (lookup.is_witness || awaited.any(is_there))
                 || lookup.index > known.unwrap_or(0)
-                || self.requests.members().contains_key(&lookup.node)
+                || members.contains_key(&lookup.node)
                 || !living
                     .iter()
                     .map(|it| it.node)
@@ -209,12 +212,13 @@ impl Light {
             return false;
         }
         let waited = self.replica.leader_overdue();
+        let long_delay = self.replica.local.policy.continue_after.unwrap_or(YIELD_DELAY_LONG);
         let is_related = ours.formation.lineage == theirs.formation.lineage;
         ours.formation == theirs.formation
             || theirs.replaces(ours)
             || left.contains(&ours.formation)
             || waited >= YIELD_DELAY && (is_related || theirs.outranks(ours))
-            || waited >= YIELD_DELAY_LONG
+            || waited >= long_delay.max(YIELD_DELAY)
                 && !theirs.is_provisional()
                 && self.copy_obstacle().is_some()
     }

@@ -68,7 +68,7 @@ impl fmt::Display for Wait {
             }
         };
         let end = match is_running {
-            true => "with lost_majority=continue, survivors go on by themselves",
+            true => "with lost_majority=continue, survivors with a copy go on by themselves",
             false => "the wait also ends after keep_state",
         };
         write!(
