@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Above half of the budget, an outbox takes no more once it holds its limit divided by this.
 const PRESSURE_DIVISOR: u64 = 32;
 /// Capacity that each outbox keeps when the budget is exhausted.
-const LIMIT_MIN: u64 = 4 * 1024;
+pub(super) const LIMIT_MIN: u64 = 4 * 1024;
 
 #[derive(Debug)]
 pub(crate) struct Budget {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use super::budget::{Budget, Charge};
+use super::budget::{Budget, Charge, LIMIT_MIN};
 use super::wire::{self, Control};
 
 /// Maximum bytes per write, unless a single frame is larger.
@@ -166,7 +166,8 @@ impl Outbox {
             |frames: &[Bytes]| frames.iter().map(|it| OVERHEAD + it.len() as u64).sum::<u64>();
         let mut queue = self.queue.lock();
         let space = if self.is_open() { limit.saturating_sub(queue.bytes) } else { 0 };
-        let must_copy = charge.is_none() && space < size(frames);
+        let must_copy = space < size(frames) && (charge.is_none() || space <= LIMIT_MIN);
+        let charge = charge.filter(|_| !must_copy);
         let (mut kept, mut bytes) = (0, 0);
         for (number, frame) in (queue.next..).zip(frames) {
             bytes += size(std::slice::from_ref(frame));
