@@ -25,7 +25,7 @@ const REFERRALS_MAX: usize = 16;
 /// Time without a leader before a light node moves to a cluster that does not replace its own.
 const YIELD_DELAY: Duration = Duration::from_secs(5);
 /// The same for a cluster of lower rank. It applies only to nodes that cannot join gossip.
-/// With `lost_majority=continue`, `lost_majority_after` takes its place.
+/// With `lost_majority=continue`, `lost_majority_after` may shorten it.
 const YIELD_DELAY_LONG: Duration = Duration::from_secs(60);
 
 impl Light {
@@ -218,7 +218,7 @@ impl Light {
             || theirs.replaces(ours)
             || left.contains(&ours.formation)
             || waited >= YIELD_DELAY && (is_related || theirs.outranks(ours))
-            || waited >= long_delay.max(YIELD_DELAY)
+            || waited >= long_delay.clamp(YIELD_DELAY, YIELD_DELAY_LONG)
                 && !theirs.is_provisional()
                 && self.copy_obstacle().is_some()
     }
