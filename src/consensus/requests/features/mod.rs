@@ -45,7 +45,7 @@ pub(crate) struct Features {
 }
 
 impl Features {
-    /// Skips the waiting period, because this node is bootstrapping a new cluster.
+    /// Skips the waiting period, because the cluster is new.
     pub(crate) fn skip_wait(&self) {
         *self.since.lock() = Some(Timestamp::ZERO);
     }

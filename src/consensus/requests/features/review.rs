@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::EntryPayload;
 use tokio::time::{Instant, timeout};
 
 use super::members::Members;
@@ -78,8 +79,24 @@ pub(crate) async fn raise(shared: &Requests, level: Level) -> Answer {
     }
 }
 
+/// Returns `true` if the log is complete and no session has ever opened.
+fn has_never_served(shared: &Requests) -> bool {
+    let log = &shared.replica.log;
+    (0..=log.last_index()).all(|index| {
+        let entry = log.read(index, index, usize::MAX).and_then(|mut slice| slice.entries.pop());
+        entry.is_some_and(|entry| {
+            !matches!(&entry.payload, EntryPayload::Normal(it)
+                if matches!(it.0.action, Action::Open { .. }))
+        })
+    })
+}
+
 async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
     let mut reviewed = shared.features.reviewed.lock().await;
+    if has_never_served(shared) {
+        // The founder may have restarted, and forgotten that the cluster is new.
+        shared.features.skip_wait();
+    }
     let since = *shared.features.since.lock();
     let members = Members::ask(shared, since.map(Support::Since)).await;
     let current = shared.replica.state.level();
