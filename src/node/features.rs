@@ -50,6 +50,9 @@ pub(super) fn local_offer(config: &Config, is_simulated: bool, copy: CopyMode) -
     let log = config.consensus.snapshot_log_bytes.as_u64();
     // A simulation must not depend on the machine that runs it.
     let budget = if is_simulated { Default::default() } else { system::budget(log) };
+    let continues = cluster.lost_majority == LostMajority::Continue;
+    // Any node may be the last survivor, and it can only continue from a copy.
+    let copy = if continues && copy != CopyMode::Never { CopyMode::Always } else { copy };
     LocalSettings {
         configured: cluster.shared(),
         capacity: Capacity {
@@ -65,8 +68,7 @@ pub(super) fn local_offer(config: &Config, is_simulated: bool, copy: CopyMode) -
             may_vote: config.node.vote,
             is_fleet: cluster.is_fleet(),
             grows_to_five: cluster.is_fleet() && cluster.voters_max == 5,
-            continue_after: (cluster.lost_majority == LostMajority::Continue)
-                .then_some(cluster.lost_majority_after),
+            continue_after: continues.then_some(cluster.lost_majority_after),
         },
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::command::{ClaimCommand, Command, Reply};
+use crate::consensus::CopyMode;
 use crate::host::{MemoryHost, Place};
 use crate::node::config::LostMajority;
 use crate::node::status::{Role, State};
@@ -35,6 +36,7 @@ struct World {
     starts: u8,
     /// The settings of all nodes.
     config: Config,
+    copy: CopyMode,
     is_durable: bool,
 }
 
@@ -42,7 +44,8 @@ impl World {
     fn new(seeds: &[u8]) -> Self {
         let (network, config) = (MemoryNetwork::new(1), config(1, seeds, 0));
         let machines = (0..16).map(MemoryHost::booted).collect();
-        Self { network, started: Instant::now(), machines, starts: 0, config, is_durable: false }
+        let (started, copy) = (Instant::now(), CopyMode::Always);
+        Self { network, started, machines, starts: 0, config, copy, is_durable: false }
     }
 
     async fn start(&mut self, location: MachinePort) -> Node {
@@ -59,7 +62,7 @@ impl World {
             disk: self.is_durable.then(|| std::sync::Arc::new(SimDisk::new()) as _),
             witness: None,
         };
-        Node::assemble(config, parts).await.unwrap()
+        Node::assemble_with_copy(config, parts, self.copy).await.unwrap()
     }
 
     /// Starts one node on each of `machines`, in order.
@@ -267,6 +270,27 @@ async fn an_isolated_voter_continues_if_configured_and_rejoins_the_majority() {
     );
     wait_until("it votes again", || nodes[1].status().voters.len() == 3).await;
     assert!(nodes.iter().all(|node| node.status().problems.is_empty()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_survivor_of_a_large_fleet_continues_with_the_state_if_configured() {
+    let mut world = World::new(&[1, 2, 3]);
+    world.config.cluster.lost_majority = LostMajority::Continue;
+    world.copy = CopyMode::Count(3);
+    let mut nodes = world.fleet(&[1, 2, 3, 4]).await;
+    world.copy = CopyMode::Never;
+    nodes.push(world.start((5, 0)).await);
+    until_one_cluster(&nodes).await;
+    exec(&nodes[3], "SET kept 1").await;
+    let survivors = nodes.split_off(3);
+    let original = formations(&survivors);
+    for node in &nodes {
+        world.kill(node).await;
+    }
+    wait_until("both continue", || formations(&survivors).is_disjoint(&original)).await;
+    until_one_cluster(&survivors).await;
+    assert_eq!(exec(&survivors[1], "GET kept").await, bulk("1"));
+    assert!(!survivors[1].has_copy());
 }
 
 #[tokio::test(start_paused = true)]
