@@ -152,7 +152,10 @@ impl World {
             if host.has_copy() && !is_eligible {
                 return Some(format!("n{number} has a copy despite copy=never"));
             }
-            if !host.has_copy() && (self.states[number].is_pinned || self.setup.has_disk(number)) {
+            let needs_copy = self.states[number].is_pinned
+                || self.setup.has_disk(number)
+                || is_eligible && self.setup.fleet.is_some_and(|plan| plan.continues);
+            if needs_copy && !host.has_copy() {
                 return Some(format!("n{number} needs a copy and has none"));
             }
             copies += u16::from(host.has_copy());
