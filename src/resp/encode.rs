@@ -121,6 +121,18 @@ impl<'a> Encoder<'a> {
         }
     }
 
+    /// Writes a map entry whose value is a bulk string.
+    pub(crate) fn field(&mut self, name: &str, value: impl AsRef<[u8]>) {
+        self.bulk(name.as_bytes());
+        self.bulk(value.as_ref());
+    }
+
+    /// Writes a map entry whose value is an unsigned integer.
+    pub(crate) fn unsigned_field(&mut self, name: &str, number: impl TryInto<i64>) {
+        self.bulk(name.as_bytes());
+        self.unsigned(number);
+    }
+
     /// Begins a set of `count` elements; an array in RESP2.
     pub fn set(&mut self, count: usize) {
         self.aggregate(b'~', count);

@@ -100,8 +100,7 @@ fn get(connection: &mut Connection, words: &[Bytes]) {
     reply.set(flags.len());
     flags.iter().for_each(|flag| reply.bulk(flag.as_bytes()));
     reply.bulk(b"passwords");
-    reply.array(passwords.len());
-    passwords.iter().for_each(|hash| reply.bulk(hash.to_string().as_bytes()));
+    reply.bulk_array(passwords.iter().map(ToString::to_string));
     write_selector(&mut reply, root);
     reply.bulk(b"selectors");
     reply.array(selectors.len());
@@ -113,8 +112,7 @@ fn get(connection: &mut Connection, words: &[Bytes]) {
 
 fn write_selector(reply: &mut Encoder<'_>, selector: &Selector) {
     for (name, text) in ["commands", "keys", "channels"].into_iter().zip(selector.texts()) {
-        reply.bulk(name.as_bytes());
-        reply.bulk(&text);
+        reply.field(name, text);
     }
 }
 
@@ -212,28 +210,18 @@ fn log(connection: &mut Connection, words: &[Bytes]) {
     let mut reply = connection.reply();
     reply.array(entries.len());
     for Entry { id, count, key, client, first, last } in entries {
-        let number = |reply: &mut Encoder<'_>, name: &str, number: u64| {
-            reply.bulk(name.as_bytes());
-            reply.unsigned(number);
-        };
         reply.map(10);
-        number(&mut reply, "count", count);
-        for (name, text) in [
-            ("reason", key.reason),
-            ("context", key.context.name()),
-            ("object", key.object.as_str()),
-            ("username", key.user.as_str()),
-        ] {
-            reply.bulk(name.as_bytes());
-            reply.bulk(text.as_bytes());
-        }
+        reply.unsigned_field("count", count);
+        reply.field("reason", key.reason);
+        reply.field("context", key.context.name());
+        reply.field("object", key.object.as_str());
+        reply.field("username", key.user.as_str());
         reply.bulk(b"age-seconds");
         reply.double(now.as_millis().saturating_sub(last.as_millis()) as f64 / 1000.0);
-        reply.bulk(b"client-info");
-        reply.bulk(client.as_bytes());
-        number(&mut reply, "entry-id", id);
-        number(&mut reply, "timestamp-created", first.as_millis());
-        number(&mut reply, "timestamp-last-updated", last.as_millis());
+        reply.field("client-info", client.as_bytes());
+        reply.unsigned_field("entry-id", id);
+        reply.unsigned_field("timestamp-created", first.as_millis());
+        reply.unsigned_field("timestamp-last-updated", last.as_millis());
     }
 }
 

@@ -97,10 +97,9 @@ fn write_docs(reply: &mut Encoder<'_>, spec: &Spec) {
     };
     reply.bulk(spec.name.as_bytes());
     reply.map(3 + usize::from(!subcommands.is_empty()));
-    for (name, value) in [("summary", spec.summary), ("since", "1.0.0"), ("group", spec.group)] {
-        reply.bulk(name.as_bytes());
-        reply.bulk(value.as_bytes());
-    }
+    reply.field("summary", spec.summary);
+    reply.field("since", "1.0.0");
+    reply.field("group", spec.group);
     if !subcommands.is_empty() {
         reply.bulk(b"subcommands");
         reply.map(subcommands.len());

@@ -108,11 +108,10 @@ fn slots(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
 
 fn shards(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
     let shared = Arc::clone(&connection.shared);
-    let applied = i64::try_from(connection.shared.backend.node_info().applied).unwrap_or(i64::MAX);
+    let applied = shared.backend.node_info().applied;
     let mut reply = connection.reply();
     reply.array(endpoints.len());
     for (first, last, endpoint) in slot_ranges(endpoints) {
-        let ip = endpoint.address.ip().to_string();
         let (host, name) = (host(&shared, endpoint), host_name(&shared, endpoint));
         reply.map(2);
         reply.bulk(b"slots");
@@ -123,22 +122,18 @@ fn shards(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
         reply.array(1);
         let tls_port = shared.access.tls.as_ref().map(|_| "tls-port");
         reply.map(7 + usize::from(name.is_some()) + usize::from(tls_port.is_some()));
-        reply.bulk(b"id");
-        reply.bulk(long_id(endpoint.node).as_bytes());
+        reply.field("id", long_id(endpoint.node));
         for name in std::iter::once("port").chain(tls_port) {
-            reply.bulk(name.as_bytes());
-            reply.integer(endpoint.address.port().into());
+            reply.unsigned_field(name, endpoint.address.port());
         }
-        let fields = [("ip", &*ip), ("endpoint", &*host)].into_iter();
-        let fields = fields.chain(name.as_deref().map(|name| ("hostname", name)));
-        for (name, value) in fields.chain([("role", "master")]) {
-            reply.bulk(name.as_bytes());
-            reply.bulk(value.as_bytes());
+        reply.field("ip", endpoint.address.ip().to_string());
+        reply.field("endpoint", host);
+        if let Some(name) = name.as_deref() {
+            reply.field("hostname", name);
         }
-        reply.bulk(b"replication-offset");
-        reply.integer(applied);
-        reply.bulk(b"health");
-        reply.bulk(b"online");
+        reply.field("role", "master");
+        reply.unsigned_field("replication-offset", applied);
+        reply.field("health", "online");
     }
 }
 

@@ -103,22 +103,16 @@ async fn apply_hello(connection: &mut Connection, words: &[Bytes]) -> Result<(),
 }
 
 fn write_hello_reply(connection: &mut Connection) {
-    let id = i64::try_from(connection.handle.id).unwrap_or(i64::MAX);
+    let id = connection.handle.id;
     let mode = mode(&connection.shared.config);
     let mut reply = connection.reply();
     reply.map(7);
-    reply.bulk(b"server");
-    reply.bulk(b"redis");
-    reply.bulk(b"version");
-    reply.bulk(REDIS_VERSION.as_bytes());
-    reply.bulk(b"proto");
-    reply.integer(if reply.version() == Version::Resp3 { 3 } else { 2 });
-    reply.bulk(b"id");
-    reply.integer(id);
-    reply.bulk(b"mode");
-    reply.bulk(mode.as_bytes());
-    reply.bulk(b"role");
-    reply.bulk(b"master");
+    reply.field("server", "redis");
+    reply.field("version", REDIS_VERSION);
+    reply.unsigned_field("proto", if reply.version() == Version::Resp3 { 3_u8 } else { 2 });
+    reply.unsigned_field("id", id);
+    reply.field("mode", mode);
+    reply.field("role", "master");
     reply.bulk(b"modules");
     reply.array(0);
 }

@@ -51,8 +51,7 @@ pub(super) fn long_id(node: impl std::fmt::Display) -> String {
 fn write(reply: &mut Encoder<'_>, fields: &Fields) {
     reply.map(fields.len());
     for (name, value) in fields {
-        reply.bulk(name.as_bytes());
-        reply.bulk(value.as_bytes());
+        reply.field(name, value);
     }
 }
 
@@ -73,11 +72,7 @@ async fn address(connection: &mut Connection, words: &[Bytes]) {
     let master = endpoints.first().map(|it| (host(&connection.shared, it), it.address));
     let mut reply = connection.reply();
     match master {
-        Some((host, address)) => {
-            reply.array(2);
-            reply.bulk(host.as_bytes());
-            reply.bulk(address.port().to_string().as_bytes());
-        }
+        Some((host, address)) => reply.bulk_array([host, address.port().to_string()].iter()),
         None => reply.nil_array(),
     }
 }

@@ -242,8 +242,7 @@ fn get(connection: &mut Connection, words: &[Bytes]) {
     let mut reply = connection.reply();
     reply.map(matching.len());
     for (name, value) in matching {
-        reply.bulk(name.as_bytes());
-        reply.bulk(value.as_bytes());
+        reply.field(name, value);
     }
 }
 

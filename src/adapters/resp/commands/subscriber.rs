@@ -63,24 +63,15 @@ fn write_status(connection: &mut Connection) {
     let word = |is_on: bool| if is_on { "on" } else { "off" };
     let QueueReport { queued, queued_bytes, counters } = connection.pubsub.report();
     let Counters { lost_slow, lost_link, lost_uncounted, replaced, .. } = counters;
-    let numbers = [
-        ("queued", queued),
-        ("queued-bytes", queued_bytes),
-        ("lost-slow", lost_slow),
-        ("lost-link", lost_link),
-        ("lost-uncounted", lost_uncounted),
-        ("replaced", replaced),
-    ];
     let mut reply = connection.reply();
-    reply.map(numbers.len().saturating_add(3));
-    for (name, value) in
-        [("policy", policy), ("losses", word(reports_losses)), ("causal", word(is_causal))]
-    {
-        reply.bulk(name.as_bytes());
-        reply.bulk(value.as_bytes());
-    }
-    for (name, value) in numbers {
-        reply.bulk(name.as_bytes());
-        reply.unsigned(value);
-    }
+    reply.map(9);
+    reply.field("policy", policy);
+    reply.field("losses", word(reports_losses));
+    reply.field("causal", word(is_causal));
+    reply.unsigned_field("queued", queued);
+    reply.unsigned_field("queued-bytes", queued_bytes);
+    reply.unsigned_field("lost-slow", lost_slow);
+    reply.unsigned_field("lost-link", lost_link);
+    reply.unsigned_field("lost-uncounted", lost_uncounted);
+    reply.unsigned_field("replaced", replaced);
 }
