@@ -4,7 +4,6 @@
 //! arrived before an unsubscribe is written before the confirmation.
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 
 use super::super::connection::Connection;
 use super::super::slots::SlotShare;
@@ -34,16 +33,16 @@ pub(super) const ROWS: &[PortCommand] = &[
     PortCommand { name: "spublish", flags: 0, run: Handler::Publish(Kind::Sharded) },
     PortCommand { name: "quorate.request", flags: 0, run: Handler::Request },
     PortCommand::later("pubsub|channels", 0, |connection, words| {
-        channels(connection, Kind::Channel, words)
+        Box::pin(channels(connection, Kind::Channel, words))
     }),
     PortCommand::later("pubsub|shardchannels", 0, |connection, words| {
-        channels(connection, Kind::Sharded, words)
+        Box::pin(channels(connection, Kind::Sharded, words))
     }),
     PortCommand::later("pubsub|numsub", MANY_ARGS, |connection, words| {
-        counts(connection, Kind::Channel, words)
+        Box::pin(counts(connection, Kind::Channel, words))
     }),
     PortCommand::later("pubsub|shardnumsub", MANY_ARGS, |connection, words| {
-        counts(connection, Kind::Sharded, words)
+        Box::pin(counts(connection, Kind::Sharded, words))
     }),
     PortCommand::later("pubsub|numpat", 0, |connection, _| Box::pin(patterns(connection))),
     PortCommand::now("pubsub|help", 0, pubsub_help),
@@ -157,60 +156,50 @@ pub(super) async fn publish(connection: &mut Connection, kind: Kind, words: &[By
     }
 }
 
-fn channels<'a>(
-    connection: &'a mut Connection,
-    kind: Kind,
-    words: &'a [Bytes],
-) -> BoxFuture<'a, ()> {
-    Box::pin(async move {
-        if words.len() > 3 {
-            let sub = String::from_utf8_lossy(word(words, 1)).into_owned();
-            return connection.error(&format!(
-                "ERR unknown subcommand or wrong number of arguments for '{sub}'. Try PUBSUB HELP."
-            ));
-        }
-        let mut channel_names =
-            connection.shared.backend.channels(kind, words.get(2).cloned()).await;
-        if kind == Kind::Sharded {
-            let share = SlotShare::current(&connection.shared).await;
-            channel_names.retain(|name| share.contains(name));
-        }
-        let size = channel_names.iter().map(Bytes::len).fold(0, usize::saturating_add) as u64;
-        let limit = connection.shared.config.output_max;
-        if size > limit.as_u64() {
-            let count = channel_names.len();
-            return connection.error(&format!(
-                "ERR names of {count} channels take {size} bytes, which exceeds resp.output_max of {limit}"
-            ));
-        }
-        connection.reply().array(channel_names.len());
-        for name in channel_names {
-            connection.reply().bulk(&name);
-            connection.budget.spend(1).await;
-        }
-    })
+async fn channels(connection: &mut Connection, kind: Kind, words: &[Bytes]) {
+    if words.len() > 3 {
+        let sub = String::from_utf8_lossy(word(words, 1)).into_owned();
+        return connection.error(&format!(
+            "ERR unknown subcommand or wrong number of arguments for '{sub}'. Try PUBSUB HELP."
+        ));
+    }
+    let mut channel_names = connection.shared.backend.channels(kind, words.get(2).cloned()).await;
+    if kind == Kind::Sharded {
+        let share = SlotShare::current(&connection.shared).await;
+        channel_names.retain(|name| share.contains(name));
+    }
+    let size = channel_names.iter().map(Bytes::len).fold(0, usize::saturating_add) as u64;
+    let limit = connection.shared.config.output_max;
+    if size > limit.as_u64() {
+        let count = channel_names.len();
+        return connection.error(&format!(
+            "ERR names of {count} channels take {size} bytes, which exceeds resp.output_max of {limit}"
+        ));
+    }
+    connection.reply().array(channel_names.len());
+    for name in channel_names {
+        connection.reply().bulk(&name);
+        connection.budget.spend(1).await;
+    }
 }
 
-fn counts<'a>(connection: &'a mut Connection, kind: Kind, words: &'a [Bytes]) -> BoxFuture<'a, ()> {
-    Box::pin(async move {
-        let args = words.get(2..).unwrap_or_default();
-        let mut counts = Vec::with_capacity(args.len());
-        for chunk in args.chunks(NUMSUB_BATCH_LEN) {
-            let backend = &connection.shared.backend;
-            counts.extend(backend.subscriber_counts(kind, chunk.to_vec()).await);
-        }
-        // Redis Cluster clients sum the replies of all nodes.
-        let share = SlotShare::current(&connection.shared).await;
-        connection.reply().array(args.len().saturating_mul(2));
-        for (at, name) in args.iter().enumerate() {
-            let count =
-                counts.get(at).copied().filter(|_| share.contains(name)).unwrap_or_default();
-            let mut reply = connection.reply();
-            reply.bulk(name);
-            reply.unsigned(count);
-            connection.budget.spend(1).await;
-        }
-    })
+async fn counts(connection: &mut Connection, kind: Kind, words: &[Bytes]) {
+    let args = words.get(2..).unwrap_or_default();
+    let mut counts = Vec::with_capacity(args.len());
+    for chunk in args.chunks(NUMSUB_BATCH_LEN) {
+        let backend = &connection.shared.backend;
+        counts.extend(backend.subscriber_counts(kind, chunk.to_vec()).await);
+    }
+    // Redis Cluster clients sum the replies of all nodes.
+    let share = SlotShare::current(&connection.shared).await;
+    connection.reply().array(args.len().saturating_mul(2));
+    for (at, name) in args.iter().enumerate() {
+        let count = counts.get(at).copied().filter(|_| share.contains(name)).unwrap_or_default();
+        let mut reply = connection.reply();
+        reply.bulk(name);
+        reply.unsigned(count);
+        connection.budget.spend(1).await;
+    }
 }
 
 async fn patterns(connection: &mut Connection) {

@@ -4,7 +4,6 @@
 //! as master (ROLE, INFO). Reply formats were recorded from Redis 7.0.15.
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 
 use super::super::connection::Connection;
 use super::super::discovery::{host, live_endpoints};
@@ -25,13 +24,13 @@ pub(super) const ROWS: &[PortCommand] = &[
         Box::pin(master(connection, words))
     }),
     PortCommand::later("sentinel|replicas", 0, |connection, words| {
-        list_peers(connection, words, "slave")
+        Box::pin(list_peers(connection, words, "slave"))
     }),
     PortCommand::later("sentinel|slaves", 0, |connection, words| {
-        list_peers(connection, words, "slave")
+        Box::pin(list_peers(connection, words, "slave"))
     }),
     PortCommand::later("sentinel|sentinels", 0, |connection, words| {
-        list_peers(connection, words, "sentinel")
+        Box::pin(list_peers(connection, words, "sentinel"))
     }),
     PortCommand::later("sentinel|ckquorum", 0, |connection, words| {
         Box::pin(quorum(connection, words))
@@ -152,32 +151,26 @@ fn node_fields(shared: &Shared, endpoint: &RedisEndpoint, name: String, flags: &
 }
 
 /// Lists all nodes but the master as replicas, or all nodes but this one as Sentinels.
-fn list_peers<'a>(
-    connection: &'a mut Connection,
-    words: &'a [Bytes],
-    flags: &'static str,
-) -> BoxFuture<'a, ()> {
-    Box::pin(async move {
-        if !check_master_name(connection, words) {
-            return;
+async fn list_peers(connection: &mut Connection, words: &[Bytes], flags: &'static str) {
+    if !check_master_name(connection, words) {
+        return;
+    }
+    let endpoints = live_endpoints(&connection.shared).await;
+    let down_after = connection.shared.backend.session_timeout().as_millis().to_string();
+    let shared = &connection.shared;
+    let all: Vec<Fields> = match (flags, endpoints.split_first()) {
+        ("slave", Some((master, others))) => others
+            .iter()
+            .map(|endpoint| replica_fields(shared, endpoint, master, &down_after))
+            .collect(),
+        _ => {
+            let others = endpoints.iter().filter(|endpoint| !endpoint.is_own);
+            others.map(|endpoint| sentinel_fields(shared, endpoint, &down_after)).collect()
         }
-        let endpoints = live_endpoints(&connection.shared).await;
-        let down_after = connection.shared.backend.session_timeout().as_millis().to_string();
-        let shared = &connection.shared;
-        let all: Vec<Fields> = match (flags, endpoints.split_first()) {
-            ("slave", Some((master, others))) => others
-                .iter()
-                .map(|endpoint| replica_fields(shared, endpoint, master, &down_after))
-                .collect(),
-            _ => {
-                let others = endpoints.iter().filter(|endpoint| !endpoint.is_own);
-                others.map(|endpoint| sentinel_fields(shared, endpoint, &down_after)).collect()
-            }
-        };
-        let mut reply = connection.reply();
-        reply.array(all.len());
-        all.iter().for_each(|fields| write(&mut reply, fields));
-    })
+    };
+    let mut reply = connection.reply();
+    reply.array(all.len());
+    all.iter().for_each(|fields| write(&mut reply, fields));
 }
 
 fn replica_fields(
