@@ -185,6 +185,13 @@ impl Connection {
         self.reply().error(text);
     }
 
+    pub(super) fn ok_or_error(&mut self, result: Result<(), String>) {
+        match result {
+            Ok(()) => self.ok(),
+            Err(text) => self.error(&text),
+        }
+    }
+
     pub(super) fn node_error(&mut self, error: &node::Error) {
         self.error(&error.to_string());
     }

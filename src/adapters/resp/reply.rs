@@ -39,7 +39,6 @@ fn write_head(reply: &Reply, to: &mut Encoder<'_>) {
         Reply::Double(number) => to.double(*number),
         Reply::Coordinate(degrees) => to.coordinate(*degrees),
         Reply::Text(text) => to.status(text),
-        Reply::Boolean(value) if to.version() == Version::Resp2 => to.integer(i64::from(*value)),
         Reply::Boolean(value) => to.boolean(*value),
         Reply::Error(error) => to.error(&error.to_string()),
         // The node resolves blocked commands before it replies.

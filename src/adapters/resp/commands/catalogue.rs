@@ -70,10 +70,7 @@ fn write_spec(reply: &mut Encoder<'_>, spec: &Spec) {
     // Tips and key specifications are not kept.
     reply.array(0);
     reply.array(0);
-    let subcommands: Vec<&Spec> = match spec.name.contains('|') {
-        true => Vec::new(),
-        false => table::subcommands(spec.name).collect(),
-    };
+    let subcommands: Vec<&Spec> = table::subcommands(spec.name).collect();
     reply.array(subcommands.len());
     for subcommand in subcommands {
         write_spec(reply, subcommand);
@@ -91,10 +88,7 @@ fn docs(connection: &mut Connection, words: &[Bytes]) {
 }
 
 fn write_docs(reply: &mut Encoder<'_>, spec: &Spec) {
-    let subcommands: Vec<&Spec> = match spec.name.contains('|') {
-        true => Vec::new(),
-        false => table::subcommands(spec.name).collect(),
-    };
+    let subcommands: Vec<&Spec> = table::subcommands(spec.name).collect();
     reply.bulk(spec.name.as_bytes());
     reply.map(3 + usize::from(!subcommands.is_empty()));
     reply.field("summary", spec.summary);

@@ -33,10 +33,7 @@ fn name(connection: &mut Connection, _: &[Bytes]) {
 }
 
 fn rename(connection: &mut Connection, words: &[Bytes]) {
-    match set_name(connection, word(words, 2)) {
-        Ok(()) => connection.ok(),
-        Err(text) => connection.error(&text),
-    }
+    connection.ok_or_error(set_name(connection, word(words, 2)));
 }
 
 /// ```text
@@ -45,13 +42,12 @@ fn rename(connection: &mut Connection, words: &[Bytes]) {
 /// Source: <https://redis.io/commands/client-setinfo>, Redis 7.2.
 fn set_library(connection: &mut Connection, words: &[Bytes]) {
     let attribute = word(words, 2);
+    let shown = String::from_utf8_lossy(attribute);
     let is_name = is(attribute, "lib-name");
     if !is_name && !is(attribute, "lib-ver") {
-        let shown = String::from_utf8_lossy(attribute);
         return connection.error(&format!("ERR Unrecognized option '{shown}'"));
     }
     let Some(text) = printable(word(words, 3)) else {
-        let shown = String::from_utf8_lossy(attribute);
         return connection
             .error(&format!("ERR {shown} cannot contain spaces, newlines or special characters."));
     };

@@ -149,6 +149,7 @@ fn pause(connection: &mut Connection, words: &[Bytes]) {
 }
 
 /// The filters of CLIENT KILL. A client must match all that are set.
+#[derive(Default)]
 struct Filter {
     id: Option<u64>,
     address: Option<String>,
@@ -177,14 +178,7 @@ impl Filter {
     /// [ID id] [TYPE type] [USER name] [ADDR ip:port] [LADDR ip:port] [SKIPME yes | no]
     /// ```
     fn parse(mut options: &[Bytes]) -> Result<Self, String> {
-        let mut filter = Self {
-            id: None,
-            address: None,
-            local_address: None,
-            kind: None,
-            user: None,
-            skips_me: true,
-        };
+        let mut filter = Self { skips_me: true, ..Self::default() };
         while let [option, value, rest @ ..] = options {
             let text = || Some(String::from_utf8_lossy(value).into_owned());
             if is(option, "id") {

@@ -123,10 +123,7 @@ async fn auth(connection: &mut Connection, words: &[Bytes]) {
         [_, user, password] => connection.log_in(user, password).await,
         _ => Err(Error::Syntax.to_string()),
     };
-    match result {
-        Ok(()) => connection.ok(),
-        Err(text) => connection.error(&text),
-    }
+    connection.ok_or_error(result);
 }
 
 /// Sets the connection's name. An empty name clears it.

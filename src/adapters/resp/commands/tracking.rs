@@ -145,10 +145,7 @@ async fn tracking(connection: &mut Connection, words: &[Bytes]) {
         }
         Err(text) => Err(text),
     };
-    match result {
-        Ok(()) => connection.ok(),
-        Err(text) => connection.error(&text),
-    }
+    connection.ok_or_error(result);
 }
 
 /// ```text
