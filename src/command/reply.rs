@@ -120,6 +120,30 @@ impl Reply {
         inner.saturating_add(HEADER)
     }
 
+    /// Returns the elements of an aggregate. Any other reply has none.
+    pub(crate) fn items(&self) -> &[Self] {
+        match self {
+            Self::Array(items)
+            | Self::Set(items)
+            | Self::Map(items)
+            | Self::Pairs(items)
+            | Self::Keyed(items) => items,
+            Self::Ok
+            | Self::Status(_)
+            | Self::Nil
+            | Self::NilArray
+            | Self::Integer(_)
+            | Self::Double(_)
+            | Self::Coordinate(_)
+            | Self::Text(_)
+            | Self::Boolean(_)
+            | Self::Published(..)
+            | Self::Bulk(_)
+            | Self::Error(_)
+            | Self::Blocked(_) => &[],
+        }
+    }
+
     /// Groups alternating keys and values into two-element arrays.
     #[must_use]
     pub fn in_pairs(items: Vec<Self>) -> Vec<Self> {

@@ -17,7 +17,7 @@ const MEASURE_BATCH_LEN: usize = 2_048;
 
 pub(super) fn write(reply: &Reply, to: &mut Encoder<'_>) {
     write_head(reply, to);
-    let items = items(reply);
+    let items = reply.items();
     let is_paired = is_paired(reply, to.version());
     for (at, item) in items.iter().enumerate() {
         if is_paired && at % 2 == 0 {
@@ -64,32 +64,9 @@ const fn is_paired(reply: &Reply, version: Version) -> bool {
     )
 }
 
-fn items(reply: &Reply) -> &[Reply] {
-    match reply {
-        Reply::Array(items)
-        | Reply::Set(items)
-        | Reply::Map(items)
-        | Reply::Pairs(items)
-        | Reply::Keyed(items) => items,
-        Reply::Ok
-        | Reply::Status(_)
-        | Reply::Nil
-        | Reply::NilArray
-        | Reply::Integer(_)
-        | Reply::Double(_)
-        | Reply::Coordinate(_)
-        | Reply::Text(_)
-        | Reply::Boolean(_)
-        | Reply::Published(..)
-        | Reply::Bulk(_)
-        | Reply::Error(_)
-        | Reply::Blocked(_) => &[],
-    }
-}
-
 /// Computes [`Reply::size`], yielding periodically for large aggregates.
 pub(super) async fn size(reply: &Reply, budget: &mut TimeSlice) -> usize {
-    let items = items(reply);
+    let items = reply.items();
     if items.len() < MEASURE_BATCH_LEN {
         return reply.size();
     }

@@ -96,14 +96,7 @@ pub(crate) fn elements(value: &Value) -> usize {
 
 /// Estimates the number of elements in a reply.
 pub(crate) fn elements_of(reply: &Reply) -> usize {
-    let (Reply::Array(items)
-    | Reply::Set(items)
-    | Reply::Map(items)
-    | Reply::Pairs(items)
-    | Reply::Keyed(items)) = reply
-    else {
-        return 0;
-    };
+    let items = reply.items();
     items.iter().take(DEFER_MIN).map(elements_of).fold(items.len(), usize::saturating_add)
 }
 
