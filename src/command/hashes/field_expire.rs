@@ -208,8 +208,7 @@ fn expire(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
             ("gt", Replace::Earlier),
             ("lt", Replace::Later),
         ];
-        let flag = conditions.into_iter().find(|(word, _)| arguments.keyword(word));
-        let Some((_, condition)) = flag else {
+        let Some(condition) = arguments.one_of(conditions) else {
             return Err(unknown_argument(&arguments.take()?));
         };
         if replace.is_some_and(|previous| previous != condition) {
@@ -277,13 +276,12 @@ fn key_fields(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 /// Consumes `EX`, `PX`, `EXAT` or `PXAT`. Returns the unit and whether the time is absolute.
 fn expiry_keyword(arguments: &mut Arguments<'_>) -> Option<(Unit, bool)> {
-    let words = [
+    arguments.one_of([
         ("ex", (Unit::Seconds, false)),
         ("px", (Unit::Milliseconds, false)),
         ("exat", (Unit::Seconds, true)),
         ("pxat", (Unit::Milliseconds, true)),
-    ];
-    words.into_iter().find(|(word, _)| arguments.keyword(word)).map(|(_, meaning)| meaning)
+    ])
 }
 
 /// The options of `HGETEX` and `HSETEX`, which may come in any order.

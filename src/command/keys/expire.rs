@@ -206,17 +206,11 @@ fn expire(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn replace(arguments: &mut Arguments<'_>) -> Result<Replace, Error> {
-    let (mut nx, mut xx, mut gt, mut lt) = (false, false, false, false);
-    while !arguments.is_empty() {
-        let flag = [("nx", &mut nx), ("xx", &mut xx), ("gt", &mut gt), ("lt", &mut lt)]
-            .into_iter()
-            .find_map(|(keyword, flag)| arguments.keyword(keyword).then_some(flag));
-        let Some(flag) = flag else {
-            let option = arguments.take()?;
-            let option = String::from_utf8_lossy(&option);
-            return Err(Error::Text(format!("ERR Unsupported option {option}").into()));
-        };
-        *flag = true;
+    let [nx, xx, gt, lt] = arguments.flags(["nx", "xx", "gt", "lt"]);
+    if !arguments.is_empty() {
+        let option = arguments.take()?;
+        let option = String::from_utf8_lossy(&option);
+        return Err(Error::Text(format!("ERR Unsupported option {option}").into()));
     }
     if nx && (xx || gt || lt) {
         let text = "ERR NX and XX, GT or LT options at the same time are not compatible";

@@ -35,10 +35,7 @@ pub(crate) fn mpop_arguments(
 /// Parses a trailing `[COUNT count]`, which defaults to 1.
 pub(crate) fn pop_count(arguments: &mut Arguments<'_>) -> Result<u64, Error> {
     let mut count = 1;
-    if !arguments.is_empty() {
-        if !arguments.keyword("count") {
-            return Err(Error::Syntax);
-        }
+    if arguments.keyword("count") {
         let parsed = arguments.take().map_err(|_| Error::Syntax)?;
         let parsed = parse_integer(&parsed).and_then(|count| u64::try_from(count).ok());
         let parsed = parsed.filter(|count| *count > 0);

@@ -221,9 +221,8 @@ fn point(arguments: &mut Arguments<'_>) -> Result<Point, Error> {
 fn unit(arguments: &mut Arguments<'_>) -> Result<Unit, Error> {
     let units =
         [("m", Unit::Meters), ("km", Unit::Kilometers), ("ft", Unit::Feet), ("mi", Unit::Miles)];
-    let matched = units.into_iter().find(|(word, _)| arguments.keyword(word));
     let unknown = Error::text("ERR unsupported unit provided. please use M, KM, FT, MI");
-    matched.map(|(_, unit)| unit).ok_or(unknown)
+    arguments.one_of(units).ok_or(unknown)
 }
 
 fn circle(arguments: &mut Arguments<'_>) -> Result<(Shape, Unit), Error> {
@@ -248,18 +247,7 @@ fn rectangle(arguments: &mut Arguments<'_>) -> Result<(Shape, Unit), Error> {
 /// ```
 fn add(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let key = arguments.take()?;
-    let (mut only_new, mut only_old, mut count_changed) = (false, false, false);
-    loop {
-        if arguments.keyword("nx") {
-            only_new = true;
-        } else if arguments.keyword("xx") {
-            only_old = true;
-        } else if arguments.keyword("ch") {
-            count_changed = true;
-        } else {
-            break;
-        }
-    }
+    let [only_new, only_old, count_changed] = arguments.flags(["nx", "xx", "ch"]);
     if arguments.is_empty() || !arguments.len().is_multiple_of(3) || (only_new && only_old) {
         return Err(Error::Syntax);
     }

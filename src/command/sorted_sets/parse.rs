@@ -23,27 +23,9 @@ const fn wrap(command: SortedSetCommand) -> Result<Command, Error> {
 /// Parses `ZADD` and `ZINCRBY`.
 pub(crate) fn add(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let key = arguments.take()?;
-    let mut is_increment = arguments.name() == "zincrby";
-    let (mut new, mut old, mut greater, mut less) = (false, false, false, false);
-    let mut count_changed = false;
-    loop {
-        let option = if arguments.keyword("nx") {
-            &mut new
-        } else if arguments.keyword("xx") {
-            &mut old
-        } else if arguments.keyword("gt") {
-            &mut greater
-        } else if arguments.keyword("lt") {
-            &mut less
-        } else if arguments.keyword("ch") {
-            &mut count_changed
-        } else if arguments.keyword("incr") {
-            &mut is_increment
-        } else {
-            break;
-        };
-        *option = true;
-    }
+    let [new, old, greater, less, count_changed, has_incr] =
+        arguments.flags(["nx", "xx", "gt", "lt", "ch", "incr"]);
+    let is_increment = has_incr || arguments.name() == "zincrby";
     let members = arguments.pairs().map_err(|_| Error::Syntax)?;
     if new && old {
         return Err(Error::text("ERR XX and NX options at the same time are not compatible"));
@@ -130,11 +112,8 @@ pub(crate) fn pop(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 /// Reads `numkeys key [key …] <MIN | MAX> [COUNT count]`.
 fn mpop_arguments(arguments: &mut Arguments<'_>) -> Result<(Vec<Bytes>, Side, u64), Error> {
     let keys = arguments.counted_keys(Error::Syntax)?;
-    let is_lowest = arguments.keyword("min");
-    if !is_lowest && !arguments.keyword("max") {
-        return Err(Error::Syntax);
-    }
-    Ok((keys, side(is_lowest), pop_count(arguments)?))
+    let side = arguments.one_of([("min", Side::Lowest), ("max", Side::Highest)]);
+    Ok((keys, side.ok_or(Error::Syntax)?, pop_count(arguments)?))
 }
 
 pub(crate) fn pop_first(arguments: &mut Arguments<'_>) -> Result<Command, Error> {

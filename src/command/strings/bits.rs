@@ -284,8 +284,7 @@ fn combine(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         ("xor", BitOperation::Xor),
         ("not", BitOperation::Not),
     ];
-    let how = operations.into_iter().find(|(word, _)| arguments.keyword(word));
-    let (_, how) = how.ok_or(Error::Syntax)?;
+    let how = arguments.one_of(operations).ok_or(Error::Syntax)?;
     let (destination, keys) = (arguments.take()?, arguments.remaining());
     if how == BitOperation::Not && keys.len() != 1 {
         return Err(Error::text("ERR BITOP NOT must be called with a single source key."));

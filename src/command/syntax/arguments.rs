@@ -85,6 +85,15 @@ impl<'a> Arguments<'a> {
         choices.into_iter().find(|(keyword, _)| self.keyword(keyword)).map(|(_, value)| value)
     }
 
+    /// Consumes the leading arguments that are among `keywords`. Returns which keywords occurred.
+    pub(crate) fn flags<const N: usize>(&mut self, keywords: [&str; N]) -> [bool; N] {
+        let mut flags = [false; N];
+        while let Some(at) = keywords.iter().position(|keyword| self.keyword(keyword)) {
+            flags[at] = true;
+        }
+        flags
+    }
+
     /// Takes all remaining arguments.
     #[must_use]
     pub fn remaining(&mut self) -> Vec<Bytes> {
