@@ -38,11 +38,6 @@ enum ClaimResult {
 }
 
 impl Claim<'_> {
-    /// Returns the consumer's number and whether it had to be created.
-    fn touch_consumer(&self, group: &mut Group) -> (u64, bool) {
-        touch_consumer(group, self.consumer, self.now)
-    }
-
     fn apply(
         &self,
         stream: &Stream,
@@ -139,7 +134,7 @@ impl Writer<'_> {
     ) -> Result<Reply, Error> {
         let claimed = self.with_group(key, name, |stream, group| {
             group.last = group.last.max(last);
-            let (consumer, is_new) = claim.touch_consumer(group);
+            let (consumer, is_new) = touch_consumer(group, claim.consumer, claim.now);
             let claimed = ids.iter().filter_map(|id| {
                 let claimed = claim.apply(stream, group, consumer, *id);
                 if let ClaimResult::Claimed(reply) = claimed { Some(reply) } else { None }
@@ -160,7 +155,7 @@ impl Writer<'_> {
         count: u64,
     ) -> Result<Reply, Error> {
         let claimed = self.with_group(key, name, |stream, group| {
-            let (consumer, is_new) = claim.touch_consumer(group);
+            let (consumer, is_new) = touch_consumer(group, claim.consumer, claim.now);
             let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
             let (mut next, mut remaining) = (Some(start), count);
             for _ in 0..count.saturating_mul(ATTEMPTS_FACTOR) {

@@ -20,11 +20,11 @@ pub(crate) fn help(is_info: bool) -> Reply {
     Reply::Array(lines.iter().copied().map(Reply::Status).collect())
 }
 
-fn info_map<const N: usize>(info_map: [(&'static str, Reply); N]) -> Reply {
+fn info_map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
     let pair = |(name, value): (&'static str, Reply)| {
         [Reply::Bulk(Bytes::from_static(name.as_bytes())), value]
     };
-    Reply::Map(info_map.into_iter().flat_map(pair).collect())
+    Reply::Map(fields.into_iter().flat_map(pair).collect())
 }
 
 fn number_or_nil(number: Option<u64>) -> Reply {
@@ -58,28 +58,21 @@ impl Reader<'_> {
         ];
         let entry = |id: Option<StreamId>| id.and_then(|id| stream.get(id)).unwrap_or(Reply::Nil);
         let rest = match full {
-            None => info_map([
+            None => vec![
                 ("groups", Reply::count(stream.groups.len())),
                 ("first-entry", entry(stream.first_id())),
                 ("last-entry", entry(stream.last_id())),
-            ]),
+            ],
             Some(count) => {
                 let walk = EntryIter::new(stream, StreamId::MIN, StreamId::MAX, false);
                 let entries = walk.take(count_limit(count)).map(|(_, entry)| entry).collect();
                 let groups = stream.groups.iter();
                 let groups =
                     groups.map(|(name, group)| self.full_group_info(stream, name, group, count));
-                info_map([
-                    ("entries", Reply::Array(entries)),
-                    ("groups", Reply::Array(groups.collect())),
-                ])
+                vec![("entries", Reply::Array(entries)), ("groups", Reply::Array(groups.collect()))]
             }
         };
-        let (Reply::Map(mut all), Reply::Map(rest)) = (info_map(common), rest) else {
-            unreachable!("both are made here")
-        };
-        all.extend(rest);
-        Ok(Reply::Map(all))
+        Ok(info_map(common.into_iter().chain(rest)))
     }
 
     fn full_group_info(&self, stream: &Stream, name: &Bytes, group: &Group, count: u64) -> Reply {

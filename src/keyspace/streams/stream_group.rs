@@ -103,15 +103,14 @@ fn pending_summary(group: &Group) -> Reply {
 
 fn pending_details(group: &Group, query: &PendingQuery, now: Timestamp) -> Reply {
     let PendingQuery { idle_min, start, end, count, consumer } = query;
-    let number = match consumer.as_ref().map(|name| group.consumer(name)) {
+    let consumer = match consumer.as_ref().map(|name| group.consumer(name)) {
         Some(None) => return Reply::Array(Vec::new()),
-        Some(Some((number, _))) => Some(number),
+        Some(Some((_, consumer))) => Some(consumer),
         None => None,
     };
-    let of_consumer =
-        number.and_then(|_| Some(group.consumer(consumer.as_ref()?)?.1.pending(*start)));
-    let of_consumer = of_consumer.into_iter().flatten().filter_map(|id| group.get(id));
-    let all = number.is_none().then(|| group.pending(*start)).into_iter().flatten();
+    let ids = consumer.into_iter().flat_map(|consumer| consumer.pending(*start));
+    let of_consumer = ids.filter_map(|id| group.get(id));
+    let all = consumer.is_none().then(|| group.pending(*start)).into_iter().flatten();
     let entries = of_consumer.chain(all).take_while(|pending| pending.id <= *end);
     let entries = entries.filter(|pending| now.since(pending.delivered_at) >= *idle_min);
     let entries = entries.take(usize::try_from(*count).unwrap_or(usize::MAX)).map(|pending| {
