@@ -28,7 +28,7 @@ impl Writer<'_> {
             Command::Key(command) => self.key(command),
             Command::Expire(command) => self.expire(command),
             Command::Database(command) => self.database(command),
-            Command::Inspect(command) => self.inspect(command),
+            Command::Inspect(command) => self.reader().inspect(command),
             Command::Set(command) => self.set(command),
             Command::Hash(command) => self.hash(command),
             Command::List(command) => self.list(command, &mut effects.served),

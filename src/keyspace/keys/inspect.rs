@@ -9,7 +9,7 @@ use crate::command::arguments::parse_integer;
 use crate::command::eviction::Criterion;
 use crate::command::inspect::{MEMORY_HELP, OBJECT_HELP, OBJECT_HELP_V0_2};
 use crate::command::{Error, InspectCommand, Level, Reply};
-use crate::keyspace::records::access::{Reader, Writer};
+use crate::keyspace::records::access::Reader;
 use crate::keyspace::records::value::{Record, Set, Value};
 
 /// Maximum length of an `embstr`. Source: Redis 7.2, `OBJ_ENCODING_EMBSTR_SIZE_LIMIT`.
@@ -66,12 +66,6 @@ impl Reader<'_> {
                 Reply::Array(lines.into_iter().map(Reply::Status).collect())
             }
         })
-    }
-}
-
-impl Writer<'_> {
-    pub(crate) fn inspect(&mut self, command: &InspectCommand) -> Result<Reply, Error> {
-        self.reader().inspect(command)
     }
 }
 

@@ -59,9 +59,7 @@ impl Reader<'_> {
             | ListCommand::Settle { .. } => unreachable!("a write does not reach the reader"),
         }
     }
-}
 
-impl Reader<'_> {
     pub(crate) fn list_range(&self, key: &[u8], start: i64, stop: i64) -> Result<LazyReply, Error> {
         let list = self.shared::<List>(key)?.cloned().unwrap_or_default();
         let indexes = range(start, stop, list.len());

@@ -58,13 +58,7 @@ impl Reader<'_> {
         match self.record(key).map(|record| &record.value) {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(text)),
-            Some(
-                Value::Set(_)
-                | Value::Hash(_)
-                | Value::List(_)
-                | Value::Sorted(_)
-                | Value::Stream(_),
-            ) => Err(Error::WrongType),
+            Some(_) => Err(Error::WrongType),
         }
     }
 }
