@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::fault::{NO_MEMORY, ScriptError};
 use super::json_read::Reader;
 use super::json_settings::{NonFinite, Settings, depth_exceeded};
-use super::value::{format_g, integer, string, type_name};
+use super::value::{format_g, optional_integer, string, type_name};
 
 /// The `cjson` settings, which are reset before each script.
 #[derive(Clone, Debug, Default)]
@@ -132,8 +132,7 @@ fn number(
     range: std::ops::RangeInclusive<i64>,
     setting: &mut i64,
 ) -> mlua::Result<i64> {
-    if !matches!(arguments.get(at - 1), None | Some(Value::Nil)) {
-        let value = integer(lua, arguments, at, name)?;
+    if let Some(value) = optional_integer(lua, arguments, at, name)? {
         if !range.contains(&value) {
             let (min, max) = range.into_inner();
             let reason = format!("expected integer between {min} and {max}");

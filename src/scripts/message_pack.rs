@@ -5,7 +5,7 @@
 use mlua::{Lua, MultiValue, Table, Value};
 
 use super::fault::{NO_MEMORY, ScriptError};
-use super::value::{integer, string};
+use super::value::{integer, optional_integer, string};
 
 /// Maximum table depth when packing. Deeper tables are packed as nil.
 const WRITE_DEPTH_MAX: usize = 16;
@@ -27,26 +27,19 @@ pub(super) fn library(lua: &Lua, memory_max: usize) -> mlua::Result<Table> {
     let unpack_all = |lua: &Lua, arguments: MultiValue| unpack(lua, &arguments, None, 0);
     library.raw_set("unpack", lua.create_function(unpack_all)?)?;
     let unpack_one = |lua: &Lua, arguments: MultiValue| {
-        let offset = optional(lua, &arguments, 2)?;
+        let offset = optional_integer(lua, &arguments, 2, "unpack")?.unwrap_or(0);
         unpack(lua, &arguments, Some(1), offset)
     };
     library.raw_set("unpack_one", lua.create_function(unpack_one)?)?;
     let unpack_limit = |lua: &Lua, arguments: MultiValue| {
         let limit = integer(lua, &arguments, 2, "unpack_limit")?;
-        let offset = optional(lua, &arguments, 3)?;
+        let offset = optional_integer(lua, &arguments, 3, "unpack")?.unwrap_or(0);
         unpack(lua, &arguments, Some(limit), offset)
     };
     library.raw_set("unpack_limit", lua.create_function(unpack_limit)?)?;
     library.raw_set("_NAME", "cmsgpack")?;
     library.raw_set("_VERSION", "lua-cmsgpack 0.4.0")?;
     Ok(library)
-}
-
-fn optional(lua: &Lua, arguments: &MultiValue, at: usize) -> mlua::Result<i64> {
-    match arguments.get(at - 1) {
-        None | Some(Value::Nil) => Ok(0),
-        Some(_) => integer(lua, arguments, at, "unpack"),
-    }
 }
 
 struct Writer {

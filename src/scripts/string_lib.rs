@@ -9,7 +9,7 @@ use mlua::{Lua, MultiValue, Table, Value};
 use super::fault::{ScriptError, StopFlag};
 use super::limits::{Limits, Watch};
 use super::pattern::{Capture, MatchError, Matcher};
-use super::value::{integer, string, text, type_name};
+use super::value::{integer, optional_integer, string, text, type_name};
 
 /// Stops a string operation that exceeds the script's time limit.
 #[derive(Clone)]
@@ -77,7 +77,7 @@ fn capture_value(lua: &Lua, text: &[u8], capture: Capture) -> mlua::Result<Value
         Capture::Text(range) => {
             Value::String(lua.create_string(text.get(range).unwrap_or_default())?)
         }
-        Capture::Position(at) => Value::Integer(i64::try_from(at).unwrap_or(i64::MAX)),
+        Capture::Position(at) => position(at),
     })
 }
 
@@ -94,10 +94,7 @@ fn search(
 ) -> mlua::Result<MultiValue> {
     let name = if is_find { "find" } else { "match" };
     let (text, pattern) = (string(lua, arguments, 1, name)?, string(lua, arguments, 2, name)?);
-    let start = match arguments.get(2) {
-        None | Some(Value::Nil) => 1,
-        Some(_) => integer(lua, arguments, 3, name)?,
-    };
+    let start = optional_integer(lua, arguments, 3, name)?.unwrap_or(1);
     // A negative start counts from the end.
     let len = i64::try_from(text.len()).unwrap_or(i64::MAX);
     let start = if start < 0 { start.saturating_add(len).saturating_add(1) } else { start };
@@ -167,10 +164,7 @@ fn replace(
         let reason = format!("string/function/table expected, got {got}");
         return Err(ScriptError::bad_argument(lua, 3, "gsub", &reason));
     }
-    let max_count = match arguments.get(3) {
-        None | Some(Value::Nil) => i64::MAX,
-        Some(_) => integer(lua, arguments, 4, "gsub")?,
-    };
+    let max_count = optional_integer(lua, arguments, 4, "gsub")?.unwrap_or(i64::MAX);
     let mut check = |steps| limiter.check(steps);
     let mut matcher = Matcher::new(&subject, &pattern, true, &mut check);
     let (mut out, mut at, mut count) = (Vec::new(), 0, 0);

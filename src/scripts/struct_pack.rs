@@ -5,7 +5,7 @@
 use mlua::{Lua, MultiValue, Table, Value};
 
 use super::fault::ScriptError;
-use super::value::{check_size, integer, number, string};
+use super::value::{check_size, number, optional_integer, string};
 
 /// The longest integer, in bytes.
 const INTEGER_MAX: usize = 32;
@@ -168,10 +168,7 @@ fn pack(lua: &Lua, arguments: MultiValue) -> mlua::Result<mlua::LuaString> {
 fn unpack(lua: &Lua, arguments: MultiValue) -> mlua::Result<MultiValue> {
     let mut format = Format::new(lua, &arguments, "unpack")?;
     let data = string(lua, &arguments, 2, "unpack")?;
-    let start = match arguments.get(2) {
-        None | Some(Value::Nil) => 1,
-        Some(_) => integer(lua, &arguments, 3, "unpack")?,
-    };
+    let start = optional_integer(lua, &arguments, 3, "unpack")?.unwrap_or(1);
     let start = usize::try_from(start).ok().and_then(|start| start.checked_sub(1));
     let mut at = start.ok_or_else(|| format.bad_argument(3, "offset must be 1 or greater"))?;
     let mut values = MultiValue::new();

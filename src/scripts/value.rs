@@ -51,14 +51,9 @@ pub(super) fn text(value: &Value) -> Option<Vec<u8>> {
         Value::String(text) => Some(text.as_bytes().to_vec()),
         Value::Integer(number) => Some(number.to_string().into_bytes()),
         // Fourteen digits, as Lua itself prints numbers.
-        Value::Number(number) => Some(format_number(*number).into_bytes()),
+        Value::Number(number) => Some(format_g(*number, 14).into_bytes()),
         _ => None,
     }
-}
-
-/// Prints a number as `%.14g` does.
-pub(super) fn format_number(number: f64) -> String {
-    format_g(number, 14)
 }
 
 /// Formats a number like C's `%g`, with `digits` significant digits.
@@ -123,6 +118,19 @@ pub(super) fn integer(
     function: &str,
 ) -> mlua::Result<i64> {
     Ok(number(lua, arguments, at, function)? as i64)
+}
+
+/// Like [`integer`], but returns `None` for a missing or nil argument.
+pub(super) fn optional_integer(
+    lua: &Lua,
+    arguments: &MultiValue,
+    at: usize,
+    function: &str,
+) -> mlua::Result<Option<i64>> {
+    match arguments.get(at - 1) {
+        None | Some(Value::Nil) => Ok(None),
+        Some(_) => integer(lua, arguments, at, function).map(Some),
+    }
 }
 
 pub(super) fn string(
@@ -321,7 +329,7 @@ mod tests {
             (1.0 / 3.0, "0.33333333333333"),
             (f64::NEG_INFINITY, "-inf"),
         ] {
-            assert_eq!(format_number(number), expected);
+            assert_eq!(format_g(number, 14), expected);
         }
     }
 }
