@@ -109,7 +109,7 @@ impl Hub {
         let state = self.state();
         let queues: Vec<_> =
             state.table.all().map(|listener| Arc::clone(&listener.queue)).collect();
-        let names = |kind| state.table.name_count(kind) as u64;
+        let names = |kind| state.table.names(kind).len() as u64;
         let mut report = SubscribersReport {
             subscribers: queues.len() as u64,
             subscriptions: state.table.count as u64,

@@ -41,13 +41,16 @@ impl WriteOrder {
     /// Waits for all writes that are currently in flight.
     pub(super) async fn settled(&self) {
         let before = self.state.lock().last;
+        self.wait_until(|| self.state.lock().in_flight.range(..=before).next().is_none()).await;
+    }
+
+    async fn wait_until(&self, is_done: impl Fn() -> bool) {
         loop {
             let ended = self.ended.notified();
             let mut ended = std::pin::pin!(ended);
             // Register before checking, so that no wakeup is missed.
             ended.as_mut().enable();
-            let first = self.state.lock().in_flight.keys().next().copied();
-            if first.is_none_or(|first| first > before) {
+            if is_done() {
                 return;
             }
             ended.await;
@@ -58,15 +61,7 @@ impl WriteOrder {
 impl WriteGuard<'_> {
     /// Waits until no earlier write to this room is in flight.
     pub(super) async fn wait_for_earlier(&self) {
-        loop {
-            let ended = self.order.ended.notified();
-            let mut ended = std::pin::pin!(ended);
-            ended.as_mut().enable();
-            if !self.has_earlier() {
-                return;
-            }
-            ended.await;
-        }
+        self.order.wait_until(|| !self.has_earlier()).await;
     }
 
     fn has_earlier(&self) -> bool {

@@ -274,14 +274,6 @@ impl<L: Clone> Table<L> {
         channels.get(channel)
     }
 
-    pub(crate) fn name_count(&self, kind: Kind) -> usize {
-        match kind {
-            Kind::Channel => self.channels.len(),
-            Kind::Sharded => self.sharded.len(),
-            Kind::Pattern => self.patterns.names().count(),
-        }
-    }
-
     pub(crate) fn listeners_where(
         &self,
         predicate: impl Fn(Kind, &[u8]) -> bool,
