@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use quorate::node::{Claim, ClaimError};
 
 use crate::classes::{NativeNode, Word, bytes};
-use crate::port::{Item, Kind};
+use crate::port::Kind;
 use crate::value::{Failure, Value};
 
 /// The claims that JavaScript holds.
@@ -56,11 +56,7 @@ impl NativeNode {
             tokio::spawn(async move {
                 lost.await;
                 claims.lock().remove(&number);
-                port.put([Item {
-                    kind: Kind::Request,
-                    to: number,
-                    value: Value::Array(Vec::new()),
-                }]);
+                port.send(Kind::Request, number, Value::Array(Vec::new()));
             });
             value
         })
@@ -143,7 +139,7 @@ impl NativeNode {
             self.spawn_listener(number, async move |mut vacant: quorate::node::Vacant| {
                 while let Some(name) = vacant.next().await {
                     let value = Value::Array(vec![Value::Text(name)]);
-                    port.put([Item { kind: Kind::Request, to: number, value }]);
+                    port.send(Kind::Request, number, value);
                     port.wait_for_space().await;
                 }
             })?;

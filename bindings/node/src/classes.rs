@@ -24,7 +24,7 @@ use crate::claims::Claims;
 use crate::driver_call::DriverCall;
 use crate::listen::{self, MessageSink, PendingRequests};
 use crate::options::{self, Context, Setup};
-use crate::port::{Item, Kind as ItemKind, Port};
+use crate::port::{Kind as ItemKind, Port};
 use crate::runtime::runtime;
 use crate::streams::Streams;
 use crate::value::{self, Failure, Value};
@@ -370,7 +370,7 @@ async fn start(
         }
         Err((is_configuration, text)) => {
             let value = listen::stopped_event(text.clone(), false);
-            port.put([Item { kind: ItemKind::Event, to: 0, value }]);
+            port.send(ItemKind::Event, 0, value);
             Stage::Failed(Failure::new(if is_configuration { "CONFIG" } else { "START" }, text))
         }
     };

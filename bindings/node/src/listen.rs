@@ -52,10 +52,7 @@ pub(crate) fn publish(
         return (&mut future).now_or_never().ok_or(future);
     }
     match node.publish(Kind::Channel, channel, payload) {
-        Ok(count) if is_counted => {
-            let number = |count| Value::Number(i64::try_from(count).unwrap_or(i64::MAX));
-            Err(count.map(number).boxed())
-        }
+        Ok(count) if is_counted => Err(count.map(Value::number).boxed()),
         Ok(_) => Ok(Value::Null),
         Err(error) => Ok(error_value(&error)),
     }
@@ -114,7 +111,7 @@ fn item(call_queue: u32, as_buffers: bool, delivery: Delivery) -> Item {
             Item { kind: ItemKind::Message, to: call_queue, value }
         }
         Delivery::Lost(lost) => {
-            let count = lost.count.map_or(Value::Null, count);
+            let count = lost.count.map_or(Value::Null, Value::number);
             let cause = match lost.cause {
                 Cause::Slow => "slow",
                 Cause::Link { .. } | Cause::Links => "link",
@@ -126,14 +123,10 @@ fn item(call_queue: u32, as_buffers: bool, delivery: Delivery) -> Item {
     }
 }
 
-fn count(count: u64) -> Value {
-    Value::Number(i64::try_from(count).unwrap_or(i64::MAX))
-}
-
 pub(crate) async fn forward_events(node: Node, port: Arc<Port>) {
     let mut events = node.events();
     let mut failed = pin!(node.stopped());
-    let put = |value| port.put([Item { kind: ItemKind::Event, to: 0, value }]);
+    let put = |value| port.send(ItemKind::Event, 0, value);
     loop {
         tokio::select! {
             event = events.next() => match event {
@@ -172,9 +165,9 @@ fn event_value(event: &Event) -> Value {
             ("boundTaken", vec![text(session), text(node), Value::number(*count)])
         }
         Event::NotificationsLost { count: lost } => {
-            ("notificationsLost", vec![lost.map_or(Value::Null, count)])
+            ("notificationsLost", vec![lost.map_or(Value::Null, Value::number)])
         }
-        Event::Missed { count: missed } => ("missed", vec![count(*missed)]),
+        Event::Missed { count: missed } => ("missed", vec![Value::number(*missed)]),
     };
     let mut all = vec![Value::text(name)];
     all.extend(details);
@@ -214,7 +207,7 @@ pub(crate) async fn respond(
         let payload = Value::Bytes(request.payload().clone());
         let id = Value::Number(i64::from(requests.insert(request)));
         let value = Value::Array(vec![id, payload]);
-        port.put([Item { kind: ItemKind::Request, to: number, value }]);
+        port.send(ItemKind::Request, number, value);
         port.wait_for_space().await;
     }
 }

@@ -109,6 +109,10 @@ impl Port {
         self.put([Item::answer(call, value)]);
     }
 
+    pub(crate) fn send(&self, kind: Kind, to: u32, value: Value) {
+        self.put([Item { kind, to, value }]);
+    }
+
     /// Waits until fewer than `PENDING_MAX` items are pending.
     pub(crate) async fn wait_for_space(&self) {
         loop {

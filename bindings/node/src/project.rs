@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use quorate::Node;
 use quorate::ids::NodeId;
 
-use crate::port::{Item, Kind, Port};
+use crate::port::{Kind, Port};
 use crate::value::Value;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,7 +49,7 @@ pub(crate) async fn compare(node: Node, project: String, port: Arc<Port>) {
         if let Some(other) = other.filter(|other| *other != local && !is_reported) {
             is_reported = true;
             let value = Value::Array(vec![Value::text("otherProject"), Value::Text(other)]);
-            port.put([Item { kind: Kind::Event, to: 0, value }]);
+            port.send(Kind::Event, 0, value);
         }
     }
 }

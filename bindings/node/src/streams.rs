@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use crate::classes::{NativeNode, Word, bytes, or_throw};
-use crate::port::{Item, Kind, Port};
+use crate::port::{Kind, Port};
 use crate::runtime::runtime;
 use crate::value::{Failure, Value};
 
@@ -71,11 +71,7 @@ struct Readable {
 impl Wake for Readable {
     fn wake(self: Arc<Self>) {
         if let Some(port) = self.port.upgrade() {
-            port.put([Item {
-                kind: Kind::Request,
-                to: self.listener,
-                value: Value::Array(Vec::new()),
-            }]);
+            port.send(Kind::Request, self.listener, Value::Array(Vec::new()));
         }
     }
 }
@@ -152,7 +148,7 @@ impl NativeNode {
         let streams = Arc::clone(&self.streams);
         let begin = self.spawn_listener(number, async move |mut listener: Listener| {
             while let Some(stream) = listener.accept().await {
-                port.put([Item { kind: Kind::Stream, to: number, value: streams.add(stream) }]);
+                port.send(Kind::Stream, number, streams.add(stream));
                 port.wait_for_space().await;
             }
         })?;

@@ -55,8 +55,8 @@ impl Value {
         if as_buffers { Self::Bytes(bytes) } else { Self::Text(bytes) }
     }
 
-    pub(crate) fn number(number: usize) -> Self {
-        Self::Number(i64::try_from(number).unwrap_or(i64::MAX))
+    pub(crate) fn number(number: impl TryInto<i64>) -> Self {
+        Self::Number(number.try_into().unwrap_or(i64::MAX))
     }
 
     /// Converts a reply. A top-level error fails the call; errors inside arrays stay in place.
