@@ -77,6 +77,11 @@ impl Reply {
         )
     }
 
+    /// Returns an integer reply, which is `i64::MAX` if `number` does not fit.
+    pub(crate) fn integer(number: impl TryInto<i64>) -> Self {
+        Self::Integer(number.try_into().unwrap_or(i64::MAX))
+    }
+
     /// Returns the integer reply `1` for `true` and `0` for `false`.
     #[must_use]
     pub fn flag(flag: bool) -> Self {

@@ -71,7 +71,7 @@ impl Users {
                     return Err(Error::text("ERR The 'default' user cannot be removed"));
                 }
                 let count = names.iter().filter_map(|name| self.stored.remove(name)).count();
-                return Ok(Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)));
+                return Ok(Reply::integer(count));
             }
             // A node that restarts with an old file must not bring old rights back.
             UsersChange::Configure(file) if self.files.contains(&file.digest) => {}

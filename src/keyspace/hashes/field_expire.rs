@@ -66,7 +66,7 @@ impl Reader<'_> {
                 Unit::Milliseconds => millis,
                 Unit::Seconds => millis.div_ceil(1000),
             };
-            Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
+            Reply::integer(number)
         };
         Ok(Reply::Array(fields.iter().map(reply_for).collect()))
     }

@@ -56,7 +56,7 @@ impl Reader<'_> {
             }
             InspectCommand::Memory { key, samples } => reply_for(key, &|record| {
                 let bytes = memory(&record.value, *samples).saturating_add(key.len() as u64);
-                Reply::Integer(i64::try_from(bytes.saturating_add(KEY_COST)).unwrap_or(i64::MAX))
+                Reply::integer(bytes.saturating_add(KEY_COST))
             }),
             InspectCommand::Help { memory } => {
                 let mut lines = if *memory { MEMORY_HELP } else { OBJECT_HELP }.to_vec();

@@ -28,20 +28,16 @@ fn info_map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
 }
 
 fn number_or_nil(number: Option<u64>) -> Reply {
-    number.map_or(Reply::Nil, integer_reply)
+    number.map_or(Reply::Nil, Reply::integer)
 }
 
 pub(crate) fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-pub(crate) fn integer_reply(number: u64) -> Reply {
-    Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
-}
-
 impl Reader<'_> {
     fn unix_reply(&self, at: Timestamp) -> Reply {
-        integer_reply(self.clocks().offset.unwrap_or_default().to_unix(at).as_millis())
+        Reply::integer(self.clocks().offset.unwrap_or_default().to_unix(at).as_millis())
     }
 
     pub(crate) fn stream_info(&self, key: &Bytes, full: Option<u64>) -> Result<Reply, Error> {
@@ -53,7 +49,7 @@ impl Reader<'_> {
             ("radix-tree-nodes", Reply::count(keys + 1)),
             ("last-generated-id", stream.last.into()),
             ("max-deleted-entry-id", stream.deleted.into()),
-            ("entries-added", integer_reply(stream.added)),
+            ("entries-added", Reply::integer(stream.added)),
             ("recorded-first-entry-id", stream.first_id().unwrap_or_default().into()),
         ];
         let entry = |id: Option<StreamId>| id.and_then(|id| stream.get(id)).unwrap_or(Reply::Nil);
@@ -77,7 +73,7 @@ impl Reader<'_> {
 
     fn full_group_info(&self, stream: &Stream, name: &Bytes, group: &Group, count: u64) -> Reply {
         let delivery = |pending: Pending| {
-            [self.unix_reply(pending.delivered_at), integer_reply(pending.deliveries)]
+            [self.unix_reply(pending.delivered_at), Reply::integer(pending.deliveries)]
         };
         let pending = group.pending(StreamId::MIN).take(count_limit(count)).map(|pending| {
             let head = [pending.id.into(), Reply::Bulk(group.name(pending.consumer))];

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::entries::Stream;
 use super::group::Group;
-use super::info::{help, integer_reply, millis};
+use super::info::{help, millis};
 use crate::command::stream::After;
 use crate::command::stream_group::PendingQuery;
 use crate::command::{Error, GroupCommand, Reply, StreamId};
@@ -118,7 +118,7 @@ fn pending_details(group: &Group, query: &PendingQuery, now: Timestamp) -> Reply
             pending.id.into(),
             Reply::Bulk(group.name(pending.consumer)),
             Reply::Integer(millis(now.since(pending.delivered_at))),
-            integer_reply(pending.deliveries),
+            Reply::integer(pending.deliveries),
         ])
     });
     Reply::Array(entries.collect())

@@ -58,7 +58,7 @@ pub(crate) fn write(text: &mut [u8], (field, number): FieldWrite) {
 /// Returns the reply to one BITFIELD step, and the write to make if the value changes.
 pub(crate) fn evaluate(text: &[u8], step: &FieldStep) -> (Reply, Option<FieldWrite>) {
     let (field, target, overflow, is_sum) = match *step {
-        FieldStep::Get(field) => return (reply(read(text, field)), None),
+        FieldStep::Get(field) => return (Reply::integer(read(text, field)), None),
         // For an unsigned field, a negative value is reinterpreted as a large one.
         FieldStep::Set(field, value, overflow) => {
             let value =
@@ -73,7 +73,7 @@ pub(crate) fn evaluate(text: &[u8], step: &FieldStep) -> (Reply, Option<FieldWri
     let Some(new) = apply_overflow(target, field, overflow) else {
         return (Reply::Nil, None);
     };
-    (reply(if is_sum { new } else { old }), (new != old).then_some((field, new)))
+    (Reply::integer(if is_sum { new } else { old }), (new != old).then_some((field, new)))
 }
 
 /// Fits `target` into `field` according to `overflow`. Returns `None` if the step fails.
@@ -86,10 +86,6 @@ fn apply_overflow(target: i128, field: BitField, overflow: Overflow) -> Option<i
         Overflow::Saturate => Some(target.clamp(min, max)),
         Overflow::Fail => None,
     }
-}
-
-fn reply(number: i128) -> Reply {
-    Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
 #[cfg(test)]
