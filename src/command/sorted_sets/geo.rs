@@ -313,10 +313,8 @@ impl Options {
         if arguments.name().ends_with("_ro") || arguments.len() < 2 {
             return Err(Error::Syntax);
         }
-        self.as_distance = arguments.keyword("storedist");
-        if !self.as_distance && !arguments.keyword("store") {
-            return Err(Error::Syntax);
-        }
+        let choices = [("storedist", true), ("store", false)];
+        self.as_distance = arguments.one_of(choices).ok_or(Error::Syntax)?;
         self.destination = Some(arguments.take()?);
         Ok(())
     }

@@ -13,6 +13,7 @@ use super::stream_group::{Given, GroupCommand, GroupRead, PendingQuery};
 use super::stream_id::StreamId;
 use crate::command::arguments::{Arguments, parse_integer};
 use crate::command::blocking::BlockingCommand;
+use crate::command::function::error_quoting;
 use crate::command::reply::Error;
 use crate::command::{Command, ListCommand};
 
@@ -111,10 +112,7 @@ pub(crate) fn claim(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
             b"lastid" => last = StreamId::parse(&value(), 0)?,
             _ => {
                 let excerpt = word.get(..word.len().min(128)).unwrap_or_default();
-                let excerpt = String::from_utf8_lossy(excerpt).replace(['\r', '\n'], " ");
-                return Err(Error::Text(
-                    format!("ERR Unrecognized XCLAIM option '{excerpt}'").into(),
-                ));
+                return Err(error_quoting("Unrecognized XCLAIM option '", excerpt, "'"));
             }
         }
     }
@@ -222,19 +220,14 @@ pub(crate) fn consumer(arguments: &mut Arguments<'_>) -> Result<Command, Error> 
 pub(crate) fn stream(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     const COUNT_DEFAULT: u64 = 10;
     let key = arguments.take()?;
-    let mut full = None;
-    if !arguments.is_empty() {
-        if !matches!(arguments.len(), 1 | 3) || !arguments.keyword("full") {
-            return Err(unknown_option(arguments.name()));
+    let full = match arguments.len() {
+        0 => None,
+        1 if arguments.keyword("full") => Some(COUNT_DEFAULT),
+        3 if arguments.keyword("full") && arguments.keyword("count") => {
+            Some(u64::try_from(arguments.integer()?).unwrap_or(COUNT_DEFAULT))
         }
-        full = Some(COUNT_DEFAULT);
-        if !arguments.is_empty() {
-            if !arguments.keyword("count") {
-                return Err(unknown_option(arguments.name()));
-            }
-            full = Some(u64::try_from(arguments.integer()?).unwrap_or(COUNT_DEFAULT));
-        }
-    }
+        _ => return Err(unknown_option(arguments.name())),
+    };
     group(GroupCommand::Stream { key, full })
 }
 

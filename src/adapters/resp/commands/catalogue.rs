@@ -13,7 +13,7 @@ use crate::command::users::Category;
 use crate::resp::Encoder;
 
 pub(super) const ROWS: &[PortCommand] = &[
-    PortCommand::now("command", 0, command),
+    PortCommand::now("command", 0, info),
     PortCommand::now("command|count", 0, count),
     PortCommand::now("command|info", 0, info),
     PortCommand::now("command|docs", 0, docs),
@@ -21,10 +21,6 @@ pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::now("command|getkeys", 0, keys),
     PortCommand::now("command|help", 0, command_help),
 ];
-
-fn command(connection: &mut Connection, _: &[Bytes]) {
-    write_specs(connection, &table::all().map(Some).collect::<Vec<_>>());
-}
 
 fn count(connection: &mut Connection, _: &[Bytes]) {
     connection.reply().unsigned(table::all().count());
@@ -35,10 +31,6 @@ fn info(connection: &mut Connection, words: &[Bytes]) {
         [] => table::all().map(Some).collect(),
         names => names.iter().map(|name| table::find(name)).collect(),
     };
-    write_specs(connection, &specs);
-}
-
-fn write_specs(connection: &mut Connection, specs: &[Option<&Spec>]) {
     let mut reply = connection.reply();
     reply.array(specs.len());
     for spec in specs {

@@ -39,10 +39,7 @@ fn subscriber(connection: &mut Connection, words: &[Bytes]) {
 }
 
 fn parse(mut options: SubscriberOptions, args: &[Bytes]) -> Option<SubscriberOptions> {
-    let (pairs, odd) = args.as_chunks::<2>();
-    if !odd.is_empty() {
-        return None;
-    }
+    let (pairs, []) = args.as_chunks::<2>() else { return None };
     for [name, value] in pairs {
         if is(name, "policy") {
             options.policy = POLICIES.iter().find(|(word, _)| is(value, word))?.1;
