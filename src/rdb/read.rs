@@ -82,10 +82,7 @@ fn members<R: Read>(input: &mut Input<R>, form: Score) -> Result<Vec<(Bytes, f64
     Ok(members)
 }
 
-fn check_score<R>(input: &Input<R>, score: f64) -> Result<f64, Error>
-where
-    R: Read,
-{
+fn check_score<R: Read>(input: &Input<R>, score: f64) -> Result<f64, Error> {
     if score.is_nan() { Err(input.damaged("a score that is no number")) } else { Ok(score) }
 }
 

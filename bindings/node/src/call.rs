@@ -273,11 +273,10 @@ pub(crate) async fn transaction(
     let mut replies = Vec::new();
     if !operations.is_empty() {
         let request = Request::Transaction { watched: Vec::new(), operations };
-        match execute(&node, vec![request], waited).await.pop() {
-            Some(Ok(Reply::Array(result))) => replies = result,
-            Some(Ok(reply)) => return Value::from_reply(reply, flags.as_buffers()),
-            Some(Err(error)) => return node_error(&error),
-            None => return node_error(&node::Error::Stopped),
+        let reply = execute(&node, vec![request], waited).await.pop();
+        match reply.unwrap_or(Err(node::Error::Stopped)) {
+            Ok(Reply::Array(result)) => replies = result,
+            other => return node_value(other, flags),
         }
     }
     let mut replies = replies.into_iter();

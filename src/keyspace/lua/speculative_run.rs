@@ -89,9 +89,7 @@ impl Keyspace {
         };
         (interpreter, rehearsed)
     }
-}
 
-impl Keyspace {
     /// Like [`Keyspace::apply_request`], but also runs scripts. For tests and tools.
     pub fn run_request(
         &mut self,

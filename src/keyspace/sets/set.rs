@@ -171,13 +171,10 @@ impl Writer<'_> {
     }
 
     fn set_pop(&mut self, key: &Bytes, count: u64) -> Result<Reply, Error> {
-        let Some(set) = self.reader().collection::<Set>(key)? else {
+        let Some(set) = self.reader().collection::<Set>(key)?.filter(|_| count > 0) else {
             return Ok(Reply::Set(Vec::new()));
         };
         let count = usize::try_from(count).unwrap_or(usize::MAX);
-        if count == 0 {
-            return Ok(Reply::Set(Vec::new()));
-        }
         if count >= set.len() {
             let all = set.iter().map(Reply::Bulk).collect();
             self.notify(key, What::PopMembers);

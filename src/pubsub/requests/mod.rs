@@ -111,19 +111,14 @@ impl RequestHandle {
     /// Returns the timeout error, or the result if it has just arrived.
     fn give_up(&mut self, waited: Duration) -> Result<Bytes, RequestError> {
         let mut state = self.hub.state();
-        let was_sent = state.requests.pending.was_sent(self.id);
+        let was_sent = state.requests.pending.was_sent(self.id).unwrap_or(true);
         // Cancel under the same lock, or the request could still be sent after this check.
         if state.requests.calls.remove(&self.id).is_some() {
             state.update_requests(Event::Cancelled { id: self.id });
         }
         drop(state);
         // The reply may have arrived between the timeout and taking the lock.
-        match (self.reply.try_recv(), was_sent) {
-            (Ok(result), _) => result,
-            (Err(_), was_sent) => {
-                Err(RequestError::Timeout { waited, was_sent: was_sent.unwrap_or(true) })
-            }
-        }
+        self.reply.try_recv().unwrap_or(Err(RequestError::Timeout { waited, was_sent }))
     }
 }
 
