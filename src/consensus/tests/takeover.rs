@@ -88,6 +88,9 @@ async fn a_short_partition_causes_no_takeover() {
         tokio::time::sleep(Duration::from_millis(800)).await;
         world.network.heal();
         write(&nodes[0], "g", "v").await.unwrap();
+        // The follower learns of the quorum after the write. An earlier cut would extend this one.
+        let has_recovered = |node: &TestNode| node.consensus.shared.loss.silence_so_far().is_zero();
+        until("both to see a quorum", || nodes.iter().all(has_recovered)).await;
     }
     assert_eq!((epoch(&nodes[0]), epoch(&nodes[1])), (1, 1));
 }
