@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use super::decision::Peer;
 use super::probe::{SUSPECTS_MAX, is_same_machine};
 use super::shared::Survival;
+use super::silence;
 use crate::consensus::replica::peers::NodeTraits;
 use crate::consensus::replica::shared::Replica;
 use crate::consensus::replica::wire::Call;
@@ -79,9 +80,20 @@ fn has_replaced(
 /// Tells the followers when this leader loses or regains its quorum. Heartbeats do not show that.
 pub(crate) async fn report_quorum(shared: Arc<Survival>) {
     let (mut lacked_quorum, mut was_lost) = (false, false);
+    let is_cut_off = || shared.replica.is_leader() && !shared.observers.has_live_leader();
     loop {
-        beat::next(POLL_INTERVAL).await;
-        let lacks_quorum = shared.replica.is_leader() && !shared.observers.has_live_leader();
+        // Followers ignore heartbeats until a loss is retracted, and may take over meanwhile.
+        let regained = async {
+            while is_cut_off() {
+                tokio::time::sleep(silence::POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = beat::next(POLL_INTERVAL) => {}
+            () = regained, if was_lost => {}
+        }
+        let lacks_quorum = is_cut_off();
         // Require two checks in a row: a new leader has no acknowledgements yet.
         let is_lost = std::mem::replace(&mut lacked_quorum, lacks_quorum) && lacks_quorum;
         let must_send = std::mem::replace(&mut was_lost, is_lost) || is_lost;

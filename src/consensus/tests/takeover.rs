@@ -90,7 +90,9 @@ async fn a_short_partition_causes_no_takeover() {
         write(&nodes[0], "g", "v").await.unwrap();
         // The follower learns of the quorum after the write. An earlier cut would extend this one.
         let has_recovered = |node: &TestNode| node.consensus.shared.loss.silence_so_far().is_zero();
-        until("both to see a quorum", || nodes.iter().all(has_recovered)).await;
+        let recovered = until("both to see a quorum", || nodes.iter().all(has_recovered));
+        // The clock is simulated. A retraction that waits for the next report takes longer.
+        timeout(Duration::from_millis(250), recovered).await.unwrap();
     }
     assert_eq!((epoch(&nodes[0]), epoch(&nodes[1])), (1, 1));
 }
