@@ -26,7 +26,7 @@ const REFERRALS_MAX: usize = 16;
 const YIELD_DELAY: Duration = Duration::from_secs(5);
 /// The same for a cluster of lower rank. It applies only to nodes that cannot join gossip.
 /// With `lost_majority=continue`, `lost_majority_after` may shorten it.
-const YIELD_DELAY_LONG: Duration = Duration::from_secs(60);
+const YIELD_DELAY_LONG: Duration = Duration::from_secs(20);
 
 impl Light {
     /// Returns `true` if this node may be light, and has neither joined nor promised anything.
