@@ -26,7 +26,7 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const EXPIRY_BATCH_LEN: usize = 32;
 /// After this long without a leader, observers have begun to search for other sources.
 const LONG_HALT: Duration = Duration::from_secs(2);
-/// How long that search can take in a large fleet. No session ends meanwhile.
+/// How long that search can take in a large or overloaded fleet. No session ends meanwhile.
 const SEARCH_GRACE: Duration = Duration::from_secs(8);
 
 impl Requests {
@@ -80,6 +80,8 @@ impl Requests {
 pub(crate) async fn run(shared: Arc<Requests>) {
     let (mut pause, mut compaction) = (POLL_INTERVAL_MIN, Compaction::default());
     let (mut last_led, mut grace_end) = (Instant::now(), Instant::now());
+    let is_search_slow =
+        || shared.replica.pace() > 1 || shared.replica.links.transport.load().slowdown() > 1;
     loop {
         if pause < POLL_INTERVAL { sleep(pause) } else { beat::next(POLL_INTERVAL) }.await;
         pause = POLL_INTERVAL;
@@ -88,7 +90,7 @@ pub(crate) async fn run(shared: Arc<Requests>) {
         let (has_quorum, now) = (shared.observers.has_live_leader(), Instant::now());
         if has_quorum {
             last_led = now;
-        } else if now - last_led > LONG_HALT && shared.replica.pace() > 1 {
+        } else if now - last_led > LONG_HALT && is_search_slow() {
             grace_end = now + SEARCH_GRACE;
         }
         if !shared.replica.is_leader() {

@@ -44,6 +44,7 @@ pub(super) fn all() -> Vec<(&'static str, Plan)> {
                 .start(&[0]),
         ),
         ("throttled-blackout", overload::plan(16, Overload::Blackout(3_000))),
+        ("starvation", overload::plan(16, Overload::Starvation(12_700))),
         ("throttled-stall", overload::plan(8, Overload::Stall(10_000))),
         ("control-reverse-order", stop(three(), 3).start(&[2]).start(&[1]).start(&[0])),
         ("control-rolling-restart", (0..3).fold(three(), roll)),
