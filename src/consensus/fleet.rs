@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::replica::wire::Call;
-use super::survival::decision::{Verdict, Wait};
+use super::survival::decision::Verdict;
 use super::survival::probe::{self as probes, Report};
 use super::survival::{census, formation, resume};
 use super::{
@@ -122,12 +122,7 @@ impl Consensus {
 
     pub(crate) fn wait_reason(&self) -> Option<String> {
         let wait = self.shared.census.wait().filter(|_| !self.shared.replica.is_member());
-        wait.map(|wait| wait.to_string()).or_else(|| self.outranked_reason())
-    }
-
-    pub(super) fn outranked_reason(&self) -> Option<String> {
-        let wait = self.shared.census.wait().filter(|it| matches!(it, Wait::Outranked(_)));
-        wait.map(|wait| wait.to_string())
+        wait.map(|wait| wait.to_string()).or_else(|| self.shared.census.outranked_reason())
     }
 
     /// Reads a stored copy, and queues it for a merge into this node's cluster.

@@ -179,6 +179,7 @@ impl Consensus {
         let Some(trace) = replica.light_trace() else { return status };
         let (gateway, position) = (replica.uplink.status(), trace.position);
         let bound = replica.with_mirror(|it| it.excerpt.bound_len()).filter(|count| *count > 0);
+        let is_halted = !self.is_in_contact() || gateway.halted.is_some();
         let reason = || {
             self.wait_reason().or(gateway.halted).unwrap_or_else(|| "no replica with a leader answers; if all replicas are gone for good, run `quorate recover`".to_owned())
         };
@@ -194,7 +195,7 @@ impl Consensus {
             sessions: replica.state.roster.len(),
             bound: status.session.zip(bound).into_iter().collect(),
             waiting: self.figures().map_or(0, |it| it.waiting),
-            halted: (!self.is_in_contact()).then(reason),
+            halted: is_halted.then(reason),
             follows: replica.uplink.attachment().and_then(|it| it.gateway.id),
             ..status
         }
@@ -229,7 +230,7 @@ impl Consensus {
             sessions,
             waiting,
             bound: BTreeMap::new(),
-            halted: shared.loss.reason().or_else(|| self.outranked_reason()),
+            halted: shared.halt_reason(),
             origin: shared.loss.origin(),
             log: shared.replica.log.size(),
             follows: shared.observers.upstream.node(),

@@ -193,7 +193,7 @@ fn publish_status(shared: &Light) {
         has_route,
         is_closing: shared.is_closing(),
         is_far: leader.is_some_and(|id| replica.links.peers.is_far(id)),
-        halted: survival.loss.reason(),
+        halted: survival.halt_reason(),
         offset: replica.state.with(|keyspace| keyspace.offset()),
     };
     // Held to the end, so that an older status cannot overtake a newer one.

@@ -73,6 +73,10 @@ impl Census {
         if let Verdict::Wait(wait) = self.verdict()? { Some(wait) } else { None }
     }
 
+    pub(crate) fn outranked_reason(&self) -> Option<String> {
+        self.wait().filter(|it| matches!(it, Wait::Outranked(_))).map(|wait| wait.to_string())
+    }
+
     /// Returns `true` if `founder` may start a new lineage. The owner of the newest copy may,
     /// because that is how release 0.3.0 resumes from a stored copy.
     pub(crate) fn allows_bootstrap(&self, founder: NodeId) -> bool {
@@ -201,6 +205,11 @@ pub(crate) async fn gather(shared: &Survival, targets: &[Candidate]) -> View {
 }
 
 impl Survival {
+    /// Returns why this replica, and so its light nodes, should get no clients.
+    pub(crate) fn halt_reason(&self) -> Option<String> {
+        self.loss.reason().or_else(|| self.census.outranked_reason())
+    }
+
     /// Returns the records that other processes have on this machine.
     pub(crate) fn machine_records(&self) -> Vec<Record> {
         let mut records =

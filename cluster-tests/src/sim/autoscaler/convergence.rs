@@ -10,6 +10,7 @@ use std::time::Duration;
 use quorate::command::{Operation, Reply, Request};
 use quorate::consensus::CopyMode;
 use quorate::ids::{FormationId, NodeId};
+use quorate::node::status::State;
 use quorate::node::{Consistency, Status};
 
 use super::players::{Marker, ROOMS};
@@ -40,6 +41,8 @@ enum WaitReason {
     ReplicaUnproven,
     /// The majority has moved to another cluster, which is also waiting.
     MajorityLeft,
+    /// The cluster began empty, and the one with the fleet's state is waiting.
+    Outranked,
 }
 
 /// Waits until the fleet is one cluster, running `recover` if the fleet is right to wait.
@@ -144,13 +147,26 @@ fn must_wait(world: &World) -> Option<(WaitReason, usize)> {
         let host = world.hosts.iter().find(|it| it.is_alive() && it.copy != CopyMode::Never)?;
         return Some((WaitReason::ReplicaUnproven, host.number));
     }
-    let waits = clusters.values().map(|members| {
+    let waits = clusters.iter().map(|(formation, members)| {
         let (number, _, best) = members.iter().max_by_key(|(.., state)| state.last)?;
         let live = members.iter().map(|(_, node, _)| *node).collect();
-        Some((wait_reason(world, best, &live)?, *number))
+        let has_elder =
+            |it: &FormationId| it.lineage != formation.lineage && it.outranks(*formation);
+        let is_outranked = clusters.keys().any(has_elder) && !has_ready_node(world, *formation);
+        let wait =
+            wait_reason(world, best, &live).or(is_outranked.then_some(WaitReason::Outranked));
+        Some((wait?, *number))
     });
     let waits: Vec<_> = waits.collect::<Option<_>>()?;
-    waits.into_iter().min().filter(|(wait, _)| *wait != WaitReason::MajorityLeft)
+    waits.into_iter().min().filter(|(wait, _)| *wait < WaitReason::MajorityLeft)
+}
+
+fn has_ready_node(world: &World, formation: FormationId) -> bool {
+    let name = Some(formation.to_string());
+    world
+        .statuses()
+        .iter()
+        .any(|(_, it)| it.cluster.formation == name && it.node.state == State::Ready)
 }
 
 /// Returns `true` if the node's machine is gone. A running machine has a process on each port,
