@@ -96,6 +96,15 @@ impl Consensus {
         self.shared.replica.log.is_durable()
     }
 
+    pub(crate) fn has_in_memory_voter(&self) -> bool {
+        let replica = &self.shared.replica;
+        replica
+            .voters()
+            .into_iter()
+            .filter_map(|it| replica.links.peers.traits(it))
+            .any(|it| !it.is_durable)
+    }
+
     pub(crate) fn history(&self) -> History {
         self.shared.replica.links.history()
     }

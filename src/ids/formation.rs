@@ -117,6 +117,11 @@ impl FormationId {
         self.next(!(1 << 52) & !0xff | draw & 0xff)
     }
 
+    /// Returns `true` if this may be the result of [`Self::recovered`].
+    pub(crate) fn is_recovered(self) -> bool {
+        self.recovered(self.draw).draw == self.draw
+    }
+
     /// Returns the formation in which the survivors of this one continue.
     #[must_use]
     pub fn next(self, draw: u64) -> Self {
@@ -245,6 +250,8 @@ mod tests {
                 assert!(higher.outranks(*lower) && !lower.outranks(*higher), "{higher} {lower}");
             }
         }
+        assert!([old, small].iter().all(|it| it.recovered(7).is_recovered()));
+        assert!([old, small].iter().all(|it| !it.next(7).is_recovered()));
         assert!(small.follows(old) && !small.succeeds(old));
         assert!(small.next(3).succeeds(small) && old.next(u64::MAX).succeeds(old));
     }

@@ -63,15 +63,24 @@ pub(crate) fn handle_announcement(
     Answer::Done
 }
 
-/// Moves to the successor formation `next`. A durable node stops instead, because an operator must
-/// decide what happens to its data.
+/// Returns `true` if an operator must decide what happens to a data folder of `before`.
+///
+/// Otherwise in-memory voters have died, and `next` has continued with every acknowledged write.
+pub(super) fn needs_operator(before: FormationId, next: FormationId) -> bool {
+    !next.succeeds(before) || next.is_recovered()
+}
+
+/// Moves to the successor formation `next`. A durable node stops, or moves through `split::join`.
 pub(crate) async fn follow(shared: &Survival, next: FormationId) {
     let before = shared.replica.links.formation();
     if !next.follows(before) || shared.splits.has_left(next) {
         return;
     }
     if shared.replica.log.is_durable() {
-        return stop(shared, next).await;
+        if needs_operator(before, next) {
+            stop(shared, next).await;
+        }
+        return;
     }
     tracing::warn!(%before, %next, "the cluster was formed anew; following it with its state in place of this node's");
     if let Err(error) = shared.abandon(next).await {

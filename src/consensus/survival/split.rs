@@ -180,7 +180,9 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
     if formation == ours.formation || !replica.has_entries() && !shared.splits.has_left(formation) {
         return;
     }
-    if replica.log.is_durable() && replica.has_entries() && cluster.replaces(&ours) {
+    let is_obsolete = replica.log.is_durable() && replica.has_entries() && cluster.replaces(&ours);
+    // A formation that still has a leader has not ended by itself.
+    if is_obsolete && (shared.has_leader() || reform::needs_operator(ours.formation, formation)) {
         return reform::stop(shared, formation).await;
     }
     // A node without a session has served no client.

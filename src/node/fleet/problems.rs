@@ -171,6 +171,13 @@ fn load_problem(node: &Node, late_polls: &mut u32) -> Option<(String, String)> {
     (*late_polls >= LATE_POLLS).then(|| ("a lack of time".to_owned(), text.to_owned()))
 }
 
+/// Reports voters without a data folder, if this node has one.
+fn disk_problem(node: &Node) -> Option<(String, String)> {
+    let text = "some voters have no data folder, so acknowledged writes may not be on disk. Give each node a data folder or vote=false";
+    let is_mixed = node.0.consensus.is_durable() && node.0.consensus.has_in_memory_voter();
+    is_mixed.then(|| ("data folders".to_owned(), text.to_owned()))
+}
+
 /// Checks for problems and logs new ones, until the node leaves.
 pub(super) async fn run(node: &Node) {
     let (mut ticks, mut down_since) = (beat::every(POLL_INTERVAL), BTreeMap::new());
@@ -190,6 +197,7 @@ pub(super) async fn run(node: &Node) {
         let detected = splits
             .chain(wait)
             .chain(load_problem(node, &mut late_polls))
+            .chain(disk_problem(node))
             .chain(link_problems(node, &mut down_since))
             .chain(seed_problems(node));
         let is_starting = node.phase() < Phase::Ready;

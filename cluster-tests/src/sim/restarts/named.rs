@@ -28,6 +28,10 @@ pub(super) fn all() -> Vec<(&'static str, Plan)> {
             Plan::new(2).form(2).then([Cut(vec![1]), RebootEmpty(1)]).start(&[1]).then([Heal]),
         ),
         ("newcomer-with-a-disk", durable(4, vec![3]).then([Cut(vec![3])]).start(&[3]).then([Heal])),
+        (
+            "one-disk-among-the-voters",
+            durable(3, vec![0]).then([Kill(vec![0])]).then([Kill(vec![1, 2])]).start(&[0, 1, 2]),
+        ),
         ("new-disk", new_disk.start(&[0]).start(&[1, 2])),
         ("worker-outlives-the-servers", stop(with_worker, 3).start(&[0, 1, 2])),
         ("bad-release", pods(2).form(1).then([Start(vec![1]), Settle, Wait(1_000), Remove(1)])),

@@ -313,6 +313,21 @@ async fn survivors_wait_until_returning_machines_prove_the_deaths() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_with_a_data_folder_reports_voters_without_one() {
+    for may_vote in [false, true] {
+        let mut world = World::new(&[1]);
+        world.is_durable = true;
+        let mut nodes = world.fleet(&[1, 2]).await;
+        (world.is_durable, world.config.node.vote) = (false, may_vote);
+        nodes.push(world.start((3, 0)).await);
+        until_one_cluster(&nodes).await;
+        let is_right = || has_problem(&nodes[0], "no data folder") == may_vote;
+        wait_until("the report", is_right).await;
+        assert_holds("the report", 3, is_right).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn voters_far_apart_keep_their_leader() {
     let mut world = World::new(&[1, 2, 3]);
     world.set_round_trip(&[1, 2], &[2, 3], 200);
