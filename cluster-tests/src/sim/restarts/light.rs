@@ -190,10 +190,18 @@ impl Fleet {
         }
     }
 
+    /// Returns `true` if a process has a data folder, or votes beside one that has.
+    fn needs_copy(&self, process: usize) -> bool {
+        let votes = self.hosts[&process].status().is_some_and(|it| it.voters.contains(&it.node.id));
+        self.plan.has_disk(process) || votes && !self.plan.durable.is_empty()
+    }
+
     fn await_light(&mut self) -> Outcome {
-        let disks = self.running().filter(|it| self.plan.has_disk(*it)).count();
         let wanted = self.plan.light.and_then(|it| it.replicas).unwrap_or(AUTO_REPLICAS_MAX);
-        let is_done = |fleet: &Self| fleet.replicas().len() <= wanted.max(disks);
+        let is_done = |fleet: &Self| {
+            let replicas = fleet.replicas();
+            replicas.len() <= wanted || replicas.iter().all(|it| fleet.needs_copy(*it))
+        };
         let is_done = self.wait_until(SETTLE_TIMEOUT, POLL_INTERVAL, is_done)?;
         let replicas = self.replicas();
         ensure(is_done, || format!("more than {wanted} replicas: {}", self.describe()))?;
