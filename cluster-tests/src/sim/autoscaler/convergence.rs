@@ -152,7 +152,7 @@ fn must_wait(world: &World) -> Option<(WaitReason, usize)> {
         let live = members.iter().map(|(_, node, _)| *node).collect();
         let has_elder =
             |it: &FormationId| it.lineage != formation.lineage && it.outranks(*formation);
-        let is_outranked = clusters.keys().any(has_elder) && !has_ready_node(world, *formation);
+        let is_outranked = clusters.keys().any(has_elder) && stands_back(world, *formation);
         let wait =
             wait_reason(world, best, &live).or(is_outranked.then_some(WaitReason::Outranked));
         Some((wait?, *number))
@@ -161,12 +161,13 @@ fn must_wait(world: &World) -> Option<(WaitReason, usize)> {
     waits.into_iter().min().filter(|(wait, _)| *wait < WaitReason::MajorityLeft)
 }
 
-fn has_ready_node(world: &World, formation: FormationId) -> bool {
-    let name = Some(formation.to_string());
-    world
-        .statuses()
-        .iter()
-        .any(|(_, it)| it.cluster.formation == name && it.node.state == State::Ready)
+/// Returns `true` if all nodes of `formation` have halted because it began empty.
+fn stands_back(world: &World, formation: FormationId) -> bool {
+    let (name, statuses) = (Some(formation.to_string()), world.statuses());
+    statuses.iter().filter(|(_, it)| it.cluster.formation == name).all(|(_, it)| {
+        it.node.state == State::Halted
+            && it.node.reason.as_ref().is_some_and(|it| it.contains("began empty"))
+    })
 }
 
 /// Returns `true` if the node's machine is gone. A running machine has a process on each port,
