@@ -18,7 +18,7 @@ use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
 
 /// Epochs that a recovery skips if machines store copies. This outranks a missing machine that has
-/// restarted alone, advancing its epoch each time.
+/// restarted alone, advancing its epoch each time. It also shows the recovery to a data folder.
 const SKIPPED_EPOCHS: u64 = 1_000;
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(25);
 const ORIGIN: &str = "an operator had it formed anew from this node";
@@ -85,9 +85,9 @@ pub(crate) async fn recover(
     }
 }
 
-fn skipped_epochs(shared: &Survival) -> u64 {
+pub(super) fn skipped_epochs(shared: &Survival) -> u64 {
     let keeps_copies = !shared.census.discovery.lock().keep_state.is_zero();
-    if keeps_copies && !shared.is_pinned() { SKIPPED_EPOCHS } else { 0 }
+    if keeps_copies { SKIPPED_EPOCHS } else { 0 }
 }
 
 fn fleet_changed() -> Refusal {

@@ -1,13 +1,15 @@
 //! Enters the next formation, on the node that starts it and on the nodes that follow.
 //!
 //! Informs the other nodes; `rebase` replaces the engine. Invariant: an established node with a
-//! data folder never discards it by itself.
+//! data folder sets it aside only for a successor that has all of its acknowledged writes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::formation::{self, Candidate};
+use super::manual_recovery::skipped_epochs;
 use super::shared::Survival;
+use crate::command::Level;
 use crate::consensus::replica::engine::Phase;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
@@ -63,11 +65,16 @@ pub(crate) fn handle_announcement(
     Answer::Done
 }
 
-/// Returns `true` if an operator must decide what happens to a data folder of `before`.
+/// Returns `true` if an operator must decide what happens to this node's data folder.
 ///
 /// Otherwise in-memory voters have died, and `next` has continued with every acknowledged write.
-pub(super) fn needs_operator(before: FormationId, next: FormationId) -> bool {
-    !next.succeeds(before) || next.is_recovered()
+pub(super) fn needs_operator(shared: &Survival, next: FormationId) -> bool {
+    let before = shared.replica.links.formation();
+    // A larger gap may hide a recovery, even one from an older epoch than this node's.
+    let gap_max = 1 + skipped_epochs(shared) / 10;
+    let is_close = next.succeeds(before) && next.epoch - before.epoch <= gap_max;
+    // Below level 4, an earlier release may have recovered without a mark.
+    !is_close || next.is_recovered() || shared.replica.state.level() < Level::V0_4
 }
 
 /// Moves to the successor formation `next`. A durable node stops, or moves through `split::join`.
@@ -77,7 +84,7 @@ pub(crate) async fn follow(shared: &Survival, next: FormationId) {
         return;
     }
     if shared.replica.log.is_durable() {
-        if needs_operator(before, next) {
+        if needs_operator(shared, next) {
             stop(shared, next).await;
         }
         return;
