@@ -71,7 +71,8 @@ pub(crate) fn handle_announcement(
 pub(super) fn needs_operator(shared: &Survival, next: FormationId) -> bool {
     let before = shared.replica.links.formation();
     // A larger gap may hide a recovery, even one from an older epoch than this node's.
-    let gap_max = 1 + skipped_epochs(shared) / 10;
+    // Without journals no gap is allowed, because survivors may have lost the last writes.
+    let gap_max = skipped_epochs(shared) / 10;
     let is_close = next.succeeds(before) && next.epoch - before.epoch <= gap_max;
     // Below level 4, an earlier release may have recovered without a mark.
     !is_close || next.is_recovered() || shared.replica.state.level() < Level::V0_4
