@@ -153,6 +153,9 @@ fn decide_for_lineage(
     }
     // Where copies or records were destroyed, any other node may have the newest state.
     let is_in_doubt = top.compare(base).is_gt() || has_lost_records(&frontier, records);
+    if !is_in_doubt && copy.is_some() {
+        missing.retain(|node, placement| !view.is_displaced(*node, placement));
+    }
     if is_in_doubt && missing.is_empty() {
         missing
             .extend(view.sessions.iter().filter(|it| !view.accounts_for(it, Kind::Log)).cloned());
@@ -310,6 +313,19 @@ impl View {
         let are_all_new = self.local.report.keeps_journals
             && self.peers().all(|it| !it.report.is_current && !it.report.is_light);
         is_back && (kind != Kind::Log || are_all_new) && !self.living.contains(node)
+    }
+
+    /// Returns `true` if a holder has left no record and another process has its port, while no
+    /// replica is left that could prove its death.
+    fn is_displaced(&self, node: NodeId, placement: &Placement) -> bool {
+        let has_its_port = |it: &Peer| {
+            is_same_machine(&it.placement, placement) && it.placement.address == placement.address
+        };
+        self.local.report.keeps_journals
+            && self.peers().all(|it| !it.report.is_current)
+            && !self.living.contains(&node)
+            && self.records().all(|it| it.node != node)
+            && self.peers().any(has_its_port)
     }
 
     /// Chooses the node that continues, among those with `copy` or an equal one.

@@ -122,6 +122,21 @@ fn a_member_that_has_joined_a_halted_fleet_needs_no_proof_from_a_wiped_machine()
 }
 
 #[test]
+fn a_light_node_on_the_port_of_a_wiped_voter_accounts_for_it() {
+    let voters = [1, 2, 3];
+    let trace = Record { kind: Kind::Trace, is_dead: false, ..stored(13, (1, 10), &voters) };
+    let mut light = peer(13, &[trace]);
+    light.report.is_light = true;
+    let mut view = view(&[restarted(1, 10, &voters), restarted(2, 9, &voters), light]);
+    assert_eq!(resume_plan(&view), (10, false));
+    let mut two_wiped = view.clone();
+    two_wiped.others[0] = peer(12, &[]);
+    assert_waits(&two_wiped, "for m2");
+    view.others[1].placement.address.set_port(7371);
+    assert_waits(&view, "for m3");
+}
+
+#[test]
 fn a_later_term_in_a_file_beats_a_longer_log_in_memory() {
     let (stale, newer) = (survivor(1, 99, &[1, 2]), peer(12, &[stored(2, (2, 20), &[2])]));
     assert_waits(&view(&[stale.clone(), newer.clone()]), "which has the newest state");
