@@ -26,6 +26,8 @@ pub(super) struct ProcessInfo {
     pub(super) last_seen: Duration,
     /// The history that the process last belonged to.
     history: Option<FormationId>,
+    /// When the process first belonged to a history.
+    joined: Option<Duration>,
     /// Whether the process had a copy of that history.
     had_copy: bool,
 }
@@ -103,6 +105,7 @@ impl World {
             in_dns_since: None,
             last_seen: now,
             history: None,
+            joined: None,
             had_copy: false,
         };
         let info = self.fleet.monitor.processes.entry(node).or_insert(new_info);
@@ -114,6 +117,7 @@ impl World {
             None if host.has_copy() => return None,
             None => self.invariants.record_light_node(node, &host.status()?.cluster.formation?)?,
         };
+        info.joined.get_or_insert(now);
         let had_copy = std::mem::replace(&mut info.had_copy, host.has_copy());
         if info.history.replace(history).is_some_and(|before| before != history) {
             self.fleet.monitor.moves.push(Move { node, at: now, had_copy });
@@ -153,6 +157,7 @@ impl World {
             let Some((state, listed)) = state.zip(listed) else { return false };
             let pair = (number.min(host.number), number.max(host.number));
             let reachable_since = monitor.last_cut.get(&pair).map_or(listed, |at| listed.max(*at));
+            let reachable_since = reachable_since.max(self.hidden_until(number, node));
             let is_early =
                 now < started + SILENT_SEED_WAIT && listed + Duration::from_secs(1) < now;
             state.formation.lineage != formation.lineage
@@ -161,6 +166,20 @@ impl World {
         if let Some(other) = self.hosts.iter().find(was_in_reach).map(|host| host.number) {
             self.report(format!("founding: n{number} founded {formation} beside that of n{other}"));
         }
+    }
+
+    /// Returns when the first cut ended between host `number` and an earlier member of `node`'s
+    /// cluster. That is at most the time when `node` joined, and zero without such a cut.
+    fn hidden_until(&self, number: usize, node: NodeId) -> Duration {
+        let monitor = &self.fleet.monitor;
+        let Some(member) = monitor.processes.get(&node) else { return Duration::ZERO };
+        let visible_since = self.hosts.iter().filter_map(|host| {
+            let info = monitor.processes.get(&host.node()?.id())?;
+            let is_earlier = info.history == member.history && info.joined < member.joined;
+            let pair = (number.min(host.number), number.max(host.number));
+            monitor.last_cut.get(&pair).copied().filter(|_| is_earlier)
+        });
+        visible_since.min().min(member.joined).unwrap_or_default()
     }
 
     /// Reports an automatic recovery while a majority of voters was alive. A pair on one machine is
