@@ -285,7 +285,7 @@ impl Membership {
         Ok(())
     }
 
-    /// Sets the nodes that are linked in both directions, which stay alive without heartbeats.
+    /// Sets the peers with links in both directions. They count as alive without heartbeats.
     pub(crate) fn set_linked(&self, linked: &BTreeSet<NodeId>) {
         self.signals.linked.lock().clone_from(linked);
         self.signals.changed.notify_one();

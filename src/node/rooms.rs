@@ -17,7 +17,7 @@ use crate::rooms::{Cache, ROOMS_KEY, Row, Search};
 /// The inner error is the reply to a key of the wrong type.
 type Outcome<T> = Result<Result<T, command::Error>, Error>;
 
-/// Rows that are sent as their texts.
+/// A list of rows, each serialized as its JSON bytes.
 pub(super) struct Rows(Vec<Row>);
 
 impl Serialize for Rows {

@@ -127,8 +127,8 @@ fn search(
     Ok(values)
 }
 
-/// Returns the start, exclusive end and captures of the next match. The prelude builds `gmatch`,
-/// and `gsub` with a function, on it.
+/// Returns the start, exclusive end and captures of the next match. The prelude uses this for
+/// `gmatch` and the callback form of `gsub`.
 fn scan(lua: &Lua, arguments: &MultiValue, limiter: &Limiter) -> mlua::Result<MultiValue> {
     let (text, pattern) = (string(lua, arguments, 1, "scan")?, string(lua, arguments, 2, "scan")?);
     let from = usize::try_from(integer(lua, arguments, 3, "scan")?).unwrap_or(1).max(1) - 1;

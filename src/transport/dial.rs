@@ -66,7 +66,7 @@ pub(super) async fn link(
 ) -> Result<Arc<Link>, Error> {
     if let Some(link) = shared.links.get(peer) {
         link.health.record_use();
-        // It may have been closed as unused just before.
+        // The link may have been closed as idle just before `record_use`.
         if link.is_open() {
             return Ok(link);
         }

@@ -47,7 +47,7 @@ pub(super) struct HeldCopy {
 /// The methods of [`Node`] that the port needs.
 #[async_trait]
 pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
-    /// Waits until every other node publishes to this one.
+    /// Waits until this node can receive messages from every other node.
     async fn ready(&self);
 
     fn key_max(&self) -> usize;

@@ -1,6 +1,6 @@
-//! The shared state of the tasks that serve light nodes or run one.
+//! State shared by the tasks that run on a light node and those that serve light nodes.
 //!
-//! This is the top layer of consensus, so it reaches all others.
+//! This is the top layer of consensus, so it may use all the other layers.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

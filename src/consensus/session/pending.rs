@@ -465,7 +465,7 @@ impl PendingWrites {
     }
 
     /// Drops the session, withholding the node's bound state until [`Self::show_bound`]. Returns
-    /// `false` if it is already hidden or there is no session.
+    /// `false` if that state is already hidden or there is no session.
     pub(crate) fn hide_bound(&self) -> bool {
         let mut inner = self.inner.lock();
         if inner.session.is_none() || std::mem::replace(&mut inner.lost_bindings.is_hidden, true) {

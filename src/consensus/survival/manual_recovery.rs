@@ -71,7 +71,7 @@ pub(crate) async fn recover(
             recover_copy(shared, view, &plan).await
         }
         _ if is_formed => recover_member(shared, &view).await,
-        // The reachable machines have records of a cluster, but no copy.
+        // The reachable machines have records of a cluster, but none has a copy of its state.
         Verdict::Bootstrap if view.records().next().is_some() => {
             formation::form_alone(shared).await?;
             let formation = shared.replica.links.formation();

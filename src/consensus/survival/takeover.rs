@@ -1,5 +1,5 @@
-//! Takeover: of two processes on one host, one continues alone while the other does not answer. The
-//! other follows later.
+//! Takeover: if a cluster's two voters share a host and one stops responding, the other continues
+//! alone. The silent one follows when it wakes.
 //!
 //! `arbiter` decides when. At most one of a formation's two voters continues, and it has every
 //! acknowledged write.

@@ -131,7 +131,8 @@ pub(crate) async fn wait_until_last(shared: &Voters, max_wait: Duration) {
     }
 }
 
-/// Hands over if necessary and ends the session. Returns in bounded time even without replies.
+/// Hands any leader, voter or gateway role to other nodes, then ends the session. Returns in
+/// bounded time even without replies.
 pub(crate) async fn leave(shared: &Arc<Voters>) {
     shared.replica.state.pending.retire();
     hand_over(shared).await;

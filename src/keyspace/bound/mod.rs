@@ -191,7 +191,7 @@ impl Writer<'_> {
         ValuePath { database: self.database, key: key.clone(), element: element.cloned() }
     }
 
-    /// Tells the excerpts that a string, field or member has changed, in case it is bound.
+    /// Marks a bound string, field or member as changed, to update its owners' excerpts.
     pub(super) fn touch_bound(&mut self, key: &[u8], element: Option<&Bytes>) {
         self.keyspace.bound.touch_value(self.database, key, element);
     }

@@ -24,8 +24,8 @@ pub trait Interpreter: std::fmt::Debug + Send {
     /// Returns `true` if the entry's time budget is used up, so that no further script should run.
     fn is_late(&self) -> bool;
 
-    /// Runs a script, or a function of the library `body`. As in Redis, a script error does not
-    /// undo earlier writes.
+    /// Runs a script or a library function. `body` is the source of the script or library. As in
+    /// Redis, a script error does not undo earlier writes.
     ///
     /// # Errors
     /// Fails if the script was aborted. All its writes must then be discarded.

@@ -1,6 +1,6 @@
 //! Holds large removed values, so that the caller can free them on another thread.
 //!
-//! Not part of the state. Invariant: it holds only what one entry has removed.
+//! These values are not part of the state. Invariant: the same log entry removed them all.
 
 use std::sync::Arc;
 

@@ -277,7 +277,7 @@ fn survey_contacts(
     (known, patience)
 }
 
-/// Returns a number below `count` that differs between nodes.
+/// Returns the node id modulo `count`, so that nodes tend to make different choices.
 fn spread(node: &Node, count: usize) -> usize {
     usize::try_from(node.0.id.as_u64().checked_rem(count as u64).unwrap_or(0)).unwrap_or(0)
 }

@@ -140,7 +140,7 @@ impl Hub {
                     waits.extend(counts.map(|counts| (id, counts)));
                 }
                 Call::Lost(count) => state.broadcast_loss(node, count),
-                // Their callers try again, in the mesh.
+                // Dropping the reply sender makes the caller retry over the mesh.
                 Call::Query { .. } | Call::Request { .. } => drop(state.uplink.callers.remove(&id)),
             }
         }
