@@ -21,8 +21,8 @@ impl Consensus {
     }
 
     /// Returns `true` if the configured policy evicts keys. Does not lock the state.
-    pub(crate) fn has_eviction(&self) -> bool {
-        self.shared.requests.has_eviction()
+    pub(crate) fn is_eviction_enabled(&self) -> bool {
+        self.shared.requests.is_eviction_enabled()
     }
 
     /// Returns `true` if a write at the memory limit would find a key to evict.

@@ -80,7 +80,7 @@ pub(crate) use self::replica::wire::{Advice, Directions};
 pub use self::replica::witness;
 use self::replica::yield_promise::YieldPromise;
 use self::requests::features::Features;
-use self::requests::index_queue::IndexQueue;
+use self::requests::index_queue::ReadIndexQueue;
 use self::requests::session_clocks::SessionClocks;
 use self::requests::shared::Requests;
 use self::requests::speculative::Sequencer;
@@ -272,7 +272,7 @@ impl Consensus {
     ) -> Self {
         let (submissions, queue) = mpsc::channel(replica.config.queue_max.max(1));
         let (reads, inbox) = mpsc::channel(replica.config.queue_max.max(1));
-        let (read_indexes, waiters) = IndexQueue::new();
+        let (read_indexes, waiters) = ReadIndexQueue::new();
         let requests = Requests {
             observers: Arc::new(Observers::new(Arc::clone(&replica))),
             replica,

@@ -53,7 +53,7 @@ pub(super) async fn run(node: Node) {
     let consensus = node.consensus();
     while node.phase() != Phase::Leaving && node.0.failure.borrow().is_none() {
         // A gateway reports the reads of its light nodes as its own.
-        if consensus.is_light() || !consensus.has_eviction() {
+        if consensus.is_light() || !consensus.is_eviction_enabled() {
             beat::next(POLICY_POLL_INTERVAL).await;
             continue;
         }

@@ -134,7 +134,7 @@ fn entries(victims: Vec<Victim>) -> Vec<Action> {
 
 impl Requests {
     /// Returns `true` if the policy evicts keys. Does not lock the state.
-    pub(crate) fn has_eviction(&self) -> bool {
+    pub(crate) fn is_eviction_enabled(&self) -> bool {
         self.replica.settings().get(Setting::EvictionPolicy) != EvictionPolicy::NoEviction as u64
     }
 

@@ -11,9 +11,9 @@ pub(crate) const QUEUE_MAX: usize = 1024;
 pub(crate) struct IndexWaiter(pub(crate) oneshot::Sender<Option<u64>>);
 
 #[derive(Debug)]
-pub(crate) struct IndexQueue(mpsc::Sender<IndexWaiter>);
+pub(crate) struct ReadIndexQueue(mpsc::Sender<IndexWaiter>);
 
-impl IndexQueue {
+impl ReadIndexQueue {
     pub(crate) fn new() -> (Self, mpsc::Receiver<IndexWaiter>) {
         let (queue, inbox) = mpsc::channel(QUEUE_MAX);
         (Self(queue), inbox)

@@ -44,7 +44,7 @@ pub(crate) async fn run(
                 }
                 shared.session_clocks.touch(session);
                 shared.sync_unix_time().await;
-                if shared.has_eviction() {
+                if shared.is_eviction_enabled() {
                     shared.evict_before((session, serial), &requests).boxed().await;
                 }
                 let action = Action::Batch { session, serial, acknowledged, requests };

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::eviction::Evictions;
 use super::features::Features;
-use super::index_queue::IndexQueue;
+use super::index_queue::ReadIndexQueue;
 use super::session_clocks::SessionClocks;
 use super::speculative::Sequencer;
 use crate::codec;
@@ -29,7 +29,7 @@ pub(crate) struct Requests {
     pub(crate) observers: Arc<Observers>,
     pub(crate) session_clocks: SessionClocks,
     pub(crate) clients: Clients,
-    pub(crate) read_indexes: IndexQueue,
+    pub(crate) read_indexes: ReadIndexQueue,
     pub(crate) order: Sequencer,
     pub(crate) features: Features,
     pub(crate) evictions: Mutex<Evictions>,

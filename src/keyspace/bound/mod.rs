@@ -177,7 +177,7 @@ impl Writer<'_> {
                 if has_due {
                     self.expire_fields(key, fields.iter().map(|it| &it.field));
                 }
-                self.hash_exchange(key, fields)
+                self.hash_compare_exchange(key, fields)
             }
         }
     }

@@ -264,7 +264,7 @@ impl Writer<'_> {
     }
 
     /// Compare-and-swap: sets or removes each field that has the expected value. Owners are kept.
-    pub(crate) fn hash_exchange(
+    pub(crate) fn hash_compare_exchange(
         &mut self,
         key: &Bytes,
         fields: &[Exchange],
