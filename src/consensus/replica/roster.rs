@@ -53,6 +53,13 @@ impl Roster {
         self.roles.lock().get(&session).copied()
     }
 
+    /// Returns the nodes that may give up their copy.
+    pub(crate) fn unpinned_replicas(&self) -> BTreeSet<NodeId> {
+        let replicas = self.replicas.borrow().clone().into_iter();
+        let unpinned = replicas.filter(|(id, _)| self.role(*id) == Some(SessionRole::Replica));
+        unpinned.map(|(_, peer)| peer.node).collect()
+    }
+
     /// Returns the newest session, or session 0 if there is none.
     pub(crate) fn last(&self) -> SessionId {
         self.all.borrow().keys().next_back().copied().unwrap_or_default()

@@ -42,7 +42,17 @@ impl Proofs {
         suspects: &[(NodeId, Placement)],
         witnesses: impl Iterator<Item = &'a Peer> + Clone,
     ) -> BTreeSet<NodeId> {
-        let traits = |node| replica.links.peers.traits(node);
+        // A promoted node may die before it gossips. Its role shows that it has no data folder.
+        let in_memory =
+            NodeTraits { is_durable: false, may_vote: true, boot: None, distance: Duration::ZERO };
+        let mut unpinned = replica.state.roster.unpinned_replicas();
+        if replica.state.is_light() {
+            // Its roles date from the time when it had a copy.
+            unpinned.clear();
+        }
+        let traits = |node| {
+            replica.links.peers.traits(node).or(unpinned.contains(&node).then_some(in_memory))
+        };
         let is_proven = |(node, placement): &&(NodeId, Placement)| {
             witnesses.clone().any(|it| {
                 it.report.dead.contains(node)
