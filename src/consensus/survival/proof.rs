@@ -54,7 +54,7 @@ impl Proofs {
             replica.links.peers.traits(node).or(unpinned.contains(&node).then_some(in_memory))
         };
         let is_proven = |(node, placement): &&(NodeId, Placement)| {
-            witnesses.clone().any(|it| {
+            witnesses.clone().filter(|it| it.node != *node).any(|it| {
                 it.report.dead.contains(node)
                     || has_replaced((&it.placement, traits(it.node)), (placement, traits(*node)))
             })
