@@ -16,7 +16,32 @@ export interface AttachOptions {
 /** Lets this process accept the players of any room in the fleet, and take rooms over. Call it once, before `listen`. */
 export declare function attach(server: object, options?: AttachOptions): void;
 
-export interface MovableOptions {
+/** One way in which the data of a saved room does not fit the release that restores it. */
+export interface Difference {
+  /**
+   * - `"removed"`: the release no longer uses a field or variable, and has a new one, so it may have renamed it
+   * - `"missing"`: the room lacks a field, key or entry that the release would have made
+   * - `"type"`: the release keeps another kind of value there, such as a `Set` for an array
+   * - `"meaning"`: a member of an enum, a tag or a position in a list stands for something else
+   * - `"library"`: an object is from another version of a library
+   * - `"timer"`: a timer or listener of `onCreate` may or may not be a saved one. The saved one is dropped, and the new one runs.
+   */
+  kind: "removed" | "missing" | "type" | "meaning" | "library" | "timer";
+  /** The name of the field, key, variable or library. */
+  name: string;
+  /** The restored objects that it concerns, such as the records that lack a key. */
+  objects: any[];
+  /** The words of the warning. */
+  message: string;
+}
+
+/** The second argument of `onCreate`. In TypeScript it needs a default, as in `{ restored }: Creation = {}`. */
+export interface Creation {
+  /** Whether a save will be put into the room. */
+  restored?: boolean;
+}
+
+export interface MovableOptions<Room = any> {
   /** The class of the room's state. With it, a schema that cannot move is refused at the start. */
   state?: new (...args: any[]) => object;
   /** How often the room is saved for the case of a crash. Default 0: only when players come and go. */
@@ -29,10 +54,18 @@ export interface MovableOptions {
   holdSeats?: boolean;
   /** With `true`, the fleet has one room of this type. Creating another returns the first. */
   singleton?: boolean;
-  /** Fields that are not saved: `"field"` of the room, or `"Class.field"`. They keep what `onCreate` gives them. */
+  /**
+   * Fields that are not saved: `"field"` of the room, or `"Class.field"`. They keep what `onCreate` gives them.
+   * Also the variables of modules, and the libraries with timers, whose loss in a move is accepted.
+   */
   leaveOut?: string[];
   /** Classes whose instances the room holds, though its code does not name them. */
   classes?: Function[];
+  /**
+   * Fixes a restored room whose data does not fit this release, or throws to refuse it. It is not called for a room that fits.
+   * `saved` has the room's former fields and the variables of its `onCreate`. `variables` sets those of this release.
+   */
+  migrate?(room: Room, saved: Record<string, any>, differences: Difference[], variables: Record<string, any>): unknown;
 }
 
 /** A room with one of these hooks carries all that lies outside its typed state by itself. */
@@ -44,7 +77,7 @@ export interface MovableHooks<Cached = any> {
 }
 
 /** Makes a class whose rooms go on in another process when theirs leaves or dies. */
-export declare function movable<Game extends new (...args: any[]) => object>(Game: Game, options?: MovableOptions): Game;
+export declare function movable<Game extends new (...args: any[]) => object>(Game: Game, options?: MovableOptions<InstanceType<Game>>): Game;
 
 /** Saves a movable room now. When it resolves, no crash takes the room back before this moment. */
 export declare function save(room: object): Promise<void>;
@@ -62,7 +95,12 @@ export declare function every<Room extends Timed>(room: Room, ms: number, method
 export interface TestMoveOptions {
   /** The SDK's rooms of all players. Without them, the move waits until the newest player has been there for 5 s. */
   clients?: object[];
+  /**
+   * A module of another build, which must be able to take the room: one that attaches a server with this type of room, or that
+   * exports the room's class. A second process loads it, alone and on a free port. Default: the module of this build.
+   */
+  target?: string | URL;
 }
 
-/** Moves a live room within this process, and returns the new one. Rejects with the path of whatever cannot move or differs. */
+/** Has a second process restore a live room, moves it within this one, and returns the new room. Rejects with the path of whatever cannot move or differs. */
 export declare function testMove<Room extends object>(room: Room, options?: TestMoveOptions): Promise<Room>;

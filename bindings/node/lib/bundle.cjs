@@ -4,6 +4,8 @@
 
 const ADVICE =
   "A bundler must leave quorate out, as with --external:quorate in esbuild, and quorate must be installed where the bundle runs";
+const COLYSEUS_ADVICE =
+  "A bundle must leave out Colyseus too, as with --external:@colyseus/* in esbuild. Otherwise two versions are installed, or import and require are mixed";
 
 try {
   require("node:fs");
@@ -11,4 +13,4 @@ try {
   throw new Error(`quorate is part of an ESM bundle, from which it cannot load its addon. ${ADVICE}`, { cause });
 }
 
-module.exports = { ADVICE };
+module.exports = { ADVICE, COLYSEUS_ADVICE };

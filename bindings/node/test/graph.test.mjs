@@ -7,6 +7,7 @@ import { deserialize, serialize, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { Classes } from "../lib/colyseus/graph/classes.cjs";
 import { differences } from "../lib/colyseus/graph/compare.cjs";
+import { misfits } from "../lib/colyseus/graph/fit.cjs";
 import { Origin } from "../lib/colyseus/graph/origin.cjs";
 import { Program } from "../lib/colyseus/graph/program.cjs";
 import { Reader } from "../lib/colyseus/graph/reader.cjs";
@@ -44,7 +45,9 @@ function save({ classes, origin, host, roots }) {
 
 function move(side, Game = side.self.constructor) {
   const next = create(Game, side.host.leaveOut);
-  new Reader(next.classes, next.origin, next.host, deserialize(save(side))).read();
+  const reader = new Reader(next.classes, next.origin, next.host, deserialize(save(side)));
+  const found = misfits(reader, reader.read(), false);
+  if (found.length > 0) throw new Error(found.map(({ message }) => message).join("; "));
   return next;
 }
 
@@ -340,7 +343,7 @@ test("a release keeps its new fields and the new code of its first closures", ()
           },
         ).Next,
       ),
-    /new field Hero.rank/,
+    /this.hero lacks the new field 'rank'/,
   );
 });
 

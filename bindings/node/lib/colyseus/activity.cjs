@@ -4,10 +4,11 @@
 "use strict";
 
 const { types } = require("node:util");
-const { scopes } = require("./ambient.cjs");
+const { callerIn, scopes, tellMonitors } = require("./ambient.cjs");
+const { ForeignTimers } = require("./foreign-timers.cjs");
 const { boundOf } = require("./graph/functions.cjs");
-const { hasIdentity } = require("./graph/program.cjs");
 const { textOf } = require("./graph/source.cjs");
+const { hasIdentity } = require("./graph/values.cjs");
 const { Inbox } = require("./inbox.cjs");
 const { TASKS, taskOf } = require("./tasks.cjs");
 
@@ -16,7 +17,11 @@ const SWEEP_MIN = 64;
 const WORK_MAX = 10_000;
 
 /** @typedef {import("./tasks.cjs").Task} Task */
-/** @typedef {{ what: string | Task, since: number, seat?: string }} Work An async call that has not ended. */
+/**
+ * An async call that has not ended. For an `await`, `trace` has its stack, which is read only if it is still pending at a save.
+ *
+ * @typedef {{ what: string | Task, since: number, seat?: string, trace?: import("./ambient.cjs").Trace }} Work
+ */
 
 class Activity {
   /** @type {any} */
@@ -24,7 +29,8 @@ class Activity {
   /** @type {Set<Task>} */
   tasks = new Set();
   /** @type {Set<Work>} */
-  work = new Set();
+  #work = new Set();
+  foreignTimers = new ForeignTimers();
   /** The methods of the room and its clock that start tasks, as Colyseus has them. @type {Record<string, Function>} */
   original = {};
   /** Set when `onCreate` begins. @type {import("./graph/classes.cjs").Classes | undefined} */
@@ -188,7 +194,7 @@ class Activity {
     for (const task of this.tasks) if (task.sleepMs !== undefined) task.cancel();
     const { clock } = this.room;
     clock.delayed = clock.delayed.filter((/** @type {object} */ delayed) => taskOf.has(delayed));
-    this.work.clear();
+    this.#work.clear();
   }
 
   /**
@@ -215,11 +221,24 @@ class Activity {
     return result.finally(this.begin(what, seat));
   }
 
-  /** Notes work that is under way, and returns the function that ends it. @param {string | Task} what @param {string} [seat] */
-  begin(what, seat) {
-    const work = { what, since: performance.now(), seat };
-    if (this.work.size < WORK_MAX) this.work.add(work);
-    return () => void this.work.delete(work);
+  /** Notes work that is under way, and returns the function that ends it. @param {string | Task} what @param {string} [seat] @param {import("./ambient.cjs").Trace} [trace] */
+  begin(what, seat, trace) {
+    const work = { what, since: performance.now(), seat, trace };
+    if (this.#work.size === WORK_MAX - 1) this.work();
+    if (this.#work.size < WORK_MAX) this.#work.add(work);
+    return () => void this.#work.delete(work);
+  }
+
+  /** Returns the room's work that is under way, and forgets what only a library or a service awaits. */
+  work() {
+    for (const work of this.#work) {
+      if (!work.trace) continue;
+      const caller = callerIn(work.trace);
+      work.trace = undefined;
+      if (caller && this.owns(caller)) work.what = caller.frames[0].getFunctionName() ?? work.what;
+      else this.#work.delete(work);
+    }
+    return [...this.#work];
   }
 
   /** Returns whether the room has taken an exception, so that the process must not see it. @param {unknown} error */
@@ -234,6 +253,7 @@ class Activity {
     try {
       return code();
     } catch (error) {
+      if (!this.isStopped) tellMonitors(error, "uncaughtException");
       return void this.contain(error);
     }
   }

@@ -2,22 +2,22 @@
 // The folder `graph` writes and reads such a graph, and `room-kinds.cjs` teaches it the objects of Colyseus.
 "use strict";
 
+const { birthsOf, pairBirths } = require("./births.cjs");
 const { differences } = require("./graph/compare.cjs");
-const { rebind } = require("./graph/functions.cjs");
+const { Facts } = require("./graph/facts.cjs");
+const { misfits } = require("./graph/fit.cjs");
 const { Origin } = require("./graph/origin.cjs");
-const { Reader } = require("./graph/reader.cjs");
-const { digestOf, textOf } = require("./graph/source.cjs");
+const { Reader, isOtherRelease } = require("./graph/reader.cjs");
 const { Writer } = require("./graph/writer.cjs");
+const { migrate, refuseMisfit } = require("./migration.cjs");
 const { outlineOf } = require("./outline.cjs");
 const { Task, cancelTask, taskOf } = require("./tasks.cjs");
 
 /** @typedef {import("./graph/writer.cjs").Graph} Graph */
-/** @typedef {{ graph: Graph, born: string[] }} SavedContents `born` has the keys of all tasks that `onCreate` started. */
+/** @typedef {import("./births.cjs").Birth} Birth */
+/** @typedef {{ graph: Graph, born: string[], births?: Birth[] }} SavedContents Both lists have the tasks that `onCreate` started. Release 0.4 knows only `born`, their keys. */
 
 const ENTRY = /^entry (\S+) of (.*)$/s;
-
-/** @param {string} key */
-const isTimerKey = (key) => /^(clock )?timer /.test(key);
 
 /** @param {any} registry @param {string} key @param {unknown} value */
 const register = (registry, key, value) =>
@@ -28,7 +28,15 @@ class Contents {
   gap = 0;
   /** @type {Map<string, any>} */
   anchors = new Map();
+  /** The keys of the saved tasks that this release's `onCreate` no longer starts. @type {Set<string>} */
+  gone = new Set();
   #origin = new Origin();
+  /** @type {Birth[]} */
+  #births = [];
+  /** The tasks that may or may not be saved ones, in the words of a warning. @type {string[]} */
+  #doubts = [];
+  /** The callbacks of the tasks that were paired with saved ones. @type {Set<unknown>} */
+  #paired = new Set();
   /** @type {Map<string, Task>} */
   #born = new Map();
   /** @type {import("./evolution.cjs").Counterpart[]} */
@@ -47,6 +55,12 @@ class Contents {
     this.self = match.room;
     this.seats = match.seats;
     this.leaveOut = match.plan.leaveOut;
+    this.hasMigrate = match.plan.migrate !== undefined;
+  }
+
+  /** @param {Function} callback */
+  isPaired(callback) {
+    return this.#paired.has(callback);
   }
 
   /** @param {any} handle */
@@ -95,8 +109,8 @@ class Contents {
     // A period may be random, but one that a release has changed is meant to apply.
     const isSame =
       !["timer", "loop"].includes(type) || this.#isOtherRelease || String(twin?.settings) === String(settings);
-    if (twin?.isActive && isSame) return twin;
-    if (needsTwin) throw new Error(`onCreate sets no handler for '${settings[0]}' here`);
+    if (twin?.isActive && isSame && (type !== "listener" || twin.settings[1] === settings[1])) return twin;
+    if (needsTwin && !this.gone.has(key ?? "")) throw new Error(`onCreate sets no handler for '${settings[0]}' here`);
     return Object.assign(this.match.activity.start(type, settings, undefined), { key });
   }
 
@@ -107,15 +121,15 @@ class Contents {
 
   /** Returns what maps of modules hold under the id of the room or of a player. @returns {Array<{ name: string, registry: any, key: string, value: unknown }>} */
   #entries() {
-    const { program } = this.classes;
+    const { program, outside } = this.classes;
     const keys = [this.self.roomId, ...this.seats.all.keys()];
-    return [...program.registries].flatMap(([registry, first]) => {
+    return [...outside.registries].flatMap(([registry, first]) => {
       const name = String(program.names.get(registry));
-      const found = this.leaveOut.has(name)
-        ? []
-        : keys.filter(
-            (key) => !first.has(key) && (registry instanceof Map ? registry.has(key) : Object.hasOwn(registry, key)),
-          );
+      const found = keys.filter(
+        (key) => !first.has(key) && (registry instanceof Map ? registry.has(key) : Object.hasOwn(registry, key)),
+      );
+      if (found.length > 0) outside.noteRegistry(registry);
+      if (this.leaveOut.has(name) || this.leaveOut.has(name.split(".")[0])) return [];
       return found.map((key) => ({
         name: `entry ${key} of ${name}`,
         registry,
@@ -144,41 +158,50 @@ class Contents {
 
   /** Notes what `onCreate` has made. @param {SavedContents} [saved] the save that will be restored */
   noteOrigin(saved) {
+    const { classes } = this;
     const tasks = this.#tasks();
-    const counts = new Map();
-    for (const task of tasks) {
-      const { type, settings, callback } = task;
-      const name = `${type} ${String(settings[0])} ${isTimerKey(`${type} `) ? digestOf(typeof callback === "string" ? callback : textOf(callback)) : ""}`;
-      task.key = `${name} ${counts.set(name, (counts.get(name) ?? 0) + 1).get(name)}`;
-    }
-    this.#isOtherRelease = saved !== undefined && saved.graph.release !== this.classes.program.digest;
-    if (saved && this.#isOtherRelease) this.#pairChangedTimers(tasks, saved.born);
+    this.#isOtherRelease = saved !== undefined && isOtherRelease(classes, saved.graph);
+    this.#births = birthsOf(tasks, classes, this.self);
+    const pairs = saved ? this.#pair(tasks, saved) : new Map();
+    this.#births.forEach((birth, at) => {
+      const { key } = birth;
+      // The labels of a task's objects follow from its key, so it takes that of the saved task, and never that of another.
+      birth.key =
+        pairs.get(birth)?.key ??
+        (saved?.births && saved.born.includes(key) ? `${key} of ${classes.program.digest}` : key);
+      if (birth.key !== key) birth.order = key;
+      tasks[at].key = birth.key;
+      if (pairs.has(birth)) this.#paired.add(tasks[at].callback);
+    });
     this.#born = new Map(tasks.map((task) => [String(task.key), task]));
     this.#rewound = this.match.internals.rewoundCount(this.self);
     this.#firstOutline = outlineOf(this.#write(true));
+    classes.outside.noteBirth();
     if (!saved) this.#origin.twins.clear();
   }
 
-  /** A timer whose callback a release has edited has another key. If as many are new as are gone, they are the same. @param {Task[]} tasks @param {string[]} born */
-  #pairChangedTimers(tasks, born) {
-    const group = (/** @type {string} */ key) => key.replace(/ \w+ \d+$/, "");
-    const gone = born.filter((key) => isTimerKey(key) && !tasks.some((task) => task.key === key));
-    for (const name of new Set(gone.map(group))) {
-      const [old, fresh] = [
-        gone.filter((key) => group(key) === name),
-        tasks.filter(({ key = "" }) => group(key) === name && !born.includes(key)),
-      ];
-      if (fresh.length > 0 && fresh.length !== old.length)
-        throw new Error(
-          "this release has both edited and added or removed timers in onCreate. Use after() and every() for them",
-        );
-      fresh.forEach((task, at) => (task.key = old[at]));
+  /** Returns the saved task that each task of `onCreate` is. @param {Task[]} tasks @param {SavedContents} saved @returns {Map<Birth, Birth | undefined>} */
+  #pair(tasks, { graph, births = [] }) {
+    if (!this.#isOtherRelease || !graph.code) {
+      const byOrder = new Map(births.map((birth) => [birth.order ?? birth.key, birth]));
+      return new Map(
+        this.#births.filter(({ key }) => byOrder.has(key)).map((birth) => [birth, byOrder.get(birth.key)]),
+      );
     }
+    const active = new Set(graph.roots.map(([name]) => name));
+    const { pairs, gone, doubts } = pairBirths(
+      { births, active, callbacks: Facts.unpack(graph.code.facts).callbacks },
+      { births: this.#births, tasks, callbacks: this.classes.facts.saved.callbacks },
+    );
+    this.gone = gone;
+    this.#doubts = doubts;
+    return pairs;
   }
 
   #write(isFirst = false) {
     const roots = this.#roots();
     const writer = new Writer(this.classes, this.#origin, this);
+    for (const { registry } of this.#entries()) writer.nameOf(registry);
     return { graph: isFirst ? writer.writeFirst(roots) : writer.write(roots), writer };
   }
 
@@ -186,11 +209,31 @@ class Contents {
   save() {
     const { graph, writer } = this.#write();
     writer.keepRows();
-    const late =
-      this.match.internals.rewoundCount(this.self) > this.#rewound
-        ? "its rewind was attached to something after onCreate. Call attachAll there"
-        : undefined;
-    return { contents: { graph, born: [...this.#born.keys()] }, obstacle: writer.obstacle ?? late };
+    const contents = { graph, born: [...this.#born.keys()], births: this.#births };
+    return { contents, writer, obstacle: writer.obstacle ?? this.#obstacleBeside(writer.values) };
+  }
+
+  /** Returns what a move would lose, though the save does not hold it. @param {any[]} objects all that the save holds */
+  #obstacleBeside(objects) {
+    const { activity, internals } = this.match;
+    if (internals.rewoundCount(this.self) > this.#rewound)
+      return "its rewind was attached to something after onCreate. Call attachAll there";
+    const ofServices = activity
+      .active()
+      .filter((task) => task.type === "timer" && task.sleepMs === undefined && !activity.concerns(task));
+    // A service may keep a plain object of the room for its own ends, such as a row that it will write.
+    const partsOf = () =>
+      new Set([
+        this.self.roomId,
+        ...this.#entries().map(({ value }) => value),
+        ...objects.filter(
+          (value) => this.classes.program.isRoomData(value) || this.classes.infoOf(value).kind.name === "client",
+        ),
+      ]);
+    return (
+      activity.foreignTimers.obstacle(this, ofServices, partsOf) ??
+      this.classes.outside.obstacle(this.leaveOut, objects, this.match.isAboutToMove)
+    );
   }
 
   /** Returns whether all outside the typed state is still as `onCreate` made it. */
@@ -208,30 +251,39 @@ class Contents {
   async restore({ graph, born }, { shape, nextId, gap }, replay) {
     const { self, match } = this;
     [this.gap, this.#counterparts] = [gap, match.shape.match(shape)];
-    const isRemoved = (/** @type {string} */ key) =>
-      this.#isOtherRelease && key.startsWith("handler ") && born.includes(key) && !this.#born.has(key);
     const reader = new Reader(this.classes, this.#origin, this, {
       ...graph,
-      roots: graph.roots.filter(([name]) => !isRemoved(name)),
+      roots: graph.roots.filter(([name]) => !this.gone.has(name)),
     });
     const read = (/** @type {boolean} */ isFinal) => {
       const roots = reader.read();
-      if (roots.get("this.state")) self.state = roots.get("this.state");
-      if (match.hasSchema) match.internals.trees.setNextId(self.state, nextId + gap);
-      for (const { work, isLast } of this.#whenAttached.splice(0)) if (isFinal || !isLast) work();
       const kept = new Set(roots.values());
       for (const task of this.#tasks().filter((one) => !kept.has(one))) {
         const isAdded = this.#isOtherRelease && task.key && !born.includes(task.key);
-        if (isAdded) task.callback = rebind(task.callback, reader);
+        if (isAdded)
+          [task.callback, ...task.args] = [task.callback, ...task.args].map((part) => reader.substitute(part));
         else task.cancel();
       }
+      reader.finish();
+      if (roots.get("this.state")) self.state = roots.get("this.state");
+      if (match.hasSchema) match.internals.trees.setNextId(self.state, nextId + gap);
+      for (const { work, isLast } of this.#whenAttached.splice(0)) if (isFinal || !isLast) work();
       for (const [name, value] of roots) {
         const [, key, registry] = ENTRY.exec(name) ?? [];
         if (registry) register(reader.get(["program", registry]), key, value);
       }
+      return roots;
     };
-    read(!replay);
+    const roots = read(!replay);
+    /** @type {import("../../colyseus.js").Difference[]} */
+    const found = [
+      ...misfits(reader, roots, this.seats.all.size > 0),
+      ...this.#doubts.map((message) => ({ kind: /** @type {const} */ ("timer"), name: "", objects: [], message })),
+    ];
+    refuseMisfit(found, match.plan);
     if (replay) await replay().then(() => read(true));
+    if (found.length > 0) await migrate(match, reader, found);
+    this.#paired.clear();
     this.#origin.twins.clear();
   }
 

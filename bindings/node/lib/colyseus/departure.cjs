@@ -157,8 +157,8 @@ class Departure {
     return false;
   }
 
-  /** Moves the room into a new object in this process, and returns its match. @param {(copy: Match) => void} [check] throws to keep the room */
-  async inPlace(check) {
+  /** Moves the room into a new object in this process, and returns its match. @param {{ checkSave?: (bytes: Buffer) => Promise<void>, checkCopy?: (copy: Match) => void }} [checks] each throws to keep the room */
+  async inPlace({ checkSave, checkCopy } = {}) {
     const { match, fleet } = this;
     const { roomId } = match.room;
     const heir = new Arrival(fleet);
@@ -166,10 +166,11 @@ class Departure {
     let register = () => {};
     await this.#attempt(async () => {
       const bytes = pack(match.family, await this.#freeze());
+      await checkSave?.(bytes);
       register = match.contents.keepEntries();
       await heir.create(roomId, this.#about);
       await heir.restore(bytes, true);
-      check?.(heir.match);
+      checkCopy?.(heir.match);
       this.#checkUndisturbed();
       match.isHandedOver = true;
       const [claim, tail] = [/** @type {import("../../index.js").Claim} */ (match.claim), await this.#disconnect()];

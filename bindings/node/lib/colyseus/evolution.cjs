@@ -41,14 +41,25 @@ function matchClasses(old, now) {
     }
   };
   if ((old.length === 0) !== (now.length === 0)) throw refuse("the state");
-  if (old.length > 0) pair(0, 0);
+  if (JSON.stringify(old) === JSON.stringify(now)) for (const number of old.keys()) pairs.set(number, number);
+  else if (old.length > 0) pair(0, 0);
   // The rest are subclasses that no field names. The loop also visits the pairs that it adds.
   for (const [parent, newParent] of pairs) {
     for (const a of old.keys()) {
       if (pairs.has(a) || old[a].parent !== parent) continue;
       const free = [...now.keys()].filter((b) => now[b].parent === newParent && ![...pairs.values()].includes(b));
       const fitting = free.filter((b) => ownFields(old, a).every(([name], at) => ownFields(now, b)[at]?.[0] === name));
-      const b = fitting.find((one) => now[one].name === old[a].name) ?? fitting[0];
+      const named = fitting.filter((one) => old[a].name.length > 2 && now[one].name === old[a].name);
+      const equal = fitting.filter((one) => ownFields(now, one).length === ownFields(old, a).length);
+      // Without a name that tells them apart, two subclasses with the same fields could be mistaken for each other.
+      const isAlone = old.every(
+        (other, at) =>
+          at === a ||
+          pairs.has(at) ||
+          other.parent !== parent ||
+          String(ownFields(old, at)) !== String(ownFields(old, a)),
+      );
+      const b = [named, ...(isAlone ? [fitting, equal] : [])].find((found) => found.length === 1)?.[0];
       if (b === undefined) throw refuse(nameOf(a));
       pair(a, b);
     }

@@ -2,6 +2,7 @@
 // CommonJS have separate matchmakers. Invariant: a mistake in the set-up throws at the start, not at the first move.
 "use strict";
 
+const { COLYSEUS_ADVICE } = require("../bundle.cjs");
 const { QuorateError } = require("../error.cjs");
 const { outside, scopes } = require("./ambient.cjs");
 const { leftOutOfBuiltIn } = require("./built-in.cjs");
@@ -47,11 +48,13 @@ function matchOf(call, room) {
 /** @param {object} room */
 const save = async (room) => matchOf("save", room).saver.saveOrFail();
 
-/** @param {object} room @param {{ clients?: object[] }} options */
-async function testMove(room, { clients = [], ...rest } = {}) {
+/** @param {object} room @param {import("../../colyseus.js").TestMoveOptions} options */
+async function testMove(room, { clients = [], target, ...rest } = {}) {
   refuseUnknown("testMove", rest);
   checkList("clients", clients, "object", "the rooms that the SDK has returned");
-  return outside(() => rehearsal.testMove(matchOf("testMove", room), clients));
+  if (target !== undefined && typeof target !== "string" && !(target instanceof URL))
+    throw wrong("'target' is the path or file URL of a module");
+  return outside(() => rehearsal.testMove(matchOf("testMove", room), clients, target));
 }
 
 /** @param {string} call @param {"setTimeout" | "setInterval"} name */
@@ -120,11 +123,16 @@ function make(core, schema, coreVersion) {
       singleton = false,
       leaveOut = [],
       classes = [],
+      migrate,
       ...rest
     } = {},
   ) {
     internals.check();
     refuseUnknown("movable", rest);
+    if (Game?.prototype?.allowReconnection && !(Game.prototype instanceof core.Room))
+      throw wrong(
+        `the class ${Game.name} extends the Room of another @colyseus/core than quorate finds. ${COLYSEUS_ADVICE}`,
+      );
     if (!(Game?.prototype instanceof core.Room) || Game[PLAN])
       throw wrong("movable() needs a class that extends Room and is not movable already");
     if (state !== undefined && !(state?.prototype instanceof schema.Schema))
@@ -136,6 +144,7 @@ function make(core, schema, coreVersion) {
       if (typeof value !== "boolean") throw wrong(`${name} is true or false, not ${value}`);
     checkList("leaveOut", leaveOut, "string", "names of fields");
     checkList("classes", classes, "function", "classes");
+    if (migrate !== undefined && typeof migrate !== "function") throw wrong("'migrate' is a function");
     // This refuses types that cannot move.
     Shape.of(internals.trees, state);
     const left = new Set([...leaveOut, ...leftOutOfBuiltIn(core, Game)]);
@@ -149,6 +158,7 @@ function make(core, schema, coreVersion) {
       isSingleton: singleton,
       leaveOut: left,
       classes,
+      migrate,
     };
     return movableClass(internals, plan, () => {
       if (!fleet) throw wrong("a movable room needs attach(server) before the server listens");

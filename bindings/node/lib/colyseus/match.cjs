@@ -164,13 +164,18 @@ class Match {
     return pack(this.family, { name: this.room.roomName, options: this.options, family: this.family, lacks });
   }
 
+  /** Returns the words in which a warning or a test names an obstacle. @param {string} obstacle */
+  refusal(obstacle) {
+    return `the room '${this.room.roomName}' (class ${this.room.constructor.name || "without a name"}) cannot move: ${obstacle}`;
+  }
+
   /** Reports an obstacle in the log and on the page, or clears it. @param {string | undefined} obstacle */
   report(obstacle) {
     if (obstacle === this.obstacle || (obstacle && (this.stage === "moved" || this.stage === "over"))) return;
     this.obstacle = obstacle;
     this.fleet.showObstacle(this.room.roomId, obstacle);
     if (!obstacle) return;
-    const text = `the room '${this.room.roomName}' (class ${this.room.constructor.name || "without a name"}) cannot move: ${obstacle}`;
+    const text = this.refusal(obstacle);
     warnOnce(
       text,
       [...this.seats.all.keys(), this.room.roomId]

@@ -3,10 +3,22 @@
 "use strict";
 
 const { scopes } = require("./ambient.cjs");
-const { textOf, wrapped } = require("./graph/source.cjs");
+const { calleeOf } = require("./graph/expressions.cjs");
+const { isNative, textOf, wrapped } = require("./graph/source.cjs");
+const { Syntax, enclosing, isFunction } = require("./graph/syntax.cjs");
 
-const STARTS_TASK =
-  /\b(setTimeout|setInterval|setSimulationInterval|set(Fixed)?Timestep|onMessage|subscribe|on|once)\s*\([^]*=>[^]*\bthis\b/;
+const STARTS_TASK = /^(setTimeout|setInterval|setSimulationInterval|set(Fixed)?Timestep|onMessage|subscribe|on|once)$/;
+
+/** Returns whether a method starts a task, and has an arrow function that uses `this`. @param {Function} method */
+function mayGiveAwayThis(method) {
+  const { nodes } = new Syntax(textOf(method));
+  const isInArrow = (/** @type {import("./graph/syntax.cjs").Node} */ node) =>
+    enclosing(node, isFunction)?.type === "ArrowFunctionExpression";
+  return (
+    nodes.some((node) => STARTS_TASK.test(calleeOf(node))) &&
+    nodes.some((node) => node.type === "ThisExpression" && isInArrow(node))
+  );
+}
 
 /** @param {Function} method */
 function noting(method) {
@@ -24,18 +36,16 @@ function noting(method) {
 
 /** @param {import("./graph/program.cjs").Program} program @param {Function} Room whose subclasses need no wrapping */
 function watchReceivers(program, Room) {
-  for (const {
-    Class: { prototype },
-    code,
-    isLibrary,
-  } of program.homes.values()) {
-    if (isLibrary || !prototype || code.prototype !== prototype || prototype instanceof Room) continue;
+  for (const { Class, code } of program.unreadable ? [] : program.gameHomes) {
+    const { prototype } = Class;
+    if (!prototype || code !== Class || prototype instanceof Room) continue;
     for (const [name, { value, writable }] of Object.entries(Object.getOwnPropertyDescriptors(prototype))) {
       if (
         name === "constructor" ||
         !writable ||
         typeof value !== "function" ||
-        !STARTS_TASK.test(textOf(wrapped.get(value) ?? value))
+        isNative(textOf(value)) ||
+        !mayGiveAwayThis(wrapped.get(value) ?? value)
       )
         continue;
       if (!wrapped.has(value)) prototype[name] = noting(value);

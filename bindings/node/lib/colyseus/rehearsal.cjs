@@ -2,34 +2,89 @@
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
+const { callingFile } = require("./ambient.cjs");
 const { BUSY } = require("./arrival.cjs");
 const { Departure } = require("./departure.cjs");
 const { RemoteArrival } = require("./dialogue.cjs");
 const { Ring } = require("./line.cjs");
 const { GRACE_MS } = require("./stand-ins.cjs");
+const { SecondProcess, VARIABLE, pathOf } = require("./trial.cjs");
 const { sleep, until } = require("./wait.cjs");
 const { messageOf } = require("./warn.cjs");
 
 /** @typedef {import("./match.cjs").Match} Match */
 
+/** The types of room for which a test was told that it has no second process. */
+const untried = new Set();
+
+/** @param {Match} match @returns {import("./trial.cjs").Request} */
+function requestFor({ room, plan }) {
+  const { version, holdsSeats, leaveOut } = plan;
+  return {
+    name: room.roomName,
+    className: plan.Game.name,
+    options: { version, holdSeats: holdsSeats, leaveOut: [...leaveOut] },
+  };
+}
+
 /**
- * Moves a room within its process, and returns the new room when its players are back.
+ * Returns a second process with the same code as this one, or nothing if the game cannot be loaded without its test.
+ *
+ * @param {Match} match
+ * @param {string | undefined} testFile
+ */
+async function twinProcessOf(match, testFile) {
+  const { fleet, plan, room, contents } = match;
+  const { program } = contents.classes;
+  // The class alone is not the whole type of room if that has options.
+  const isWhole =
+    plan.classes.length === 0 &&
+    !Object.keys(fleet.types.all().find(({ name }) => name === room.roomName)?.defaults ?? {}).length;
+  const tests = [testFile, process.argv[1]].flatMap((file) => (file ? [pathOf(file)] : []));
+  const files = [fleet.types.attachedIn, isWhole && program.homes.get(plan.Game)?.script.url].flatMap((file) =>
+    file ? [pathOf(file)] : [],
+  );
+  for (const file of files.filter((one) => !tests.includes(one) && !one.includes("node_modules"))) {
+    const other = SecondProcess.of(file);
+    if ((await other.ask(requestFor(match))).release === program.digest) return other;
+  }
+  if (untried.size < untried.add(plan.Game).size)
+    console.info(
+      `quorate: testMove tries '${room.roomName}' only within this process. Give it a 'target' that Node.js can load`,
+    );
+  return undefined;
+}
+
+/**
+ * Has a second process restore a room's save. Then moves the room within this process, and returns the new room when its
+ * players are back.
  *
  * @param {Match} match
  * @param {any[]} clients the rooms of the SDK for all of its players, or none
+ * @param {string | URL} [target] the module that the second process loads
  */
-async function testMove(match, clients) {
+async function testMove(match, clients, target) {
+  const testFile = callingFile();
+  const fail = (/** @type {string} */ why) => new QuorateError("ERR", match.refusal(why));
+  const isTried = !match.hasHooks && !process.env[VARIABLE];
+  const other = target ? SecondProcess.of(pathOf(target)) : isTried && (await twinProcessOf(match, testFile));
+  const { error } = target && other ? await other.ask(requestFor(match)) : {};
+  if (error) throw new QuorateError("CONFIG", `testMove() cannot use its 'target': ${error}`);
+  const checkSave = async (/** @type {Buffer} */ bytes) => {
+    const answer = other ? await other.ask({ ...requestFor(match), save: { roomId: match.room.roomId, bytes } }) : {};
+    if (answer.error) throw new Error(answer.error);
+  };
   for (const client of clients) client.reconnection.minUptime = 0;
   if ([...match.seats.all.keys()].every((id) => clients.some(({ sessionId }) => sessionId === id)))
     match.joinedAt = -Infinity;
-  const fail = (/** @type {string} */ why) =>
-    new QuorateError("ERR", `the room '${match.room.roomName}' cannot move: ${why}`);
   if (!match.isOpen) throw fail(`it is ${match.stage}`);
-  const compare = (/** @type {Match} */ copy) => {
+  const checkCopy = (/** @type {Match} */ copy) => {
     const found = match.contents.differences(copy.contents);
     if (found.length > 0) throw new Error(`its copy differs:\n  ${found.join("\n  ")}`);
   };
-  const copy = await new Departure(match).inPlace(compare).catch((error) => Promise.reject(fail(messageOf(error))));
+  const copy = await new Departure(match)
+    .inPlace({ checkSave, checkCopy })
+    .catch((error) => Promise.reject(fail(messageOf(error))));
   if (
     !(await until(
       () => copy.seats.standIns.absent.size === 0 && (!copy.activity.isPaused || copy.isEnding),

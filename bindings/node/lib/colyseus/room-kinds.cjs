@@ -163,8 +163,9 @@ const TASK = {
     const own = type === "loop" ? settings : settings.map((/** @type {unknown} */ one) => reader.get(one));
     return contentsOf(reader).taskFor(type, key, own, needsTwin);
   },
-  fill(/** @type {Task} */ task, { call, seat, progress }, reader) {
-    if (call) [task.callback, ...task.args] = call.map((/** @type {unknown} */ part) => reader.get(part));
+  fill(/** @type {Task} */ task, { key, call, seat, progress }, reader) {
+    if (call && !contentsOf(reader).gone.has(key))
+      [task.callback, ...task.args] = call.map((/** @type {unknown} */ part) => reader.get(part));
     else task.cancel();
     Object.assign(task, { seat, progress, isRestored: true });
     if (typeof task.callback === "string" && typeof reader.host.self[task.callback] !== "function")

@@ -3,7 +3,7 @@
 
 const { EventEmitter } = require("node:events");
 const { types } = require("node:util");
-const { watchEmitter } = require("./ambient.cjs");
+const { callingFile, watchEmitter } = require("./ambient.cjs");
 const { Classes } = require("./graph/classes.cjs");
 const { Program } = require("./graph/program.cjs");
 const { methodsOf } = require("./graph/source.cjs");
@@ -30,9 +30,14 @@ const PLAN = Symbol("quorate.plan");
  * @property {boolean} isSingleton
  * @property {Set<string>} leaveOut
  * @property {Function[]} classes
+ * @property {import("../../colyseus.js").MovableOptions["migrate"]} migrate
  */
 
 class RoomTypes {
+  /** Those of the server that was attached last. @type {RoomTypes | undefined} */
+  static latest;
+  /** The file that has called `attach`. */
+  attachedIn = callingFile();
   /** @type {Map<string, { Class: any, classes: Classes }>} */
   #indexes = new Map();
 
@@ -40,6 +45,7 @@ class RoomTypes {
   constructor(fleet) {
     this.fleet = fleet;
     this.internals = fleet.internals;
+    RoomTypes.latest = this;
   }
 
   /** @returns {Array<{ name: string, Class: any, plan: Plan, defaults: object }>} */
@@ -103,14 +109,14 @@ class RoomTypes {
     const { onCacheRoom, onRestoreRoom } = type.Class.prototype;
     const hasHooks = Boolean(onCacheRoom || onRestoreRoom);
     if (!hasHooks) watchReceivers(program, this.internals.core.Room);
-    for (const counter of hasHooks ? [] : program.counters) {
+    const classes = new Classes(program, roomKinds(this.internals));
+    for (const counter of hasHooks ? [] : classes.outside.counters) {
       if (!type.plan.leaveOut.has(counter))
         warnOnce(
           `the room '${name}' takes numbers from '${counter}', a variable of a module. Each process counts for itself, so they can repeat after a move. Count in a field of the room, or name the variable in 'leaveOut'`,
         );
     }
     this.internals.filterEvents(name, (event, room) => this.fleet.passes(event, room));
-    const classes = new Classes(program, roomKinds(this.internals));
     this.#indexes.set(name, { Class: type.Class, classes });
     return classes;
   }
@@ -126,8 +132,10 @@ class RoomTypes {
       logger: core.logger,
       server: this.fleet.server,
     });
+    // Another release may give the room's class another name.
+    const roles = ["the class of the room", "the movable class"];
     const named = [plan.Game, Class, ...Shape.of(trees, plan.State).classes.map(([one]) => one), ...plan.classes].map(
-      (one) => [one.name || "nameless", one],
+      (one, at) => [one.name || "nameless", one, roles[at] ?? ""],
     );
     const options = Object.entries(defaults).map(([key, value]) => [`option ${key}`, value]);
     const library = [
@@ -145,9 +153,10 @@ class RoomTypes {
     ];
     const isRoomData = (/** @type {any} */ value) => value instanceof core.Room || schema.$changes in value;
     return new Program(
-      /** @type {Array<[string, unknown]>} */ ([...shared, ...wrappers, ...named, ...options]),
+      /** @type {Array<[string, unknown, string?]>} */ ([...shared, ...wrappers, ...named, ...options]),
       closed,
       isRoomData,
+      (value) => value instanceof core.Room,
     );
   }
 }

@@ -40,6 +40,7 @@ const SUMMARY_LENGTH = 36;
  * @property {string} [lacks] why the room cannot be restored; such a save has only a name and options beside this
  * @property {string} [heir] the process to which the room is being handed
  * @property {string[]} [failedIn] the processes that could not restore it
+ * @property {string} [failure] why the last of them could not
  */
 /** @typedef {{ family: string, kind: string, hasSeats: boolean }} Summary */
 

@@ -16,6 +16,8 @@ const SHORT_MS = 1_000;
 /** An async call that has lasted so long is a part of the game, and no mere question to a database. */
 const LONG_MS = 5_000;
 const HOOK_PAUSED_MS = 50;
+const FRAME_MS = 1_000 / 60;
+const SLOW_SAVES = 3;
 const SETTINGS = ["patchRate", "seatReservationTimeout", "maxMessagesPerSecond"];
 const SPLIT = "Split that code into methods, and call them with after() or every()";
 
@@ -32,12 +34,24 @@ class Obstacle extends QuorateError {
 
 /** Returns the oldest async call of a room that a move would cut off. @param {Match} match */
 function workOf({ activity, seats, hasHooks }) {
-  const work = hasHooks ? undefined : [...activity.work].find(({ seat }) => !seats.all.get(seat ?? "")?.reconnection);
+  const work = hasHooks ? undefined : activity.work().find(({ seat }) => !seats.all.get(seat ?? "")?.reconnection);
   return (
     work && {
       title: typeof work.what === "string" ? `${work.what}()` : work.what.title,
       ms: performance.now() - work.since,
     }
+  );
+}
+
+/** Warns of a type of room whose saves block the event loop for more than a frame. @param {Match} match @param {number} ms @param {import("./graph/writer.cjs").Writer} writer */
+function noteDuration({ room, saver }, ms, writer) {
+  // One slow save may be due to a garbage collection, or to code that is not compiled yet.
+  saver.slowSaves = ms > FRAME_MS ? saver.slowSaves + 1 : 0;
+  if (saver.slowSaves !== SLOW_SAVES) return;
+  const [field, count] = writer.largestField();
+  warnOnce(
+    `a save of the room '${room.roomName}' blocks the event loop for ${Math.round(ms)} ms. Its largest field is ${field}, with ${count} objects. Name what onCreate makes anew in 'leaveOut', or save less with onCacheRoom and onRestoreRoom`,
+    `slow ${room.roomName}`,
   );
 }
 
@@ -48,10 +62,15 @@ function captureContents(match) {
   if (work && match.activity.sleeps().some((ms) => ms >= SHORT_MS))
     throw new Obstacle(`${work.title} awaits a timer. ${SPLIT}`);
   if (work && work.ms > LONG_MS) throw new Obstacle(`${work.title} is still running. ${SPLIT}`);
-  const { contents, obstacle = match.seats.obstacle } = match.contents.save();
+  const begin = performance.now();
+  const usage = process.cpuUsage();
+  const { contents, writer, obstacle = match.seats.obstacle } = match.contents.save();
   if (obstacle) throw new Obstacle(obstacle);
+  const bytes = serialize(contents);
+  // On a busy machine, the clock also counts the time of other processes.
+  noteDuration(match, Math.min(performance.now() - begin, process.cpuUsage(usage).user / 1000), writer);
   const settings = Object.fromEntries(SETTINGS.map((name) => [name, match.room[name]]));
-  return { contents: serialize(contents), settings, underWay: work?.title };
+  return { contents: bytes, settings, underWay: work?.title };
 }
 
 /** @param {Match} match */

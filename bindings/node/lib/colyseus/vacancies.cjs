@@ -6,7 +6,7 @@ const { Arrival } = require("./arrival.cjs");
 const { Ring, drawPlace } = require("./line.cjs");
 const { PREFIX, markOf, pack, unpack } = require("./saves.cjs");
 const { backOff, sleep, timeSlice, until } = require("./wait.cjs");
-const { messageOf, warn } = require("./warn.cjs");
+const { messageOf, warn, warnOnce } = require("./warn.cjs");
 
 /** How long each process in line leaves a room to those before it. */
 const TURN_MS = 250;
@@ -145,7 +145,9 @@ class Vacancies {
     if (!saved || !fleet.types.accepts(saved))
       return giveUp("no process can read its save, which is of another schema, 'version' or line of Colyseus");
     const failures = saved.isPlanned ? 0 : saved.failures + 1;
-    if (failures > FAILURES_MAX) return giveUp(`${FAILURES_MAX} processes in a row failed with it`);
+    if (failures > FAILURES_MAX) return giveUp(saved.failure ?? `${FAILURES_MAX} processes in a row failed with it`);
+    /** @type {string | undefined} */
+    let failure;
     const arrival = new Arrival(fleet);
     try {
       await arrival.create(roomId, saved);
@@ -157,7 +159,8 @@ class Vacancies {
           `the room ${roomId} goes on from a save that was made during ${saved.underWay}. The rest of that call is lost`,
         );
     } catch (error) {
-      warn(`the room ${roomId} is not restored here: ${messageOf(error)}`);
+      failure = messageOf(error);
+      warnOnce(`the room ${roomId} is not restored here: ${failure}`);
     }
     await arrival.close();
     if (arrival.isOpen) return;
@@ -166,7 +169,7 @@ class Vacancies {
     const failedIn = [...(saved.failedIn ?? []), fleet.matchMaker.processId];
     await fleet.release(
       claim,
-      pack(markOf(expected), { ...saved, isPlanned: false, heir: undefined, failures, failedIn }),
+      pack(markOf(expected), { ...saved, isPlanned: false, heir: undefined, failures, failedIn, failure }),
     );
   }
 }

@@ -2,14 +2,15 @@
 "use strict";
 
 const { Closures } = require("./closures.cjs");
+const { Facts } = require("./facts.cjs");
+const { fieldsOf } = require("./fields.cjs");
 const { FUNCTION } = require("./functions.cjs");
+const { Home } = require("./home.cjs");
+const { Identities } = require("./identity.cjs");
 const { hiddenOf, setPrivate } = require("./inspect.cjs");
 const { KINDS, OBJECT } = require("./kinds.cjs");
-const { initializersOf, isNative, privateNamesOf, textOf } = require("./source.cjs");
-
-/** An initializer that needs neither `this` nor an argument of the constructor. */
-const SIMPLE =
-  /^(?:\/\*.*?\*\/\s*)?(-?[\d._e]+|true|false|null|undefined|void 0|![01]|"[^"\\]*"|'[^'\\]*'|\[\]|\{\}|[A-Z][A-Z\d_]+|new [\w$.]+(?:\(\))?)\s*(?:$|[,}]|\/\/)/;
+const { Outside } = require("./outside.cjs");
+const { digestOf, isNative, textOf } = require("./source.cjs");
 
 /** @typedef {import("./kinds.cjs").Kind} Kind */
 /**
@@ -17,7 +18,11 @@ const SIMPLE =
  * @property {Function[]} chain the class and its parents, as far as they are written in JavaScript
  * @property {string[]} privates
  * @property {any[]} tables weak collections in which the class keeps fields
- * @property {string[]} declared the fields that a new instance gets
+ * @property {Map<string, import("./fields.cjs").Field>} fields the fields that a new instance gets
+ * @property {Set<string>} written these, and the fields that the game's methods set
+ * @property {Set<string>} used all fields of `this` that the game's code mentions
+ * @property {Omit<import("./writer.cjs").SavedClass, "kind" | "where">} saved
+ * @property {boolean} isUnreadable
  */
 /** @typedef {Traits & { kind: Kind, Class: any, isBuiltIn: boolean, isOpaque: boolean }} Info */
 
@@ -26,12 +31,29 @@ class Classes {
   #infos = new WeakMap();
   /** @type {WeakMap<object, Traits>} */
   #traits = new WeakMap();
+  /** @type {Facts | undefined} */
+  #facts;
+  /** @type {Outside | undefined} */
+  #outside;
 
   /** @param {import("./program.cjs").Program} program @param {Kind[]} [kinds] kinds beside the built-in ones */
   constructor(program, kinds = []) {
     this.program = program;
     this.closures = new Closures(program);
+    this.identities = new Identities(program);
     this.kinds = [FUNCTION, ...kinds, ...KINDS, OBJECT];
+    /** Differs between builds, even if only the names that a minifier has chosen differ. */
+    this.build = digestOf([...new Set(program.gameHomes.map(({ script }) => script.hash))].join());
+  }
+
+  /** Rooms with hooks need neither this nor `outside`, so both are made at their first use. @returns {Facts} */
+  get facts() {
+    return (this.#facts ??= new Facts(this.program, this.identities));
+  }
+
+  /** @returns {Outside} */
+  get outside() {
+    return (this.#outside ??= new Outside(this));
   }
 
   /** @param {any} Class @param {Kind} kind @returns {Traits} */
@@ -49,12 +71,9 @@ class Classes {
     const tables = chain
       .flatMap((one) => this.program.homes.get(one)?.tables ?? [])
       .filter((table) => this.program.names.has(table));
-    traits = {
-      chain,
-      tables,
-      privates: chain.flatMap(privateNamesOf),
-      declared: chain.flatMap((one) => [...initializersOf(one).keys()]),
-    };
+    const homes = chain.map((one) => this.program.homes.get(one) ?? new Home(one, one.name, one));
+    const { saved, ...fields } = fieldsOf(homes);
+    traits = { ...fields, chain, tables, saved: { ...saved, tables: tables.length } };
     this.#traits.set(Class ?? Object, traits);
     return traits;
   }
@@ -75,7 +94,7 @@ class Classes {
       kind === OBJECT &&
       traits.chain.length > 0 &&
       ("__destroy_into_raw" in value || "__destroy__" in value || "$$" in value);
-    const isOpaque = !kind.isFinal && prototype !== null && (!isClass || hasSlots || isAddress);
+    const isOpaque = !kind.isFinal && prototype !== null && (!isClass || hasSlots || isAddress || traits.isUnreadable);
     info = { ...traits, kind, Class, isOpaque, isBuiltIn: !prototype || (isClass && isNative(textOf(Class))) };
     // A proxy of a map has the prototype of all maps.
     if (!isOpaque) this.#infos.set(prototype ?? OBJECT, info);
@@ -90,24 +109,19 @@ class Classes {
     return fields;
   }
 
-  /** Sets a hidden field, unless this release has removed it. @param {object} object @param {string} name @param {unknown} value */
-  setHidden(object, name, value) {
+  /** Sets a hidden field, unless this release has removed it. @param {object} object @param {any} field a private name, or a table @param {unknown} value */
+  setHidden(object, field, value) {
     const { privates, tables } = this.infoOf(object);
-    const [own, table] = [privates.find((one) => one === name), this.program.values.get(name)];
+    // The name is evaluated, so it must be the one from this process' source.
+    const own = privates.find((one) => one === field);
     if (own) setPrivate(object, own, value);
-    else if (tables.includes(table)) (table.set ?? table.add).call(table, object, value);
+    else if (tables.includes(field)) (field.set ?? field.add).call(field, object, value);
   }
 
-  /** Initializes a new field of an object that was made without its constructor. @param {any} object @param {string} field */
-  initialize(object, field) {
-    const Class = this.infoOf(object).chain.find((one) => initializersOf(one).has(field));
-    if (!Class) return;
-    const text = SIMPLE.exec(initializersOf(Class).get(field) ?? "")?.[1];
-    if (!text)
-      throw new Error(
-        `the new field ${Class.name}.${field} gets its value from a constructor with arguments. Give it a constant first value`,
-      );
-    object[field] = this.closures.make(text, Class, { cells: new Map() });
+  /** Initializes a new field of an object that was made without its constructor, if that needs no arguments. @param {any} object @param {string} name */
+  initialize(object, name) {
+    const { home, text } = this.infoOf(object).fields.get(name) ?? {};
+    if (home && text) object[name] = this.closures.make(text, home.code, { cells: new Map(), home, self: object });
   }
 }
 

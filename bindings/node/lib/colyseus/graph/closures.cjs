@@ -3,36 +3,15 @@
 "use strict";
 
 const { compileFunction } = require("node:vm");
-const { scopesOf } = require("./inspect.cjs");
-const { firstScopesOf, hasIdentity } = require("./program.cjs");
-const {
-  assigns,
-  digestOf,
-  fieldsGiven,
-  findByDigest,
-  isArrow,
-  methodsOf,
-  textOf,
-  variablesIn,
-} = require("./source.cjs");
+const { firstScopesOf, scopeWith, scopesOf } = require("./inspect.cjs");
+const { Site } = require("./site.cjs");
+const { bareWordsIn, methodsOf, textOf } = require("./source.cjs");
+const { hasIdentity } = require("./values.cjs");
 
-/** @typedef {import("./program.cjs").Home} Home */
+/** @typedef {import("./home.cjs").Home} Home */
 /** @typedef {import("./inspect.cjs").Scope} Scope */
 /** @typedef {{ value: any }} Cell A variable of closures that were made here. */
-/** @typedef {{ name: string, value: any, isMutable: boolean, scope?: Scope, cell?: Cell }} Variable */
-/**
- * The facts shared by all closures with the same text.
- *
- * @typedef {object} Site
- * @property {string} text
- * @property {string} digest
- * @property {string[]} names the words that may be variables
- * @property {boolean} usesThis whether it takes `this` from the code around it
- * @property {Home[]} homes
- * @property {string[]} fields the fields to which the code around it assigns it
- * @property {Map<string, boolean>} mutable
- * @property {Closure} [bare] the description of each such closure, if they capture nothing
- */
+/** @typedef {import("./site.cjs").Declaration & { name: string, value: any, scope?: Scope, cell?: Cell }} Variable */
 /** @typedef {{ site: Site, home?: Home, variables: Variable[], written?: string, self?: object }} Closure `written` is a module's variable that it assigns. */
 
 /** The scope of each closure that was made here. @type {WeakMap<object, { cells: Map<string, Cell>, home?: Home, self?: object }>} */
@@ -56,9 +35,6 @@ function factoryOf(text) {
   if (!factories.has(text)) factories.set(text, null);
   return factories.get(text);
 }
-
-/** @param {Scope[]} scopes @param {string} name */
-const scopeWith = (scopes, name) => scopes.find(({ object }) => Object.hasOwn(object, name));
 
 /** Returns the smallest parts of a home that contain a text. @param {Home} home @param {string} text */
 function partsWith({ code }, text) {
@@ -85,8 +61,8 @@ class Closures {
   #sites = new Map();
   /** Closures whose variables never change. @type {WeakMap<Function, Closure>} */
   #constant = new WeakMap();
-  /** @type {Map<string, string>} */
-  #texts = new Map();
+  /** The description that fits all closures of a site, if they capture nothing. @type {Map<Site, Closure>} */
+  #bare = new Map();
   /** The `this` of arrow functions, where it was seen. @type {WeakMap<Function, object>} */
   selves = new WeakMap();
 
@@ -97,23 +73,8 @@ class Closures {
 
   /** @param {string} text */
   siteOf(text) {
-    let site = this.#sites.get(text);
-    if (!site) {
-      const names = variablesIn(text);
-      const homes = [...this.program.homes.values()].filter((home) => home.text !== text && home.text.includes(text));
-      const fields = homes.flatMap((home) => fieldsGiven(home.text, text));
-      site = {
-        text,
-        digest: digestOf(text),
-        names: [...names],
-        usesThis: isArrow(text) && (names.has("this") || names.has("super")),
-        homes,
-        fields,
-        mutable: new Map(),
-      };
-      this.#sites.set(text, site);
-    }
-    return site;
+    if (!this.#sites.has(text)) this.#sites.set(text, new Site(text, this.program));
+    return /** @type {Site} */ (this.#sites.get(text));
   }
 
   /** Returns where a closure is from, and the present values of its variables. @param {Function} callback @returns {Closure} */
@@ -121,7 +82,7 @@ class Closures {
     const known = this.#constant.get(callback);
     if (known) return known;
     const site = this.siteOf(textOf(callback));
-    const closure = site.bare ?? this.#inspect(callback, site);
+    const closure = this.#bare.get(site) ?? this.#inspect(callback, site);
     if (closure.variables.every(({ isMutable, value }) => !isMutable && value !== undefined))
       this.#constant.set(callback, closure);
     return closure;
@@ -141,41 +102,30 @@ class Closures {
       const cell = environments.get(scope.object)?.cells.get(name);
       if (cell || scopes.indexOf(scope) < scopes.length - outer) {
         const value = scope.object[name];
-        if (!site.mutable.has(name))
-          site.mutable.set(
-            name,
-            (home ? partsWith(home, site.text).map(textOf) : [site.text]).some((text) => assigns(text, name)),
-          );
-        const isMutable = Boolean(site.mutable.get(name)) || (!home && !hasIdentity(value));
-        closure.variables.push({ name, value, isMutable, scope, cell });
-      } else if (assigns(site.text, name)) {
+        // Without the code around it, any number or string may be assigned elsewhere.
+        const declaration = (home && site.placeIn(home)?.variables.get(name)) ?? {
+          isMutable: site.assigned.has(name) || (!home && !hasIdentity(value)),
+          id: "",
+          position: 0,
+        };
+        closure.variables.push({ ...declaration, name, value, scope, cell });
+      } else if (site.assigned.has(name)) {
         closure.written = name;
       }
     }
     const isOnlyOne =
       home && site.homes.length === 1 && home.text.indexOf(site.text) === home.text.lastIndexOf(site.text);
-    if (isOnlyOne && !made && closure.variables.length === 0) site.bare = closure;
+    if (isOnlyOne && !made && closure.variables.length === 0) this.#bare.set(site, closure);
     return closure;
   }
 
-  /** Returns why a closure cannot be made from its text. @param {Closure} closure */
+  /** Returns why a closure cannot be made from its text. @param {{ site: Site, written?: string }} closure */
   faultOf({ site, written }) {
     if (written) return `assigns the module's variable '${written}'`;
-    const needsOuter =
-      site.text.startsWith("class") ||
-      (isArrow(site.text) && /\barguments\b/.test(site.text)) ||
-      /\b(super|import)\s*[.(]/.test(site.text);
-    return needsOuter || !factoryOf(site.text)
+    if (site.error) return `cannot be read: ${site.error}`;
+    return site.needsOuter || !factoryOf(site.text)
       ? "uses a private name, `super`, `import` or `arguments`, or is a class"
       : undefined;
-  }
-
-  /** Returns this process' text with a digest. @param {Home | undefined} home @param {number} length @param {string} digest */
-  find(home, length, digest) {
-    const key = `${home?.name} ${digest}`;
-    const text = this.#texts.get(key) ?? (home && findByDigest(home.text, length, digest));
-    if (text) this.#texts.set(key, text);
-    return text;
   }
 
   /**
@@ -194,7 +144,7 @@ class Closures {
       if (!copy) Promise.resolve().then(() => (copy = undefined));
       return scopeWith((copy ??= scopesOf(neighbour).scopes), name)?.object[name];
     };
-    for (const name of variablesIn(text)) {
+    for (const name of bareWordsIn(text)) {
       const cell = captured.cells.get(name);
       const scope = cell ? undefined : scopeWith(firstScopesOf(neighbour).scopes, name);
       if (cell)

@@ -4,7 +4,7 @@
 const { inspect } = require("node:util");
 const { boundOf } = require("./functions.cjs");
 const { numbered } = require("./kinds.cjs");
-const { hasIdentity } = require("./program.cjs");
+const { hasIdentity } = require("./values.cjs");
 const { leftOutOf } = require("./writer.cjs");
 
 const DIFFERENCES_MAX = 10;
@@ -14,7 +14,7 @@ const DIFFERENCES_MAX = 10;
 /** @param {unknown} value */
 const show = (value) => inspect(value, { depth: -1, maxStringLength: 60, customInspect: false });
 
-/** @param {import("./classes.cjs").Classes} classes @param {Side} side @param {any} value @returns {Map<string, any>} */
+/** @param {import("./classes.cjs").Classes} classes @param {Pick<Side, "host">} side @param {any} value @returns {Map<string, any>} */
 function partsOf(classes, { host }, value) {
   const info = classes.infoOf(value);
   const isLeftOut = leftOutOf(host, value, info);
@@ -72,4 +72,4 @@ function differences(classes, before, after, isService) {
   return found;
 }
 
-module.exports = { differences };
+module.exports = { differences, partsOf };

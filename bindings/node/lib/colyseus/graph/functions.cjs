@@ -1,9 +1,11 @@
 // How a function that a room holds is written to a save and made again.
 // A function from `onCreate` is replaced by its twin, if that has captured the same. Any other is made from this process' source.
+// Invariant: only a function from `onCreate` can take edited code, and only from a twin that has a name or a task in common with it.
 "use strict";
 
 const { canInspect, partsOfBound } = require("./inspect.cjs");
-const { assigns, isArrow, isNative, textOf } = require("./source.cjs");
+const { findClosure } = require("./site.cjs");
+const { isNative, textOf } = require("./source.cjs");
 
 /** @typedef {import("./closures.cjs").Closure} Closure */
 /** @typedef {import("./writer.cjs").Writer} Writer */
@@ -14,7 +16,9 @@ const { assigns, isArrow, isNative, textOf } = require("./source.cjs");
  * @property {string} [home]
  * @property {string} digest
  * @property {number} length
- * @property {Array<[string, any, number?]>} variables each with its value, and with its number if it can change
+ * @property {string} [form]
+ * @property {string} [exact]
+ * @property {import("./variables.cjs").SavedVariable[]} variables
  * @property {any} [self]
  * @property {any[]} [candidates] the objects that `this` may be, if that is not known
  */
@@ -36,11 +40,13 @@ function boundOf(callback) {
  *
  * @param {import("./closures.cjs").Variable} variable @param {Closure} closure @param {Writer} writer
  */
-function numberOf({ name, scope, cell }, { site, home }, writer) {
-  const contents = cell ? [cell] : [home, name, scope?.description, ...Object.entries(scope?.object ?? {}).flat()];
+function numberOf({ name, position, scope, cell }, { site, home }, writer) {
+  const contents = cell
+    ? [cell]
+    : [home, name, position, scope?.description, ...Object.entries(scope?.object ?? {}).flat()];
   const key = contents.map((part) => writer.numberOf(part)).join();
   const uses = writer.memo(`users of ${key}`, () => new Set());
-  if (!cell && uses.has(site) && assigns(site.text, name))
+  if (!cell && uses.has(site) && site.assigned.has(name))
     writer.refuse(`may share its variable '${name}' with another function`, "Keep that value in a field");
   uses.add(site);
   return writer.numberOf(key);
@@ -60,7 +66,7 @@ function selvesOf(callback, { site, home, self }, writer) {
     const all = [...writer.values, ...writer.origin.classes.values()].filter(
       (value) => typeof value === "function" && !writer.classes.program.names.has(value),
     );
-    return [...new Set(all.map(textOf))].filter((text) => !isArrow(text));
+    return [...new Set(all.map(textOf))].filter((text) => !writer.classes.closures.siteOf(text).isArrow);
   });
   if (!home?.Class.prototype || locals.some((text) => text.includes(site.text))) return [];
   const seen = writer.classes.closures.selves.get(callback);
@@ -69,7 +75,7 @@ function selvesOf(callback, { site, home, self }, writer) {
   const instances = writer.memo(home, () => writer.values.filter((value) => value instanceof home.Class));
   const holders = writer.memo(`holders of ${home.name} ${site.digest}`, () => {
     const held = (/** @type {any} */ one) =>
-      site.fields.map((field) => Object.getOwnPropertyDescriptor(one, field)?.value);
+      (site.placeIn(home)?.holders ?? []).map((field) => Object.getOwnPropertyDescriptor(one, field)?.value);
     return new Map(
       instances.flatMap((one) => held(one).map((value) => [writer.host.callbackOf?.(value) ?? value, one])),
     );
@@ -98,12 +104,20 @@ function write(callback, writer) {
   const closure = closures.describe(callback);
   const { site, home } = closure;
   /** @type {Saved} */
-  const saved = { home: home?.name, digest: site.digest, length: site.text.length, variables: [] };
+  const saved = {
+    home: home && writer.nameOf(home.code),
+    digest: site.digest,
+    length: site.text.length,
+    variables: [],
+  };
+  const { form, exact } = (home && site.placeIn(home)) ?? {};
+  if (!home?.library) Object.assign(saved, { form }, exact && { exact });
   for (const variable of closure.variables) {
     saved.variables.push([
       variable.name,
       writer.put(variable.value, `<${variable.name}>`, true),
       variable.isMutable ? numberOf(variable, closure, writer) : undefined,
+      variable.id,
     ]);
   }
   const needsText = !isBorn || closure.variables.some(({ isMutable }) => isMutable);
@@ -124,10 +138,20 @@ function write(callback, writer) {
   return saved;
 }
 
-/** @param {Saved} saved @param {Reader} reader */
-function ownSourceOf(saved, { classes: { closures, program } }) {
-  const home = program.homes.get(program.values.get(saved.home ?? ""));
-  return { home, text: closures.find(home, saved.length, saved.digest) };
+/** Returns the description of a twin if it is the saved closure, or what this release has made of that. @param {Saved} saved @param {any} twin @param {Reader} reader */
+function versionOf(saved, twin, reader) {
+  if (typeof twin !== "function" || saved.bound || boundOf(twin)) return undefined;
+  const own = reader.classes.closures.describe(twin);
+  const { form, exact } = (own.home && own.site.placeIn(own.home)) ?? {};
+  if (own.site.digest === saved.digest && (reader.isSameBuild || !exact)) return own;
+  if (!reader.before || reader.isSameBuild || !form) return undefined;
+  if (form === saved.form && exact === saved.exact) return own;
+  if (reader.origin.positional.has(twin)) return undefined;
+  if (reader.host.isPaired?.(twin) || form === saved.form) return own;
+  // If either release has the other's code, then `onCreate` has only chosen another function this time.
+  return reader.before.forms.includes(form) || reader.classes.facts.saved.forms.includes(String(saved.form))
+    ? undefined
+    : own;
 }
 
 /** Returns whether a twin has captured what the saved function had. @param {Saved} saved @param {any} twin @param {Reader} reader @param {Set<Saved>} seen @returns {boolean} */
@@ -142,76 +166,101 @@ function fits(saved, twin, reader, seen = new Set()) {
       : Object.is(reader.get(reference), own);
   };
   const bound = boundOf(twin);
-  if (saved.bound || bound)
-    return (
-      saved.bound?.length === bound?.length && Boolean(saved.bound?.every((part, at) => isSame(part, bound?.[at])))
-    );
-  const { site, variables } = reader.classes.closures.describe(twin);
-  if (site.digest !== saved.digest && (!reader.isOtherRelease || ownSourceOf(saved, reader).text)) return false;
+  if (saved.bound || bound) {
+    // A release may give a timer or handler another method.
+    const isKept = (/** @type {any} */ part, /** @type {number} */ at) =>
+      (at === 0 && part[0] === "program" && reader.isOtherRelease && reader.host.isPaired?.(twin)) ||
+      isSame(part, bound?.[at]);
+    return saved.bound?.length === bound?.length && Boolean(saved.bound?.every(isKept));
+  }
+  const own = versionOf(saved, twin, reader);
   const selves = saved.self ? [saved.self] : (saved.candidates ?? []);
-  if (!selves.every((self) => reader.get(self) === reader.peek(self)?.twin)) return false;
-  return variables.every(({ name, value, isMutable }) => {
-    const old = saved.variables.find(([other]) => other === name);
-    return !isMutable && (!old || (old[2] === undefined && isSame(old[1], value)));
+  if (!own || !selves.every((self) => reader.get(self) === reader.peek(self)?.twin)) return false;
+  return own.variables.every((variable) => {
+    const old = reader.variables.savedFor(variable, own, saved);
+    if (variable.isMutable || old?.[2] !== undefined) return false;
+    return old ? isSame(old[1], variable.value) : reader.variables.isUntouched(variable);
   });
 }
 
-/** The variables of each function that a reader has made. @type {WeakMap<Saved, Map<string, import("./closures.cjs").Cell>>} */
-const cellsOf = new WeakMap();
+/** The cells of each function that a reader has made, each with what it holds. @type {WeakMap<object, Array<[import("./closures.cjs").Cell, () => unknown]>>} */
+const fillings = new WeakMap();
+
+/** Makes a closure of this process again, with variables that the save can set. @param {Closure} closure @param {Function} original @param {Saved | undefined} saved @param {Reader} reader */
+function remake(closure, original, saved, reader) {
+  const { closures } = reader.classes;
+  const { site, home } = closure;
+  const self =
+    reader.get(saved?.self) ??
+    (home?.Class.prototype && reader.host.self instanceof home.Class
+      ? reader.host.self
+      : reader.substitute(closures.selves.get(original)));
+  const fault = closures.faultOf(closure) ?? (site.usesThis && !self && "has an unknown `this`");
+  if (fault)
+    throw new Error(
+      `a callback in ${home?.name ?? "a library"} has captured other values here, and ${fault}. Keep those values in fields`,
+    );
+  const filled = closure.variables.map((variable) => reader.variables.cellFor(variable, closure, saved));
+  const cells = new Map(closure.variables.map(({ name }, at) => [name, filled[at][0]]));
+  const made = closures.make(site.text, home?.code ?? original, { cells, home, self });
+  fillings.set(made, filled);
+  return made;
+}
+
+/** Returns this process' description of a saved closure that has no twin. @param {Saved} saved @param {Reader} reader @returns {Closure} */
+function closureFor(saved, reader) {
+  const { closures, program } = reader.classes;
+  const home = saved.home === undefined ? undefined : program.homes.get(reader.get(["program", saved.home]));
+  const text = home && findClosure(home, saved, reader.isSameBuild);
+  const changed = new Error(
+    `this release has changed a callback in ${saved.home ?? "a library"} that the room still holds. ${REMEDY}`,
+  );
+  if (!home || !text) throw changed;
+  const site = closures.siteOf(text);
+  // The name of the class around it is no variable that a save holds.
+  const declared = [...(site.placeIn(home)?.variables ?? [])].filter(
+    ([name]) => !home.scopes.some(({ object }) => object[name] === home.code),
+  );
+  /** @type {Closure} */
+  const closure = {
+    site,
+    home,
+    variables: declared.map(([name, declaration]) => ({ ...declaration, name, value: undefined })),
+  };
+  const isHeld = (/** @type {import("./closures.cjs").Variable} */ variable) =>
+    reader.variables.savedFor(variable, undefined, saved);
+  if (!reader.isSameBuild && !closure.variables.every(isHeld)) throw changed;
+  closure.variables = closure.variables.filter(isHeld);
+  return closure;
+}
 
 /** @param {Saved} saved @param {unknown} _Class @param {Reader} reader @param {any} twin */
 function make(saved, _Class, reader, twin) {
   if (fits(saved, twin, reader)) return twin;
-  if (saved.bound) {
-    const [target, ...rest] = saved.bound.map((part) => reader.get(part));
-    return target.bind(...rest);
-  }
-  const { closures } = reader.classes;
-  let { home, text } = ownSourceOf(saved, reader);
-  const own = typeof twin === "function" && !boundOf(twin) ? closures.describe(twin) : undefined;
-  const isOfTwin = own && (own.site.digest === saved.digest || (!text && reader.isOtherRelease));
-  if (isOfTwin) [home, text] = [own.home, own.site.text];
-  if (!text)
-    throw new Error(
-      `this release has changed a callback in ${saved.home ?? "a library"} that the room still holds. ${REMEDY}`,
-    );
-  const site = closures.siteOf(text);
-  const self =
-    reader.get(saved.self) ??
-    (home?.Class.prototype && reader.host.self instanceof home.Class ? reader.host.self : undefined);
-  const fault =
-    closures.faultOf(isOfTwin ? own : { site, variables: [] }) ?? (site.usesThis && !self && "has an unknown `this`");
-  if (fault)
-    throw new Error(
-      `a callback in ${saved.home ?? "a library"} has captured other values here, and ${fault}. Keep those values in fields`,
-    );
-  const cells = new Map();
-  for (const { name, value, isMutable, scope } of isOfTwin ? own.variables : [])
-    cells.set(name, isMutable ? reader.cell(`${scope?.description} ${name}`, value) : { value });
-  for (const [name, , number] of saved.variables) cells.set(name, number === undefined ? {} : reader.cell(number));
-  for (const { name, isMutable, scope } of isOfTwin ? own.variables : [])
-    if (isMutable) reader.moved.set(`${scope?.description} ${name}`, cells.get(name));
-  cellsOf.set(saved, cells);
-  return closures.make(text, home?.code ?? twin, { cells, home, self });
+  if (!saved.bound) return remake(versionOf(saved, twin, reader) ?? closureFor(saved, reader), twin, saved, reader);
+  const [target, ...rest] = saved.bound.map((part) => reader.get(part));
+  return target.bind(...rest);
 }
 
-/** Returns a function that this release has added to `onCreate`, made to share the variables that have moved. @param {any} callback @param {Reader} reader */
+/** Returns a function that this release has added to `onCreate`, made to use the variables and objects that have moved. @param {Function} callback @param {Reader} reader */
 function rebind(callback, reader) {
-  const { closures, program } = reader.classes;
-  if (typeof callback !== "function" || boundOf(callback) || program.names.has(callback)) return callback;
-  const closure = closures.describe(callback);
-  const { site, home, variables } = closure;
-  const moved = variables.map(({ name, scope, cell }) => !cell && reader.moved.get(`${scope?.description} ${name}`));
-  if (!moved.some(Boolean)) return callback;
-  const self =
-    home?.Class.prototype && reader.host.self instanceof home.Class ? reader.host.self : closures.selves.get(callback);
-  if (closures.faultOf(closure) || (site.usesThis && !self))
-    throw new Error(`a new callback in ${home?.name} uses a variable that has moved. Keep that value in a field`);
-  return closures.make(site.text, home?.code ?? callback, {
-    cells: new Map(variables.map(({ name, value }, at) => [name, moved[at] || { value }])),
-    home,
-    self,
-  });
+  const bound = boundOf(callback);
+  if (bound) {
+    const [target, ...rest] = bound.map((part) => reader.substitute(part));
+    return [target, ...rest].every((part, at) => part === bound[at]) ? callback : target.bind(...rest);
+  }
+  const closure = reader.classes.closures.describe(callback);
+  const isUntouched = (/** @type {import("./closures.cjs").Variable} */ variable) =>
+    !variable.isMutable && !reader.variables.savedFor(variable, closure) && reader.variables.isUntouched(variable);
+  if (closure.home?.library || closure.variables.every(isUntouched)) return callback;
+  const made = remake(closure, callback, undefined, reader);
+  reader.later(() => fillCells(made));
+  return made;
+}
+
+/** @param {Function} made */
+function fillCells(made) {
+  for (const [cell, valueOf] of fillings.get(made) ?? []) cell.value = valueOf();
 }
 
 /** @type {import("./kinds.cjs").Kind} */
@@ -222,11 +271,14 @@ const FUNCTION = {
   keys: Object.keys,
   write,
   make,
-  fill(_, /** @type {Saved} */ saved, reader) {
-    for (const part of saved.bound ?? [saved.self]) reader.get(part);
-    for (const [name, value] of saved.variables)
-      Object.assign(cellsOf.get(saved)?.get(name) ?? {}, { value: reader.get(value) });
+  fill(made, /** @type {Saved} */ saved, reader) {
+    for (const part of saved.bound?.slice(1) ?? [saved.self]) reader.get(part);
+    if (Number.isInteger(saved.bound?.[0][0])) reader.get(saved.bound?.[0]);
+    if (fillings.has(made)) return fillCells(made);
+    // The twin has kept its variables, but the objects in them still have to be restored.
+    const own = saved.bound ? undefined : reader.classes.closures.describe(made);
+    for (const variable of own?.variables ?? []) reader.get(reader.variables.savedFor(variable, own, saved)?.[1]);
   },
 };
 
-module.exports = { FUNCTION, boundOf, rebind };
+module.exports = { FUNCTION, boundOf, rebind, versionOf };

@@ -96,21 +96,45 @@ function scopesOf(callback) {
   };
 }
 
-/** @type {Map<string, string>} */
-const files = new Map();
+/** @type {WeakMap<Function, ReturnType<typeof scopesOf>>} */
+const inspected = new WeakMap();
 
-/** Returns the URL of a script. @param {string} scriptId */
-function fileOf(scriptId) {
-  if (!files.has(scriptId)) {
-    files.set(scriptId, "");
-    // The debugger lists all scripts when it is enabled. No other code runs before it is off again.
-    session?.on("Debugger.scriptParsed", ({ params }) => files.set(params.scriptId, params.url));
-    post("Debugger.enable", {});
-    post("Debugger.disable", {});
-    session?.removeAllListeners("Debugger.scriptParsed");
-  }
-  return String(files.get(scriptId));
+/** Returns a function's scopes as they were when this was first asked. @param {Function} code */
+function firstScopesOf(code) {
+  if (!inspected.has(code)) inspected.set(code, scopesOf(code));
+  return /** @type {ReturnType<typeof scopesOf>} */ (inspected.get(code));
 }
+
+/** Returns the innermost scope that has a variable. @param {Scope[]} scopes @param {string} name */
+const scopeWith = (scopes, name) => scopes.find(({ object }) => Object.hasOwn(object, name));
+
+/** The scripts that this process had loaded when the debugger was last asked, by their ids. @type {Map<string, { url: string, hash: string }>} */
+const loadedScripts = new Map();
+
+/** Runs `work` while the debugger is on. It lists all scripts when it is enabled, and no other code runs before it is off again. @template T @param {() => T} work */
+function withDebugger(work) {
+  session?.on("Debugger.scriptParsed", ({ params: { scriptId, url, hash } }) =>
+    loadedScripts.set(scriptId, { url, hash }),
+  );
+  post("Debugger.enable", {});
+  const result = work();
+  post("Debugger.disable", {});
+  session?.removeAllListeners("Debugger.scriptParsed");
+  return result;
+}
+
+/** Returns the URL of a script, and a hash of its text. @param {string} scriptId */
+function scriptOf(scriptId) {
+  if (!loadedScripts.has(scriptId)) {
+    loadedScripts.set(scriptId, { url: "", hash: "" });
+    if (scriptId) withDebugger(() => {});
+  }
+  return /** @type {{ url: string, hash: string }} */ (loadedScripts.get(scriptId));
+}
+
+/** Returns the text of a script, as it was loaded. @param {string} scriptId @returns {string} */
+const sourceOfScript = (scriptId) =>
+  withDebugger(() => post("Debugger.getScriptSource", { scriptId })?.scriptSource ?? "");
 
 /** Returns the target, the `this` and the arguments of a bound function. @param {Function} callback @returns {any[] | undefined} */
 function partsOfBound(callback) {
@@ -151,4 +175,15 @@ function setPrivate(object, name, value) {
   if (!job.isDone) throw new Error(`the private field ${name} cannot be set`);
 }
 
-module.exports = { canInspect, fileOf, hiddenOf, partsOfBound, scopesOf, setPrivate };
+module.exports = {
+  canInspect,
+  firstScopesOf,
+  scopeWith,
+  hiddenOf,
+  loadedScripts,
+  partsOfBound,
+  scopesOf,
+  scriptOf,
+  setPrivate,
+  sourceOfScript,
+};

@@ -3,7 +3,7 @@
 
 const { types } = require("node:util");
 const { hiddenOf } = require("./inspect.cjs");
-const { hasIdentity } = require("./program.cjs");
+const { hasIdentity } = require("./values.cjs");
 
 /**
  * @typedef {object} Kind

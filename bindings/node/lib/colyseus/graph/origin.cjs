@@ -3,14 +3,6 @@
 // so that the closures of `onCreate` go on with the right objects.
 "use strict";
 
-const { Agent } = require("node:http");
-const { Server } = require("node:net");
-const { Stream } = require("node:stream");
-const { types } = require("node:util");
-const { dataOf } = require("./program.cjs");
-
-const SERVICE_DEPTH = 4;
-
 /** A number for the first origin that has seen each object. @type {WeakMap<object, number>} */
 const firstSeen = new WeakMap();
 /** Objects that several rooms were created with. @type {WeakSet<object>} */
@@ -27,14 +19,13 @@ function labelOf(parent, key) {
   return (high >>> 12) * 2 ** 32 + (low >>> 0);
 }
 
-/** @param {unknown} value */
-const isConnection = (value) => value instanceof Stream || value instanceof Agent || value instanceof Server;
-
 class Origin {
   /** @type {WeakMap<object, number>} */
   labels = new WeakMap();
   /** The objects by their labels, until the room is restored. @type {Map<number, any>} */
   twins = new Map();
+  /** Objects that were found through a position in a list, which a release may give to another one. @type {WeakSet<object>} */
+  positional = new WeakSet();
   /** Objects that a closure has captured. @type {WeakSet<object>} */
   captured = new WeakSet();
   /** Objects that each process has for itself. @type {WeakSet<object>} */
@@ -66,41 +57,6 @@ class Origin {
   /** Returns whether another room was created with the same object. @param {object} value */
   isCommon(value) {
     return common.has(value);
-  }
-
-  /**
-   * Returns whether an object is a connection, a client that holds one, a logger, a formatter, or the one instance that its class keeps.
-   *
-   * @param {any} value
-   * @param {(value: object) => boolean} isData whether to look inside an object
-   */
-  looksLikeService(value, isData) {
-    if (
-      isConnection(value) ||
-      String(value[Symbol.toStringTag]).startsWith("Intl.") ||
-      value instanceof TextEncoder ||
-      value instanceof TextDecoder
-    )
-      return true;
-    if (
-      typeof value.constructor === "function" &&
-      dataOf(value.constructor).some(([key, kept]) => kept === value && /inst|singleton|shared/i.test(key))
-    )
-      return true;
-    const has = (/** @type {string} */ method) => method in value;
-    if (["child", "info", "warn", "error"].every(has)) return true;
-    if (!["on", "connect"].every(has) || !["close", "end", "quit", "disconnect"].some(has)) return false;
-    let level = [/** @type {any} */ (value)];
-    for (let depth = 0; depth < SERVICE_DEPTH; depth++) {
-      const fields = level.flatMap(dataOf);
-      // A client that has not connected yet has only an address.
-      if (fields.some(([key, field]) => isConnection(field) || /^(host|hosts|url|connectionString)$/.test(key)))
-        return true;
-      level = [...new Set(fields.map(([, field]) => field))].filter(
-        (field) => typeof field === "object" && field && !types.isProxy(field) && isData(field),
-      );
-    }
-    return false;
   }
 }
 

@@ -1,23 +1,17 @@
-// Names the classes, functions, constants and services that a room's code can reach through the variables of its modules.
-// They belong to the process, not to a room. A save holds only their names, and the next process looks up its own.
-// Invariant: the index is built before the first room, and the same code gives the same names in every process.
+// Indexes the classes, functions, constants and services that a room's code can reach through the variables of its modules.
+// They belong to the process, so a save only refers to them. The names given here follow the order of the search, and mean the
+// same only within one build. `identity.cjs` finds a value in another build, from the routes that are noted here.
+// Invariant: the index is built before the first room, and the same code gives the same names and digest as in release 0.4.
 "use strict";
 
 const { EventEmitter } = require("node:events");
 const { builtinModules } = require("node:module");
 const { types } = require("node:util");
-const { fileOf, partsOfBound, scopesOf } = require("./inspect.cjs");
-const {
-  assigns,
-  countsWith,
-  digestOf,
-  isNative,
-  methodsOf,
-  setsOnce,
-  textOf,
-  variablesIn,
-  wordsIn,
-} = require("./source.cjs");
+const { isChecked } = require("./expressions.cjs");
+const { Home, isModule } = require("./home.cjs");
+const { firstScopesOf, partsOfBound, scopeWith, scopesOf, scriptOf } = require("./inspect.cjs");
+const { bareWordsIn, digestOf, isNative, methodsOf, textOf, wordsIn } = require("./source.cjs");
+const { dataOf, entriesOf, hasIdentity, listAt } = require("./values.cjs");
 
 /** The search is breadth first, so these limits cut off the depths of libraries and not the game. */
 const [FUNCTIONS_MAX, LIBRARY_FUNCTIONS_MAX, VALUES_MAX, DEPTH_MAX] = [3_000, 300, 100_000, 8];
@@ -47,32 +41,11 @@ const GLOBALS = {
 };
 
 /**
- * A function or class in whose text closures are found.
+ * One way in which the search has reached a value: as a root with a role, through a variable that some code uses, or as a part of
+ * another value. A part without a key is an element of a list.
  *
- * @typedef {object} Home
- * @property {string} name
- * @property {Function} code
- * @property {string} text
- * @property {boolean} isLibrary
- * @property {Function} Class the class of `this` in it
- * @property {Array<WeakMap<object, any> | WeakSet<object>>} tables the weak collections that it uses, as compiled private fields do
+ * @typedef {{ role?: string, variable?: string, user?: Home, parent?: any, key?: string }} Route
  */
-
-/** @type {WeakMap<Function, ReturnType<typeof scopesOf>>} */
-const inspected = new WeakMap();
-
-/** Returns a function's scopes as they were when this was first asked. @param {Function} code */
-function firstScopesOf(code) {
-  if (!inspected.has(code)) inspected.set(code, scopesOf(code));
-  return /** @type {ReturnType<typeof scopesOf>} */ (inspected.get(code));
-}
-
-/** @param {unknown} value */
-const hasIdentity = (value) =>
-  typeof value === "object" ? value !== null : typeof value === "function" || typeof value === "symbol";
-
-/** Returns the fields of an object without calling a getter. @param {object} object @returns {Array<[string, any]>} */
-const dataOf = (object) => Object.keys(object).map((key) => [key, Object.getOwnPropertyDescriptor(object, key)?.value]);
 
 /** Names an element by its contents, because a release may reorder its list. @param {any} element */
 function nameOfElement(element) {
@@ -99,32 +72,37 @@ class Program {
   values = new Map();
   /** @type {Map<Function, Home>} */
   homes = new Map();
-  /** Maps and objects in variables of modules, which may hold something for each room or player. Each has its first keys. @type {Map<any, Set<unknown>>} */
-  registries = new Map();
+  /** @type {Map<any, Route[]>} */
+  routes = new Map();
+  /** What each object held before the first room. @type {Map<object, Array<[any, any]>>} */
+  firstEntries = new Map();
+  /** The homes that are the game's own code. @type {Home[]} */
+  gameHomes = [];
+  /** Says which of the game's code cannot be parsed. @type {string | undefined} */
+  unreadable;
   /** The classes of the process' own objects. @type {Set<Function>} */
   services = new Set();
-  /** Variables of modules that hand out numbers. @type {Set<string>} */
-  counters = new Set();
   /** Fields of classes and shared objects that hand out ids, by name. @type {Map<string, [any, string]>} */
   idFields = new Map();
   /** @type {Array<() => void>} */
   #queue = [];
   /** @type {Map<string, number>} */
   #repeats = new Map();
-  /** Variables of modules that are set at their first use. @type {Array<{ code: Function, variable: string, user: string }>} */
+  /** Variables of modules that are set at their first use. @type {Array<{ variable: string, user: Home }>} */
   #late = [];
   #libraryFunctions = 0;
   #closed;
-  #isRoomData;
 
   /**
-   * @param {Array<[string, unknown]>} roots
+   * @param {Array<[name: string, value: unknown, role?: string]>} roots a role says what a root is in any release; "" is none
    * @param {unknown[]} [closed] values that get a name, but are not searched
    * @param {(value: object) => boolean} [isRoomData] whether an object can never belong to the process
+   * @param {(value: object) => boolean} [isRoom]
    */
-  constructor(roots, closed = [], isRoomData = () => false) {
+  constructor(roots, closed = [], isRoomData = () => false, isRoom = () => false) {
+    this.isRoom = isRoom;
     this.#closed = new Set([...closed, ...builtIns(), ...Object.values(GLOBALS)]);
-    this.#isRoomData = isRoomData;
+    this.isRoomData = isRoomData;
     for (const [name, value] of Object.entries(GLOBALS)) this.#name(value, `global ${name}`, "");
     for (const [name, method] of [...methodsOf(Math), ...methodsOf(Date)]) this.#name(method, `global ${name}`, "");
     for (const [name, method] of methodsOf(console)) this.#name(method, `console.${name}`, "");
@@ -132,7 +110,8 @@ class Program {
       this.#name(symbol, String(symbol), "");
     const [once] = partsOfBound(new EventEmitter().once("", () => {}).rawListeners("")[0]) ?? [];
     if (once) this.#name(once, "global once", "");
-    for (const [name, value] of roots) this.#add(value, name, "", 1);
+    for (const [value, role] of this.names) this.#route(value, { role });
+    for (const [name, value, role = name] of roots) this.#add(value, name, "", 1, { role });
     for (const search of this.#queue) {
       try {
         search();
@@ -141,29 +120,63 @@ class Program {
       }
     }
     this.#queue = [];
-    // A variable that rooms set again and again holds the data of one of them.
-    this.#late = this.#late.filter(
-      ({ variable }) =>
-        ![...this.homes.values()].some(
-          ({ text }) => text.includes(variable) && assigns(text, variable) && !setsOnce(text, variable),
-        ),
-    );
-    /** Differs between releases whose code differs. */
+    this.#readGame();
+    /** Differs between releases whose functions differ. */
     this.digest = digestOf([...this.homes.values()].map((home) => home.text).join());
     this.readsClock = [...this.homes.values()].some(({ text }) => text.includes("elapsedTime"));
   }
 
+  /** Parses the game's own code. */
+  #readGame() {
+    const unminified = new Set();
+    for (const home of this.homes.values()) {
+      try {
+        if (!home.library && home.hasLongLocal()) unminified.add(home.script);
+        if (!home.library) this.gameHomes.push(home);
+      } catch (error) {
+        this.unreadable ??= `uses ${home.name}, which cannot be read: ${/** @type {Error} */ (error).message}`;
+      }
+    }
+    for (const home of this.homes.values()) home.isUnminified = unminified.has(home.script);
+    // A variable that some code assigns without testing it first holds the data of one room, and no service.
+    const overwritten = new Set();
+    for (const user of this.gameHomes) {
+      const { syntax, scopes } = user;
+      const unset = syntax.freeIn().filter(({ name }) => (scopeWith(scopes, name)?.object[name] ?? null) === null);
+      for (const variable of new Set(unset.map(({ name }) => name).filter((name) => scopeWith(scopes, name)))) {
+        const uses = unset.filter(({ name }) => name === variable);
+        if (uses.some((use) => syntax.assigned.has(use)) && !uses.some((use) => isChecked(syntax, use)))
+          overwritten.add(variable);
+        this.#late.push({ variable, user });
+      }
+    }
+    this.#late = this.#late.filter(({ variable }) => !overwritten.has(variable)).slice(0, LATE_MAX);
+  }
+
+  /** Returns whether a value belongs to Node.js, Colyseus or this package. @param {unknown} value */
+  isClosed(value) {
+    return this.#closed.has(value);
+  }
+
+  /** @param {any} value @param {Route} route */
+  #route(value, route) {
+    listAt(this.routes, value).push(route);
+  }
+
   /** Lets a wrapper take the place of a function. @param {Function} wrapper @param {Function | undefined} original */
   alias(wrapper, original) {
-    this.#name(wrapper, `wrapped ${this.names.get(original)}`, "");
+    if (this.#name(wrapper, `wrapped ${this.names.get(original)}`, ""))
+      this.#route(wrapper, { parent: original, key: "wrapped" });
   }
 
   /** Names the services that the process has made since the index was built. */
   addLateValues() {
-    this.#late = this.#late.filter(({ code, variable, user }) => {
-      const value = scopesOf(code).scopes.find(({ object }) => Object.hasOwn(object, variable))?.object[variable];
+    this.#late = this.#late.filter(({ variable, user }) => {
+      const value = scopeWith(scopesOf(user.code).scopes, variable)?.object[variable];
       if (typeof value !== "object" || value === null) return (value ?? null) === null;
-      if (!this.#isRoomData(value)) this.#name(value, variable, user);
+      if (this.isRoomData(value)) return false;
+      this.#name(value, variable, user.name);
+      this.#route(value, { variable, user });
       return false;
     });
   }
@@ -180,15 +193,16 @@ class Program {
     return name;
   }
 
-  /** @param {any} value @param {string} wish @param {string} user the name of the code that uses it @param {number} depth */
-  #add(value, wish, user, depth) {
-    if (!hasIdentity(value) || this.names.has(value) || (depth > 1 && this.names.size > VALUES_MAX)) return;
+  /** @param {any} value @param {string} wish @param {string} user the name of the code that uses it @param {number} depth @param {Route} route */
+  #add(value, wish, user, depth, route) {
+    if (this.names.has(value)) return this.#route(value, route);
+    if (!hasIdentity(value) || (depth > 1 && this.names.size > VALUES_MAX)) return;
     const isOpen =
       typeof value !== "symbol" && !types.isProxy(value) && !ArrayBuffer.isView(value) && !this.#closed.has(value);
-    if (isOpen && this.#isRoomData(value)) return;
+    if (isOpen && this.isRoomData(value)) return;
     if (isOpen && typeof value === "function" && textOf(value).startsWith("class") && typeof value.name === "string")
       wish = value.name || wish;
-    // A minifier gives the same short name to something else in the next release.
+    // Release 0.4 names a value with a short name so.
     if (
       isOpen &&
       wish.length <= 2 &&
@@ -197,6 +211,7 @@ class Program {
       wish += `~${digestOf(Object.getOwnPropertyNames(value.prototype ?? value).join())}`;
     }
     const name = /** @type {string} */ (this.#name(value, wish, user));
+    this.#route(value, route);
     if (!isOpen || depth > DEPTH_MAX) return;
     for (const [key, field] of Array.isArray(value) || types.isModuleNamespaceObject(value) ? [] : dataOf(value)) {
       if (Number.isInteger(field) && ID_FIELD.test(key)) this.idFields.set(`${name}.${key}`, [value, key]);
@@ -209,25 +224,23 @@ class Program {
   /** @param {any} object @param {string} name @param {number} depth */
   #searchObject(object, name, depth) {
     const Class = Object.getPrototypeOf(object)?.constructor ?? Object;
-    if (depth === 0 && (Class === Map || Class === Object))
-      this.registries.set(object, new Set(Class === Map ? object.keys() : Object.keys(object)));
     this.services.add(Class);
-    this.#add(Class, Class.name ?? "", name, 1);
+    this.#add(Class, Class.name ?? "", name, 1, {});
     if (object instanceof EventEmitter || types.isModuleNamespaceObject(object)) return;
+    this.firstEntries.set(object, entriesOf(object));
     if (Array.isArray(object) || types.isSet(object)) {
       for (const element of object)
         if (hasIdentity(element) && this.names.size <= VALUES_MAX)
-          this.#add(element, `${name}[${nameOfElement(element)}]`, "", depth + 1);
+          this.#add(element, `${name}[${nameOfElement(element)}]`, "", depth + 1, { parent: object });
     } else {
       for (const [key, value] of types.isMap(object) ? object : dataOf(object))
-        if (!hasIdentity(key)) this.#add(value, `${name}.${key}`, "", depth + 1);
+        if (!hasIdentity(key)) this.#add(value, `${name}.${key}`, "", depth + 1, { parent: object, key: `.${key}` });
     }
   }
 
   /** @param {Function} code */
   #fileOf(code) {
-    const { location } = firstScopesOf(code);
-    return location ? fileOf(location.scriptId) : "";
+    return scriptOf(firstScopesOf(code).location?.scriptId ?? "").url;
   }
 
   /** @param {Function} code @param {string} name */
@@ -235,58 +248,42 @@ class Program {
     const text = textOf(code);
     if (isNative(text) || this.homes.size >= FUNCTIONS_MAX || this.#fileOf(code).startsWith("node:")) return;
     this.#searchText(code, name, code);
-    this.#add(Object.getPrototypeOf(code), `parent of ${name}`, name, 1);
+    this.#add(Object.getPrototypeOf(code), `parent of ${name}`, name, 1, {});
     for (const [key, method] of methodsOf(code.prototype)) {
       const own = this.#name(method, `${name}#${key}`, "");
+      this.#route(method, { parent: code, key: `#${key}` });
       if (own && !text.includes(textOf(method))) this.#queue.push(() => this.#searchText(method, own, code));
     }
-    for (const [key, value] of dataOf(code)) if (key[0] !== "~") this.#add(value, `${name}.${key}`, "", 0);
-    for (const [key, method] of methodsOf(code)) this.#name(method, `${name}.${key}`, "");
+    for (const [key, value] of dataOf(code))
+      if (key[0] !== "~") this.#add(value, `${name}.${key}`, "", 0, { parent: code, key: `.${key}` });
+    for (const [key, method] of methodsOf(code))
+      if (this.#name(method, `${name}.${key}`, "")) this.#route(method, { parent: code, key: `.${key}` });
   }
 
   /** @param {Function} code @param {string} name @param {Function} Class */
   #searchText(code, name, Class) {
     if (this.homes.size >= FUNCTIONS_MAX) return;
-    const isLibrary = this.#fileOf(code).includes("node_modules");
-    if (isLibrary && ++this.#libraryFunctions > LIBRARY_FUNCTIONS_MAX) return;
-    const text = textOf(code);
-    /** @type {Home} */
-    const home = { name, code, text, isLibrary, Class, tables: [] };
+    if (this.#fileOf(code).includes("node_modules") && ++this.#libraryFunctions > LIBRARY_FUNCTIONS_MAX) return;
+    const home = new Home(code, name, Class);
     this.homes.set(code, home);
-    const { scopes } = firstScopesOf(code);
-    const words = wordsIn(text);
-    for (const variable of variablesIn(text)) {
-      const scope = scopes.find(({ object }) => Object.hasOwn(object, variable));
-      const value = scope?.object[variable];
-      if (
-        !isLibrary &&
-        scope &&
-        (value ?? null) === null &&
-        this.#late.length < LATE_MAX &&
-        (setsOnce(text, variable) || !assigns(text, variable))
-      )
-        this.#late.push({ code, variable, user: name });
-      if (!isLibrary && typeof value === "number" && countsWith(text, variable)) this.counters.add(variable);
+    const words = wordsIn(home.text);
+    for (const variable of bareWordsIn(home.text)) {
+      const value = scopeWith(home.scopes, variable)?.object[variable];
       if (types.isWeakMap(value) || types.isWeakSet(value)) home.tables.push(value);
       // The loader of modules leads to everything.
-      if (variable !== "require" && variable !== "module") this.#addUsed(value, variable, name, words, 0);
+      if (variable !== "require" && variable !== "module") this.#addUsed(value, variable, home, words, 0);
     }
   }
 
   /**
    * Adds a variable. Of a module, it adds only the exports that the code mentions.
    *
-   * @param {any} value @param {string} variable @param {string} user @param {Set<string>} words @param {number} depth
+   * @param {any} value @param {string} variable @param {Home} user @param {Set<string>} words @param {number} depth
    */
   #addUsed(value, variable, user, words, depth) {
-    const isObject = typeof value === "object" && value !== null && !types.isProxy(value);
-    const isModule =
-      isObject &&
-      (types.isModuleNamespaceObject(value) ||
-        Object.hasOwn(value, "__esModule") ||
-        /^import_|_exports\d*$/.test(variable));
-    if (!isModule) return this.#add(value, variable, user, 0);
-    this.#name(value, `module ${variable}`, user);
+    if (!isModule(value, variable)) return this.#add(value, variable, user.name, 0, { variable, user });
+    this.#name(value, `module ${variable}`, user.name);
+    this.#route(value, { variable, user });
     if (this.#closed.has(value) || depth > DEPTH_MAX) return;
     for (const key of Object.getOwnPropertyNames(value).filter((word) => words.has(word))) {
       try {
@@ -298,4 +295,4 @@ class Program {
   }
 }
 
-module.exports = { Program, dataOf, firstScopesOf, hasIdentity };
+module.exports = { ID_FIELD, Program };

@@ -1,7 +1,12 @@
 // Makes the graph of objects that `writer.cjs` has written, in a room whose `onCreate` has just run.
-// Invariant: it throws if anything is missing in this process, and of the process' own objects it changes only counters of ids.
+// Invariant: it throws if anything is missing or ambiguous in this process, and of the process' own objects it changes only counters of ids.
 "use strict";
 
+const { types } = require("node:util");
+const { Facts } = require("./facts.cjs");
+const { FUNCTION, rebind, versionOf } = require("./functions.cjs");
+const { Variables } = require("./variables.cjs");
+const { entriesOf, hasIdentity, isRecord } = require("./values.cjs");
 const { identityOf, leftOutOf } = require("./writer.cjs");
 
 /** @typedef {import("./writer.cjs").Row} Row */
@@ -10,16 +15,25 @@ const { identityOf, leftOutOf } = require("./writer.cjs");
 const LOCKS = { freeze: Object.freeze, seal: Object.seal, preventExtensions: Object.preventExtensions };
 
 class Reader {
-  /** The cells that have replaced variables of `onCreate`, by scope and name. @type {Map<string, import("./closures.cjs").Cell>} */
-  moved = new Map();
+  /** The objects that the constructor of their class has not made as it would today, with the fields that this concerns. @type {Array<[object, string]>} */
+  unknownFields = [];
+  /** What `onCreate` had put where the save has put something else. @type {Array<{ holder: object, key: string, first: unknown, value: unknown }>} */
+  replaced = [];
   /** @type {any[]} */
   #made;
-  /** @type {Map<unknown, import("./closures.cjs").Cell>} */
-  #cells = new Map();
   /** The rows that the present `read` has come to. @type {Set<number>} */
   #reached = new Set();
+  /** The rows that are reached, and not filled yet, and other work that must wait until their objects exist. @type {Array<number | (() => void)>} */
+  #pending = [];
+  /** In another release: the row that has taken the place of each object of `onCreate`. @type {Map<unknown, number>} */
+  #rowOfTwin = new Map();
+  /** @type {Map<unknown, unknown>} */
+  #substitutes = new Map();
+  /** @type {Map<string, unknown>} */
+  #found = new Map();
   #graph;
-  #types;
+  /** @type {Array<ReturnType<Reader["typeOf"]>>} */
+  #types = [];
 
   /**
    * @param {import("./classes.cjs").Classes} classes
@@ -31,26 +45,71 @@ class Reader {
     this.classes = classes;
     this.origin = origin;
     this.host = host;
-    this.isOtherRelease = graph.release !== classes.program.digest;
+    const { code } = graph;
+    this.isOtherRelease = isOtherRelease(classes, graph);
+    if (this.isOtherRelease && !code)
+      throw new Error(
+        "quorate 0.4 has saved it with other game code, and such a save cannot be checked. Upgrade quorate and the game in separate deploys",
+      );
+    /** Whether each name in the save means the same here. */
+    this.isSameBuild = !this.isOtherRelease && (code?.build ?? classes.build) === classes.build;
+    /** The facts of the build that has written the save, if that is another one. */
+    this.before = code && !this.isSameBuild ? Facts.unpack(code.facts) : undefined;
     this.#graph = graph;
     this.#made = new Array(graph.rows.length);
-    this.#types = graph.classes.map((saved) => this.#typeOf(saved));
+    /** @type {Variables} */
+    this.variables = new Variables(this);
+    if (this.before) this.#pairTwins();
   }
 
-  /** @param {import("./writer.cjs").SavedClass} saved */
-  #typeOf({ kind: name, where, declared }) {
+  /** Notes which object of `onCreate` each row stands for, and which variables its closures have in common with the saved ones. */
+  #pairTwins() {
+    const { rows, layouts, classes } = this.#graph;
+    /** @type {Parameters<Variables["link"]>[0]} */
+    const born = [];
+    rows.forEach((row, at) => {
+      const twin = row && this.origin.twins.get(row[1]);
+      const kind = row?.[1] ? classes[layouts[row[0]][0]].kind : undefined;
+      const own = kind === FUNCTION.name ? versionOf(row[2], twin, this) : undefined;
+      if (kind === FUNCTION.name) born.push({ saved: row[2], own });
+      if (own || (twin && kind !== FUNCTION.name && this.classes.infoOf(twin).kind.name === kind))
+        this.#rowOfTwin.set(twin, at);
+    });
+    this.variables.link(born);
+  }
+
+  /** @param {Row} row */
+  #typeOfRow([layout]) {
+    const [number] = this.#graph.layouts[layout];
+    return (this.#types[number] ??= this.typeOf(this.#graph.classes[number]));
+  }
+
+  /** Returns this process' class for a saved one, with the fields that it has added. @param {import("./writer.cjs").SavedClass} saved */
+  typeOf(saved) {
+    const { kind: name, where, declared, fieldCount, tables = Infinity } = saved;
     const kind = this.classes.kinds.find((one) => one.name === name);
     if (!kind) throw new Error(`this process knows no ${name}`);
     const { Class, added = [] } = (where?.[0] === "host" && this.host.classOfNumber?.(where[1])) || {
       Class: this.get(where) ?? kind.Base,
     };
     const traits = this.classes.traitsOf(Class, kind);
+    const old = declared.slice(0, fieldCount);
+    const fields = this.isOtherRelease ? [...traits.fields.keys()].filter((field) => !old.includes(field)) : [];
     return {
       kind,
       Class,
-      hasPrivates: traits.privates.length > 0,
-      added: [...new Set([...added, ...traits.declared.filter((field) => !declared.includes(field))])],
+      saved,
+      hasPrivates: traits.privates.length > 0 || traits.tables.length > tables,
+      added: [...new Set([...added, ...fields])],
     };
+  }
+
+  /** Returns each restored object with its saved class and fields. */
+  restored() {
+    return Array.from(this.#reached, (at) => {
+      const row = this.#graph.rows[at];
+      return { value: this.#made[at], names: this.#graph.layouts[row[0]][1], type: this.#typeOfRow(row) };
+    });
   }
 
   /** Returns the roots. A second call puts the same objects back as they were saved. @returns {Map<string, any>} */
@@ -58,20 +117,116 @@ class Reader {
     this.#reached.clear();
     // New objects must not get the ids of restored ones.
     for (const [name, count] of this.#graph.ids) {
-      const [holder, key = ""] = this.classes.program.idFields.get(name) ?? [];
+      const key = name.slice(name.lastIndexOf(".") + 1);
+      const [holder] = this.#candidates(name.slice(0, -key.length - 1));
       if (holder?.[key] < count) Reflect.set(holder, key, count);
     }
     const roots = new Map(this.#graph.roots.map(([name, value]) => [name, this.get(value)]));
-    for (const at of this.#reached) this.#fill(this.#made[at], this.#graph.rows[at]);
+    this.finish();
     return roots;
+  }
+
+  /** Fills the objects that `get` and `substitute` have returned. */
+  finish() {
+    const late = [];
+    while (this.#pending.length + late.length > 0) {
+      if (this.#pending.length === 0) late.shift()?.();
+      for (const work of this.#pending.splice(0)) {
+        if (typeof work === "number") this.#fill(this.#made[work], this.#graph.rows[work]);
+        else late.push(work);
+      }
+    }
+  }
+
+  /** Runs `work` when all objects that are known so far are filled. @param {() => void} work */
+  later(work) {
+    this.#pending.push(work);
+  }
+
+  /** Returns whether a reference is to an object that was restored. @param {any} reference */
+  hasReached(reference) {
+    return this.#reached.has(reference[0]);
+  }
+
+  /**
+   * Returns what takes the place of something that this release has added to `onCreate`. It may hold an object that the save has
+   * replaced, as after `this.board = new Scoreboard(this.players)`, and would then work on an empty map for ever.
+   *
+   * @param {any} value
+   * @returns {any}
+   */
+  substitute(value) {
+    const { origin, classes } = this;
+    if (!this.before || !hasIdentity(value)) return value;
+    if (this.#rowOfTwin.has(value)) return this.#reach(Number(this.#rowOfTwin.get(value)));
+    if (this.#substitutes.has(value)) return this.#substitutes.get(value);
+    if (
+      !origin.labels.has(value) ||
+      origin.services.has(value) ||
+      origin.isCommon(value) ||
+      classes.program.names.has(value)
+    )
+      return value;
+    this.#substitutes.set(value, value);
+    if (typeof value === "function") this.#substitutes.set(value, rebind(value, this));
+    else if (!classes.infoOf(value).kind.isFinal && !classes.infoOf(value).kind.Base)
+      this.later(() => this.#substituteIn(value));
+    return this.#substitutes.get(value);
+  }
+
+  /** @param {any} object */
+  #substituteIn(object) {
+    for (const [key, part] of entriesOf(object)) {
+      const other = this.substitute(part);
+      if (Object.is(other, part)) continue;
+      if (types.isMap(object)) object.set(key, other);
+      else if (types.isSet(object)) object.add(other).delete(part);
+      else object[key] = other;
+    }
+  }
+
+  /** Returns the values of this process that a name in the save may stand for. @param {string} name */
+  #candidates(name) {
+    const { program, identities } = this.classes;
+    const own = program.values.get(name);
+    const { known } = this.#graph.code ?? {};
+    // A list of constants may come from a file without code, which can change while the build seems the same.
+    if (
+      !known ||
+      (this.isSameBuild && own && (!name.includes("[") || identities.contentOf(own) === known.get(name)?.[1]))
+    )
+      return own ? [own] : [];
+    return identities.candidates(name, known);
+  }
+
+  /** @param {string} name */
+  #valueOfProgram(name) {
+    if (this.#found.has(name)) return this.#found.get(name);
+    const found = this.#candidates(name);
+    const [shown] = name.split("~");
+    if (found.length > 1)
+      throw new Error(
+        `the room holds ${shown}, and two values of this release fit it. Change such a value and its namesake in separate releases`,
+      );
+    if (found.length === 0) {
+      const remedy =
+        shown.length > 2
+          ? "Rename, move and edit it in separate releases, and remove it when no room holds it"
+          : "Build the game without minifying names";
+      throw new Error(`the room holds ${shown}, which this release lacks or cannot tell from another. ${remedy}`);
+    }
+    this.#found.set(name, found[0]);
+    return found[0];
   }
 
   /** @param {number} at */
   #reach(at) {
     const row = this.#graph.rows[at];
     const value = (this.#made[at] ??= this.#make(row));
-    if (!this.#reached.has(at)) this.#types[this.#graph.layouts[row[0]][0]].kind.clear?.(value, row[2], this);
+    if (this.#reached.has(at)) return value;
+    this.#typeOfRow(row).kind.clear?.(value, row[2], this);
     this.#reached.add(at);
+    this.#pending.push(at);
     return value;
   }
 
@@ -81,14 +236,9 @@ class Reader {
     const [where, name, path, identity] = reference;
     if (typeof where === "number") return this.#reach(where);
     if (where === "symbol") return Symbol.for(name);
-    /** @type {Record<string, Map<any, any>>} */
-    const places = {
-      anchor: this.host.anchors,
-      program: this.classes.program.values,
-      twin: this.origin.twins,
-      origin: this.origin.classes,
-    };
-    const value = places[where]?.get(name);
+    if (where === "program") return this.#valueOfProgram(name);
+    if (where === "origin") return this.#localClass(name, path);
+    const value = where === "anchor" ? this.host.anchors.get(name) : this.origin.twins.get(name);
     if (!value) throw new Error(`the room holds ${path ?? name}, which this process lacks`);
     if (identity !== undefined && identity !== identityOf(value))
       throw new Error(
@@ -97,41 +247,52 @@ class Reader {
     return value;
   }
 
+  /** Returns a class that only the objects of `onCreate` lead to. @param {string} name @param {string} content */
+  #localClass(name, content) {
+    const Class = this.origin.classes.get(name);
+    if (Class && (this.isSameBuild || name.length > 2 || this.classes.identities.contentOf(Class) === content))
+      return Class;
+    throw new Error(`the room holds a ${name}, which this release lacks. Add the class to 'classes'`);
+  }
+
   /** Returns what is saved of an object without making it. @param {any} reference */
   peek(reference) {
     const row =
       Array.isArray(reference) && typeof reference[0] === "number" ? this.#graph.rows[reference[0]] : undefined;
     return (
       row && {
-        kind: this.#types[this.#graph.layouts[row[0]][0]].kind,
+        kind: this.classes.kinds.find(({ name }) => name === this.#graph.classes[this.#graph.layouts[row[0]][0]].kind),
         data: row[2],
         twin: this.origin.twins.get(row[1]),
       }
     );
   }
 
-  /** Returns the variable that closures share under a key. @param {unknown} key @param {unknown} [value] */
-  cell(key, value) {
-    if (!this.#cells.has(key)) this.#cells.set(key, { value });
-    return this.#cells.get(key);
-  }
-
   /** @param {Row} row */
-  #make([layout, label, data, extras]) {
+  #make(row) {
     const { origin } = this;
-    const { kind, Class, hasPrivates, added } = this.#types[this.#graph.layouts[layout][0]];
+    const [, label, data, extras] = row;
+    const { kind, Class, hasPrivates, added } = this.#typeOfRow(row);
     const twin = origin.twins.get(label);
     const info = twin && this.classes.infoOf(twin);
-    const isOwn = info?.kind === kind && info.Class === Class && Object.isExtensible(twin) && !origin.isCommon(twin);
+    const isShared = origin.isCommon(twin) || this.classes.program.names.has(twin);
+    const isOwn = info?.kind === kind && info.Class === Class && Object.isExtensible(twin) && !isShared;
+    const { fields } = this.classes.traitsOf(Class, kind);
+    const dependent = added.filter((name) => fields.has(name) && !fields.get(name)?.text);
     // Plain data may be from a cache of the process, so it is replaced unless a closure holds it.
-    if (!kind.isFinal && isOwn && (!info.isBuiltIn || origin.captured.has(twin))) return twin;
+    if (!kind.isFinal && isOwn && (!info.isBuiltIn || origin.captured.has(twin))) {
+      if (origin.positional.has(twin)) for (const name of dependent) this.unknownFields.push([twin, name]);
+      return twin;
+    }
     let value = !kind.isFinal && (hasPrivates || added.length > 0) ? this.#construct(Class, hasPrivates) : undefined;
     if (!value) {
       value = kind.make(data, Class, this, twin);
       for (const field of added) this.classes.initialize(value, field);
     }
+    for (const name of dependent) this.unknownFields.push([value, name]);
     if (label && value !== twin) {
       origin.labels.delete(twin);
+      if (origin.positional.has(twin) && hasIdentity(value)) origin.positional.add(value);
       origin.labels.set(value, label);
     }
     if (extras?.isRecord) origin.records.set(value, origin.records.get(twin) ?? []);
@@ -149,19 +310,29 @@ class Reader {
   }
 
   /** @param {any} value @param {Row} row */
-  #fill(value, [layout, label, data, extras = {}, ...fields]) {
+  #fill(value, row) {
+    const [layout, label, data, extras = {}, ...fields] = row;
     if (extras.lock && Object.isFrozen(value))
       return [...fields, ...(Array.isArray(value) && Array.isArray(data) ? data : [])].forEach((field) =>
         this.get(field),
       );
-    const [type, names] = this.#graph.layouts[layout];
-    const { kind } = this.#types[type];
+    const [, names] = this.#graph.layouts[layout];
+    const { kind, saved, added } = this.#typeOfRow(row);
     const info = this.classes.infoOf(value);
-    const news = extras.isRecord && this.isOtherRelease ? this.#newFields(this.origin.twins.get(label), names) : [];
+    if (!this.isSameBuild && saved.minified !== info.saved.minified && extras.hidden)
+      throw new Error(
+        `a minifier has named the private fields of ${info.Class.name}, whose code has changed. Build the game without minifying names`,
+      );
+    const twin = this.origin.twins.get(label);
     const isLeftOut = leftOutOf(this.host, value, info);
     const own = (kind.keys ?? Reflect.ownKeys)(value).filter((key) => !isLeftOut(key));
-    // In another release, a field that only the twin has is new. Otherwise the game has deleted it, or changed the order.
-    if ((info.isBuiltIn || !this.isOtherRelease) && own.some((key, at) => key !== names[at] || extras.special))
+    const news = this.isOtherRelease
+      ? this.#newFields(info.isBuiltIn ? extras.isRecord && twin : value, names, saved, own)
+      : [];
+    const firsts =
+      this.isOtherRelease && twin && typeof twin === "object" ? Object.getOwnPropertyDescriptors(twin) : {};
+    // The game may have deleted a field, or changed the order.
+    if (own.some((key, at) => key !== names[at] || extras.special))
       for (const key of own) Reflect.deleteProperty(value, key);
     kind.fill?.(value, data, this);
     const special = extras.special ?? [];
@@ -174,12 +345,27 @@ class Reader {
           Object.fromEntries(parts.map((/** @type {any[]} */ [part, held]) => [part, this.get(held)])),
         );
       }
-      if (at < names.length && !isLeftOut(names[at]))
-        this.#set(value, names[at], this.get(fields[at]), this.#types[type].added);
+      if (at === names.length || isLeftOut(names[at])) continue;
+      const field = this.get(fields[at]);
+      this.#set(value, names[at], field, added);
+      if (Object.hasOwn(firsts, names[at])) this.#noteReplaced(value, names[at], firsts[names[at]].value, field);
     }
-    for (const [key, field] of news) this.#set(value, key, field, []);
-    for (const [name, field] of extras.hidden ?? []) this.classes.setHidden(value, name, this.get(field));
+    for (const [key, field] of news) {
+      Object.defineProperty(value, key, field);
+      if (field.writable && hasIdentity(field.value))
+        this.later(() => Reflect.set(value, key, this.substitute(field.value)));
+    }
+    for (const [name, field] of extras.hidden ?? [])
+      this.classes.setHidden(value, name[0] === "#" ? name : this.#valueOfProgram(name), this.get(field));
     if (extras.lock) LOCKS[extras.lock](value);
+  }
+
+  /** @param {object} holder @param {string} key @param {any} first @param {unknown} value */
+  #noteReplaced(holder, key, first, value) {
+    this.replaced.push({ holder, key, first, value });
+    // A release that adds a shorter path to an object gives it another label.
+    if (typeof first === "object" && this.origin.labels.has(first) && typeof value === "object" && value)
+      this.#substitutes.set(first, value);
   }
 
   /** Sets a field without running an inherited setter, unless this release has given the field a type. @param {any} object @param {string} key @param {unknown} value @param {string[]} added */
@@ -189,14 +375,34 @@ class Reader {
     else Object.defineProperty(object, key, { value, writable: true, enumerable: true, configurable: true });
   }
 
-  /** Returns the fields that this release has added to an object literal of `onCreate`. @param {any} twin @param {string[]} names */
-  #newFields(twin, names) {
-    const isInSource = (/** @type {string} */ key) =>
-      /^[a-z_]/i.test(key) && [...this.classes.program.homes.values()].some(({ text }) => text.includes(`${key}:`));
-    return (this.origin.records.get(twin) ?? [])
-      .filter((key) => !names.includes(key) && isInSource(key))
-      .map((key) => [key, twin[key]]);
+  /**
+   * Returns the fields that an object has only because this release has added them. It lacks others because the game deleted them.
+   *
+   * @param {any} object as this release has made it
+   * @param {string[]} names its saved fields
+   * @param {import("./writer.cjs").SavedClass} saved
+   * @param {Array<string | symbol>} own
+   * @returns {Array<[string | symbol, PropertyDescriptor]>}
+   */
+  #newFields(object, names, saved, own) {
+    if (!object) return [];
+    const { records = [], names: oldNames = [] } = this.before ?? {};
+    const isAddedKey = (/** @type {string} */ key) =>
+      this.classes.facts.written.has(key) &&
+      (!oldNames.includes(key) ||
+        !records.some(([, keys]) => keys.includes(key) && keys.every((one) => Object.hasOwn(object, one))));
+    const isAddedField = (/** @type {any} */ key) => !saved.declared.slice(0, saved.fieldCount).includes(key);
+    const keys = isRecord(object)
+      ? (this.origin.records.get(object) ?? []).filter(isAddedKey)
+      : own.filter(isAddedField);
+    return keys
+      .filter((key) => !names.includes(/** @type {string} */ (key)) && Object.hasOwn(object, key))
+      .map((key) => [key, /** @type {PropertyDescriptor} */ (Object.getOwnPropertyDescriptor(object, key))]);
   }
 }
 
-module.exports = { Reader };
+/** Returns whether a graph was written by a game whose code or constants differ. @param {import("./classes.cjs").Classes} classes @param {import("./writer.cjs").Graph} graph */
+const isOtherRelease = ({ program, facts }, { release, code }) =>
+  release !== program.digest || (code?.digest ?? facts.digest) !== facts.digest;
+
+module.exports = { Reader, isOtherRelease };

@@ -7,7 +7,8 @@ const { types } = require("node:util");
 const { canInspect } = require("./inspect.cjs");
 const { OBJECT } = require("./kinds.cjs");
 const { labelOf } = require("./origin.cjs");
-const { dataOf, hasIdentity } = require("./program.cjs");
+const { isService, isSingleton } = require("./services.cjs");
+const { dataOf, hasIdentity } = require("./values.cjs");
 
 const OBJECTS_MAX = 500_000;
 const PATH_MAX = 12;
@@ -25,13 +26,26 @@ const LEAVE_OUT =
  * @property {(value: any) => string | undefined} [titleOf] returns the words with which a path through an object begins
  * @property {(value: any) => any} [currentOf] returns the object that has replaced one
  * @property {(value: any) => boolean} [isService]
+ * @property {boolean} [hasMigrate]
+ * @property {(callback: Function) => boolean} [isPaired] returns whether a function belongs to a task that a saved one was paired with
  * @property {(Class: Function) => number | undefined} [numberOfClass]
  * @property {(number: number) => { Class: Function, added: string[] }} [classOfNumber]
  */
-/** @typedef {{ kind: string, where?: any[], declared: string[] }} SavedClass */
+/** @typedef {import("./fields.cjs").SavedFields & { kind: string, where?: any[], tables?: number }} SavedClass */
 /** @typedef {{ special?: any[][], hidden?: any[][], lock?: "freeze" | "seal" | "preventExtensions", isRecord?: boolean }} Extras */
 /** @typedef {[layout: number, label: number, data: any, extras: Extras | undefined, ...fields: any[]]} Row */
-/** @typedef {{ release: string, ids: Array<[string, number]>, classes: SavedClass[], layouts: Array<[number, string[]]>, rows: Row[], roots: Array<[string, any]> }} Graph */
+/**
+ * Release 0.4 writes no `code`, and ignores it.
+ *
+ * @typedef {object} Graph
+ * @property {string} release the digest of the game's functions
+ * @property {{ build: string, digest: string, facts: Uint8Array, known: Map<string, import("./identity.cjs").Known> }} [code] what another build needs to check the save
+ * @property {Array<[string, number]>} ids
+ * @property {SavedClass[]} classes
+ * @property {Array<[number, string[]]>} layouts
+ * @property {Row[]} rows
+ * @property {Array<[string, any]>} roots
+ */
 /** @typedef {import("./classes.cjs").Info} Info */
 
 /** @param {Host} host @param {any} object @param {Info} info @returns {(key: string | symbol) => boolean} */
@@ -69,17 +83,22 @@ class Writer {
   #isFirst = false;
   /** @type {Graph} */
   #graph;
+  /** @type {Map<string, import("./identity.cjs").Known>} */
+  #known = new Map();
 
   /** @param {import("./classes.cjs").Classes} classes @param {import("./origin.cjs").Origin} origin @param {Host} host */
   constructor(classes, origin, host) {
+    /** @type {import("./classes.cjs").Classes} */
     this.classes = classes;
     this.origin = origin;
     this.host = host;
-    const ids = Array.from(
-      classes.program.idFields,
-      ([name, [holder, key]]) => /** @type {[string, number]} */ ([name, holder[key]]),
-    );
-    this.#graph = { release: classes.program.digest, ids, classes: [], layouts: [], rows: [], roots: [] };
+    const { program, facts } = classes;
+    /** @type {Graph["ids"]} */
+    const ids = Array.from(program.idFields, ([name, [holder, key]]) => [name, holder[key]]);
+    for (const [holder] of program.idFields.values()) this.nameOf(holder);
+    const code = { build: classes.build, digest: facts.digest, facts: facts.bytes, known: this.#known };
+    this.#graph = { release: program.digest, code, ids, classes: [], layouts: [], rows: [], roots: [] };
+    if (program.unreadable) this.obstacle = `the room ${program.unreadable}. Update acorn`;
     for (const [name, value] of host.anchors) if (hasIdentity(value)) this.#references.set(value, ["anchor", name]);
   }
 
@@ -145,13 +164,43 @@ class Writer {
     return reference;
   }
 
+  /** Returns the name of a value of the process, and adds to the save what another build needs to find it. @param {any} value @returns {string} */
+  nameOf(value) {
+    const { program, identities } = this.classes;
+    const name = String(program.names.get(value));
+    for (let next = name; !this.#known.has(next); ) {
+      const known = identities.describe(program.values.get(next));
+      this.#known.set(next, known);
+      next = known[3] ?? next;
+    }
+    return name;
+  }
+
+  /** Returns the field of the room or its state under which most objects were found, and their number. */
+  largestField() {
+    /** @type {string[]} */
+    const fields = [];
+    /** @type {Map<string, number>} */
+    const counts = new Map();
+    this.#parents.forEach((parent, at) => {
+      const field = (fields[at] =
+        parent < 0
+          ? this.#keys[at]
+          : this.#parents[parent] < 0
+            ? `${fields[parent]}.${String(this.#keys[at])}`
+            : fields[parent]);
+      counts.set(field, (counts.get(field) ?? 0) + 1);
+    });
+    return [...counts].reduce((largest, other) => (other[1] > largest[1] ? other : largest));
+  }
+
   /** @param {any} value @param {unknown} key */
   #refer(value, key) {
     const { origin, classes } = this;
     const current = this.host.currentOf?.(value) ?? value;
     if (current !== value) return this.put(current, key);
-    const name = classes.program.names.get(value);
-    if (name !== undefined) return ["program", name];
+    if (classes.program.names.has(value) && !classes.outside.isChangedConstant(value, key))
+      return ["program", this.nameOf(value)];
     if (typeof value === "symbol")
       return Symbol.keyFor(value) === undefined
         ? this.refuse(`holds ${String(value)}`, "Use Symbol.for, or a constant of a module")
@@ -179,12 +228,14 @@ class Writer {
     const { origin, classes, host } = this;
     const [info, parent] = [classes.infoOf(value), this.values[this.#at]];
     origin.add(value, labelOf(origin.labels.get(parent) ?? 0, key), info);
+    if (typeof key === "number" || origin.positional.has(parent)) origin.positional.add(value);
     if (info.kind !== OBJECT) return;
     if (info.Class === Object && !info.isOpaque) {
       if (typeof key === "string") origin.records.set(value, Object.keys(value));
     } else if (
       host.isService?.(value) ||
-      origin.looksLikeService(value, (inner) => !classes.infoOf(inner).kind.isFinal)
+      isSingleton(value) ||
+      isService(value, (inner) => !classes.infoOf(inner).kind.isFinal)
     ) {
       origin.services.add(value);
     }
@@ -232,8 +283,7 @@ class Writer {
     if (!Object.isExtensible(value))
       (row[3] ??= {}).lock = Object.isFrozen(value) ? "freeze" : Object.isSealed(value) ? "seal" : "preventExtensions";
     if (origin.records.get(value)?.every((key) => Object.hasOwn(value, key))) (row[3] ??= {}).isRecord = true;
-    if (!info.isBuiltIn || typeof value === "function" || row[3]?.isRecord || origin.captured.has(value))
-      row[1] = origin.labels.get(value) ?? 0;
+    row[1] = origin.labels.get(value) ?? 0;
     row[0] = this.#layout(info, names);
     return row;
   }
@@ -255,7 +305,10 @@ class Writer {
     return this.classes
       .hiddenFields(value, info)
       .filter(([name]) => !isLeftOut(name))
-      .map(([name, field]) => [name, this.put(field, name)]);
+      .map(([name, field]) => [
+        name[0] === "#" ? name : this.nameOf(this.classes.program.values.get(name)),
+        this.put(field, name),
+      ]);
   }
 
   /** Returns the number of a class with a list of fields. @param {Info} info @param {string[]} names */
@@ -263,7 +316,7 @@ class Writer {
     const { classes, layouts } = this.#graph;
     let seen = this.#seen.get(info);
     if (!seen) {
-      const number = classes.push({ kind: info.kind.name, where: this.#whereIs(info), declared: info.declared }) - 1;
+      const number = classes.push({ kind: info.kind.name, where: this.#whereIs(info), ...info.saved }) - 1;
       this.#seen.set(info, (seen = { number, layouts: new Map(), last: -1 }));
     }
     const last = seen.last < 0 ? undefined : layouts[seen.last][1];
@@ -281,9 +334,11 @@ class Writer {
     const number = this.host.numberOfClass?.(Class);
     if (number !== undefined) return ["host", number];
     // Under Jest, the same built-in class exists twice.
-    if (isBuiltIn && program.values.has(`global ${Class.name}`)) return ["program", `global ${Class.name}`];
-    if (program.names.has(Class)) return ["program", program.names.get(Class)];
-    if (this.origin.classes.get(Class.name) === Class) return ["origin", Class.name];
+    if (isBuiltIn && program.values.has(`global ${Class.name}`))
+      return ["program", this.nameOf(program.values.get(`global ${Class.name}`))];
+    if (program.names.has(Class)) return ["program", this.nameOf(Class)];
+    if (this.origin.classes.get(Class.name) === Class)
+      return ["origin", Class.name, this.classes.identities.contentOf(Class)];
     return this.refuse(
       `is a ${Class.name || "nameless class"}, which the room's code does not name`,
       "Add the class to 'classes', or name the field in 'leaveOut'",

@@ -1,0 +1,170 @@
+// Pairs the timers, handlers and listeners that `onCreate` has started here with those that it started for a saved room.
+// Within one release they come in the same order. In another one, a task is known by its code, by the field that holds it, or by
+// what it waits for. Invariant: a pair is made only if each of the two has no other candidate.
+"use strict";
+
+const { boundOf } = require("./graph/functions.cjs");
+const { hash } = require("./graph/identity.cjs");
+const { digestOf, excerpt, textOf, wordsIn } = require("./graph/source.cjs");
+const { hasIdentity, listAt } = require("./graph/values.cjs");
+
+/** An interval of at most this length loses no more than a move's pause if it starts anew. */
+const SHORT_PERIOD_MS = 1_000;
+
+/** @typedef {import("./tasks.cjs").Task} Task */
+/**
+ * What a save says about a task from `onCreate`, whether or not that is still active.
+ *
+ * @typedef {object} Birth
+ * @property {string} key its name in the save, which it keeps through all releases
+ * @property {string} [order] its name by the order of this release, if that differs
+ * @property {string} group only tasks of the same group can be paired
+ * @property {string} callback the digest of its closure, or the name of its method
+ * @property {string[]} marks hashes of its code and its field. Each identifies it if no other task has the same.
+ * @property {number} [ms] for a timer
+ * @property {string} [fields] for a timer, the hashes of the room's fields that its code names
+ */
+
+/** @param {Task} task */
+const isTimer = ({ type }) => type.endsWith("timer");
+
+/** Gives each task a key that is the same in each process of one release. Release 0.4 has the same keys. @param {Task[]} tasks */
+function keysByOrder(tasks) {
+  /** @type {Map<string, Task[]>} */
+  const namesakes = new Map();
+  return tasks.map((task) => {
+    const { type, settings, callback } = task;
+    const name = `${type} ${String(settings[0])} ${isTimer(task) ? digestOf(typeof callback === "string" ? callback : textOf(callback)) : ""}`;
+    return `${name} ${listAt(namesakes, name).push(task)}`;
+  });
+}
+
+/** Returns what a task calls, with the numbers and strings that it has captured. @param {Task} task @param {import("./graph/classes.cjs").Classes} classes */
+function callOf({ callback, args }, { closures, program, identities }) {
+  if (typeof callback !== "function") return { name: String(callback), values: args, holders: [] };
+  const [target = callback, ...bound] = boundOf(callback) ?? [];
+  if (program.names.has(target))
+    return {
+      name: target.name.length > 2 ? target.name : identities.contentOf(target),
+      values: [...bound, ...args],
+      holders: [],
+    };
+  const { site, home, variables } = closures.describe(target);
+  const place = home && site.placeIn(home);
+  const constants = variables.filter(({ isMutable }) => !isMutable).map(({ value }) => value);
+  // With short names, the same code may call something else.
+  const name = place?.form ?? site.digest;
+  const holders = (place?.holders ?? []).filter((holder) => !holder.endsWith("[]") && home?.isStable(holder));
+  return { name, exact: place?.exact, values: [...constants, ...bound, ...args], holders };
+}
+
+/** @param {Task[]} tasks @param {import("./graph/classes.cjs").Classes} classes @param {object} room @returns {Birth[]} */
+function birthsOf(tasks, classes, room) {
+  const keys = keysByOrder(tasks);
+  /** @type {Map<string, Task[]>} */
+  const equals = new Map();
+  const fields = Object.entries(Object.getOwnPropertyDescriptors(room));
+  return tasks.map((task, at) => {
+    const { type, settings, callback, handle } = task;
+    const { name, exact, values, holders } = callOf(task, classes);
+    const emitter =
+      type === "listener" ? String(classes.program.names.get(settings[1])).replace(/^.{1,2}$|[\d ].*/, "") : "";
+    const group = type === "loop" ? type : `${type} ${String(settings[0])} ${emitter}`;
+    const detailed = [
+      name,
+      isTimer(task) && settings[1],
+      ...values.map((value) => (hasIdentity(value) ? "" : value)),
+    ].join();
+    const held = fields.filter(([, { value }]) => handle && value === handle).map(([field]) => field);
+    const marks = [
+      ...(exact && isTimer(task) ? [] : [name]),
+      detailed,
+      // Tasks that are equal in all of this can take each other's place.
+      `${detailed} ${listAt(equals, group + detailed).push(task)}`,
+      ...[...held, ...(holders.length === 1 ? holders : [])].map((holder) => `in ${holder}`),
+      ...(isTimer(task) ? [] : ["the only one"]),
+    ];
+    const birth = { key: keys[at], group, callback: name, marks: [...new Set(marks.map(hash))] };
+    if (!isTimer(task)) return birth;
+    const named =
+      typeof callback === "function" && !boundOf(callback)
+        ? [...wordsIn(textOf(callback))].filter((word) => word in room)
+        : [name];
+    return { ...birth, ms: Number(settings[1]), fields: named.map(hash).join(" ") };
+  });
+}
+
+/** Returns the pairs on which all marks agree that are unique on both sides. @param {Birth[]} old @param {Birth[]} own @param {(birth: Birth) => string[]} marksOf */
+function pairBy(old, own, marksOf) {
+  /** @type {Map<string, Birth[]>[]} */
+  const [before, after] = [old, own].map((births) => {
+    const index = new Map();
+    for (const birth of births) for (const mark of marksOf(birth)) listAt(index, `${birth.group} ${mark}`).push(birth);
+    return index;
+  });
+  const votes = [...before].flatMap(([mark, births]) =>
+    births.length === 1 && after.get(mark)?.length === 1
+      ? [[births[0], /** @type {Birth} */ (after.get(mark)?.[0])]]
+      : [],
+  );
+  const agreed = votes.filter(([a, b]) => votes.every(([c, d]) => (a === c) === (b === d)));
+  return new Map(agreed.map(([a, b]) => [b, a]));
+}
+
+/**
+ * Pairs the tasks of another release with this one's. Returns the pairs by this release's task, the keys of the saved tasks that
+ * this release no longer has, and what cannot be decided.
+ *
+ * @param {{ births: Birth[], active: Set<string>, callbacks: string[] }} before
+ * @param {{ births: Birth[], callbacks: string[], tasks: Task[] }} after
+ */
+function pairBirths(before, after) {
+  const pairs = pairBy(before.births, after.births, ({ marks }) => marks);
+  const rest = () => [
+    before.births.filter((one) => ![...pairs.values()].includes(one)),
+    after.births.filter((one) => !pairs.has(one)),
+  ];
+  // Two timers with the same delay are due at the same time, so the new one can take the time of the old one even if it does
+  // something else. But one that is over has done its work, which must be what the new one does.
+  for (const [own, old] of pairBy(rest()[0], rest()[1], ({ ms }) => (ms === undefined ? [] : [String(ms)]))) {
+    const isExtended = old.fields && old.fields.split(" ").every((field) => own.fields?.includes(field));
+    if (before.active.has(old.key) || isExtended) pairs.set(own, old);
+  }
+  const [unpaired, added] = rest();
+  const isElsewhere = (/** @type {Birth} */ { callback, group }) =>
+    after.callbacks.includes(callback) &&
+    (group.startsWith("subscription") || !after.births.some((one) => one.callback === callback));
+  // A task whose code has only left `onCreate` is restored like one that the room has started later.
+  const gone = unpaired.filter((one) => !isElsewhere(one));
+  const hasNewCallbacks = after.callbacks.some(
+    (one) =>
+      /^[0-9a-f]{10}$/.test(one) &&
+      !before.callbacks.includes(one) &&
+      !after.births.some(({ callback }) => callback === one),
+  );
+  const isHarmless = (/** @type {Birth} */ { group, ms }) =>
+    ms === undefined || (group.includes("setInterval") && ms <= SHORT_PERIOD_MS);
+  const titleOf = (/** @type {Birth} */ birth) => {
+    const { callback } = after.tasks[after.births.indexOf(birth)];
+    return typeof callback === "function" ? excerpt(callback) : `${callback}()`;
+  };
+  /** @type {string[]} */
+  const doubts = [];
+  for (const old of gone) {
+    const isActive = before.active.has(old.key);
+    const heirs = added.filter((one) => (old.ms === undefined ? one.group === old.group : one.ms !== undefined));
+    if (heirs.length > 0 && !(isActive && isHarmless(old) && heirs.every(isHarmless)))
+      doubts.push(
+        `onCreate no longer starts ${old.ms === undefined ? `a ${old.group.trim()}` : `a timer of ${old.ms} ms`}, and ${titleOf(heirs[0])} may or may not take its place`,
+      );
+    else if (isActive && heirs.length === 0 && old.ms !== undefined && hasNewCallbacks)
+      doubts.push(`onCreate no longer starts a timer of ${old.ms} ms, and this release may start it elsewhere`);
+  }
+  for (const own of added.filter(({ ms }) => ms !== undefined)) {
+    if (before.callbacks.includes(own.callback) && !before.births.some(({ callback }) => callback === own.callback))
+      doubts.push(`onCreate now starts ${titleOf(own)}, which the room may have started already`);
+  }
+  return { pairs, gone: new Set(gone.map(({ key }) => key)), doubts };
+}
+
+module.exports = { birthsOf, pairBirths };

@@ -1,0 +1,91 @@
+// The timers that a library or a service has started while a room's code ran. They belong to the process, and most have nothing
+// to do with the room, such as the timeout of a query. One that would call the room cannot move, so the room waits for it.
+"use strict";
+
+const { types } = require("node:util");
+const { boundOf } = require("./graph/functions.cjs");
+const { libraryOfFile } = require("./graph/home.cjs");
+const { isNative, textOf } = require("./graph/source.cjs");
+const { entriesOf, hasIdentity, kindOf } = require("./graph/values.cjs");
+
+const TIMERS_MAX = 1_000;
+const VALUES_MAX = 100;
+/** The timeout of a request is cleared within this time. A library's timer that lasts longer is a part of the game. */
+const REQUEST_MS = 1_000;
+
+/** @typedef {{ timeout: any, values: unknown[], caller?: import("./ambient.cjs").Caller, since: number }} ForeignTimer */
+
+/** Returns whether the game's own code has asked a library for a timer, and not through a service. @param {ForeignTimer} timer @param {import("./graph/program.cjs").Program} program */
+function isAskedFor({ caller, timeout, since }, program) {
+  const frames = caller?.isLibrary ? caller.frames : [];
+  const isService = (/** @type {NodeJS.CallSite} */ frame) =>
+    [...program.services].some(({ name }) => name !== "Object" && name === frame.getTypeName());
+  const first = frames.findIndex((frame) => !/node_modules|^node:|^$/.test(frame.getFileName() ?? ""));
+  return (
+    first > 0 &&
+    !frames.slice(0, first + 1).some(isService) &&
+    timeout.hasRef() &&
+    performance.now() - since > REQUEST_MS
+  );
+}
+
+class ForeignTimers {
+  /** @type {Set<ForeignTimer>} */
+  #timers = new Set();
+
+  /** @param {any} timeout @param {unknown[]} values its callback and arguments @param {import("./ambient.cjs").Caller} caller */
+  add(timeout, values, caller) {
+    if (this.#timers.size >= TIMERS_MAX) this.#sweep();
+    if (this.#timers.size < TIMERS_MAX) this.#timers.add({ timeout, values, caller, since: performance.now() });
+  }
+
+  #sweep() {
+    for (const timer of this.#timers) if (timer.timeout._destroyed !== false) this.#timers.delete(timer);
+  }
+
+  /** Returns whether a timer's callback has captured a part of the room, or a callback of the game. @param {ForeignTimer} timer @param {import("./contents.cjs").Contents} contents @param {Set<unknown>} parts */
+  #callsRoom(timer, { classes: { program, closures } }, parts) {
+    const values = new Set(timer.values);
+    let isFound = false;
+    for (const value of values) {
+      if (values.size > VALUES_MAX) break;
+      isFound ||= parts.has(value) && (hasIdentity(value) || timer.timeout._repeat !== null);
+      if (!hasIdentity(value) || parts.has(value) || program.names.has(value) || types.isProxy(value)) continue;
+      if (["array", "record"].includes(kindOf(value))) for (const [, part] of entriesOf(value)) values.add(part);
+      if (typeof value !== "function") continue;
+      // It settles a promise. The room waits for that if its code awaits it.
+      if (value.name === "" && isNative(textOf(value))) return false;
+      const { site, home, variables = [] } = boundOf(value) ? {} : closures.describe(value);
+      for (const part of boundOf(value) ?? variables.map((variable) => variable.value)) values.add(part);
+      if (home && !home.library) isFound ||= Boolean(site?.usesThis) && !program.services.has(home.Class);
+      else isFound ||= value === timer.values[0] && Boolean(site?.usesThis) && isAskedFor(timer, program);
+    }
+    return isFound;
+  }
+
+  /**
+   * Returns what a move would lose, in the words of a warning.
+   *
+   * @param {import("./contents.cjs").Contents} contents
+   * @param {import("./tasks.cjs").Task[]} ofServices the timers of the game's own services that the room has not taken for its own
+   * @param {() => Set<unknown>} partsOf returns the objects and ids through which a timer could act on the room
+   */
+  obstacle(contents, ofServices, partsOf) {
+    this.#sweep();
+    /** @type {ForeignTimer[]} */
+    const timers = [
+      ...this.#timers,
+      ...ofServices.map(({ handle, callback, args }) => ({ timeout: handle, values: [callback, ...args], since: 0 })),
+    ];
+    const parts = timers.length > 0 ? partsOf() : new Set();
+    for (const timer of timers) {
+      const [frame] = timer.caller?.frames ?? [];
+      const starter = libraryOfFile(frame?.getFileName() ?? "")?.name ?? frame?.getTypeName() ?? "a service";
+      if (!contents.leaveOut.has(starter) && this.#callsRoom(timer, contents, parts))
+        return `a timer that ${starter} has started would call it, and belongs to this process. Use the room's clock, or name '${starter}' in 'leaveOut' to accept the loss`;
+    }
+    return undefined;
+  }
+}
+
+module.exports = { ForeignTimers };

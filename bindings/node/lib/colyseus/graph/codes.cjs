@@ -1,0 +1,228 @@
+// Finds the numbers and strings that stand for something in the game's code: members of enums, tags, and positions in lists of
+// constants. A release that gives one of them another meaning no longer fits a room that holds it.
+// Compilers replace the members of an enum by bare numbers, so a number is also known by the code around it.
+"use strict";
+
+const { EQUALITY, calleeOf, inner, keyOf, nameOf, outer, storeOf } = require("./expressions.cjs");
+const { hash } = require("./identity.cjs");
+const { enclosing, isFunction } = require("./syntax.cjs");
+const { hasIdentity, isRecord, listAt } = require("./values.cjs");
+
+const ARITHMETIC = /^([-+*/%]|\*\*|\+\+|--)=?$/;
+const TABLE_MAX = 500;
+/** Bare numbers that are only assigned, and never compared, count as codes up to this one. */
+const SMALL_MAX = 64;
+
+/** @typedef {import("./home.cjs").Home} Home */
+/** @typedef {import("./syntax.cjs").Node} Node */
+/** @typedef {string | number} Code A string is hashed, because it may be a password. */
+/**
+ * `uses` has each use of a code with a name, in the order of the source. Its context is the name of a constant after a `=`, or
+ * else a digest of the code around it. The name "" has the members of enums, wherever they are used.
+ * `tables` has the digests of the elements of each constant list that is indexed by a name, or the keys of such a record.
+ *
+ * @typedef {{ uses: Array<[name: string, uses: Array<[context: string, code: Code]>]>, tables: Array<[name: string, table: string, elements: string[]]> }} Codes
+ */
+
+/** @param {any} value */
+const codeOf = (value) => (typeof value === "string" ? hash(value) : value);
+
+/** Returns the members of an object that TypeScript has made for an enum of numbers. @param {Array<[any, any]>} entries */
+function membersOfEnum(entries) {
+  const fields = new Map(entries);
+  const members = entries.filter(([, code]) => typeof code === "number");
+  return members.every(([, code]) => typeof fields.get(String(code)) === "string") ? members : [];
+}
+
+/** Returns the code that an expression is, with the name that it has in the source. @param {Home} home @param {Node} expression @returns {{ code: Code, label: string } | undefined} */
+function constantOf(home, expression) {
+  const node = inner(expression);
+  if (node.type === "Literal") {
+    // TypeScript and esbuild leave the name of the member behind it.
+    const label = /^\S+ \/\* ([\w$.]+) \*\//.exec(home.syntax.textOf(node, node.end + 100))?.[1] ?? "";
+    return ["number", "string"].includes(typeof node.value) ? { code: codeOf(node.value), label } : undefined;
+  }
+  const { value, name = "" } = home.resolve(node) ?? {};
+  if (typeof value !== "string" && !Number.isInteger(value)) return undefined;
+  const [variable, ...keys] = name.split(".");
+  return { code: codeOf(value), label: [home.isStable(variable) ? variable : "", ...keys].join(".") };
+}
+
+/** Returns the expression that a constant is compared with, or the name that it is stored under. @param {Home} home @param {Node} node @returns {{ name: string, isCompared: boolean }} */
+function partnerOf(home, node) {
+  const { syntax } = home;
+  const { parent, role } = outer(node);
+  const other = role === "left" ? parent.right : parent.left;
+  const compared = EQUALITY.has(parent.operator) ? other : role === "test" && parent.parent?.discriminant;
+  // A parameter often has the name of the field whose value it gets.
+  if (compared) return { name: nameOf(syntax, compared) || (inner(compared).name ?? ""), isCompared: true };
+  if (parent.type === "ConditionalExpression" && role !== "test") return partnerOf(home, parent);
+  if (parent.type === "Property" && role === "value") return { name: keyOf(parent) ?? "", isCompared: false };
+  const store = storeOf(syntax, parent);
+  return { name: store?.value === outer(node) && !store.isUpdate ? store.name : "", isCompared: false };
+}
+
+/**
+ * @param {import("./program.cjs").Program} program
+ * @param {import("./identity.cjs").Identities} identities
+ * @param {(home: Home, node: Node) => string} placeOf
+ * @returns {Codes}
+ */
+function codesOf(program, identities, placeOf) {
+  /** @type {Map<string, Array<[string, Code]>>} */
+  const uses = new Map();
+  /** @type {Map<string, [string, string, string[]]>} */
+  const tables = new Map();
+  const quantities = new Set(["length", "size"]);
+  const compared = new Set();
+  const variables = new Set(
+    program.gameHomes.flatMap(({ syntax }) =>
+      syntax
+        .freeIn()
+        .filter((one) => syntax.assigned.has(one))
+        .map(({ name }) => name),
+    ),
+  );
+  for (const home of program.gameHomes) {
+    const { syntax } = home;
+    const contextOf = (/** @type {Node} */ node) => {
+      const around =
+        enclosing(
+          node,
+          (one) => isFunction(one) || /Statement$|Declaration$|SwitchCase|PropertyDefinition/.test(one.type),
+        ) ?? node;
+      const form = syntax.formOf(
+        around,
+        (name) => home.isStable(name),
+        ({ value }) => typeof value === "number",
+      );
+      return hash(`${placeOf(home, node)} ${form}`);
+    };
+    for (const node of syntax.nodes.slice(1)) {
+      if (ARITHMETIC.test(node.parent.operator)) quantities.add(nameOf(syntax, node));
+      const lookup =
+        (node.type === "MemberExpression" && node.computed && node.property) ||
+        (["get", "at"].includes(calleeOf(node)) && node.arguments[0]);
+      const table = lookup && home.resolve(node.object ?? inner(node.callee).object ?? node);
+      const entries = table && program.firstEntries.get(table.value);
+      const index = entries && nameOf(syntax, lookup);
+      if (index && entries.length <= TABLE_MAX) {
+        const elements = entries.map((/** @type {any[]} */ [key, element]) => {
+          if (!Array.isArray(table.value)) return `=${key}`;
+          return hasIdentity(element) || typeof element === "string" ? hash(identities.contentOf(element)) : "";
+        });
+        const name = home.isStable(table.name) ? table.name : "";
+        tables.set(`${index} ${table.name}`, [index, name, elements]);
+      }
+      const isValue =
+        node.type === "Literal" ||
+        (node.role !== "object" && (node.type === "MemberExpression" || syntax.bindings.has(node)));
+      const constant = isValue && !variables.has(node.name) && node.role !== "key" && constantOf(home, node);
+      if (!constant) continue;
+      const { code, label } = constant;
+      if (node.type === "Literal" && label) listAt(uses, "").push([`=${label}`, code]);
+      const { name, isCompared } = partnerOf(home, node);
+      if (isCompared) compared.add(name);
+      if (name) listAt(uses, name).push([label ? `=${label}` : typeof code === "string" ? "" : contextOf(node), code]);
+    }
+  }
+  for (const [value, entries] of program.firstEntries) {
+    const { variable = "", user } = program.routes.get(value)?.find((route) => route.user && !route.user.library) ?? {};
+    if (!user || !isRecord(value)) continue;
+    for (const [member, code] of membersOfEnum(entries))
+      listAt(uses, "").push([`=${user.isStable(variable) ? variable : ""}.${member}`, code]);
+  }
+  const isCode = (/** @type {[string, Array<[string, Code]>]} */ [name, all]) => {
+    const codes = new Set(all.map(([, code]) => code));
+    const hasNumbers = [...codes].some((code) => typeof code === "number");
+    if (name === "" || (hasNumbers && quantities.has(name))) return name === "";
+    const isSmall = [...codes].every(
+      (code) => typeof code === "string" || (Number.isInteger(code) && code <= SMALL_MAX),
+    );
+    return compared.has(name) || (codes.size > 1 && isSmall);
+  };
+  return { uses: [...uses].filter(isCode), tables: [...tables.values()] };
+}
+
+/** @param {Array<[string, Code]>} uses */
+function byContext(uses) {
+  /** @type {Map<string, Code[]>} */
+  const contexts = new Map();
+  for (const [context, code] of uses) {
+    const codes = listAt(contexts, context);
+    if (context[0] !== "=" || !codes.includes(code)) codes.push(code);
+  }
+  return contexts;
+}
+
+/** Returns a test for the codes of one name that mean something else in the new release. @param {Array<[string, Code]>} before @param {Array<[string, Code]>} after */
+function changedCodes(before, after) {
+  const contexts = byContext(after);
+  const confirmed = new Set();
+  const refuted = new Set();
+  for (const [context, codes] of byContext(before)) {
+    const now = contexts.get(context);
+    if (context && now?.length === codes.length)
+      codes.forEach((code, at) => (now[at] === code ? confirmed : refuted).add(code));
+  }
+  const old = new Set(before.map(([, code]) => code));
+  const kept = new Set(after.map(([, code]) => code));
+  const hasNew = [...kept].some((code) => !old.has(code));
+  const isSameOrder = String([...old]) === String([...kept]);
+  return (/** @type {unknown} */ code) => {
+    // A string says what it means, so it fits unless another one has taken its place.
+    if (typeof code === "string") return old.has(code) && (refuted.has(code) || (!kept.has(code) && hasNew));
+    if (typeof code !== "number" || refuted.has(code) || confirmed.has(code)) return refuted.has(code);
+    return old.has(code) ? !isSameOrder && after.length > 0 : refuted.size > 0 && old.size > 1;
+  };
+}
+
+/** Returns a test for the positions or keys that lead to another element in the new release. @param {string[]} before @param {string[]} after */
+function movedElements(before, after) {
+  return (/** @type {any} */ index) => {
+    if (before[0]?.[0] === "=") return before.includes(`=${String(index)}`) && !after.includes(`=${String(index)}`);
+    if (!Number.isInteger(index) || index < 0 || index >= before.length || before[index] === after[index]) return false;
+    // An element that was edited in its place is new in the list, and its former content is gone.
+    return (
+      index >= after.length ||
+      after.includes(before[index]) ||
+      before.includes(after[index]) ||
+      before.length !== after.length
+    );
+  };
+}
+
+/**
+ * Returns a test for each name under which some value has another meaning now.
+ *
+ * @param {Codes} before @param {Codes} after
+ * @returns {Array<{ name: string, isChanged: (value: unknown) => boolean, isEnum: boolean, what: string }>}
+ */
+function changedMeanings(before, after) {
+  const uses = new Map(after.uses);
+  const codes = before.uses.map(([name, old]) => {
+    const isChanged = changedCodes(old, uses.get(name) ?? []);
+    const [context = ""] = old.find(([, one]) => isChanged(one)) ?? [];
+    const what = context[0] === "=" ? `${context.slice(1)} has another value` : `the codes of '${name}' have changed`;
+    return {
+      name,
+      isChanged: (/** @type {unknown} */ value) => isChanged(codeOf(value)),
+      isEnum: new Set(old.map(([, one]) => one)).size > 1 || name === "",
+      what,
+    };
+  });
+  const tables = before.tables.flatMap(([name, table, old]) => {
+    const named = after.tables.filter(([index]) => index === name);
+    if (named.some(([, , now]) => String(now) === String(old))) return [];
+    const same = named.filter(([, other]) => other === table);
+    return (same.length > 0 ? same : named).map(([, , now]) => ({
+      name,
+      isChanged: movedElements(old, now),
+      isEnum: false,
+      what: `${table || "a constant list"} has another element there`,
+    }));
+  });
+  return [...codes, ...tables];
+}
+
+module.exports = { changedMeanings, codesOf };

@@ -1,0 +1,275 @@
+// Reads from the game's code how it uses its data. A save carries the facts of its release, and `fit.cjs` compares them with those
+// of the next one. Invariant: the facts hold names and digests, and no source text.
+"use strict";
+
+const { deflateRawSync, inflateRawSync } = require("node:zlib");
+const { codesOf } = require("./codes.cjs");
+const {
+  calleeOf,
+  inner,
+  isChecked,
+  isDiscarded,
+  hasDefault,
+  keyOf,
+  nameOf,
+  outer,
+  storeOf,
+  targetOf,
+  valueOf,
+} = require("./expressions.cjs");
+const { digestOf } = require("./source.cjs");
+const { enclosing, isFunction } = require("./syntax.cjs");
+const { isRecord, kindOf, listAt } = require("./values.cjs");
+
+/** The calls whose arguments leave the room, so that no save holds them. */
+const SINKS =
+  /^(send|sendBytes|broadcast|publish|stringify|json|log|debug|info|warn|error|setMetadata|setMatchmaking)$/;
+const STARTS_TASK =
+  /^(set(Timeout|Interval|SimulationInterval|(Fixed)?Timestep)|after|every|onMessage(Bytes)?|subscribe|on|once|addListener)$/;
+const CONSTANT_RECORDS_MAX = 200;
+const FACTS_BYTES_MAX = 64 * 1024 * 1024;
+
+/** @typedef {import("./home.cjs").Home} Home */
+/** @typedef {import("./syntax.cjs").Node} Node */
+/**
+ * @typedef {object} SavedFacts
+ * @property {string[]} names the names of all fields that the code mentions
+ * @property {string[]} written the fields that it sets, as `this.name` or `name`, and the containers that it fills, as `name[]`
+ * @property {string[]} joined those of them that are set when a player joins
+ * @property {string[]} members each field that it reads from something with a name, as `holder.field`
+ * @property {string[]} kinds the kinds of value that it gives to each name, as `name:kind`
+ * @property {Array<[target: string, keys: string[]]>} records the keys of each object literal and constant
+ * @property {string[]} places its functions and handlers
+ * @property {string[]} forms the digests of its closures
+ * @property {string[]} callbacks the digests or names of what it gives to timers and listeners
+ * @property {import("./codes.cjs").Codes} codes
+ * @property {Array<[name: string, version: string]>} libraries the installed packages that it uses
+ */
+/** @typedef {import("./expressions.cjs").Store & { home: Home, place: string }} Write */
+/** @typedef {{ place: string, isChecked: boolean, hasDefault: boolean }} Read */
+
+/**
+ * Returns the name of the function that a node is in: that of a method, or `on TYPE` for a handler. Another closure has the name
+ * of the code around it, and a `>`.
+ *
+ * @param {Home} home @param {Node} node
+ * @returns {string}
+ */
+function placeOf(home, node) {
+  const inside = enclosing(node, isFunction);
+  if (!inside) return "constructor";
+  const { parent } = outer(inside);
+  if (!parent) return home.code.name;
+  const isHandler = parent.type === "Property" && targetOf(home.syntax, parent.parent) === "messages";
+  if (isHandler) return `on ${keyOf(parent)}`;
+  if (calleeOf(parent).startsWith("onMessage")) {
+    const [type] = parent.arguments;
+    return `on ${String(type.value ?? home.resolve(type)?.value ?? "")}`;
+  }
+  return inside.id?.name ?? (targetOf(home.syntax, inside) || parent.id?.name || `${placeOf(home, inside)}>`);
+}
+
+/** Returns the kind of value that an expression gives, in the words of `kindOf`, or "" if that is not plain to see. @param {Home} home @param {Node} expression @returns {string} */
+function kindOfExpression(home, expression) {
+  const node = valueOf(home.syntax, expression);
+  if (node.type === "ArrayExpression") return "array";
+  if (node.type === "ObjectExpression") return "record";
+  if (node.type === "TemplateLiteral") return "string";
+  if (node.type === "Literal") return node.regex ? "" : kindOf(node.value);
+  if (node.type === "UnaryExpression") return { "!": "boolean", "-": "number" }[String(node.operator)] ?? "";
+  if (node.type === "NewExpression") {
+    const name = node.callee.name ?? "";
+    return name === "Array" ? "array" : ["Map", "Set", "Date"].includes(name) ? name : "class instance";
+  }
+  if (node.callee?.object?.name === "Date" || node.callee?.object?.name === "Math") return "number";
+  return kindOf(home.resolve(node)?.value);
+}
+
+/** Returns the name by which a timer or listener knows what it calls: the digest of a closure, or the name of a method. @param {Home} home @param {Node} argument */
+function callbackOf(home, argument) {
+  const node = valueOf(home.syntax, argument);
+  if (isFunction(node)) return home.formOf(node);
+  if (calleeOf(node) === "bind") return keyOf(inner(node.callee).object);
+  return typeof node.value === "string" ? node.value : (keyOf(node) ?? node.name);
+}
+
+/** Returns whether a literal is only sent or logged. @param {Node} literal @returns {boolean} */
+function isSent(literal) {
+  const { parent } = outer(literal);
+  if (["Property", "ObjectExpression", "ArrayExpression"].includes(parent?.type)) return isSent(parent);
+  return SINKS.test(calleeOf(parent));
+}
+
+class Facts {
+  /** @type {Write[]} */
+  writes = [];
+  /** The reads of each field, and the lookups in each container. @type {Map<string, Read[]>} */
+  reads = new Map();
+  /** The fields that are read from something with a name, without a check and without being set in the same function. @type {Array<[holder: string, field: string]>} */
+  needs = [];
+  /** The variables of modules that the code names. @type {Set<string>} */
+  variables = new Set();
+  /** The names that each function mentions, among which are the functions that it calls. @type {Map<string, string[]>} */
+  #mentions = new Map();
+
+  /** @param {import("./program.cjs").Program} program @param {import("./identity.cjs").Identities} identities */
+  constructor(program, identities) {
+    /** @type {SavedFacts} */
+    const saved = {
+      names: [],
+      written: [],
+      joined: [],
+      members: [],
+      kinds: [],
+      records: [],
+      places: [],
+      forms: [],
+      callbacks: [],
+      codes: codesOf(program, identities, placeOf),
+      libraries: [],
+    };
+    this.saved = saved;
+    for (const home of program.gameHomes) this.#read(home);
+    this.#readConstants(program);
+    const joining = this.reachedFrom(["onJoin", "onAuth"]);
+    /** The writes that may run when a player joins, other than by constructors. */
+    this.joinWrites = this.writes.filter(({ place }) => place !== "constructor" && joining.has(place));
+    saved.joined = this.joinWrites.map(({ name }) => name);
+    saved.places = [...this.#mentions.keys()];
+    const libraries = [...program.homes.values()].flatMap(({ library }) => library ?? []);
+    saved.libraries = [
+      ...new Map(libraries.filter(({ version }) => /^\d/.test(version)).map(({ name, version }) => [name, version])),
+    ];
+    for (const key of /** @type {const} */ (["names", "written", "joined", "members", "kinds", "forms", "callbacks"]))
+      saved[key] = [...new Set(saved[key])].sort();
+    const text = JSON.stringify(saved);
+    this.written = new Set(saved.written);
+    this.digest = digestOf(text);
+    this.bytes = deflateRawSync(text);
+  }
+
+  /** @param {Uint8Array} bytes @returns {SavedFacts} */
+  static unpack(bytes) {
+    return JSON.parse(inflateRawSync(bytes, { maxOutputLength: FACTS_BYTES_MAX }).toString());
+  }
+
+  /** Returns the functions that may run when these do. A call is taken to reach every function of its name. @param {string[]} places */
+  reachedFrom(places) {
+    const reached = new Set(places);
+    for (const place of reached)
+      for (const name of [`${place}>`, ...(this.#mentions.get(place) ?? [])])
+        if (this.#mentions.has(name)) reached.add(name);
+    return reached;
+  }
+
+  /** @param {Home} home */
+  #read(home) {
+    const { syntax } = home;
+    const { saved } = this;
+    /** @type {Array<[place: string, holder: string, field: string]>} */
+    const unchecked = [];
+    /** The fields that each function sets or checks, as `place field`. */
+    const provided = new Set();
+    for (const { name } of syntax.freeIn()) this.variables.add(name);
+    for (const node of syntax.nodes) {
+      const store = storeOf(syntax, node);
+      if (store?.name) {
+        const place = placeOf(home, node);
+        this.writes.push({ ...store, home, place });
+        saved.written.push(store.isOwn ? `this.${store.name}` : store.name);
+        saved.names.push(store.name);
+        if (!store.isUpdate) provided.add(`${place} ${store.name}`);
+        if (!store.isUpdate && store.value) this.#noteKind(home, store.name, store.value);
+      }
+      if (isFunction(node) && node !== syntax.root) saved.forms.push(home.formOf(node));
+      if (isFunction(node)) listAt(this.#mentions, placeOf(home, node.body));
+      if (syntax.bindings.has(node)) listAt(this.#mentions, placeOf(home, node)).push(node.name);
+      if (STARTS_TASK.test(calleeOf(node)))
+        saved.callbacks.push(...node.arguments.flatMap((/** @type {Node} */ one) => callbackOf(home, one) ?? []));
+      if (node.type === "ObjectExpression" && !isSent(node)) this.#readLiteral(home, node);
+      if (node.type === "ArrayExpression" && targetOf(syntax, node))
+        for (const element of node.elements.filter(Boolean))
+          this.#noteKind(home, `${targetOf(syntax, node)}[]`, element);
+      const read = this.#readOf(home, node);
+      if (!read) continue;
+      const place = placeOf(home, node);
+      const checked = node.type === "Property" ? node.value.type === "AssignmentPattern" : isChecked(syntax, node);
+      listAt(this.#mentions, place).push(read.field);
+      listAt(this.reads, read.field).push({ place, isChecked: checked, hasDefault: hasDefault(node) });
+      if (checked) provided.add(`${place} ${read.field}`);
+      if (read.field === "has") provided.add(`${place} ${read.holder}[]`);
+      if (read.holder) saved.members.push(`${read.holder}.${read.field}`);
+      unchecked.push([place, read.holder, read.field]);
+    }
+    for (const [place, holder, field] of unchecked) {
+      if (provided.has(`${place} ${field}`))
+        for (const one of listAt(this.reads, field)) one.isChecked ||= one.place === place;
+      else if (holder) this.needs.push([holder, field]);
+    }
+  }
+
+  /** Notes the field that a node mentions, and returns it if the node reads it. @param {Home} home @param {Node} node */
+  #readOf(home, node) {
+    const { syntax } = home;
+    if (node.type === "Property" && node.parent?.type === "ObjectPattern" && keyOf(node)) {
+      const { init } = node.parent.parent;
+      this.saved.names.push(String(keyOf(node)));
+      return { holder: init ? nameOf(syntax, init) : "", field: String(keyOf(node)) };
+    }
+    if (node.type !== "MemberExpression" && calleeOf(node) !== "get") return undefined;
+    const field = keyOf(node) ?? nameOf(syntax, node);
+    if (!field) return undefined;
+    this.saved.names.push(field);
+    if (node.role === "left" && node.parent.operator === "=") return undefined;
+    // A call that only fills a container does not depend on what that holds.
+    if (
+      node.role === "object" &&
+      storeOf(syntax, node.parent.parent)?.object === node &&
+      isDiscarded(node.parent.parent)
+    )
+      return undefined;
+    return { holder: keyOf(node) && !home.resolve(node.object) ? nameOf(syntax, node.object) : "", field };
+  }
+
+  /** @param {Home} home @param {string} name @param {Node} value */
+  #noteKind(home, name, value) {
+    const kind = kindOfExpression(home, value);
+    if (kind) this.saved.kinds.push(`${name}:${kind}`);
+  }
+
+  /** @param {Home} home @param {Node} literal */
+  #readLiteral(home, literal) {
+    const fields = literal.properties.filter((/** @type {Node} */ one) => keyOf(one) !== undefined);
+    const keys = fields.map((/** @type {Node} */ one) => String(keyOf(one)));
+    fields.forEach((/** @type {Node} */ { value }, /** @type {number} */ at) => this.#noteKind(home, keys[at], value));
+    this.#noteRecord(targetOf(home.syntax, literal) || placeOf(home, literal), keys);
+  }
+
+  /** @param {string} target @param {string[]} keys */
+  #noteRecord(target, keys) {
+    this.saved.records.push([target, keys.sort()]);
+    this.saved.names.push(...keys);
+    this.saved.written.push(...keys);
+  }
+
+  /** Notes the records among the game's constants, because rooms copy them, as in `{ ...DEFAULTS }`. @param {import("./program.cjs").Program} program */
+  #readConstants({ routes, firstEntries }) {
+    const owned = new Set();
+    const seen = new Set();
+    for (const [value, all] of routes) {
+      if (!all.some(({ user, parent }) => (user && !user.library) || owned.has(parent))) continue;
+      const entries = firstEntries.get(value) ?? [];
+      const isData = entries.every(([, field]) => typeof field !== "function") && kindOf(value) !== "class instance";
+      if (isData) owned.add(value);
+      const keys = entries.map(([key]) => key);
+      if (!isData || !isRecord(value) || seen.size >= CONSTANT_RECORDS_MAX || keys.some((key) => /^\d/.test(key)))
+        continue;
+      if (keys.length === 0 || keys.length > CONSTANT_RECORDS_MAX || seen.has(keys.join())) continue;
+      seen.add(keys.join());
+      this.#noteRecord("", keys);
+      for (const [key, field] of entries) if (kindOf(field)) this.saved.kinds.push(`${key}:${kindOf(field)}`);
+    }
+  }
+}
+
+module.exports = { Facts, placeOf };

@@ -1,0 +1,118 @@
+// Reads from the source of a class which fields its instances have, and how a new instance gets them.
+"use strict";
+
+const { keyOf, storeOf } = require("./expressions.cjs");
+const { methodsOf } = require("./source.cjs");
+const { Home } = require("./home.cjs");
+const { enclosing, isClass, isFunction, thisScopeOf } = require("./syntax.cjs");
+
+/** These libraries' objects are saved through their own kinds, which know each supported version. */
+const FRAMEWORK = /^(@colyseus\/(core|schema)|colyseus|quorate)$/;
+
+/** @typedef {import("./syntax.cjs").Node} Node */
+/** @typedef {{ home: Home, text?: string }} Field `text` is its first value, if that needs neither an argument nor another field. */
+/**
+ * What a save says about a class. Release 0.4 writes only `declared`.
+ *
+ * @typedef {object} SavedFields
+ * @property {string[]} declared the fields of a new instance, and then the variables that its constructor sets, which release 0.4 takes for fields
+ * @property {number} [fieldCount] how many of those are fields
+ * @property {string[]} [later] the fields that only the game's methods set
+ * @property {Array<[name: string, version: string]>} [libraries] those that the class and its parents are from
+ * @property {string} [minified] the digest of its code, if a minifier may have named its private fields
+ */
+
+/** Returns the member of the class whose `this` a node sees: a field, a method, or the function that the class is. @param {Home} home @param {Node} node */
+function memberOf({ syntax: { root } }, node) {
+  const scope = node.type === "PropertyDefinition" ? node : thisScopeOf(node);
+  const member = scope?.parent?.type === "MethodDefinition" || scope?.parent === root ? scope.parent : scope;
+  return member === root || (isClass(root) && member?.parent?.parent === root && !member.static) ? member : undefined;
+}
+
+/** Returns whether an expression has the same meaning outside of its constructor. @param {Home} home @param {Node} value */
+function standsAlone({ syntax }, value) {
+  const usesThis = syntax.within(value).some((node) => node.type === "ThisExpression" && !isDeferred(node, value));
+  return (
+    !usesThis &&
+    syntax
+      .freeIn(value)
+      .every((one) => syntax.bindings.get(one)?.defs[0].type === "ClassName" || !syntax.bindings.get(one))
+  );
+}
+
+/** @param {Node} node @param {Node} value */
+const isDeferred = (node, value) => (enclosing(node, isFunction)?.start ?? -1) >= value.start;
+
+/** Describes the fields of a class. @param {Home[]} chain the class and its parents */
+function fieldsOf(chain) {
+  /** @type {Map<string, Field>} */
+  const fields = new Map();
+  /** @type {Set<string>} */
+  const written = new Set();
+  /** @type {Set<string>} */
+  const used = new Set();
+  /** @type {string[]} */
+  const privates = [];
+  /** @type {string[]} */
+  const variables = [];
+  let isUnreadable = false;
+  /** @param {Home} home @param {boolean} isMethod whether it is a method of a class that is written as a function */
+  const read = (home, isMethod) => {
+    const { syntax } = home;
+    for (const node of syntax.nodes) {
+      const member = memberOf(home, node);
+      if (
+        isClass(node.parent?.parent ?? node) &&
+        node.parent?.parent === syntax.root &&
+        !node.static &&
+        node.key?.type === "PrivateIdentifier"
+      )
+        privates.push(String(keyOf(node)));
+      const isBuilding =
+        !isMethod &&
+        (member === syntax.root || member?.kind === "constructor" || member?.type === "PropertyDefinition");
+      const store = member && storeOf(syntax, node);
+      if (member && node.object?.type === "ThisExpression") used.add(String(keyOf(node)));
+      if (store?.isOwn) written.add(store.name);
+      // A closure in the constructor runs later, if at all.
+      const around = enclosing(node, isFunction);
+      const isAtOnce = isBuilding && (!around || around === member || around === member?.value);
+      if (store?.isOwn && isAtOnce && !store.isUpdate) {
+        const isAlone =
+          !store.value || (standsAlone(home, store.value) && (node === member || !enclosing(node, ({ test }) => test)));
+        const earlier = fields.get(store.name);
+        // A constructor runs after the field's own declaration, and after the parents, which come later in the chain.
+        if (!earlier || (earlier.home === home && node !== member))
+          fields.set(store.name, {
+            home,
+            text: !isAlone ? undefined : store.value ? syntax.textOf(store.value) : "undefined",
+          });
+      } else if (!isMethod && (isBuilding || !member) && (node.left ?? node.id ?? store)) {
+        variables.push(node.left?.name ?? node.id?.name ?? store?.name ?? "");
+      }
+    }
+  };
+  for (const home of chain) {
+    try {
+      read(home, false);
+      const methods = home.library || isClass(home.syntax.root) ? [] : methodsOf(home.code.prototype);
+      for (const [name, method] of methods) read(new Home(method, name, home.code), true);
+    } catch {
+      isUnreadable = true;
+    }
+  }
+  const libraries = chain.flatMap(({ library }) => (library && !FRAMEWORK.test(library.name) ? [library] : []));
+  const isMinified =
+    !isUnreadable && chain.some((home) => !home.library && privates.some((name) => !home.isStable(name.slice(1))));
+  /** @type {SavedFields} */
+  const saved = {
+    declared: [...new Set([...fields.keys(), ...variables.filter(Boolean)])],
+    fieldCount: fields.size,
+    later: chain.every(({ library }) => library) ? [] : [...written].filter((name) => !fields.has(name)),
+    ...(libraries.length > 0 && { libraries: libraries.map(({ name, version }) => [name, version]) }),
+    ...(isMinified && { minified: chain.map((home) => home.formOf()).join() }),
+  };
+  return { fields, written, used, privates: [...privates], saved, isUnreadable };
+}
+
+module.exports = { FRAMEWORK, fieldsOf };

@@ -1,0 +1,81 @@
+// Lists the values of a restored room under the names by which its code knows them, so that `fit.cjs` can look them up.
+"use strict";
+
+const { partsOf } = require("./compare.cjs");
+const { hasIdentity, isRecord, listAt } = require("./values.cjs");
+
+/** A step of `partsOf` that is a field or a captured variable, and no element. */
+const NAMED = /^\.<?(#?[\p{ID_Continue}$]+)>?$/u;
+/** Typed arrays are searched for each distinct value, up to this many. */
+const DISTINCT_MAX = 256;
+
+/** @typedef {{ value: any, holder: any, path: string }} Held */
+
+class Holdings {
+  /** @type {Map<string, Held[]>} */
+  #byName = new Map();
+  /** @type {Map<unknown, string>} */
+  #paths = new Map();
+
+  /** @param {import("./reader.cjs").Reader} reader @param {Map<string, unknown>} roots @param {Set<string>} fields the names that the code which made the room has for fields */
+  constructor(reader, roots, fields) {
+    const { classes, host, origin } = reader;
+    const anchors = new Set(host.anchors.values());
+    /** @type {Array<[any, string]>} */
+    const queue = [];
+    /** @param {Held} held @param {string} name */
+    const note = (held, name) => {
+      const { value, path } = held;
+      listAt(this.#byName, name).push(held);
+      if (!hasIdentity(value) || typeof value === "symbol" || this.#paths.has(value)) return;
+      if (classes.program.names.has(value) || anchors.has(value) || origin.services.has(value)) return;
+      this.#paths.set(value, host.titleOf?.(value) ?? path);
+      queue.push([value, name]);
+    };
+    for (const [path, value] of roots)
+      note(
+        { value, holder: host.self, path },
+        path === "this.state" ? "state" : /^entry /.test(path) ? `${path.split(/[ .]/).at(-1)}[]` : "",
+      );
+    for (const [holder, name] of queue) {
+      const path = this.pathOf(holder);
+      if (ArrayBuffer.isView(holder)) {
+        const distinct = [...new Set(/** @type {any} */ (holder).values?.())].slice(0, DISTINCT_MAX);
+        for (const value of distinct) note({ value, holder, path: `an element of ${path}` }, `${name}[]`);
+        continue;
+      }
+      for (const [step, value] of partsOf(classes, { host }, holder)) {
+        const key = NAMED.exec(step)?.[1];
+        // A record with keys that the code does not name is used as a map.
+        const isElement = key === undefined || (isRecord(holder) && !fields.has(key));
+        if (step === ".length" || step === ".toString()" || step === ".progress") continue;
+        note({ value, holder, path: path + step }, step.startsWith(".keys()") ? "" : isElement ? `${name}[]` : key);
+        if (isElement && key !== undefined) {
+          listAt(this.#byName, key).push({ value, holder, path: path + step });
+          note({ value: /^\d+$/.test(key) ? Number(key) : key, holder, path: `a key of ${path}` }, "");
+        }
+      }
+    }
+  }
+
+  /** @param {unknown} object */
+  pathOf(object) {
+    return this.#paths.get(object) ?? "the room";
+  }
+
+  /** Returns the objects that the room holds, without functions. @returns {any[]} */
+  objects() {
+    return [...this.#paths.keys()].filter((value) => typeof value === "object");
+  }
+
+  /** @param {string} name */
+  valuesOf(name) {
+    return (name && this.#byName.get(name)) || [];
+  }
+
+  primitives() {
+    return [...this.#byName.values()].flat().filter(({ value }) => !hasIdentity(value));
+  }
+}
+
+module.exports = { Holdings };

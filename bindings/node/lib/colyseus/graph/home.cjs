@@ -1,0 +1,165 @@
+// A function or class that a room's code can reach, with what is known of its text: its syntax, its file and its library.
+"use strict";
+
+const { readFileSync } = require("node:fs");
+const { fileURLToPath } = require("node:url");
+const { types } = require("node:util");
+const { inner, keyOf } = require("./expressions.cjs");
+const { firstScopesOf, scopeWith, scriptOf, sourceOfScript } = require("./inspect.cjs");
+const { digestOf, textOf } = require("./source.cjs");
+const { Syntax } = require("./syntax.cjs");
+
+/** Minifiers use names of three letters only in files with thousands of variables. */
+const MANY_VARIABLES = 1_000;
+/** A script with fewer characters is not searched for bundled libraries. */
+const BUNDLE_MIN = 20_000;
+const PACKAGE = /^(.*node_modules[\\/]((?:@[^\\/]+[\\/])?[^\\/]+))[\\/]/;
+
+/** @typedef {import("./syntax.cjs").Node} Node */
+/** @typedef {{ name: string, version: string }} Library */
+
+/** @type {Map<string, Library>} */
+const libraries = new Map();
+/** For each script, the lines at which a bundler has noted the file that follows, last first. @type {Map<string, Array<{ line: number, name?: string }>>} */
+const sections = new Map();
+
+/** Returns the package that a file belongs to. @param {string} url @returns {Library | undefined} */
+function libraryOfFile(url) {
+  const [, folder, name] = PACKAGE.exec(url) ?? [];
+  if (folder && !libraries.has(folder)) {
+    let version = "";
+    try {
+      const path = folder.startsWith("file:") ? fileURLToPath(folder) : folder;
+      version = String(JSON.parse(readFileSync(`${path}/package.json`, "utf8")).version);
+    } catch {
+      // The folder of a release can be deleted while its process runs. An unknown version equals no known one.
+    }
+    libraries.set(folder, { name: name.replace("\\", "/"), version });
+  }
+  return libraries.get(folder);
+}
+
+/** Returns the package whose code a bundle has at a line. esbuild and Rolldown note that in comments. @param {string} scriptId @param {number} line */
+function bundledAt(scriptId, line) {
+  if (!sections.has(scriptId)) {
+    const source = sourceOfScript(scriptId);
+    const notes = (source.length < BUNDLE_MIN ? [] : source.split("\n")).flatMap((text, at) =>
+      /^\s*\/\/(#region)? \S+\.[cm]?[jt]s(x|on)?$/.test(text) ? [{ line: at, name: PACKAGE.exec(text)?.[2] }] : [],
+    );
+    sections.set(scriptId, notes.reverse());
+  }
+  return sections.get(scriptId)?.find((section) => section.line <= line)?.name;
+}
+
+/** Returns the package in which a function is written. In a bundle, the function's own text stands for the version. @param {Function} code @returns {Library | undefined} */
+function libraryOf(code) {
+  const { location } = firstScopesOf(code);
+  if (!location) return undefined;
+  const { url } = scriptOf(location.scriptId);
+  if (url.includes("node_modules") || url.startsWith("node:")) return libraryOfFile(url);
+  const name = bundledAt(location.scriptId, location.lineNumber);
+  return name ? { name, version: `code ${digestOf(textOf(code)).slice(0, 6)}` } : undefined;
+}
+
+/** Returns whether a value holds the exports of a module. @param {any} value @param {string} variable the name under which it is used */
+const isModule = (value, variable) =>
+  typeof value === "object" &&
+  value !== null &&
+  !types.isProxy(value) &&
+  (types.isModuleNamespaceObject(value) ||
+    Object.hasOwn(value, "__esModule") ||
+    /^import_|_exports\d*$/.test(variable));
+
+class Home {
+  /** The weak collections that it uses, as compiled private fields do. @type {Array<WeakMap<object, any> | WeakSet<object>>} */
+  tables = [];
+  /** Whether its script is known to keep the names that the author gave to variables. */
+  isUnminified = false;
+  /** @type {Syntax | undefined} */
+  #syntax;
+  /** @type {Map<Node, string>} */
+  #forms = new Map();
+  #shortMax;
+
+  /** @param {Function} code @param {string} name its name in the index @param {Function} Class the class of `this` in it */
+  constructor(code, name, Class) {
+    const { scopes, location } = firstScopesOf(code);
+    this.code = code;
+    this.name = name;
+    this.Class = Class;
+    this.text = textOf(code);
+    this.scopes = scopes;
+    this.script = scriptOf(location?.scriptId ?? "");
+    this.library = libraryOf(code);
+    this.#shortMax = scopes.some(({ object }) => Object.keys(object).length > MANY_VARIABLES) ? 3 : 2;
+  }
+
+  /** Throws if the text cannot be parsed. */
+  get syntax() {
+    return (this.#syntax ??= new Syntax(this.text));
+  }
+
+  /** Returns whether it has a parameter or local variable whose name no minifier would have left. */
+  hasLongLocal() {
+    return [...this.syntax.bindings.values()].some(
+      (binding) => binding && binding.name.length > 3 && ["Parameter", "Variable"].includes(binding.defs[0].type),
+    );
+  }
+
+  /** Returns whether a name means the same in the next release. A minifier gives a short one to something else. @param {string} name */
+  isStable(name) {
+    return this.isUnminified || name.length > this.#shortMax;
+  }
+
+  /** Returns the digest of `Syntax.formOf` for a part of the text. @param {Node} node */
+  formOf(node = this.syntax.root) {
+    if (!this.#forms.has(node))
+      this.#forms.set(
+        node,
+        this.syntax.formOf(node, (name) => this.isStable(name)),
+      );
+    return String(this.#forms.get(node));
+  }
+
+  /**
+   * Returns the value of an expression that names a variable of a module or a part of one, as in `Phase.Playing`.
+   * It calls no getter but those of a module's exports.
+   *
+   * @param {Node} expression
+   * @returns {{ value: any, name: string, isModule: boolean } | undefined} `name` leaves out the module
+   */
+  resolve(expression) {
+    const { syntax } = this;
+    const node = inner(expression);
+    if (node.type === "Identifier") {
+      const binding = syntax.bindings.get(node);
+      if (binding)
+        return binding.defs[0].node === syntax.root && binding.defs[0].type !== "Parameter"
+          ? { value: this.code, name: node.name, isModule: false }
+          : undefined;
+      const scope = scopeWith(this.scopes, node.name);
+      return (
+        scope && {
+          value: scope.object[node.name],
+          name: node.name,
+          isModule: isModule(scope.object[node.name], node.name),
+        }
+      );
+    }
+    const key = node.type === "MemberExpression" ? keyOf(node) : undefined;
+    const holder = key === undefined ? undefined : this.resolve(node.object);
+    if (key === undefined || !holder || Object(holder.value) !== holder.value || types.isProxy(holder.value))
+      return undefined;
+    try {
+      const field = Object.getOwnPropertyDescriptor(holder.value, key);
+      if (!field || (field.get && !holder.isModule)) return undefined;
+      const value = holder.value[key];
+      return { value, name: holder.isModule ? key : `${holder.name}.${key}`, isModule: isModule(value, key) };
+    } catch {
+      // The module has not initialized this export yet.
+      return undefined;
+    }
+  }
+}
+
+module.exports = { Home, isModule, libraryOf, libraryOfFile };

@@ -1,0 +1,341 @@
+// Watches the data that a game keeps in variables of its modules. It belongs to the process, so a move would lose what a room has
+// put there. Three things are carried: an entry under the id of a room or player, a constant that the room holds and has changed,
+// and a counter of ids in a field. Any other change keeps the room from moving, unless `uses.cjs` finds it harmless.
+// Invariant: no code of the game runs here, and one look visits at most `VALUES_MAX` values.
+"use strict";
+
+const { types } = require("node:util");
+const { isDiscarded } = require("./expressions.cjs");
+const { libraryOf } = require("./home.cjs");
+const { scopeWith, scopesOf } = require("./inspect.cjs");
+const { ID_FIELD } = require("./program.cjs");
+const { isService } = require("./services.cjs");
+const { textOf } = require("./source.cjs");
+const { purposeOf, usesIn } = require("./uses.cjs");
+const { entriesOf, hasIdentity, isRecord, kindOf } = require("./values.cjs");
+
+const VALUES_MAX = 200_000;
+const REGISTRY_DEPTH = 3;
+const INERT_DEPTH = 4;
+/** A look is repeated only after this many times its own duration, unless the room is about to move. */
+const REST_FACTOR = 100;
+const LOG_METHODS = ["log", "debug", "info", "warn", "error"];
+
+/** @typedef {import("./uses.cjs").Use} Use */
+/** @typedef {ReturnType<typeof usesIn>["variables"][number] & { purpose: ReturnType<typeof purposeOf> }} Root */
+/**
+ * An object on the way down from a variable.
+ *
+ * @typedef {object} Visit
+ * @property {any} value
+ * @property {string} path
+ * @property {ReturnType<typeof purposeOf>} purpose
+ * @property {boolean} isInLibrary whether it is a part of a library's object, whose bookkeeping is its own affair
+ */
+
+/** The containers that have had an entry for a room or a player. Their other entries are those of other rooms. @type {WeakSet<object>} */
+const keyedByIds = new WeakSet();
+
+/** @param {ArrayBufferView} view */
+const bytesOf = (view) => Buffer.from(view.buffer, view.byteOffset, view.byteLength);
+
+/** Returns the entries that are new or different, and those that are gone with the value undefined. @param {Array<[any, any]>} first @param {Array<[any, any]>} now */
+function changesBetween(first, now) {
+  if (
+    first.length === now.length &&
+    now.every(([key, value], at) => first[at][0] === key && Object.is(first[at][1], value))
+  )
+    return [];
+  const old = new Map(first);
+  const keys = new Set(now.map(([key]) => key));
+  const gone = first.filter(([key]) => !keys.has(key)).map(([key]) => /** @type {[any, any]} */ ([key, undefined]));
+  return [...now.filter(([key, value]) => !old.has(key) || !Object.is(old.get(key), value)), ...gone];
+}
+
+class Outside {
+  /** Maps and records that may hold something for each room or player, each with its first keys. @type {Map<any, Set<unknown>>} */
+  registries = new Map();
+  /** Variables that hand out numbers. @type {Set<string>} */
+  counters = new Set();
+  /** The variables that the room's code may change, or whose objects it may change. @type {Root[]} */
+  #roots = [];
+  /** What each object held when it was first seen. @type {WeakMap<object, Array<[any, any]> | Buffer>} */
+  #first = new WeakMap();
+  /** The callbacks that an `onCreate` has left here. It does so again in the next process. @type {WeakSet<Function>} */
+  #born = new WeakSet();
+  /** @type {Map<string, ReturnType<typeof purposeOf>>} */
+  #purposes = new Map();
+  /** @type {WeakMap<object, "ignored" | "library" | "game">} */
+  #owners = new WeakMap();
+  /** @type {Array<{ variable: string, path: string }>} */
+  #changes = [];
+  #nextLookAt = 0;
+
+  /** @param {import("./classes.cjs").Classes} classes */
+  constructor(classes) {
+    this.classes = classes;
+    this.program = classes.program;
+    const { variables, fields } = usesIn(this.program.gameHomes);
+    this.fields = fields;
+    for (const [first, [{ role = "" }]] of this.program.routes)
+      if (role.startsWith("option ") && typeof first === "object")
+        variables.push({
+          name: role.slice("option ".length),
+          first,
+          home: this.program.gameHomes[0],
+          path: [],
+          uses: fields.get(role.slice("option ".length)) ?? [],
+        });
+    for (const variable of variables) {
+      const { first, name } = variable;
+      // Plain data that a room holds in a field is saved with the room once it changes.
+      const isShared =
+        !["record", "array"].includes(kindOf(first)) || entriesOf(first).some(([, part]) => typeof part === "function");
+      const uses = variable.uses.flatMap((use) => [use, ...((isShared && use.field && fields.get(use.field)) || [])]);
+      const isCounter =
+        typeof first === "number" &&
+        uses.some(({ node }) => node.parent.type === "UpdateExpression" && !isDiscarded(node.parent));
+      if (isCounter && !ID_FIELD.test(name.split(".")[1] ?? "")) this.counters.add(name);
+      const mayChange = uses.some((use) => use.isWrite || (hasIdentity(first) && (use.isPassed || use.isMethodCall)));
+      if (mayChange && !isCounter && !ID_FIELD.test(name.split(".")[1] ?? ""))
+        this.#roots.push({ ...variable, uses, purpose: purposeOf(uses) });
+      this.#findRegistries(first, 0, mayChange);
+    }
+    this.#look();
+  }
+
+  /** @param {any} value @param {number} depth @param {boolean} mayChange */
+  #findRegistries(value, depth, mayChange) {
+    const entries = this.program.firstEntries.get(value);
+    if (!entries || (depth > 0 && this.#ownerOf(value) !== "game")) return;
+    if (["Map", "record"].includes(kindOf(value)) && (depth === 0 || entries.length === 0))
+      this.registries.set(value, new Set(entries.map(([key]) => key)));
+    if (mayChange && depth < REGISTRY_DEPTH && !Array.isArray(value) && this.#ownerOf(value) === "game")
+      for (const [, part] of entries) this.#findRegistries(part, depth + 1, true);
+  }
+
+  /** Notes that a container has an entry for a room or a player. @param {object} registry */
+  noteRegistry(registry) {
+    if (!keyedByIds.has(registry)) this.#nextLookAt = 0;
+    keyedByIds.add(registry);
+  }
+
+  /** Returns whose object it is. Services, loggers and the caches of libraries are not looked at. @param {any} value */
+  #ownerOf(value) {
+    let owner = this.#owners.get(value);
+    if (owner) return owner;
+    const has = (/** @type {string} */ method) => method in value;
+    const isOfLibrary = (/** @type {any} */ code) =>
+      typeof code === "function" && (this.program.homes.get(code)?.library ?? libraryOf(code));
+    const Class = Object.getPrototypeOf(value)?.constructor;
+    const isPlain = kindOf(value) !== "class instance" || ArrayBuffer.isView(value);
+    owner = !isPlain && isOfLibrary(Class) ? "library" : "game";
+    if (
+      this.program.isClosed(value) ||
+      types.isModuleNamespaceObject(value) ||
+      LOG_METHODS.filter(
+        (name) => typeof Object.getOwnPropertyDescriptor(isPlain ? value : Class.prototype, name)?.value === "function",
+      ).length > 1 ||
+      (isRecord(value) && entriesOf(value).some(([, part]) => this.program.homes.get(part)?.library)) ||
+      (!isPlain && isService(value, () => true)) ||
+      (owner === "library" && ["get", "set"].every(has) && ["has", "del", "delete"].some(has) && !has("add"))
+    )
+      owner = "ignored";
+    this.#owners.set(value, owner);
+    return owner;
+  }
+
+  /** Returns whether a value holds nothing but rooms and callbacks of `onCreate`, as a list of listeners does. @param {any} value @returns {boolean} */
+  #isInert(value, depth = 0) {
+    if (typeof value === "function") return this.#born.has(value) || this.program.names.has(value);
+    if (!hasIdentity(value) || typeof value === "symbol") return depth > 0 && typeof value !== "number";
+    if (this.program.isRoom(value)) return true;
+    const parts = depth < INERT_DEPTH && !types.isProxy(value) ? entriesOf(value).map(([, part]) => part) : [];
+    return parts.some(hasIdentity) && parts.every((part) => this.#isInert(part, depth + 1));
+  }
+
+  /** Returns whether a value holds an object or a callback of a room, through which it can act on that. @param {any} value @returns {boolean} */
+  #leadsToRoom(value, depth = 0) {
+    if (typeof value === "function")
+      return this.classes.closures.siteOf(textOf(value)).homes.some(({ library }) => !library);
+    if (typeof value !== "object" || !value || types.isProxy(value) || this.program.names.has(value)) return false;
+    return (
+      this.program.isRoom(value) ||
+      (depth < INERT_DEPTH && entriesOf(value).some(([, part]) => this.#leadsToRoom(part, depth + 1)))
+    );
+  }
+
+  /** Returns the purpose of a field, if the game's code shows that it is less than that of its object. @param {Visit} visit @param {Root} root @param {unknown} key */
+  #purposeOf({ value, purpose }, root, key) {
+    const uses = typeof key === "string" && !types.isMap(value) ? this.fields.get(key) : undefined;
+    // A library may read the fields of a record that is passed to it.
+    if (
+      purpose === "log" ||
+      !uses ||
+      (isRecord(value) && root.uses.some(({ isPassed, node }) => isPassed && node.type === "Identifier"))
+    )
+      return purpose;
+    if (!this.#purposes.has(String(key))) this.#purposes.set(String(key), purposeOf(uses));
+    const own = /** @type {Visit["purpose"]} */ (this.#purposes.get(String(key)));
+    return own === "match" ? purpose : own;
+  }
+
+  /** Returns whether a move would lose a changed entry. @param {Visit} visit @param {Root} root @param {any} key @param {any} part */
+  #isLoss(visit, root, key, part) {
+    const purpose = this.#purposeOf(visit, root, key);
+    if (this.#isInert(part) || (typeof part === "number" && ID_FIELD.test(String(key)))) return false;
+    if (visit.isInLibrary) {
+      const isOfGame = (/** @type {any} */ Class) =>
+        this.program.routes.get(Class)?.some(({ user }) => user && !user.library);
+      const isAdded =
+        ["array", "Map", "Set"].includes(kindOf(visit.value)) && (isRecord(part) || isOfGame(part?.constructor));
+      return purpose === "match" && isAdded;
+    }
+    return purpose === "match" || this.#leadsToRoom(part);
+  }
+
+  /** Returns the path of the first change under a variable that a move would lose. @param {Root} root @param {any} value its present value @param {Set<unknown>} seen @param {boolean} isBirth */
+  #changeUnder(root, value, seen, isBirth) {
+    const isReplaced = !Object.is(value, root.first) && !this.#isInert(value);
+    if (isReplaced && root.purpose === "match") return root.name;
+    const isOnlyPassed = !root.uses.some(({ isWrite, isMethodCall }) => isWrite || isMethodCall);
+    /** @type {string | undefined} */
+    let found;
+    /** @type {Visit[]} */
+    const queue = [{ value, path: root.name, purpose: root.purpose, isInLibrary: false }];
+    for (const visit of queue) {
+      const { value: object, path } = visit;
+      if (isBirth && typeof object === "function") this.#born.add(object);
+      if (typeof object !== "object" || !object || seen.has(object) || seen.size > VALUES_MAX || types.isProxy(object))
+        continue;
+      seen.add(object);
+      if (keyedByIds.has(object) || this.program.isRoomData(object) || this.#ownerOf(object) === "ignored") continue;
+      visit.isInLibrary ||= this.#ownerOf(object) === "library";
+      const now = ArrayBuffer.isView(object) ? bytesOf(object) : entriesOf(object);
+      if (!this.#first.has(object)) this.#first.set(object, Buffer.isBuffer(now) ? Buffer.from(now) : now);
+      const first = /** @type {any} */ (this.#first.get(object));
+      if (Buffer.isBuffer(now)) {
+        if (visit.purpose === "match" && !visit.isInLibrary && !now.equals(first)) found ??= path;
+        continue;
+      }
+      const isList = Array.isArray(object) || types.isSet(object);
+      const stepTo = (/** @type {any} */ key) =>
+        isList || types.isMap(object) || /^\d/.test(key) ? `${path}[…]` : `${path}.${key}`;
+      const lost = !isBirth && changesBetween(first, now).find(([key, part]) => this.#isLoss(visit, root, key, part));
+      if (lost) found ??= stepTo(lost[0]);
+      // A room that changes an element of a constant list holds that element, and so saves it.
+      for (const [key, part] of isList && isOnlyPassed && first.length > 0 ? [] : now) {
+        if (!hasIdentity(part)) continue;
+        const purpose = this.#purposeOf(visit, root, key);
+        // An entry of a cache does not change. One that does is an object of the match, which was made at its first use.
+        const isEntry = purpose === "cache" && !visit.isInLibrary && (types.isMap(object) || !this.fields.has(key));
+        queue.push({
+          value: part,
+          path: stepTo(key),
+          purpose: isEntry ? "match" : purpose,
+          isInLibrary: visit.isInLibrary,
+        });
+      }
+    }
+    return found;
+  }
+
+  /** @param {boolean} [isBirth] whether an `onCreate` has just run */
+  #look(isBirth = false) {
+    const begin = performance.now();
+    const seen = new Set();
+    /** @type {Map<unknown, import("./inspect.cjs").Scope[]>} */
+    const scopes = new Map();
+    this.#changes = this.#roots.flatMap((root) => {
+      const { home, path, uses, first, name } = root;
+      let value = first;
+      if (path.length > 0 && uses.some(({ isReplacement }) => isReplacement)) {
+        if (!scopes.has(home)) scopes.set(home, scopesOf(home.code).scopes);
+        const holder = scopeWith(scopes.get(home) ?? [], path[0])?.object ?? { [path[0]]: home.code };
+        value = path.reduce((outer, key) => outer?.[key], holder);
+      }
+      const changed = this.#changeUnder(root, value, seen, isBirth);
+      return changed ? [{ variable: name, path: changed }] : [];
+    });
+    const end = performance.now();
+    this.#nextLookAt = isBirth ? 0 : end + REST_FACTOR * (end - begin);
+  }
+
+  /** Notes the callbacks that an `onCreate` has given to the process. */
+  noteBirth() {
+    this.#look(true);
+  }
+
+  /**
+   * Returns what a move would lose, in the words of a warning.
+   *
+   * @param {Set<string>} leaveOut
+   * @param {any[]} objects all that the room's save holds
+   * @param {boolean} isFinal whether the room is about to move
+   */
+  obstacle(leaveOut, objects, isFinal) {
+    if (isFinal || performance.now() >= this.#nextLookAt) this.#look();
+    const isKey = (/** @type {any} */ table) => (/** @type {any} */ one) =>
+      table.has(one) && !this.classes.infoOf(one).tables.includes(table);
+    const weak = this.#roots.filter(
+      ({ first, purpose }) =>
+        purpose === "match" && (types.isWeakMap(first) || types.isWeakSet(first)) && objects.some(isKey(first)),
+    );
+    const change = [...this.#changes, ...weak.map(({ name }) => ({ variable: name, path: name }))].find(
+      ({ variable, path }) => !leaveOut.has(variable) && !leaveOut.has(path.replace(/\[….*/, "")),
+    );
+    return (
+      change &&
+      `${change.path} has changed, and belongs to a module, so the next process would not have it. Keep that data in a field of the room, or name '${change.variable}' in 'leaveOut' to accept the loss`
+    );
+  }
+
+  /**
+   * Returns whether a value began as a constant, and has been changed by the game since. It is data of the room that holds it then.
+   *
+   * @param {any} value
+   * @param {unknown} key the name under which the room holds it
+   * @returns {boolean}
+   */
+  isChangedConstant(value, key, depth = 0) {
+    const { firstEntries, routes } = this.program;
+    const first = firstEntries.get(value);
+    if (!first || depth > INERT_DEPTH || keyedByIds.has(value) || first.some(([, part]) => typeof part === "function"))
+      return false;
+    const { parent, key: step, user, role } = routes.get(value)?.[0] ?? {};
+    const isElement = parent && step === undefined;
+    const isData =
+      ["record", "array"].includes(kindOf(value)) || (isElement && this.#ownerOf(value) === "game") || depth > 0;
+    if (
+      !isData ||
+      role ||
+      user?.library ||
+      this.#ownerOf(value) !== "game" ||
+      (depth === 0 && !this.#isOfConstant(parent))
+    )
+      return false;
+    const { written } = this.classes.facts;
+    const isByGame = (/** @type {[any, any]} */ [name]) =>
+      written.has(name) ||
+      written.has(`this.${name}`) ||
+      written.has(`${String(key)}[]`) ||
+      (typeof name === "number" && first.length > 0);
+    const now = entriesOf(value);
+    return (
+      changesBetween(first, now).some(isByGame) ||
+      now.some(([name, part]) => hasIdentity(part) && this.isChangedConstant(part, name, depth + 1))
+    );
+  }
+
+  /** Returns whether the parts of a value are constants, and no parts of a service. @param {any} parent @returns {boolean} */
+  #isOfConstant(parent) {
+    if (parent === undefined || typeof parent === "function") return true;
+    const [route] = this.program.routes.get(parent) ?? [];
+    const isElement = route?.parent && route.key === undefined;
+    return (
+      (kindOf(parent) !== "class instance" || isElement) && !route?.user?.library && this.#isOfConstant(route?.parent)
+    );
+  }
+}
+
+module.exports = { Outside };

@@ -1,0 +1,154 @@
+// What all closures with the same text have in common: the variables that they name, and where in the program they are written.
+"use strict";
+
+const { outer, targetOf } = require("./expressions.cjs");
+const { placeOf } = require("./facts.cjs");
+const { digestOf } = require("./source.cjs");
+const { Syntax, enclosing, isClass, isFunction, thisScopeOf } = require("./syntax.cjs");
+const { listAt } = require("./values.cjs");
+
+/** @typedef {import("./home.cjs").Home} Home */
+/** @typedef {import("./syntax.cjs").Node} Node */
+/**
+ * `id` is the name of the function that declares a variable. If a minifier may have chosen the variable's name, it is the
+ * variable's exact place, which begins with `~`. `position` tells variables of the same name apart within one build.
+ *
+ * @typedef {{ isMutable: boolean, id: string, position: number }} Declaration
+ */
+/**
+ * @typedef {object} Place
+ * @property {string} form the digest of the closure's code
+ * @property {string} [exact] its exact place, if its code names variables whose names mean nothing in another release
+ * @property {string[]} holders the fields and variables that are given the closure or its timer, as in `this.turn = setTimeout(HERE)`
+ * @property {Map<string, Declaration>} variables those that it captures
+ */
+
+/** The closures in each home, by their text. @type {WeakMap<Home, Map<string, Node[]>>} */
+const closuresByHome = new WeakMap();
+
+/** @param {Home} home */
+function closuresIn(home) {
+  if (!closuresByHome.has(home)) {
+    const closures = new Map();
+    closuresByHome.set(home, closures);
+    try {
+      for (const node of home.syntax.functions()) listAt(closures, home.syntax.functionText(node)).push(node);
+    } catch {
+      // A library that cannot be parsed has no closure that can move. `Program.unreadable` reports the game's own code.
+    }
+  }
+  return /** @type {Map<string, Node[]>} */ (closuresByHome.get(home));
+}
+
+/** Returns a place that another release has only if the whole function around it is unchanged. @param {Home} home @param {Node} node */
+function exactPlaceOf(home, node) {
+  const around = enclosing(node, isFunction) ?? home.syntax.root;
+  const name = placeOf(home, node);
+  return `~${home.isStable(name) ? name : ""} ${home.formOf(around)} ${node.index - around.index}`;
+}
+
+/** @param {Home} home @param {Node} closure */
+function holderOf({ syntax }, closure) {
+  let node = outer(closure);
+  while (node.role === "arguments" && !targetOf(syntax, node)) node = outer(node.parent);
+  return targetOf(syntax, node);
+}
+
+/** @param {Home} home @param {Node[]} nodes closures with the same text @returns {Place} */
+function placeOfClosures(home, nodes) {
+  const { syntax } = home;
+  const free = nodes.flatMap((node) => syntax.freeIn(node));
+  /** @type {Place["variables"]} */
+  const variables = new Map();
+  for (const identifier of free) {
+    const binding = syntax.bindings.get(identifier);
+    if (!binding) continue;
+    const [declaration] = binding.identifiers;
+    const id = home.library
+      ? ""
+      : home.isStable(binding.name)
+        ? placeOf(home, declaration)
+        : exactPlaceOf(home, declaration);
+    const other = variables.get(binding.name);
+    const isMutable = syntax.isMutable(binding) || Boolean(other?.isMutable);
+    // The same text in two functions captures one of two variables, and nothing shows which.
+    variables.set(
+      binding.name,
+      other && other.position !== declaration.index
+        ? { isMutable, id: other.id, position: 0 }
+        : { isMutable, id, position: declaration.index },
+    );
+  }
+  return {
+    form: home.formOf(nodes[0]),
+    exact: home.library || free.every(({ name }) => home.isStable(name)) ? undefined : exactPlaceOf(home, nodes[0]),
+    holders: nodes.map((node) => holderOf(home, node)).filter(Boolean),
+    variables,
+  };
+}
+
+class Site {
+  /** The variables that it takes from the code around it. @type {string[]} */
+  names = [];
+  /** Those that it assigns. @type {Set<string>} */
+  assigned = new Set();
+  isArrow = false;
+  /** Whether it takes `this` from the code around it. */
+  usesThis = false;
+  /** Whether it can only be evaluated where it is written. */
+  needsOuter = false;
+  /** Why it cannot be parsed. @type {string | undefined} */
+  error;
+  /** @type {Map<Home, Place>} */
+  #places = new Map();
+
+  /** @param {string} text @param {import("./program.cjs").Program} program */
+  constructor(text, program) {
+    this.text = text;
+    this.digest = digestOf(text);
+    this.homes = [...program.homes.values()].filter((home) => home.text.includes(text) && closuresIn(home).has(text));
+    try {
+      this.#read(new Syntax(text));
+    } catch (error) {
+      this.error = /** @type {Error} */ (error).message;
+    }
+  }
+
+  /** @param {Syntax} syntax */
+  #read(syntax) {
+    const free = syntax.freeIn();
+    const inherited = syntax.nodes.filter((node) => !thisScopeOf(node));
+    this.names = [...new Set(free.map(({ name }) => name))];
+    this.assigned = new Set(free.filter((one) => syntax.assigned.has(one)).map(({ name }) => name));
+    this.isArrow = syntax.root.type === "ArrowFunctionExpression";
+    this.usesThis = inherited.some(({ type }) => type === "ThisExpression" || type === "Super");
+    this.needsOuter =
+      isClass(syntax.root) ||
+      inherited.some((node) => node.name === "arguments" && syntax.bindings.has(node)) ||
+      syntax.nodes.some(({ type }) => ["Super", "ImportExpression", "MetaProperty"].includes(type));
+  }
+
+  /** Returns what a home says about the closure, if that is written in it. @param {Home} home */
+  placeIn(home) {
+    const nodes = closuresIn(home).get(this.text);
+    if (nodes && !this.#places.has(home)) this.#places.set(home, placeOfClosures(home, nodes));
+    return this.#places.get(home);
+  }
+}
+
+/**
+ * Returns the text of the closure in a home that a save names, or nothing if this release has changed it.
+ *
+ * @param {Home} home
+ * @param {{ digest: string, length: number, form?: string, exact?: string }} saved
+ * @param {boolean} isSameBuild
+ */
+function findClosure(home, { digest, length, form, exact }, isSameBuild) {
+  const isIt = (/** @type {[string, Node[]]} */ [text, nodes]) => {
+    if (isSameBuild || home.library) return text.length === length && digestOf(text) === digest;
+    return exact ? nodes.some((node) => exactPlaceOf(home, node) === exact) : home.formOf(nodes[0]) === form;
+  };
+  return [...closuresIn(home)].find(isIt)?.[0];
+}
+
+module.exports = { Site, findClosure };

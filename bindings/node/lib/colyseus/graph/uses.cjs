@@ -1,0 +1,219 @@
+// Decides from the game's code what a variable of a module is to a room: a constant, a log, a cache, scratch space, or a part of
+// the match. Only the last is lost in a move. Where the code does not show which it is, it counts as a part of the match.
+"use strict";
+
+const {
+  TAKES,
+  VISITS,
+  calleeOf,
+  isChecked,
+  isDiscarded,
+  keyOf,
+  outer,
+  storeOf,
+  targetOf,
+} = require("./expressions.cjs");
+const { placeOf } = require("./facts.cjs");
+const { contains, enclosing, isFunction } = require("./syntax.cjs");
+const { listAt } = require("./values.cjs");
+
+const READS = new Set([
+  ...VISITS,
+  "get",
+  "at",
+  "has",
+  "includes",
+  "indexOf",
+  "slice",
+  "concat",
+  "join",
+  "keys",
+  "values",
+  "entries",
+  "reduce",
+]);
+/** The calls that do not change their arguments. */
+const INSPECTS =
+  /^(keys|values|entries|from|stringify|isArray|structuredClone|send|broadcast|log|min|max|String|Number)$/;
+const ALIASES_MAX = 3;
+
+/** @typedef {import("./home.cjs").Home} Home */
+/** @typedef {import("./syntax.cjs").Node} Node */
+/**
+ * One mention of a variable or field, with the members and calls that follow it.
+ *
+ * @typedef {object} Use
+ * @property {Home} home
+ * @property {Node} node the whole chain
+ * @property {boolean} isRead whether the room's code goes on with what it has read. An awaited answer is that of a service.
+ * @property {boolean} isWrite
+ * @property {boolean} isReplacement whether it assigns the variable or field itself
+ * @property {boolean} isPassed whether other code gets it, and so may change it
+ * @property {boolean} isMethodCall whether it calls a method that containers do not have
+ * @property {boolean} isChecked
+ * @property {boolean} isReset whether it replaces what was there
+ * @property {Node[]} aliases the uses of the local variables that get its value
+ * @property {import("./expressions.cjs").Store} [store]
+ * @property {string} [field] the field that gets the whole value
+ */
+
+/** Returns the uses of the local variables that a chain's value, or its elements, are given to. @param {Home} home @param {Node} chain @param {Node[]} calls */
+function aliasesOf({ syntax }, chain, calls) {
+  const { parent, role } = chain;
+  const visitors = calls
+    .filter((call) => VISITS.has(calleeOf(call)))
+    .flatMap((call) => call.arguments[0]?.params?.[0] ?? []);
+  const patterns =
+    role === "init" ? [parent.id] : role === "right" && /^(ForOf|Assignment)/.test(parent.type) ? [parent.left] : [];
+  const bindings = [...visitors, ...patterns.filter(({ type }) => type !== "MemberExpression")].flatMap((pattern) =>
+    syntax.within(pattern).flatMap((one) => syntax.bindings.get(one) ?? []),
+  );
+  return bindings.flatMap(({ references }) =>
+    references.filter((one) => one.isRead()).map(({ identifier }) => /** @type {Node} */ (identifier)),
+  );
+}
+
+/** @param {Home} home @param {Node} start @returns {Use} */
+function useOf(home, start, depth = 0) {
+  const { syntax } = home;
+  let node = outer(start);
+  /** @type {Node[]} */
+  const calls = [];
+  while (node.role === "object" || (node.role === "callee" && node.parent.type === "CallExpression")) {
+    if (node.role === "callee") calls.push(node.parent);
+    node = outer(node.parent);
+  }
+  const { parent, role } = node;
+  const methods = calls.map(calleeOf);
+  const isAssigned = (role === "left" && parent.type === "AssignmentExpression") || parent?.type === "UpdateExpression";
+  const store = isAssigned ? storeOf(syntax, parent) : calls.length === 1 ? storeOf(syntax, calls[0]) : undefined;
+  const aliases = depth < ALIASES_MAX ? aliasesOf(home, node, calls) : [];
+  const further = aliases.filter((one) => !contains(one, start)).map((one) => useOf(home, one, depth + 1));
+  const isCopy = methods.some((name) => ["slice", "concat", "map", "filter"].includes(name));
+  const changes =
+    !isCopy &&
+    methods.some((name) => /^(push|pop|shift|unshift|splice|sort|reverse|fill|set|add|delete|clear)$/.test(name));
+  const hasCallback = calls.some((call) => READS.has(calleeOf(call)) && call.arguments.some(isFunction));
+  const isAwaited =
+    parent?.type === "AwaitExpression" ||
+    methods.includes("then") ||
+    methods.includes("catch") ||
+    (calls.length > 0 &&
+      !methods.every((name) => READS.has(name)) &&
+      (role === "body" || parent?.type === "ReturnStatement") &&
+      enclosing(node, isFunction)?.async);
+  const isUnused = isAssigned
+    ? parent.operator === "=" || isDiscarded(parent)
+    : parent?.operator === "delete" ||
+      (calls.length > 0 && (isDiscarded(node) || (methods.at(-1) === "push" && node === outer(calls.at(-1) ?? node))));
+  const field = node === outer(start) && role !== "init" ? targetOf(syntax, node) : "";
+  const lookups = [node, ...calls.filter((call) => TAKES.has(calleeOf(call)))];
+  return {
+    home,
+    node,
+    isRead: !isAwaited && !field && (hasCallback || !isUnused),
+    isWrite:
+      isAssigned ||
+      changes ||
+      parent?.operator === "delete" ||
+      further.some(({ isWrite, node: one }) => isWrite && one.type !== "Identifier"),
+    isReplacement: isAssigned && node === start,
+    isPassed:
+      (role === "arguments" && !INSPECTS.test(calleeOf(parent))) ||
+      parent?.type === "ReturnStatement" ||
+      role === "elements" ||
+      (role === "body" && !isDiscarded(node)) ||
+      further.some(({ isPassed }) => isPassed),
+    isMethodCall: methods.some((name) => !READS.has(name)) || further.some(({ isMethodCall }) => isMethodCall),
+    isChecked:
+      methods.includes("has") ||
+      parent?.operator === "in" ||
+      lookups.some((one) => isChecked(syntax, one)) ||
+      (node === start && isInTest(node)),
+    isReset: isAssigned
+      ? parent.operator === "=" && (!node.computed || node.property.type === "Literal")
+      : (isDiscarded(node) && ["clear", "fill", "copy", "setZero"].includes(methods[0])) ||
+        (role === "arguments" && isDiscarded(parent) && node === start),
+    aliases,
+    store,
+    field,
+  };
+}
+
+/** @param {Node} node */
+const isInTest = (node) => enclosing(node, (one) => one.role === "test" || isFunction(one))?.role === "test";
+
+/** Returns whether a function looks something up, and stores a fresh value if it is missing. @param {Use[]} uses those of one function */
+function fillsOnMiss(uses) {
+  const mentions = uses.flatMap(({ node, aliases }) => [node, ...aliases]);
+  const isFresh = (/** @type {Node} */ value) =>
+    value.type !== "Literal" && !mentions.some((one) => one !== value && contains(value, one));
+  const isFill = (/** @type {Use} */ { store }) =>
+    store?.value && !store.isUpdate && isFresh(store.value) && !["push", "unshift"].includes(calleeOf(store.node));
+  return uses.some((use) => use.isChecked) && uses.some(isFill) && !uses.some(({ store }) => store?.isUpdate);
+}
+
+/**
+ * Returns what something is to the game.
+ *
+ * @param {Use[]} uses
+ * @returns {"log" | "cache" | "scratch" | "match"} a log is never read back, a cache is filled when a lookup fails, and scratch space is overwritten before each use
+ */
+function purposeOf(uses) {
+  /** @type {Map<string, Use[]>} */
+  const byFunction = new Map();
+  for (const use of uses)
+    listAt(byFunction, `${use.home.name} ${placeOf(use.home, use.node).replace(/>+$/, "")}`).push(use);
+  const readers = [...byFunction.values()].filter((own) => own.some(({ isRead }) => isRead));
+  if (readers.length === 0) return "log";
+  const others = readers.filter((own) => !fillsOnMiss(own));
+  if (others.length < readers.length && others.every((own) => own.some(({ isChecked }) => isChecked))) return "cache";
+  return readers.every(([first]) => first.isReset && !isConditional(first.node)) ? "scratch" : "match";
+}
+
+/** @param {Node} node */
+const isConditional = (node) =>
+  enclosing(node, (one) => isFunction(one) || one.type === "IfStatement")?.type === "IfStatement";
+
+/**
+ * Returns how the game's code uses each variable of a module and each static field, and each field by its name.
+ *
+ * @param {Home[]} homes
+ */
+function usesIn(homes) {
+  /** `path` leads from a variable of `home` to the value. @type {Map<unknown, { name: string, first: any, home: Home, path: string[], uses: Use[] }>} */
+  const variables = new Map();
+  /** @type {Map<string, Use[]>} */
+  const fields = new Map();
+  for (const home of homes) {
+    for (const node of home.syntax.nodes.slice(1)) {
+      const key = node.type === "MemberExpression" ? keyOf(node) : undefined;
+      if (key !== undefined) listAt(fields, key).push(useOf(home, node));
+      if (key === undefined && !(home.syntax.bindings.has(node) && !home.syntax.bindings.get(node))) continue;
+      const holder = key === undefined ? undefined : home.resolve(node.object);
+      const isStatic =
+        typeof holder?.value === "function" && homes.some(({ code }) => code === holder.value) && key !== "prototype";
+      const found =
+        key === undefined || holder?.isModule
+          ? home.resolve(node)
+          : isStatic && (home.resolve(node) ?? { value: undefined, name: `${holder.name}.${key}`, isModule: false });
+      if (!found || found.isModule || typeof found.value === "function") continue;
+      const identity =
+        typeof found.value === "object" && found.value
+          ? found.value
+          : `${found.name} in ${holder ? "" : home.script.url}`;
+      if (!variables.has(identity))
+        variables.set(identity, {
+          name: found.name,
+          first: found.value,
+          home,
+          path: home.syntax.within(node).flatMap((one) => (one.type === "Identifier" ? [one.name] : [])),
+          uses: [],
+        });
+      variables.get(identity)?.uses.push(useOf(home, node));
+    }
+  }
+  return { variables: [...variables.values()], fields };
+}
+
+module.exports = { purposeOf, usesIn };

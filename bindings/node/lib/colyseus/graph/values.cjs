@@ -1,0 +1,45 @@
+// Looks at living values without running code of the game.
+"use strict";
+
+const { types } = require("node:util");
+
+/** @param {unknown} value */
+const hasIdentity = (value) =>
+  typeof value === "object" ? value !== null : typeof value === "function" || typeof value === "symbol";
+
+/** Returns the fields of an object without calling a getter. @param {object} object @returns {Array<[string, any]>} */
+const dataOf = (object) => Object.keys(object).map((key) => [key, Object.getOwnPropertyDescriptor(object, key)?.value]);
+
+/** Returns whether a value is an object without a class. Under Jest, `Object` itself exists twice. @param {any} value */
+function isRecord(value) {
+  if (typeof value !== "object" || value === null || types.isProxy(value)) return false;
+  const prototype = Object.getPrototypeOf(value);
+  return prototype === null || Object.getPrototypeOf(prototype) === null;
+}
+
+/** Returns the entries of a map, the elements of a list with their positions, or the fields of any other object. @param {any} object @returns {Array<[any, any]>} */
+function entriesOf(object) {
+  if (types.isMap(object)) return [...Map.prototype.entries.call(object)];
+  if (types.isSet(object)) return Array.from(Set.prototype.values.call(object), (element, at) => [at, element]);
+  if (ArrayBuffer.isView(object)) return [];
+  return Array.isArray(object) ? dataOf(object).map(([key, element]) => [Number(key), element]) : dataOf(object);
+}
+
+/** Returns the kind of a value in the words of a warning, or "" for null and undefined. @param {any} value */
+function kindOf(value) {
+  if (value === null || value === undefined) return "";
+  if (typeof value !== "object") return typeof value;
+  if (Array.isArray(value)) return "array";
+  if (types.isMap(value)) return "Map";
+  if (types.isSet(value)) return "Set";
+  if (types.isDate(value)) return "Date";
+  return isRecord(value) ? "record" : "class instance";
+}
+
+/** Returns the list under a key of a map, which is made if it is missing. @template K, V @param {Map<K, V[]>} map @param {K} key */
+function listAt(map, key) {
+  if (!map.has(key)) map.set(key, []);
+  return /** @type {V[]} */ (map.get(key));
+}
+
+module.exports = { dataOf, entriesOf, hasIdentity, isRecord, kindOf, listAt };

@@ -1,0 +1,48 @@
+// Lets the game fix a restored room whose data does not fit this release, or refuses the room.
+"use strict";
+
+const SHOWN_MAX = 3;
+
+/** @typedef {import("../../colyseus.js").Difference} Difference */
+
+/** Throws unless the room fits or the game can fix it. @param {Difference[]} differences @param {import("./room-types.cjs").Plan} plan */
+function refuseMisfit(differences, { migrate }) {
+  if (differences.length === 0 || migrate) return;
+  throw new Error(`${summaryOf(differences)}. Give movable() a 'migrate' that fixes the room, or let its match finish`);
+}
+
+/** @param {Difference[]} differences */
+function summaryOf(differences) {
+  const shown = differences.slice(0, SHOWN_MAX).map(({ message }) => message);
+  const more = differences.length > SHOWN_MAX ? `; and ${differences.length - SHOWN_MAX} more` : "";
+  return `its data does not fit the next release: ${shown.join("; ")}${more}`;
+}
+
+/** Calls the game's `migrate`. @param {import("./match.cjs").Match} match @param {import("./graph/reader.cjs").Reader} reader @param {Difference[]} differences */
+async function migrate({ room, plan, activity, internals }, reader, differences) {
+  const { saved, cellsByName } = reader.variables;
+  const oldVariables = [...saved.values()]
+    .filter(([, value]) => reader.peek(value)?.kind?.name !== "function")
+    .map(([name, value]) => [name, reader.get(value)]);
+  reader.finish();
+  const oldFields = reader.restored().find(({ value }) => value === room)?.names ?? [];
+  const values = Object.fromEntries([...oldVariables, ...oldFields.map((name) => [name, room[name]])]);
+  const variables = {};
+  for (const [name, cells] of cellsByName) {
+    const set = (/** @type {unknown} */ value) => cells.forEach((cell) => (cell.value = value));
+    Object.defineProperty(variables, name, { get: () => cells[0].value, set, enumerable: true });
+  }
+  try {
+    await activity.run("migrate", () => plan.migrate?.(room, values, differences, Object.seal(variables)));
+  } catch (cause) {
+    throw new Error(
+      `${summaryOf(differences)}. 'migrate' has thrown: ${/** @type {any} */ (cause)?.message ?? cause}`,
+      { cause },
+    );
+  }
+  // The next release must not find them again.
+  for (const { kind, name, objects } of differences)
+    if (kind === "removed" && objects.includes(room) && internals.fieldsOfRoom(room).includes(name)) delete room[name];
+}
+
+module.exports = { migrate, refuseMisfit };

@@ -1,0 +1,96 @@
+// The second process of `testMove`: `node trial-process.cjs MODULE`. It loads a module of the game, and restores the saves that
+// `trial.cjs` sends it, without ever opening their rooms.
+// Invariant: whatever the game configures, this process joins no cluster, and listens only on free ports of the loopback address.
+"use strict";
+
+const { Server } = require("node:net");
+const { createRequire } = require("node:module");
+const { pathToFileURL } = require("node:url");
+
+/** How long a module that exports no room may take to call `attach`. */
+const ATTACH_MAX_MS = 10_000;
+
+const native = require("../native.cjs");
+native.NativeNode = new Proxy(native.NativeNode, {
+  construct: (NativeNode, [, ...rest]) => new NativeNode({ alone: true }, ...rest),
+});
+const { listen } = Server.prototype;
+Server.prototype.listen = function (/** @type {any[]} */ ...words) {
+  const callbacks = words.filter((word) => typeof word === "function");
+  return Reflect.apply(listen, this, [0, "127.0.0.1", ...callbacks]);
+};
+
+// These come after the changes above, because they take what they need when they are loaded.
+const { Arrival } = require("./arrival.cjs");
+const { PLAN, RoomTypes } = require("./room-types.cjs");
+const { unpack } = require("./saves.cjs");
+const { VARIABLE } = require("./trial.cjs");
+const { until } = require("./wait.cjs");
+const { messageOf } = require("./warn.cjs");
+
+const target = process.argv[2];
+process.argv.splice(1, 2, target);
+const loaded = import(pathToFileURL(target).href);
+loaded.catch(() => {});
+
+/** Returns Colyseus and this package in the form, ESM or CommonJS, that a class of room was made with. @param {any} Game */
+async function librariesFor(Game) {
+  const load = createRequire(target);
+  const core = load("@colyseus/core");
+  if (Game.prototype instanceof core.Room) return { core, moving: require("../../colyseus.cjs") };
+  // @ts-ignore: the game installs it
+  return { core: await import("@colyseus/core"), moving: await import("../../colyseus.mjs") };
+}
+
+/** Defines the room with a class that the module exports. Returns false if it has none. @param {import("./trial.cjs").Request} request */
+async function defineExported({ name, className, options }) {
+  const exported = await loaded;
+  const isRoom = (/** @type {any} */ value) => typeof value?.prototype?.allowReconnection === "function";
+  const all = [...new Set([exported, exported.default].flatMap((one) => Object.values(one ?? {})).filter(isRoom))];
+  const named = all.filter((one) => one.name === className);
+  const [Game] = [named.filter((one) => one[PLAN]), named, all].find((found) => found.length === 1) ?? [];
+  if (!Game) return false;
+  const { core, moving } = await librariesFor(Game);
+  let server = RoomTypes.latest?.fleet.server;
+  if (!server) {
+    const { ClusterDriver, ClusterPresence } = require("../../index.cjs");
+    const presence = new ClusterPresence();
+    server = new core.Server({ greet: false, presence, driver: new ClusterDriver(presence) });
+    moving.attach(server);
+  }
+  server.define(name, Game[PLAN] ? Game : moving.movable(Game, options));
+  return true;
+}
+
+/** Returns the fleet of this process when it has the type of room. @param {import("./trial.cjs").Request} request */
+async function fleetFor(request) {
+  const isDefined = () => RoomTypes.latest?.all().some(({ name }) => name === request.name);
+  await loaded;
+  if (!isDefined() && !(await defineExported(request)) && !(await until(isDefined, ATTACH_MAX_MS)))
+    throw new Error(`${target} neither defines the movable room '${request.name}' nor exports its class`);
+  const { fleet } = /** @type {InstanceType<typeof RoomTypes>} */ (RoomTypes.latest);
+  // A server that only exports itself has not set up its matchmaker yet.
+  if (!fleet.matchMaker.processId) await fleet.server.listen(0);
+  return fleet;
+}
+
+/** @param {import("./trial.cjs").Request} request @returns {Promise<import("./trial.cjs").Answer>} */
+async function answer(request) {
+  const fleet = await fleetFor(request);
+  const release = fleet.types.classesOf(request.name).program.digest;
+  if (!request.save) return { release };
+  const arrival = new Arrival(fleet);
+  try {
+    await arrival.create(request.save.roomId, unpack(request.save.bytes) ?? {});
+    await arrival.restore(request.save.bytes, true);
+  } finally {
+    await arrival.close();
+  }
+  return { release };
+}
+
+process.on("disconnect", () => process.kill(process.pid, "SIGKILL"));
+process.on("message", async (/** @type {any} */ message) => {
+  const result = await answer(message[VARIABLE]).catch((error) => ({ error: messageOf(error) }));
+  process.send?.({ [VARIABLE]: result });
+});

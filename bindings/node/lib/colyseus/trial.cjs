@@ -1,0 +1,97 @@
+// Has a second process restore a room's save, for `testMove`. That process has the modules of a game that has just started,
+// or those of another build. `trial-process.cjs` is its program.
+// Invariant: a second process never keeps the test's process alive, and ends with it.
+"use strict";
+
+const { fork } = require("node:child_process");
+const { createRequire } = require("node:module");
+const { resolve } = require("node:path");
+const { fileURLToPath } = require("node:url");
+const { within } = require("./wait.cjs");
+
+/** Is set in a second process, which starts no third one. */
+const VARIABLE = "QUORATE_TRIAL";
+const ANSWER_MAX_MS = 60_000;
+const OUTPUT_MAX = 2_000;
+
+/**
+ * @typedef {object} Request
+ * @property {string} name of the type of room
+ * @property {string} className
+ * @property {object} options those of `movable`, for a module that exports only the class
+ * @property {{ roomId: string, bytes: Buffer }} [save] Without it, the process only loads the game.
+ */
+/** @typedef {{ error?: string, release?: string }} Answer */
+
+/** @type {Map<string, SecondProcess>} */
+const processes = new Map();
+
+/** @param {string | URL} file */
+const pathOf = (file) => (String(file).startsWith("file:") ? fileURLToPath(file) : resolve(String(file)));
+
+/** Returns the program of the quorate that a build has installed, which may be another one than this. @param {string} target */
+function programFor(target) {
+  const name = "lib/colyseus/trial-process.cjs";
+  try {
+    return resolve(createRequire(target).resolve("quorate/package.json"), "..", name);
+  } catch {
+    return resolve(__dirname, "../..", name);
+  }
+}
+
+class SecondProcess {
+  #output = "";
+  /** @type {Promise<unknown>} */
+  #last = Promise.resolve();
+
+  /** Returns the process for a module, which is started once. @param {string} target */
+  static of(target) {
+    if (!processes.has(target)) processes.set(target, new SecondProcess(target));
+    return /** @type {SecondProcess} */ (processes.get(target));
+  }
+
+  /** @param {string} target */
+  constructor(target) {
+    this.target = target;
+    const env = Object.entries(process.env).filter(
+      ([name]) => !/^(QUORATE_(URL|DATA_DIR)|NODE_TEST_CONTEXT)$/.test(name),
+    );
+    this.child = fork(programFor(target), [target], {
+      env: { ...Object.fromEntries(env), [VARIABLE]: "1" },
+      // The loaders stay, so that the process can read TypeScript if this one can.
+      execArgv: process.execArgv.filter((word) => !/^--(test|inspect|watch)/.test(word)),
+      serialization: "advanced",
+      stdio: ["ignore", "ignore", "pipe", "ipc"],
+    });
+    this.child.stderr?.on("data", (text) => (this.#output = (this.#output + text).slice(-OUTPUT_MAX)));
+    for (const handle of /** @type {any[]} */ ([this.child, this.child.channel, this.child.stderr])) handle?.unref();
+    /** @type {Promise<Answer>} */
+    this.ended = new Promise((done) => {
+      const end = () => done({ error: `${target} has ended in a second process:\n${this.#output}` });
+      this.child.on("close", end).on("error", end);
+    });
+  }
+
+  /** @param {Request} request @returns {Promise<Answer>} */
+  ask(request) {
+    const exchange = async () => {
+      /** @type {(message: any) => void} */
+      let hear = () => {};
+      // The game may send messages of its own, as to PM2.
+      const answered = new Promise((done) => (hear = (message) => message?.[VARIABLE] && done(message[VARIABLE])));
+      this.child.on("message", hear).send({ [VARIABLE]: request }, () => {});
+      // Nothing else may keep the event loop alive meanwhile.
+      const alive = setInterval(() => {}, ANSWER_MAX_MS);
+      const answer = await within(Promise.race([answered, this.ended]), ANSWER_MAX_MS);
+      clearInterval(alive);
+      this.child.off("message", hear);
+      if (!answer) this.child.kill("SIGKILL");
+      return (
+        answer ?? { error: `a second process with ${this.target} does not answer within ${ANSWER_MAX_MS / 1000} s` }
+      );
+    };
+    return (this.#last = this.#last.then(exchange));
+  }
+}
+
+module.exports = { SecondProcess, VARIABLE, pathOf };
