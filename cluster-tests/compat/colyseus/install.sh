@@ -5,12 +5,15 @@ install_colyseus() { # install_colyseus <0.16|0.17|0.18>: makes it the current f
   local here=$root/cluster-tests/compat/colyseus cache=$target/colyseus/$1
   install_node "$cache" "$here/packages/$1.json" "$here"/*.mjs "$root/cluster-tests/compat/page/browser.mjs"
   cd "$cache" || exit 1
-  # A copy, so that `quorate/colyseus` finds the Colyseus of this folder.
-  rm -rf node_modules/quorate && mkdir node_modules/quorate || exit 1
-  cp -r "$root"/bindings/node/{package.json,*.?js,lib} node_modules/quorate/ || exit 1
+  # A copy, so that `quorate/colyseus` finds the Colyseus of this folder. QUORATE_TEST_SOURCE names another folder to copy.
+  rm -rf edits node_modules/quorate && mkdir node_modules/quorate || exit 1
+  cp -r "$here/edits" . && cp -r "${QUORATE_TEST_SOURCE:-$root/bindings/node}"/{package.json,*.?js,lib} node_modules/quorate/ || exit 1
 }
 
-install_released() { # in the folder of a line: the JavaScript of release 0.3.0, as the package `quorate-released`
-  mkdir -p node_modules/quorate-released &&
-    git -C "$root" archive b88e240:bindings/node | tar -x -C node_modules/quorate-released || exit 1
+install_released() { # in the folder of a line: the JavaScript of releases 0.3.0 and 0.4.0, as `quorate-released` and `quorate-0.4.0`
+  local release
+  for release in released:b88e240 0.4.0:ea5249e; do
+    mkdir -p "node_modules/quorate-${release%:*}" &&
+      git -C "$root" archive "${release#*:}:bindings/node" | tar -x -C "node_modules/quorate-${release%:*}" || exit 1
+  done
 }

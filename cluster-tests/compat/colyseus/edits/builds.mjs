@@ -1,0 +1,73 @@
+// Builds releases of the games as their authors would. A release is a folder with `server.mjs`, and a folder for each room type.
+import { copyFileSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import * as esbuild from "esbuild";
+
+/** As in the project template of Colyseus. */
+const OPTIONS = { target: "ES2022", experimentalDecorators: true, useDefineForClassFields: false };
+
+function write(path, text) {
+  mkdirSync(dirname(path), { recursive: true });
+  writeFileSync(path, text);
+}
+
+async function tsc(folder, module) {
+  const { default: ts } = await import("typescript");
+  // Checking would need the types of Colyseus, which take seconds to read.
+  const json = { ...OPTIONS, module, noCheck: true, noLib: true, types: [], rootDir: "src", outDir: "dist" };
+  const { options } = ts.convertCompilerOptionsFromJson(json, folder);
+  const sources = readdirSync(join(folder, "src"), { recursive: true }).filter((path) => path.endsWith(".ts"));
+  const roots = sources.map((path) => join(folder, "src", path));
+  ts.createProgram(roots, { ...options, noResolve: true }).emit();
+}
+
+async function minifyEach(folder) {
+  for (const name of readdirSync(folder, { recursive: true }).filter((path) => path.endsWith(".js"))) {
+    const path = join(folder, name);
+    write(path, (await esbuild.transform(readFileSync(path, "utf8"), { minify: true, format: "esm" })).code);
+  }
+}
+
+const bundle = (folder, minify) =>
+  esbuild.build({
+    absWorkingDir: folder,
+    entryPoints: ["src/index.ts"],
+    outfile: "dist/index.js",
+    bundle: true,
+    packages: "external",
+    platform: "node",
+    format: "esm",
+    minify,
+  });
+
+export const BUILDS = {
+  tsc: { compile: (folder) => tsc(folder, "ES2022") },
+  "tsc-commonjs": { isCommonJs: true, compile: (folder) => tsc(folder, "CommonJS") },
+  tsx: { entry: "src/index.ts", execArgv: ["--import", "tsx"] },
+  esbuild: { compile: (folder) => bundle(folder, false) },
+  "tsc-minified": {
+    isMinified: true,
+    compile: (folder) => tsc(folder, "ES2022").then(() => minifyEach(join(folder, "dist"))),
+  },
+  "esbuild-minified": { isMinified: true, compile: (folder) => bundle(folder, true) },
+};
+
+/** Builds a release from the sources of each room type, and returns the place of a process that runs it. */
+export async function buildRelease(folder, build, sourcesByType) {
+  const { compile, entry = "dist/index.js", execArgv, isCommonJs } = BUILDS[build];
+  write(join(folder, "package.json"), JSON.stringify({ name: "game", type: isCommonJs ? "commonjs" : "module" }));
+  // One process loads both releases, and tsx applies its options only to the files that are included.
+  write(join(folder, "tsconfig.json"), JSON.stringify({ compilerOptions: OPTIONS, include: ["../*/*/src"] }));
+  copyFileSync(join(import.meta.dirname, "server.mjs"), join(folder, "server.mjs"));
+  const types = {};
+  for (const [type, files] of Object.entries(sourcesByType)) {
+    for (const [path, text] of Object.entries(files))
+      write(
+        join(folder, type, path.startsWith("vendor/") ? path.replace("vendor", "node_modules") : `src/${path}`),
+        text,
+      );
+    await compile?.(join(folder, type));
+    types[type] = join(folder, type, entry);
+  }
+  return { file: join(folder, "server.mjs"), cwd: folder, execArgv, isCommonJs, types };
+}

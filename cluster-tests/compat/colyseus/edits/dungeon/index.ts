@@ -1,0 +1,2 @@
+export { DungeonRoom as Game } from "./DungeonRoom.js";
+export { DungeonState as State } from "./state.js";

@@ -1,0 +1,16 @@
+export enum Element {
+  Fire,
+  Ice,
+  Poison,
+}
+
+export const enum Phase {
+  Lobby,
+  Explore,
+  Boss,
+}
+
+export enum Stance {
+  Calm = "calm",
+  Angry = "angry",
+}

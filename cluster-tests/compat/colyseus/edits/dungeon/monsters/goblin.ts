@@ -1,0 +1,13 @@
+import { Monster } from "./monster.js";
+
+const stats = { kind: "goblin", bite: 3 };
+
+export class Goblin extends Monster {
+  constructor() {
+    super(stats);
+  }
+
+  cry() {
+    return "hee";
+  }
+}
