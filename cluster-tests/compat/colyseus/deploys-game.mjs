@@ -6,7 +6,8 @@ import { WebSocketTransport } from "@colyseus/ws-transport";
 
 const place = JSON.parse(process.argv[2]);
 const { ClusterDriver, ClusterPresence, Node } = await import(place.package ?? "quorate");
-const { attach, movable } = await import(`${place.package ?? "quorate"}/colyseus`);
+const { attach, movable, save } = await import(`${place.package ?? "quorate"}/colyseus`);
+const { Quest } = await import(place.quest ?? "./deploys-quest.mjs");
 const presence = new ClusterPresence(place.cluster);
 const node = new Node(presence);
 
@@ -135,6 +136,7 @@ const server = new Server({
 for (const Game of [Simple, Cards, Stuck, Slow, Patient, Hall])
   server.define(Game.name.toLowerCase(), movable(Game, { state: State }));
 if (!place.package) server.define("only", movable(Hall, { state: State, singleton: true }));
+server.define("quest", movable(Quest));
 server.define("plain", Cards);
 attach(server, place.attach);
 await server.listen(0, place.ip);
@@ -147,6 +149,14 @@ const methods = {
   match: (method, ...words) => matchMaker[method](...words),
   saved: async (roomId) => (await node.saved(`room:${roomId}`)) !== null,
   request: () => request,
+  /** Lets an hour pass for the timers of a room's clock, and saves the room. */
+  async passHour(roomId) {
+    const room = matchMaker.getLocalRoomById(roomId);
+    const { currentTime, delayed } = room.clock;
+    for (const timer of delayed) timer.elapsedTime += 3_600_000;
+    while (room.clock.currentTime === currentTime) await sleep(20);
+    await save(room);
+  },
   /** Stalls the connection of a room's first player in both directions, from the moment at which the room closes it. */
   delayAtClose(roomId, ms) {
     const { ref } = matchMaker.getLocalRoomById(roomId).clients[0];

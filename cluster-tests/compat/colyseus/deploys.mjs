@@ -1,6 +1,8 @@
 // Deploys that change the game or this package, and rooms that cannot move: `node deploys.mjs [part of a name]`.
-// The package `quorate-released` is release 0.3.0. Invariant: each case has a fleet of its own.
+// The package `quorate-released` is release 0.3.0, and `quorate-0.4.0` the one after it.
+// Invariant: each case has a fleet of its own.
 import assert from "node:assert/strict";
+import { readFileSync, writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import { Client } from "@colyseus/sdk";
@@ -9,6 +11,7 @@ import { Fleet, MIN_UPTIME_MS, Player, complaints } from "./moving-fleet.mjs";
 
 const PATIENCE_MS = 90_000;
 const RELEASED = { package: "quorate-released" };
+const RELEASE_0_4 = { package: "quorate-0.4.0" };
 const rooms = [];
 
 async function play(name, count, place, check) {
@@ -289,6 +292,59 @@ await play(
       const truth = await player.agrees();
       assert.deepEqual([truth.pid, truth.secret], [pid, secret]);
     }
+  },
+);
+
+/** Plays a turn of the quest and lets an hour pass. Checks that the room is in this process, and has all its earlier turns. */
+async function playQuest(player, side, turns) {
+  const upTo = (count, make) => Array.from({ length: Math.max(0, count) }, (_, at) => make(at + 1));
+  assert.deepEqual(await turn(player), {
+    pid: side.pid,
+    gold: 10 * turns,
+    hours: turns - 1,
+    wounds: upTo(turns, (number) => 5 * number).reverse(),
+    hasSword: true,
+    healed: upTo(turns - 2, (number) => [number, 10]),
+  });
+  await side.ask("passHour", player.roomId);
+}
+
+for (const [signal, how] of [
+  ["SIGTERM", "deploys"],
+  ["SIGKILL", "crashes"],
+])
+  await play(`a room goes from release 0.4.0 and back to it by ${how}`, 1, RELEASE_0_4, async (fleet, first) => {
+    const player = await enter(fleet, first, "quest");
+    let turns = 0;
+    await playQuest(player, first, ++turns);
+    await mature();
+    for (const place of [{ package: undefined }, RELEASE_0_4, { package: undefined }]) {
+      const [owner] = fleet.sides;
+      const { returns } = player;
+      const next = await add(fleet, place);
+      owner.signal(signal);
+      await until(() => player.returns > returns || player.left);
+      assert.equal(player.left, undefined);
+      await owner.ended;
+      await playQuest(player, next, ++turns);
+    }
+  });
+
+await play(
+  "a room of release 0.4.0 stays with a warning if the game's code has changed",
+  1,
+  { ...RELEASE_0_4, attach: { drainSeconds: 60 } },
+  async (fleet, old) => {
+    const source = readFileSync(new URL("deploys-quest.mjs", import.meta.url), "utf8");
+    const edited = source.replaceAll("gold", "coins").replace("pid, coins", "pid, gold: coins");
+    writeFileSync(new URL("deploys-quest-edited.mjs", import.meta.url), edited);
+    const player = await enter(fleet, old, "quest");
+    await playQuest(player, old, 1);
+    await add(fleet, { package: undefined, quest: "./deploys-quest-edited.mjs" });
+    old.signal("SIGTERM");
+    await until(() => player.drops > 0 || /Quest\) cannot move: (?!.*in time)/.test(old.output()));
+    await playQuest(player, old, 2);
+    assert.equal(player.drops, 0);
   },
 );
 finish();
