@@ -16,6 +16,10 @@ const WAIT_MAX_MS = 15_000;
 class Detours {
   /** Each with the time from which its client would reconnect. @type {Map<Stream, { roomId: string, sessionId: string, from: number }>} */
   #streams = new Map();
+  /** The players of each room that have called `client.reconnect()`, and have not connected yet. @type {WeakMap<object, Set<string>>} */
+  #reloads = new WeakMap();
+  /** The functions that `#watchReloads` has given to rooms. */
+  #watchers = new WeakSet();
 
   /** @param {import("./fleet.cjs").Fleet} fleet */
   constructor(fleet) {
@@ -43,6 +47,30 @@ class Detours {
     );
   }
 
+  /** Notes that the matchmaker has checked a player's token. A client's own retries do not ask it. @param {any} room @param {string} sessionId */
+  noteReload(room, sessionId) {
+    this.#reloads.set(room, (this.#reloads.get(room) ?? new Set()).add(sessionId));
+  }
+
+  /** Returns whether a player that connects now comes from `client.reconnect()`. @param {any} room @param {string} sessionId */
+  takeReload(room, sessionId) {
+    if (!room) return true;
+    this.#watchReloads(room);
+    return this.#reloads.get(room)?.delete(sessionId) ?? false;
+  }
+
+  /** Has a room that is not movable report its reloads. `hooks.cjs` does that for the others. @param {any} room */
+  #watchReloads(room) {
+    const { checkReconnectionToken } = room;
+    if (this.fleet.matches.has(room.roomId) || this.#watchers.has(checkReconnectionToken)) return;
+    room.checkReconnectionToken = (/** @type {string} */ token) => {
+      const sessionId = checkReconnectionToken.call(room, token);
+      if (sessionId) this.noteReload(room, sessionId);
+      return sessionId;
+    };
+    this.#watchers.add(room.checkReconnectionToken);
+  }
+
   /** @param {Stream} stream @param {{ roomId: string, sessionId: string, from: number }} player */
   add(stream, player) {
     if (stream.destroyed) return;
@@ -65,8 +93,11 @@ class Detours {
     if (!player || player.from > performance.now() || matches.get(player.roomId)?.frozen) return false;
     const room = matchMaker.getLocalRoomById(player.roomId);
     const client = internals.clientOn(room, player.sessionId, stream);
-    if (client) StandIns.of(internals, room).reroute(client, isReachable);
-    return client !== undefined;
+    if (!client) return false;
+    StandIns.of(internals, room).reroute(client, isReachable);
+    // The stand-ins answer for their own tokens, without the method that they have replaced.
+    this.#watchReloads(room);
+    return true;
   }
 }
 

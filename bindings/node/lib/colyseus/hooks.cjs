@@ -39,8 +39,10 @@ function interceptArrivals(match) {
   };
   room.checkReconnectionToken = (/** @type {string} */ token) => {
     const sessionId = checkReconnectionToken.call(room, seats.latestToken(token));
+    if (!sessionId) return sessionId;
     // After a reload of its page, a client is as young as after a join.
-    if (sessionId) match.joinedAt = performance.now();
+    match.joinedAt = performance.now();
+    match.fleet.router.detours.noteReload(room, sessionId);
     return sessionId;
   };
   internals.divertJoins(room, (client, { reconnectionToken, skipHandshake }, join) => {

@@ -20,9 +20,17 @@ const FLUSH_MS = 100;
 const REROUTE_MS = 2_500;
 
 /** @typedef {import("node:stream").Duplex} Duplex */
-/** @typedef {{ roomId: string, sessionId: string, token: string | null, isYoung: boolean }} Wish */
+/**
+ * @typedef {object} Wish
+ * @property {string} roomId
+ * @property {string} sessionId
+ * @property {string | null} token
+ * @property {boolean} isYoung whether the client may have begun to count its uptime with this request
+ * @property {boolean} isUnsure whether only the room's process can tell that
+ */
 /** @typedef {import("node:http").IncomingMessage} IncomingMessage */
 /** @typedef {{ node: string, isMovable: boolean }} Place */
+/** @typedef {{ node: string, from: number, isUnsure: boolean }} Forwarded */
 
 /** Parses the URL of a request for a room. Returns nothing for any other. @param {string} url @returns {Wish | undefined} */
 function wishOf(url) {
@@ -31,10 +39,11 @@ function wishOf(url) {
   const query = new URLSearchParams(url.slice(at + 1));
   const sessionId = query.get("sessionId");
   const token = query.get("reconnectionToken");
-  // Only the client's own retries say "true". After `client.reconnect()`, it counts its uptime anew.
-  return roomId && sessionId
-    ? { roomId, sessionId, token, isYoung: !token || query.get("skipHandshake") !== "true" }
-    : undefined;
+  if (!roomId || !sessionId) return undefined;
+  // A client keeps its uptime over its own retries. They say "true" in the JavaScript SDK, and "1" in the others.
+  // The JavaScript SDK also says "1" after `client.reconnect()` with a schema class, and then counts its uptime anew.
+  const skipHandshake = token && query.get("skipHandshake");
+  return { roomId, sessionId, token, isYoung: skipHandshake !== "true", isUnsure: skipHandshake === "1" };
 }
 
 /** @param {string | undefined} url one with a query @param {string} name @param {string} value */
@@ -55,7 +64,7 @@ class Router {
   #movable = new Map();
   /** The requests that have not reached their room yet. @type {Map<Duplex, Wish>} */
   #waiting = new Map();
-  /** The connections that this process forwards, each with the node of its room. @type {Map<Duplex, { node: string, from: number }>} */
+  /** The connections that this process forwards, each with the node of its room. @type {Map<Duplex, Forwarded>} */
   #forwarded = new Map();
   /** @type {Function[]} */
   listeners = [];
@@ -102,15 +111,19 @@ class Router {
   /** Has the players that this process forwards reconnect through another one, each as soon as it would. */
   async drain() {
     const { fleet } = this;
-    const isOld = () =>
-      this.#waiting.size === 0 && [...this.#forwarded.values()].every(({ from }) => from <= performance.now());
-    await until(() => fleet.hasCrashed || isOld(), Math.min(HOLD_MAX_MS, fleet.deadline - performance.now()), LOOK_MS);
+    const wait = (/** @type {() => boolean} */ isReady) =>
+      until(() => fleet.hasCrashed || isReady(), Math.min(HOLD_MAX_MS, fleet.deadline - performance.now()), LOOK_MS);
+    const young = () => [...this.#forwarded.values()].filter(({ from }) => from > performance.now());
+    await wait(() => this.#waiting.size === 0 && young().every(({ isUnsure }) => isUnsure));
     const socketsTo = (/** @type {string} */ owner) =>
       [...this.#forwarded].filter(([, { node }]) => node === owner).map(([socket]) => socket);
     const owners = new Set([...this.#forwarded.values()].map(({ node }) => node));
     await Promise.all(
       [...owners].map(async (node) => {
-        if (await this.detours.ask(node)) await until(() => socketsTo(node).length === 0, REROUTE_MS, LOOK_MS);
+        const hasAsked = await this.detours.ask(node);
+        // The owner reroutes those that it knows to be old, which ends this wait early.
+        await wait(() => young().every((player) => player.node !== node));
+        if (hasAsked) await until(() => socketsTo(node).length === 0, REROUTE_MS, LOOK_MS);
         else await Promise.all(socketsTo(node).map((socket) => fleet.inTurn(1, () => socket.destroy())));
       }),
     );
@@ -159,7 +172,7 @@ class Router {
         if (!socket.destroyed)
           this.#forwarded.set(
             socket.once("close", () => this.#forwarded.delete(socket)),
-            { node: place.node, from: matureAt(wish) },
+            { node: place.node, from: matureAt(wish), isUnsure: wish.isUnsure },
           );
         return;
       }
@@ -197,6 +210,7 @@ class Router {
 
   /**
    * Hands the request to a room of this process, as soon as that can take it. Returns false if the room is not here.
+   * It settles `isYoung` of the wish.
    *
    * @param {Wish} wish @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head
    */
@@ -224,6 +238,8 @@ class Router {
         // A player that joined now would hold the move up for 5 s.
         continue;
       }
+      const isReload = this.detours.takeReload(fleet.matchMaker.getLocalRoomById(roomId), sessionId);
+      if (wish.isUnsure) wish.isYoung = isReload;
       if (match) this.#noteMovable(socket, wish);
       this.#upgrade(request, socket, head);
       return true;
