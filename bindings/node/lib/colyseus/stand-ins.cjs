@@ -11,6 +11,8 @@ const [BROKEN, MAY_RECONNECT] = [1006, 4010];
 const [OPEN, CLOSED] = [1, 3];
 /** A stock client tries at least every 5 s. */
 const GRACE_MS = 8_000;
+/** A player that is back may send at once what `maxMessagesPerSecond` allows in so many seconds. */
+const QUEUED_S = 10;
 /** What a player may send before its reconnection is complete. A message counts with `OVERHEAD` bytes more. */
 const [EARLY_BYTES_MAX, OVERHEAD] = [1024 * 1024, 100];
 
@@ -129,6 +131,8 @@ class StandIns {
   absent = new Map();
   /** Is told of each client that has confirmed its token. Returns whether that has an older state. @type {(client: any) => boolean} */
   onConfirmed = () => false;
+  /** How many messages of each client do not count for the room's limit, because it may have queued them. @type {WeakMap<object, number>} */
+  #credits = new WeakMap();
 
   /** @param {Internals} internals @param {any} room */
   static of(internals, room) {
@@ -148,7 +152,16 @@ class StandIns {
     internals.divertJoins(room, (client, { reconnectionToken }, join) => {
       const waiting = this.waitingFor(reconnectionToken);
       const chosen = waiting?.sessionId === client.sessionId ? internals.revive(room, waiting, client) : client;
+      if (chosen === waiting) this.#credits.set(chosen, room.maxMessagesPerSecond * QUEUED_S);
       return reconnectionToken ? keepEarlyMessages(chosen.ref, () => join(chosen)) : join(chosen);
+    });
+    const handle = internals.divertMessages(room, (client, bytes) => {
+      const credit = this.#credits.get(client) ?? 0;
+      if (credit > 0) {
+        this.#credits.set(client, credit - 1);
+        internals.forgetRate(client);
+      }
+      handle(client, bytes);
     });
     internals.divertLeaves(room, (client, _, leave) => {
       if (this.#forget(client)) internals.countAsJoined(client);
