@@ -103,12 +103,32 @@ class Patient extends Simple {
   }
 }
 
+class Waiting extends Cards {
+  onDrop(client) {
+    this.allowReconnection(client, 30).catch(() => {});
+  }
+}
+
 class Hall extends Simple {
   autoDispose = false;
 
   async onCreate(...words) {
     await super.onCreate(...words);
     this.roomId = this.roomName;
+  }
+}
+
+class Racing extends Simple {
+  maxMessagesPerSecond = 100;
+  inputs = [];
+
+  async onCreate(...words) {
+    await super.onCreate(...words);
+    this.onMessage("steer", (_, number) => this.inputs.push(number));
+  }
+
+  turn() {
+    return { inputs: this.inputs };
   }
 }
 
@@ -133,11 +153,13 @@ const server = new Server({
   driver: new ClusterDriver(presence),
   isStandaloneMatchMaker: place.isStandalone,
 });
-for (const Game of [Simple, Cards, Stuck, Slow, Patient, Hall])
+for (const Game of [Simple, Cards, Stuck, Slow, Patient, Hall, Racing])
   server.define(Game.name.toLowerCase(), movable(Game, { state: State }));
 if (!place.package) server.define("only", movable(Hall, { state: State, singleton: true }));
 server.define("quest", movable(Quest));
 server.define("plain", Cards);
+server.define("unheld", movable(Cards, { state: State, holdSeats: false }));
+server.define("waiting", Waiting);
 attach(server, place.attach);
 await server.listen(0, place.ip);
 

@@ -31,8 +31,10 @@ async function play(name, count, place, check) {
   await fleet?.close();
 }
 
-async function join(address, roomId) {
-  const room = Object.assign(await new Client(address).joinById(roomId), { drops: 0, returns: 0, answers: [] });
+const join = async (address, roomId) => watch(await new Client(address).joinById(roomId));
+
+function watch(room) {
+  Object.assign(room, { drops: 0, returns: 0, answers: [] });
   room.onDrop(() => room.drops++);
   room.onReconnect(() => room.returns++);
   room.onLeave((code) => (room.left = code));
@@ -156,6 +158,86 @@ await play("the last message of a player who hears late of a move is delivered",
   assert.deepEqual([answer.pid, answer.card], [pid, 1]);
   await ended;
 });
+
+await play("with a longer queue, a client that sends at 60 Hz loses no input", 1, {}, async (fleet, old) => {
+  const stock = await enter(fleet, old, "racing");
+  const patient = await enter(fleet, old, "racing");
+  patient.reconnection.maxEnqueuedMessages = 600;
+  // They come back when the room plays again, with more messages than it allows in a second.
+  for (const player of [stock, patient]) player.reconnection.minDelay = 2_500;
+  await Promise.all([add(fleet), mature()]);
+  const sent = [];
+  const timer = setInterval(() => {
+    const number = sent.push(sent.length + 1);
+    for (const player of [stock, patient]) player.send("steer", number);
+  }, 1000 / 60);
+  try {
+    await end(old);
+    await until(() => [stock, patient].every(({ returns, left }) => returns || left));
+  } finally {
+    clearInterval(timer);
+  }
+  const received = async (player) => {
+    player.send("turn");
+    await until(() => player.answers.length > 0 || player.left);
+    assert.equal(player.left, undefined);
+    return player.answers.pop().inputs.sort((a, b) => a - b);
+  };
+  assert.deepEqual(await received(patient), sent);
+  assert.ok((await received(stock)).length < sent.length, "the default queue is too short");
+});
+
+/** Has a client reconnect with `skipHandshake=1`, as the SDKs for Unity, Haxe and C do. */
+function imitateOtherSdks({ connection }) {
+  const { reconnect } = connection;
+  connection.reconnect = (query) => reconnect.call(connection, { ...query, skipHandshake: 1 });
+}
+
+for (const name of ["plain", "unheld"])
+  await play(
+    `a player of another SDK stays in a ${name} room when two forwarders end in a row`,
+    3,
+    {},
+    async (fleet, owner, first, second) => {
+      const { roomId } = await owner.ask("create", name);
+      fleet.reroute([first]);
+      const player = await join(fleet.address, roomId);
+      imitateOtherSdks(player);
+      second.isDown = false;
+      first.signal("SIGTERM");
+      await until(() => player.returns > 0);
+      await turn(player);
+      owner.isDown = false;
+      second.kill();
+      await until(() => player.returns > 1 || player.left);
+      assert.equal(player.left, undefined);
+      assert.equal((await turn(player)).card, 2);
+    },
+  );
+
+for (const name of ["waiting", "cards"])
+  await play(
+    `a page that was reloaded stays in a ${name} room when its forwarder ends`,
+    2,
+    {},
+    async (fleet, owner, forwarder) => {
+      const before = await join(owner.address, (await owner.ask("create", name)).roomId);
+      await turn(before);
+      before.reconnection.enabled = false;
+      before.connection.close(4010);
+      fleet.reroute([forwarder]);
+      // With the class of the state, a new client says `skipHandshake=1` too. It does not reconnect for 5 s.
+      const reload = () => new Client(fleet.address).reconnect(before.reconnectionToken, before.state.constructor);
+      const player = watch(await until(() => reload().catch(() => undefined)));
+      assert.match(player.connection.url, /skipHandshake=1/);
+      await turn(player);
+      owner.isDown = false;
+      await end(forwarder);
+      await until(() => player.returns > 0 || player.left);
+      assert.equal(player.left, undefined);
+      assert.equal((await turn(player)).card, 3);
+    },
+  );
 
 await play("after a crash, a room goes on whole or is given up with a warning", 3, {}, async (fleet, owner, other) => {
   const [stuck, cards] = [await enter(fleet, owner, "stuck"), await enter(fleet, owner, "cards")];
