@@ -12,6 +12,8 @@ const HELD_MAX = 10_000;
 const OVERLAP_MS = 10_000;
 const LOCAL_TIMEOUT_MS = 5_000;
 
+/** @typedef {import("./internals.cjs").Room} Room */
+
 class Calls {
   #held = 0;
   #calledAt = -Infinity;
@@ -27,10 +29,12 @@ class Calls {
 
   /** Guards the methods that the room has from Colyseus. */
   watch() {
-    const { room } = this.match;
+    /** @type {Room} */
+    const room = this.match.room;
     for (const name of REMOTE_METHODS.filter((one) => room[one])) {
+      /** @type {Function} */
       const method = room[name];
-      /** @type {(...words: any[]) => unknown} */
+      /** @type {(...words: any[]) => any} */
       const guarded = (...words) => this.defer(guarded, name, words) ?? method.apply(room, words);
       room[name] = guarded;
     }

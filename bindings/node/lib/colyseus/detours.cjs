@@ -11,12 +11,13 @@ const LOOK_MS = 25;
 const [PACE_MS, PACED_MAX_MS] = [80, 1_500];
 const WAIT_MAX_MS = 15_000;
 
+/** @typedef {import("./internals.cjs").Room} Room */
 /** @typedef {import("node:stream").Duplex & { peer?: string }} Stream */
 
 class Detours {
   /** Each with the time from which its client would reconnect. @type {Map<Stream, { roomId: string, sessionId: string, from: number }>} */
   #streams = new Map();
-  /** The players of each room that have called `client.reconnect()`, and have not connected yet. @type {WeakMap<object, Set<string>>} */
+  /** The players of each room that have called `client.reconnect()`, and have not connected yet. @type {WeakMap<Room, Set<string>>} */
   #reloads = new WeakMap();
   /** The functions that `#watchReloads` has given to rooms. */
   #watchers = new WeakSet();
@@ -47,19 +48,19 @@ class Detours {
     );
   }
 
-  /** Notes that the matchmaker has checked a player's token. A client's own retries do not ask it. @param {any} room @param {string} sessionId */
+  /** Notes that the matchmaker has checked a player's token. A client's own retries do not ask it. @param {Room} room @param {string} sessionId */
   noteReload(room, sessionId) {
     this.#reloads.set(room, (this.#reloads.get(room) ?? new Set()).add(sessionId));
   }
 
-  /** Returns whether a player that connects now comes from `client.reconnect()`. @param {any} room @param {string} sessionId */
+  /** Returns whether a player that connects now comes from `client.reconnect()`. @param {Room} room @param {string} sessionId */
   takeReload(room, sessionId) {
     if (!room) return true;
     this.#watchReloads(room);
     return this.#reloads.get(room)?.delete(sessionId) ?? false;
   }
 
-  /** Has a room that is not movable report its reloads. `hooks.cjs` does that for the others. @param {any} room */
+  /** Has a room that is not movable report its reloads. `hooks.cjs` does that for the others. @param {Room} room */
   #watchReloads(room) {
     const { checkReconnectionToken } = room;
     if (this.fleet.matches.has(room.roomId) || this.#watchers.has(checkReconnectionToken)) return;

@@ -11,33 +11,37 @@ const { messageOf, warn } = require("./warn.cjs");
 /** How long a player that reconnects waits for the save of its new token. */
 const TOKEN_MAX_MS = 1_000;
 
+/** @typedef {import("./internals.cjs").Room} Room */
+/** @typedef {import("./internals.cjs").Client} Client */
 /** @typedef {import("./match.cjs").Match} Match */
 
 /** @param {Match} match */
 function interceptArrivals(match) {
-  const { room, seats, saver, activity, internals } = match;
+  const { seats, saver, activity, internals } = match;
+  /** @type {Room} */
+  const room = match.room;
   const { onJoin, onReconnect, checkReconnectionToken } = room;
   const hasHandshake = new Set();
-  room.onJoin = async (/** @type {any[]} */ ...words) => {
+  room.onJoin = async (...words) => {
     seats.join(words[0]);
     await activity.run("onJoin", () => onJoin?.apply(room, words));
     // The client gets its token only after this.
     await saver.save();
     match.joinedAt = performance.now();
   };
-  room.onReconnect = async (/** @type {any} */ client) => {
+  room.onReconnect = async (client) => {
     const isStandIn = seats.standIns.absent.has(client);
     const seat = seats.reconnect(client);
     const hasNewClasses = hasHandshake.delete(client.sessionId) && seat?.shape;
     if (hasNewClasses) seat.shape = undefined;
-    if (hasNewClasses) delete client.raw;
+    if (hasNewClasses) Reflect.deleteProperty(client, "raw");
     if (seat?.shape) new OlderClient(internals, room, match.shape, seat.shape).serve(client);
     await activity.run("onReconnect", () => onReconnect?.call(room, client));
     // The next owner would refuse a token that is in no save.
     if ((!isStandIn || hasNewClasses) && !(await within(saver.save(), TOKEN_MAX_MS))) seats.keepToken(client);
     seats.checkOpen(client);
   };
-  room.checkReconnectionToken = (/** @type {string} */ token) => {
+  room.checkReconnectionToken = (token) => {
     const sessionId = checkReconnectionToken.call(room, seats.latestToken(token));
     if (!sessionId) return sessionId;
     // After a reload of its page, a client is as young as after a join.
@@ -53,21 +57,23 @@ function interceptArrivals(match) {
 
 /** @param {Match} match */
 function interceptLeaves(match) {
-  const { room, seats, activity, internals } = match;
+  const { seats, activity, internals } = match;
+  /** @type {Room} */
+  const room = match.room;
   const { onDrop, onLeave, allowReconnection } = room;
   /** Clients whose leave has begun. */
   const left = new WeakSet();
-  const call = (/** @type {"onDrop" | "onLeave"} */ name, /** @type {any} */ client, /** @type {number} */ code) =>
+  const call = (/** @type {"onDrop" | "onLeave"} */ name, /** @type {Client} */ client, /** @type {number} */ code) =>
     seats.during(name, client, code, () =>
       activity.run(name, () => ({ onDrop, onLeave })[name]?.call(room, client, code), client.sessionId),
     );
-  const free = (/** @type {any} */ client) => {
+  const free = (/** @type {Client} */ client) => {
     seats.leave(client);
     // Colyseus writes the listing next.
     match.fleet.driver.handle.batchWithSaves();
     match.saver.save();
   };
-  const leave = async (/** @type {any} */ client, /** @type {number} */ code) => {
+  const leave = async (/** @type {Client} */ client, /** @type {number} */ code) => {
     const isReplay = match.stage === "restoring" && seats.isKept(client);
     if (!isReplay && match.stage === "restoring") await until(() => match.stage !== "restoring", Infinity);
     // Only the game's hook needs a proof of ownership. The cluster itself refuses the save of a former owner.
@@ -81,7 +87,7 @@ function interceptLeaves(match) {
       else free(client);
     }
   };
-  room.onLeave = async (/** @type {any} */ client, /** @type {number} */ code) => {
+  room.onLeave = async (/** @type {Client} */ client, /** @type {number} */ code) => {
     if (left.has(client)) return;
     left.add(client);
     const leaving = leave(client, code).finally(() => match.leaving.delete(client));
@@ -93,12 +99,12 @@ function interceptLeaves(match) {
         : Promise.reject(error),
     );
   };
-  room.onDrop = async (/** @type {any} */ client, /** @type {number} */ code) => {
+  room.onDrop = async (/** @type {Client} */ client, /** @type {number} */ code) => {
     if (match.stage === "moved") return;
     const away = match.stage === "restoring" ? seats.all.get(client.sessionId) : undefined;
     if (away) {
       seats.reconnectionOf(client.sessionId);
-      if (away.hook) return away.hook.name === "onLeave" ? room.onLeave(client, code) : call("onDrop", client, code);
+      if (away.hook) return away.hook.name === "onLeave" ? room.onLeave?.(client, code) : call("onDrop", client, code);
       if (!away.hasLeft) return;
       left.add(client);
       return void away.reconnection.promise.catch(() => free(client));
@@ -108,12 +114,12 @@ function interceptLeaves(match) {
       if (onDrop) await call("onDrop", client, code);
     } finally {
       // Without `onDrop`, Colyseus calls `onLeave` at once, and that may allow a reconnection.
-      if (!seats.drop(client, code) && !onDrop) await room.onLeave(client, code);
+      if (!seats.drop(client, code) && !onDrop) await room.onLeave?.(client, code);
     }
   };
   // By the next turn, a hook that awaits the reconnection has begun to.
   seats.onKept = () => void (match.stage === "playing" && setImmediate(() => match.saver.save()));
-  room.allowReconnection = (/** @type {any} */ client, /** @type {number} */ seconds) => {
+  room.allowReconnection = (/** @type {Client} */ client, seconds) => {
     const reconnection = allowReconnection.call(room, client, seconds);
     seats.keep(client, seconds, reconnection, scopes.getStore()?.seat === client.sessionId);
     return reconnection;
@@ -127,7 +133,9 @@ function interceptLeaves(match) {
 
 /** @param {Match} match */
 function interceptEnd(match) {
-  const { room, fleet } = match;
+  const { fleet } = match;
+  /** @type {Room} */
+  const room = match.room;
   const { Room, matchMaker } = match.internals.core;
   const { onDispose, onBeforeShutdown, lock } = room;
   const ownShutdown =
@@ -136,7 +144,7 @@ function interceptEnd(match) {
   room.onDispose = () => fleet.track(match.dispose(() => onDispose?.call(room)));
   room.onBeforeShutdown = () =>
     drain(match, ownShutdown).catch((error) => warn(`the room ${room.roomId} did not move: ${messageOf(error)}`));
-  room.lock = async (/** @type {any[]} */ ...words) => {
+  room.lock = async (...words) => {
     if (words.length > 0) return lock.apply(room, words);
     match.isLockedToStay = false;
     if (

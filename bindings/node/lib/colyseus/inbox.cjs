@@ -9,8 +9,10 @@ const [BYTES_MAX, OVERHEAD] = [1024 * 1024, 100];
 const EVENTS_MAX = 100_000;
 const CODE_MASK = 31;
 
+/** @typedef {import("./internals.cjs").Room} Room */
+/** @typedef {import("./internals.cjs").Client} Client */
 /** @typedef {import("./tasks.cjs").Task} Task */
-/** @typedef {{ client?: any, bytes?: Buffer, task?: Task, words?: any[], run?: () => void }} Held */
+/** @typedef {{ client?: Client, bytes?: Buffer, task?: Task, words?: any[], run?: () => void }} Held */
 /** @typedef {{ messages: Array<[string, Buffer]>, published: Array<[string, string]> }} Tail What the former owner got after its last save. */
 
 class Inbox {
@@ -18,7 +20,7 @@ class Inbox {
   #held = [];
   /** @type {Map<unknown, number>} */
   #sizes = new Map();
-  /** @type {(client: any, bytes: Buffer) => void} */
+  /** @type {(client: Client, bytes: Buffer) => void} */
   #handle = () => {};
 
   /** @param {import("./activity.cjs").Activity} activity */
@@ -26,7 +28,7 @@ class Inbox {
     this.activity = activity;
   }
 
-  /** @param {any} room */
+  /** @param {Room} room */
   watch(room) {
     const { activity } = this;
     const { JOIN_ROOM, PING } = activity.internals.core.Protocol;
@@ -68,7 +70,7 @@ class Inbox {
     this.#sizes.clear();
     for (const { client, bytes, task, words = [], run } of this.#held.splice(0)) {
       try {
-        if (bytes) this.#handle(client, bytes);
+        if (client && bytes) this.#handle(client, bytes);
         else if (task?.isActive) task.call(words);
         else run?.();
       } catch (error) {
@@ -97,7 +99,10 @@ class Inbox {
       ({ bytes }) => bytes && [ROOM_DATA, ROOM_DATA_BYTES, LEAVE_ROOM].includes(bytes[0] & CODE_MASK),
     );
     return {
-      messages: sent.map(({ client, bytes }) => [client.sessionId, /** @type {Buffer} */ (bytes)]),
+      messages: sent.map(({ client, bytes }) => [
+        /** @type {Client} */ (client).sessionId,
+        /** @type {Buffer} */ (bytes),
+      ]),
       published: this.#published(),
     };
   }

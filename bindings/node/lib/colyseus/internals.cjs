@@ -33,7 +33,7 @@ const HOOKS = ["onCreate", "onJoin", "onDrop", "onReconnect", "onLeave", "onDisp
 const CLIENT_FIELDS =
   /^(id|sessionId|reconnectionToken|state|ref|raw|_(enqueuedMessages|afterNextPatchQueue|numMessagesLastSecond|messageCountResetsAt|lastMessageTime|joinedAt|pendingFrames|pendingFrameClients|input|inputDecoder|inputBuffer|inputAccessor|reckonBaseline|lastInputReceivedAt|receivedInputCount))$/;
 /** The methods of every room that change it when they are called from outside. */
-const REMOTE_METHODS = [
+const REMOTE_METHODS = /** @type {const} */ ([
   "_reserveSeat",
   "_reserveMultipleSeats",
   "checkReconnectionToken",
@@ -46,10 +46,21 @@ const REMOTE_METHODS = [
   "setMetadata",
   "setPrivate",
   "setMatchmaking",
-];
+]);
 
-/** @typedef {any} Room A room of Colyseus. */
-/** @typedef {any} Client A client of Colyseus. */
+/** @typedef {import("@colyseus/core").Room<{ state: any, client: Client }>} Room `room["_name"]` has tsc check that a private member exists. */
+/** @typedef {import("@colyseus/core").Client & import("@colyseus/core").ClientPrivate & { ref: Socket }} Client */
+/**
+ * What is used of a client's WebSocket, which Colyseus declares as an `EventEmitter`.
+ *
+ * @typedef {object} Socket
+ * @property {number} readyState
+ * @property {(code?: number) => void} close
+ * @property {() => void} terminate
+ * @property {() => void} onleave the room's listener for its end
+ * @property {unknown} [_socket]
+ * @property {[code?: number, reason?: string]} [closing] for a stand-in: how the game has closed it
+ */
 
 class Internals {
   /** @type {Set<string | symbol> | undefined} */
@@ -108,7 +119,7 @@ class Internals {
 
   /** Has the creation of a room that was stopped return another room's listing. @param {Room} room @param {object} listing */
   answerWith(room, listing) {
-    room._listing = listing;
+    room["_listing"] = listing;
   }
 
   /** The room classes by their names, with the options that their definition adds. @returns {Array<[string, any, object]>} */
@@ -122,9 +133,10 @@ class Internals {
 
   /** Calls `begin` at the start of the creation of any room. @param {() => void} begin */
   beforeEachRoom(begin) {
-    const { prototype } = this.core.Room;
-    const init = prototype.__init;
-    prototype.__init = function () {
+    /** @type {Room} */
+    const prototype = this.core.Room.prototype;
+    const init = prototype["__init"];
+    prototype["__init"] = function () {
       begin();
       return init.call(this);
     };
@@ -144,12 +156,12 @@ class Internals {
 
   /** @param {Room} room */
   listing(room) {
-    return room._listing;
+    return room["_listing"];
   }
 
   /** @param {Room} room */
   isLockedByGame(room) {
-    return room.locked && room._lockedExplicitly;
+    return room.locked && room["_lockedExplicitly"];
   }
 
   /**
@@ -160,15 +172,16 @@ class Internals {
    * @param {() => Promise<unknown>} save
    */
   saveReservations(room, prepare, save) {
-    const reserve = room._reserveSeat;
-    room._reserveSeat = async (/** @type {any[]} */ ...words) => {
+    const reserve = room["_reserveSeat"];
+    room["_reserveSeat"] = async (/** @type {any[]} */ ...words) => {
       const [sessionId, , , , isForReconnection] = words;
       if (isForReconnection) return reserve.apply(room, words);
       prepare();
-      const before = room._reservedSeats[sessionId];
+      const before = room["_reservedSeats"][sessionId];
       const reserving = reserve.apply(room, words);
       // Colyseus takes the seat at once, so the save need not wait for the listing. A game's own method may do more.
-      const isTaken = reserve === this.core.Room.prototype._reserveSeat && room._reservedSeats[sessionId] !== before;
+      const isTaken =
+        reserve === this.core.Room.prototype["_reserveSeat"] && room["_reservedSeats"][sessionId] !== before;
       const saving = isTaken ? save() : undefined;
       const isReserved = await reserving;
       if (isReserved) await (saving ?? save());
@@ -178,29 +191,29 @@ class Internals {
 
   /** Returns whether Colyseus sends the room's time to clients. @param {Room} room */
   sendsTime(room) {
-    return room._inputController !== undefined;
+    return room["_inputController"] !== undefined;
   }
 
   /** Reservations whose players are not in the room yet. @param {Room} room @returns {Array<[string, unknown, unknown]>} */
   reservations(room) {
-    const open = Object.entries(room._reservedSeats).filter(([, seat]) => !seat[3]);
+    const open = Object.entries(room["_reservedSeats"]).filter(([, seat]) => !seat[3]);
     return open.map(([sessionId, [options, auth]]) => [sessionId, options, auth]);
   }
 
   /** @param {Room} room @param {string} sessionId */
   isReserved(room, sessionId) {
-    return Object.hasOwn(room._reservedSeats, sessionId);
+    return Object.hasOwn(room["_reservedSeats"], sessionId);
   }
 
   /** Whether a player is between its reservation and the end of `onJoin`. @param {Room} room */
   isJoining(room) {
-    const seats = room._reservedSeats;
+    const seats = room["_reservedSeats"];
     return Object.getOwnPropertyNames(seats).some((sessionId) => seats[sessionId][2] && !seats[sessionId][3]);
   }
 
   /** Whether the room waits for a reconnection with this token. @param {Room} room @param {string} token */
   awaitsToken(room, token) {
-    return Object.hasOwn(room._reconnections, token);
+    return Object.hasOwn(room["_reconnections"], token);
   }
 
   /** Lets `allowReconnection` take a client that went before it had confirmed its reconnection. @param {Client} client */
@@ -216,18 +229,18 @@ class Internals {
   /** Puts a player of the former owner into the room. @param {Room} room @param {Client} client */
   seat(room, client) {
     room.clients.push(client);
-    room._listing.clients += 1;
+    room["_listing"].clients += 1;
   }
 
   /** Does what Colyseus does when a connection ends. @param {Room} room @param {Client} client @param {number} code @returns {Promise<void>} */
   drop(room, client, code) {
-    return room._onLeave(client, code);
+    return room["_onLeave"](client, code);
   }
 
   /** Forgets all reservations and awaited reconnections. Code that waits for one never goes on. @param {Room} room */
   abandonSeats(room) {
-    Object.values(room._reservedSeatTimeouts).forEach((timer) => clearTimeout(timer));
-    room._reconnections = {};
+    Object.values(room["_reservedSeatTimeouts"]).forEach((timer) => clearTimeout(timer));
+    room["_reconnections"] = {};
   }
 
   /** Adds players to the statistics of this process. @param {number} count */
@@ -239,22 +252,22 @@ class Internals {
 
   /** Whether the game has ended the room. @param {Room} room */
   isDisposing(room) {
-    return room._internalState === this.core.RoomInternalState.DISPOSING;
+    return room["_internalState"] === this.core.RoomInternalState.DISPOSING;
   }
 
   /** Stops a room at once, without touching its listing. Resolves when Colyseus has forgotten it. @param {Room} room @param {number} code */
   stop(room, code) {
-    room._listing.roomId = undefined;
-    this.countPlayers(-Object.keys(room._reconnections).length);
+    room["_listing"].roomId = undefined;
+    this.countPlayers(-Object.keys(room["_reconnections"]).length);
     this.abandonSeats(room);
     const stopped = this.core.Room.prototype.disconnect.call(room, code);
-    room._events.emit("dispose");
+    room["_events"].emit("dispose");
     return stopped;
   }
 
   /** Reserves a seat again. @param {Room} room @param {[string, unknown, unknown]} reservation */
   reserve(room, [sessionId, options, auth]) {
-    return this.core.Room.prototype._reserveSeat.call(room, sessionId, options, auth);
+    return this.core.Room.prototype["_reserveSeat"].call(room, sessionId, options, auth);
   }
 
   /** Returns the fields that the game has given its room. @param {Room} room */
@@ -279,19 +292,19 @@ class Internals {
       clock: room.clock,
       clients: room.clients,
       presence: room.presence,
-      listing: room._listing,
-      inputs: room._inputController?.api,
+      listing: room["_listing"],
+      inputs: room["_inputController"]?.api,
     });
   }
 
   /** Returns the timer of the game loop. @param {Room} room */
   loopOf(room) {
-    return room._simulationInterval;
+    return room["_simulationInterval"];
   }
 
   /** Lets patches drive the clock again. @param {Room} room @param {unknown} timer */
   forgetLoop(room, timer) {
-    if (room._simulationInterval === timer) room._simulationInterval = undefined;
+    if (room["_simulationInterval"] === timer) room["_simulationInterval"] = undefined;
   }
 
   /** Starts the count for `maxMessagesPerSecond` anew. @param {Client} client */
@@ -301,8 +314,8 @@ class Internals {
 
   /** Passes each message of a client to `take`. Returns the function that handles one. @param {Room} room @param {(client: Client, bytes: Buffer) => void} take */
   divertMessages(room, take) {
-    const own = Object.hasOwn(room, "_onMessage") && room._onMessage;
-    room._onMessage = take;
+    const own = Object.hasOwn(room, "_onMessage") && room["_onMessage"];
+    room["_onMessage"] = take;
     // Simulated latency and `@colyseus/testing` replace the method of the prototype.
     return (/** @type {Client} */ client, /** @type {Buffer} */ bytes) =>
       (own || Object.getPrototypeOf(room)._onMessage).call(room, client, bytes);
@@ -310,15 +323,15 @@ class Internals {
 
   /** @param {Room} room @param {(client: Client, options: { reconnectionToken?: string, skipHandshake?: boolean }, join: (client: Client) => unknown) => unknown} take */
   divertJoins(room, take) {
-    const join = room._onJoin;
-    room._onJoin = (/** @type {any[]} */ ...[client, context, options]) =>
+    const join = room["_onJoin"];
+    room["_onJoin"] = (/** @type {any[]} */ ...[client, context, options]) =>
       take(client, options ?? {}, (chosen) => join.call(room, chosen, context, options));
   }
 
   /** @param {Room} room @param {(client: Client, code: number, leave: () => Promise<void>) => Promise<void>} take */
   divertLeaves(room, take) {
-    const leave = room._onLeave;
-    room._onLeave = (/** @type {Client} */ client, /** @type {number} */ code) =>
+    const leave = room["_onLeave"];
+    room["_onLeave"] = (/** @type {Client} */ client, /** @type {number} */ code) =>
       take(client, code, () => leave.call(room, client, code));
   }
 
@@ -341,7 +354,7 @@ class Internals {
   /** Returns the client of a room that has joined over a socket. @param {Room} room @param {string} sessionId @param {unknown} socket */
   clientOn(room, sessionId, socket) {
     const client = room?.clients.getById(sessionId);
-    return client?.ref._socket === socket && client.state === this.core.ClientState.JOINED ? client : undefined;
+    return client?.ref._socket === socket && client?.state === this.core.ClientState.JOINED ? client : undefined;
   }
 
   /**
@@ -357,17 +370,17 @@ class Internals {
     const resolve = () => {
       room.clients.length -= 1;
       client.reconnectionToken = reconnectionToken;
-      delete room._reservedSeats[sessionId];
-      delete room._reconnections[reconnectionToken];
+      delete room["_reservedSeats"][sessionId];
+      delete room["_reconnections"][reconnectionToken];
     };
-    room._reservedSeats[sessionId] = [true, client.auth, false, true];
-    room._reconnections[reconnectionToken] = [sessionId, { resolve }];
+    room["_reservedSeats"][sessionId] = [true, client.auth, false, true];
+    room["_reconnections"][reconnectionToken] = [sessionId, { resolve }];
     return client;
   }
 
   /** Returns the whole state as a client sees it, without the code of the message. @param {Room} room @param {Client} client */
   wholeState(room, client) {
-    return Buffer.from(room._serializer.getFullState(client).subarray(1));
+    return Buffer.from(room["_serializer"].getFullState(client).subarray(1));
   }
 
   /**
@@ -383,8 +396,8 @@ class Internals {
       if (!room.state && bytes[0] === Protocol.JOIN_ROOM && client.state === ClientState.JOINING) confirmed(client);
       handle(client, bytes);
     });
-    const send = room.sendFullState;
-    room.sendFullState = (/** @type {Client} */ client) => {
+    const send = room["sendFullState"];
+    room["sendFullState"] = (/** @type {Client} */ client) => {
       const { isBack, sets } = confirmed(client);
       if (!isBack) return send.call(room, client);
       // Changes that the whole state has must not come again as a patch.
@@ -393,7 +406,7 @@ class Internals {
       room.broadcastPatch();
       client.state = state;
       send.call(room, client);
-      const idsIn = room._serializer.hasFilters
+      const idsIn = room["_serializer"].hasFilters
         ? (/** @type {Buffer} */ whole) => mentionedIds(this.trees, room.state, whole)
         : undefined;
       const patch = this.trees.repair(room.state, () => this.wholeState(room, client), idsIn, sets);

@@ -7,6 +7,8 @@ const { INDEX_MASK, SWITCH_TO_STRUCTURE, TYPE_ID, sectionsOf } = require("./patc
 
 const [CODE_MASK, TIMED, TIMED_BYTES] = [31, 128, 8];
 
+/** @typedef {import("./internals.cjs").Room} Room */
+/** @typedef {import("./internals.cjs").Client} Client */
 /** @typedef {import("./patches.cjs").Section} Section */
 
 class OlderClient {
@@ -17,7 +19,7 @@ class OlderClient {
 
   /**
    * @param {import("./internals.cjs").Internals} internals
-   * @param {any} room
+   * @param {Room} room
    * @param {import("./state.cjs").Shape} shape
    * @param {string} description that of the client's schema
    */
@@ -43,7 +45,7 @@ class OlderClient {
     );
   }
 
-  /** Rewrites all that is sent to a connection from now on. @param {any} client */
+  /** Rewrites all that is sent to a connection from now on. @param {Client} client */
   serve(client) {
     const { ROOM_STATE, ROOM_STATE_PATCH } = this.internals.core.Protocol;
     client.raw = (/** @type {Uint8Array} */ bytes, /** @type {any[]} */ ...rest) => {
@@ -70,7 +72,7 @@ class OlderClient {
     return new Map(Array.from(refs, (ref, rank) => [trees.idOf(ref), rank]));
   }
 
-  /** Leaves out the objects under new fields, and sends in full those that have just come under an old one. @param {any} client @param {Section[]} sections @param {boolean} isWhole */
+  /** Leaves out the objects under new fields, and sends in full those that have just come under an old one. @param {Client} client @param {Section[]} sections @param {boolean} isWhole */
   #select(client, sections, isWhole) {
     const { internals, room } = this;
     const ranks = this.#reachable();
@@ -88,7 +90,7 @@ class OlderClient {
     return [...kept, ...added].sort((a, b) => Number(ranks.get(a.id)) - Number(ranks.get(b.id)));
   }
 
-  /** @param {any} client @param {Uint8Array} bytes @param {boolean} isWhole */
+  /** @param {Client} client @param {Uint8Array} bytes @param {boolean} isWhole */
   #rewrite(client, bytes, isWhole) {
     const { trees } = this.internals;
     const start = 1 + (bytes[0] & TIMED ? TIMED_BYTES : 0);

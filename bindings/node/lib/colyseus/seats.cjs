@@ -17,11 +17,13 @@ const ENDING_MS = 1_200;
 /** A seat that was kept before a move stays at least so long after it. */
 const LEFT_MIN_S = 1;
 
+/** @typedef {import("./internals.cjs").Room} Room */
+/** @typedef {import("./internals.cjs").Client} Client */
 /** @typedef {import("./internals.cjs").Internals} Internals */
 /** @typedef {{ name: "onDrop" | "onLeave", code: number }} Hook */
 /**
  * @typedef {object} Seat
- * @property {any} client the last connection of the player
+ * @property {Client} client the last connection of the player
  * @property {string} [used] the token with which it came back, until it has confirmed the next one
  * @property {number} [until] while the seat is kept: when that ends, by `performance.now()`
  * @property {any} [reconnection] while the seat is kept: what `allowReconnection` has returned
@@ -51,7 +53,7 @@ class Seats {
   /** The clients of earlier connections. */
   #former = new WeakSet();
 
-  /** @param {Internals} internals @param {any} room @param {import("./room-types.cjs").Plan} plan */
+  /** @param {Internals} internals @param {Room} room @param {import("./room-types.cjs").Plan} plan */
   constructor(internals, room, plan) {
     this.internals = internals;
     this.room = room;
@@ -60,7 +62,7 @@ class Seats {
     this.standIns.onConfirmed = (client) => this.#confirm(client);
   }
 
-  /** @param {any} client */
+  /** @param {Client} client */
   join(client) {
     this.all.set(client.sessionId, { client });
   }
@@ -70,12 +72,12 @@ class Seats {
     return this.#former.has(value) ? this.all.get(value.sessionId)?.client : undefined;
   }
 
-  /** Frees the seat, unless the game's `onLeave` has let the player come back. @param {any} client */
+  /** Frees the seat, unless the game's `onLeave` has let the player come back. @param {Client} client */
   leave(client) {
     if (this.#of(client)) this.all.delete(client.sessionId);
   }
 
-  /** The seat whose last connection this is. @param {any} client */
+  /** The seat whose last connection this is. @param {Client} client */
   #of(client) {
     const seat = this.all.get(client.sessionId);
     return seat?.client === client ? seat : undefined;
@@ -105,7 +107,7 @@ class Seats {
     );
   }
 
-  /** Runs a hook of a drop, and notes it in case that it waits for a reconnection. @param {Hook["name"]} name @param {any} client @param {number} code @param {() => unknown} run */
+  /** Runs a hook of a drop, and notes it in case that it waits for a reconnection. @param {Hook["name"]} name @param {Client} client @param {number} code @param {() => unknown} run */
   during(name, client, code, run) {
     const running = { name, code, ids: Object.keys(this.internals.trees.all(this.room.state)) };
     Object.assign(this.#of(client) ?? {}, { running, hasLeft: name === "onLeave" });
@@ -115,7 +117,7 @@ class Seats {
   /**
    * Notes a call of `allowReconnection`.
    *
-   * @param {any} client
+   * @param {Client} client
    * @param {number | string | undefined} seconds
    * @param {any} reconnection its result
    * @param {boolean} isByHook
@@ -148,7 +150,7 @@ class Seats {
     }
   }
 
-  /** Notes that a player is back, and returns its seat. @param {any} client */
+  /** Notes that a player is back, and returns its seat. @param {Client} client */
   reconnect(client) {
     const old = this.all.get(client.sessionId);
     if (!old) return undefined;
@@ -163,12 +165,12 @@ class Seats {
     );
   }
 
-  /** Lets a player that is back keep the token that it came with, instead of a new one. @param {any} client */
+  /** Lets a player that is back keep the token that it came with, instead of a new one. @param {Client} client */
   keepToken(client) {
     client.reconnectionToken = this.#of(client)?.used ?? client.reconnectionToken;
   }
 
-  /** Notes that a player has its new token. Returns whether it has reconnected. @param {any} client */
+  /** Notes that a player has its new token. Returns whether it has reconnected. @param {Client} client */
   #confirm(client) {
     const seat = this.all.get(client.sessionId);
     const isBack = seat?.used !== undefined;
@@ -176,12 +178,12 @@ class Seats {
     return isBack;
   }
 
-  /** Has a connection that closed during its reconnection count as dropped. @param {any} client */
+  /** Has a connection that closed during its reconnection count as dropped. @param {Client} client */
   checkOpen(client) {
     if (client.readyState !== OPEN) this.internals.countAsDropped(client);
   }
 
-  /** Whether the fleet may be the cause of a drop. @param {any} client @param {number} code */
+  /** Whether the fleet may be the cause of a drop. @param {Client} client @param {number} code */
   #isBlameless(client, code) {
     const seat = this.#of(client);
     return (
@@ -190,12 +192,12 @@ class Seats {
     );
   }
 
-  /** Lets the game keep the seat of a player that dropped before its reconnection was complete. @param {any} client @param {number} code */
+  /** Lets the game keep the seat of a player that dropped before its reconnection was complete. @param {Client} client @param {number} code */
   prepare(client, code) {
     if (this.#isBlameless(client, code)) this.internals.countAsJoined(client);
   }
 
-  /** Keeps the seat of a dropped player, if the game has not. Returns whether the seat is kept. @param {any} client @param {number} code */
+  /** Keeps the seat of a dropped player, if the game has not. Returns whether the seat is kept. @param {Client} client @param {number} code */
   drop(client, code) {
     const seat = this.#of(client);
     // A seat with an `until` was kept by the game, whose time may be over by now.
@@ -272,17 +274,22 @@ class Seats {
     }
   }
 
+  /** Returns the client that `restore` has seated. @param {{ sessionId: string }} fields */
+  #restored({ sessionId }) {
+    return /** @type {Client} */ (this.all.get(sessionId)?.client);
+  }
+
   /** @param {SavedSeats} saved */
   restoreViews({ players, views }) {
     const restored = views.map((view) => this.internals.trees.restoreView(this.room.state, view));
-    for (const { fields, view } of players)
-      Object.assign(this.all.get(fields.sessionId)?.client, { view: restored[view] });
+    for (const { fields, view } of players) Object.assign(this.#restored(fields), { view: restored[view] });
   }
 
   /** Returns the awaited reconnection of a restored seat, or one that is over. @param {string | undefined} sessionId */
   reconnectionOf(sessionId) {
     const seat = this.all.get(sessionId ?? "");
-    if (seat) return seat.reconnection ?? this.room.allowReconnection(seat.client, seat.seconds);
+    if (seat)
+      return seat.reconnection ?? this.room.allowReconnection(seat.client, /** @type {number} */ (seat.seconds));
     const over = new this.internals.core.Deferred();
     this.reconnections.add(over);
     over.resolve();
@@ -314,7 +321,7 @@ class Seats {
   /** Lets the players that were connected at the save come back. @param {SavedSeats} saved @param {boolean} isPlanned */
   awaitPlayers({ players }, isPlanned) {
     for (const { fields, queue, closing } of players.filter(({ seconds }) => seconds === undefined)) {
-      const client = this.all.get(fields.sessionId)?.client;
+      const client = this.#restored(fields);
       this.standIns.hold(client, {
         isQuiet: false,
         isInSync: isPlanned && !queue,

@@ -12,6 +12,8 @@ const KEY = "colyseus:singletons";
 const WAIT_MAX_MS = 60_000;
 const LOOK_MS = 50;
 
+/** @typedef {import("./internals.cjs").Room} Room */
+
 class Singletons {
   /** Rooms that Colyseus has begun to create in vain, with the listing of the real one. @type {Map<string, object>} */
   #surplus = new Map();
@@ -61,7 +63,7 @@ class Singletons {
     return this.#surplus.has(roomId);
   }
 
-  /** Removes a surplus room at the end of its creation. @param {any} room */
+  /** Removes a surplus room at the end of its creation. @param {Room} room */
   dismiss(room) {
     const { internals } = this.fleet;
     internals.stop(room, 0);

@@ -16,12 +16,14 @@ const QUEUED_S = 10;
 /** What a player may send before its reconnection is complete. A message counts with `OVERHEAD` bytes more. */
 const [EARLY_BYTES_MAX, OVERHEAD] = [1024 * 1024, 100];
 
+/** @typedef {import("./internals.cjs").Room} Room */
+/** @typedef {import("./internals.cjs").Client} Client */
 /** @typedef {import("./internals.cjs").Internals} Internals */
 
 /** Takes the place of a WebSocket. */
 class NoSocket extends EventEmitter {
   readyState = OPEN;
-  /** The code and reason with which the game has closed it. @type {any[] | undefined} */
+  /** The code and reason with which the game has closed it. @type {Client["ref"]["closing"]} */
   closing;
 
   /** @param {(bytes: Uint8Array) => void} send */
@@ -32,7 +34,7 @@ class NoSocket extends EventEmitter {
 
   onleave() {}
 
-  /** @param {any[]} words */
+  /** @param {[code?: number, reason?: string]} words */
   close(...words) {
     this.closing ??= words;
   }
@@ -87,7 +89,7 @@ class StandIn {
     this.ref.send(bytes);
   }
 
-  /** @param {any[]} words */
+  /** @param {[code?: number, reason?: string]} words */
   leave(...words) {
     this.ref.close(...words);
   }
@@ -101,7 +103,7 @@ class StandIn {
  * Runs a reconnection, and then delivers the messages that came meanwhile. A stock client sends as soon as its socket is
  * open, but Colyseus listens only after `onReconnect`, which may take a while.
  *
- * @param {any} socket
+ * @param {Client["ref"]} socket
  * @param {() => unknown} reconnect
  */
 async function keepEarlyMessages(socket, reconnect) {
@@ -123,31 +125,31 @@ async function keepEarlyMessages(socket, reconnect) {
   for (const bytes of early) queueMicrotask(() => socket.emit("message", bytes));
 }
 
-/** @type {WeakMap<object, StandIns>} */
+/** @type {WeakMap<Room, StandIns>} */
 const ofRooms = new WeakMap();
 
 class StandIns {
-  /** The clients that do not have the state again yet. @type {Map<any, { socket: NoSocket, timer: NodeJS.Timeout, isQuiet: boolean, sets?: Map<number, number[]> }>} */
+  /** The clients that do not have the state again yet. @type {Map<Client, { socket: NoSocket, timer: NodeJS.Timeout, isQuiet: boolean, sets?: Map<number, number[]> }>} */
   absent = new Map();
-  /** Is told of each client that has confirmed its token. Returns whether that has an older state. @type {(client: any) => boolean} */
+  /** Is told of each client that has confirmed its token. Returns whether that has an older state. @type {(client: Client) => boolean} */
   onConfirmed = () => false;
-  /** How many messages of each client do not count for the room's limit, because it may have queued them. @type {WeakMap<object, number>} */
+  /** How many messages of each client do not count for the room's limit, because it may have queued them. @type {WeakMap<Client, number>} */
   #credits = new WeakMap();
 
-  /** @param {Internals} internals @param {any} room */
+  /** @param {Internals} internals @param {Room} room */
   static of(internals, room) {
     if (!ofRooms.has(room)) ofRooms.set(room, new StandIns(internals, room));
     return /** @type {StandIns} */ (ofRooms.get(room));
   }
 
-  /** @param {Internals} internals @param {any} room */
+  /** @param {Internals} internals @param {Room} room */
   constructor(internals, room) {
     this.internals = internals;
     this.room = room;
     const { checkReconnectionToken, onReconnect } = room;
     room.checkReconnectionToken = (/** @type {string} */ token) =>
       this.waitingFor(token)?.sessionId ?? checkReconnectionToken.call(room, token);
-    room.onReconnect = (/** @type {any} */ client) =>
+    room.onReconnect = (/** @type {Client} */ client) =>
       this.absent.get(client)?.isQuiet ? undefined : onReconnect?.call(room, client);
     internals.divertJoins(room, (client, { reconnectionToken }, join) => {
       const waiting = this.waitingFor(reconnectionToken);
@@ -183,7 +185,7 @@ class StandIns {
     return undefined;
   }
 
-  /** @param {any} client */
+  /** @param {Client} client */
   #forget(client) {
     const absence = this.absent.get(client);
     this.absent.delete(client);
@@ -195,7 +197,7 @@ class StandIns {
   /**
    * Lets a client of the room wait for its player.
    *
-   * @param {any} client
+   * @param {Client} client
    * @param {{ isQuiet: boolean, isInSync: boolean, ms?: number }} how a quiet return calls no hook; in sync, the player has the present state
    */
   hold(client, { isQuiet, isInSync, ms = GRACE_MS }) {
@@ -213,7 +215,7 @@ class StandIns {
     });
   }
 
-  /** Makes a connected player reconnect, without the game's notice. @param {any} client @param {boolean} isReachable whether its connection still works */
+  /** Makes a connected player reconnect, without the game's notice. @param {Client} client @param {boolean} isReachable whether its connection still works */
   reroute(client, isReachable) {
     const { ref } = client;
     if (isReachable && this.room.patchRate) this.room.broadcastPatch();
