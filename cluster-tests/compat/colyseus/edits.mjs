@@ -6,6 +6,7 @@
 //   --doubles N   how many of those there are; the default is 120
 //   --only REGEX  plays the pairs whose names match
 //   --released    plays release 0.4.0, and passes if its known faults are found
+//   --verbose     lists the warning of every room that stays
 //   --keep        keeps the builds and the output of the processes
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -25,6 +26,7 @@ const { values: options, positionals: names } = parseArgs({
     doubles: { type: "string", default: "120" },
     only: { type: "string", default: "" },
     released: { type: "boolean" },
+    verbose: { type: "boolean" },
     keep: { type: "boolean" },
   },
 });
@@ -62,6 +64,7 @@ for (const [build, all] of Map.groupBy(pairs, (pair) => pair.build)) {
 
 const harmless = results.filter(({ keepsShape, isMinified }) => keepsShape && !isMinified);
 console.log(`stayed, though unminified and of the same shape:${listOf(having("stayed", harmless)) || " none"}`);
+if (options.verbose) console.log(`all that stayed:${listOf(having("stayed")) || " none"}`);
 console.log(`wrong:${listOf(having("wrong")) || " none"}`);
 console.log(`figure: ${results.length} pairs of releases with seed ${options.seed}: ${counts(results)}`);
 console.log(`figure: ${harmless.length} of them unminified and of the same shape: ${counts(harmless)}`);

@@ -31,14 +31,21 @@ class Match {
     room.onLeave((code) => (this.left = code));
   }
 
-  /** Returns the room's report after each input. */
+  /**
+   * Returns the room's report at the start and after each input. A room that has stayed may move later, for example when a timer has
+   * run. No plain room has played such a mix of two releases, so the reports end there.
+   */
   async play(inputs) {
-    const reports = [await this.#report()];
-    for (const input of inputs) {
+    const { hasMoved } = this;
+    const side = this.sides[hasMoved ? 1 : 0];
+    const reports = [];
+    for (const input of ["nothing", ...inputs]) {
       const [type, word] = input.split(" ");
-      if (type === "hour") await this.sides[this.hasMoved ? 1 : 0].ask("passHour", this.room.roomId);
-      else this.room.send(type, Number(word) || word);
-      reports.push(await this.#report());
+      if (type === "hour") await side.ask("passHour", this.room.roomId).catch(() => {});
+      else if (type !== "nothing") this.room.send(type, Number(word) || word);
+      const report = await this.#report();
+      if (this.hasMoved !== hasMoved) break;
+      reports.push(report);
     }
     return reports;
   }

@@ -168,7 +168,6 @@ export const edits = [
   {
     name: "add-class-and-constant",
     keepsShape: true,
-    row: "minified",
     changes: [
       before("items.ts", `export const SWORD`, `export const AXE: Weapon = { name: "axe", damage: 9 };`),
       before("monsters/goblin.ts", `export class Goblin`, monster("Troll", `{ kind: "troll", bite: 12 }`)),

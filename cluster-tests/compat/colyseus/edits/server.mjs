@@ -27,15 +27,14 @@ const methods = {
   hash: (key) => presence.hgetall(key),
   create: (name) => matchMaker.handleCreateRoom(name, {}),
   isLocked: (roomId) => matchMaker.getLocalRoomById(roomId)?.locked,
-  /** Lets an hour pass for the timers of a room's clock. Returns false if the room is not here. */
+  /** Lets an hour pass for the timers of a room's clock. */
   async passHour(roomId) {
     const room = matchMaker.getLocalRoomById(roomId);
-    if (!room) return false;
+    if (!room) return;
     const { currentTime, delayed } = room.clock;
     for (const timer of delayed) timer.elapsedTime += HOUR_MS;
     do await sleep(SETTLE_MS);
     while (room.clock.currentTime === currentTime && matchMaker.getLocalRoomById(roomId));
-    return true;
   },
 };
 process.on("message", async ({ id, method, args }) => {
