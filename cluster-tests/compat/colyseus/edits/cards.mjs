@@ -84,20 +84,10 @@ export const edits = [
   {
     name: "add-class",
     keepsShape: true,
-    row: "minified",
     changes: [
       before("rules.ts", `export const single`, `export class Joker {\nworth = 25;\n}\n`),
       after(ROOM, IMPORTS, `import { Joker } from "./rules.js";`),
       before(ROOM, `this.onMessage("close"`, `this.onMessage("joker", () => this.table.emit("card", new Joker()));`),
-    ],
-  },
-  {
-    name: "add-class-to-room",
-    keepsShape: true,
-    row: "minified",
-    changes: [
-      before(ROOM, `export class TableRoom`, `class Tip {\nsize = 1;\n}\n`),
-      before(ROOM, `this.onMessage("bet"`, `this.onMessage("tip", () => this.dealer.tip(new Tip().size));`),
     ],
   },
   {

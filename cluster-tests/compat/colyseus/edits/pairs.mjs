@@ -15,6 +15,7 @@ import { join, relative } from "node:path";
 import { BUILDS } from "./builds.mjs";
 import * as cards from "./cards.mjs";
 import { Conflict } from "./changes.mjs";
+import * as duel from "./duel.mjs";
 import * as dungeon from "./dungeon.mjs";
 
 function read(name) {
@@ -25,7 +26,7 @@ function read(name) {
   return Object.fromEntries(paths.map((path) => [relative(folder, path), readFileSync(path, "utf8")]));
 }
 
-export const GAMES = Object.entries({ dungeon, cards }).map(([name, game]) => ({ ...game, files: read(name) }));
+export const GAMES = Object.entries({ dungeon, cards, duel }).map(([name, game]) => ({ ...game, files: read(name) }));
 
 function apply(game, edits) {
   const files = { ...game.files };

@@ -1,0 +1,39 @@
+// The inputs and the edits of the game in `duel/`. `pairs.mjs` describes their fields.
+// The game is so small that a minified release can differ from the last in little more than who has which name.
+import { after, before, replace, swap } from "./changes.mjs";
+
+const ROOM = "DuelRoom.ts";
+const IMPORTS = `import { Room } from "@colyseus/core";`;
+
+export const inputs = {
+  before: ["arm sling", "call thief"],
+  after: ["call knight", "arm bow", "call monk", "arm spear"],
+};
+
+export const edits = [
+  { name: "same-duel", keepsShape: true, mustMove: true, changes: [] },
+  {
+    name: "add-similar-class",
+    keepsShape: true,
+    row: "minified",
+    changes: [
+      before("gear.ts", `export class Knight`, `export class Monk {\ngreet() {\nreturn "peace";\n}\n}\n`),
+      after(ROOM, IMPORTS, `import { Monk } from "./gear.js";`),
+      replace(ROOM, `name === "knight" ?`, `name === "monk" ? new Monk() : name === "knight" ?`),
+    ],
+  },
+  {
+    name: "add-similar-constant",
+    keepsShape: true,
+    changes: [
+      before("gear.ts", `export const BOW`, `export const SPEAR = { reach: 3 };`),
+      after(ROOM, IMPORTS, `import { SPEAR } from "./gear.js";`),
+      replace(ROOM, `name === "bow" ?`, `name === "spear" ? SPEAR : name === "bow" ?`),
+    ],
+  },
+  {
+    name: "reorder-similar-constants",
+    keepsShape: true,
+    changes: [swap("gear.ts", `BOW = { reach: 30 }`, `SLING = { reach: 12 }`)],
+  },
+];

@@ -1,0 +1,14 @@
+export const BOW = { reach: 30 };
+export const SLING = { reach: 12 };
+
+export class Knight {
+  greet() {
+    return "for the king";
+  }
+}
+
+export class Thief {
+  greet() {
+    return "your purse";
+  }
+}

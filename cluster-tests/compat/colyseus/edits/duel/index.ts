@@ -1,0 +1,1 @@
+export { DuelRoom as Game } from "./DuelRoom.js";
