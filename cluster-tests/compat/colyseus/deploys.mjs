@@ -1,6 +1,8 @@
 // Deploys that change the game or this package, and rooms that cannot move: `node deploys.mjs [part of a name]`.
-// The package `quorate-released` is release 0.3.0. Invariant: each case has a fleet of its own.
+// The package `quorate-released` is release 0.3.0, and `quorate-0.4.0` the one after it.
+// Invariant: each case has a fleet of its own.
 import assert from "node:assert/strict";
+import { readFileSync, writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import { Client } from "@colyseus/sdk";
@@ -9,6 +11,7 @@ import { Fleet, MIN_UPTIME_MS, Player, complaints } from "./moving-fleet.mjs";
 
 const PATIENCE_MS = 90_000;
 const RELEASED = { package: "quorate-released" };
+const RELEASE_0_4 = { package: "quorate-0.4.0" };
 const rooms = [];
 
 async function play(name, count, place, check) {
@@ -28,8 +31,10 @@ async function play(name, count, place, check) {
   await fleet?.close();
 }
 
-async function join(address, roomId) {
-  const room = Object.assign(await new Client(address).joinById(roomId), { drops: 0, returns: 0, answers: [] });
+const join = async (address, roomId) => watch(await new Client(address).joinById(roomId));
+
+function watch(room) {
+  Object.assign(room, { drops: 0, returns: 0, answers: [] });
   room.onDrop(() => room.drops++);
   room.onReconnect(() => room.returns++);
   room.onLeave((code) => (room.left = code));
@@ -153,6 +158,86 @@ await play("the last message of a player who hears late of a move is delivered",
   assert.deepEqual([answer.pid, answer.card], [pid, 1]);
   await ended;
 });
+
+await play("with a longer queue, a client that sends at 60 Hz loses no input", 1, {}, async (fleet, old) => {
+  const stock = await enter(fleet, old, "racing");
+  const patient = await enter(fleet, old, "racing");
+  patient.reconnection.maxEnqueuedMessages = 600;
+  // They come back when the room plays again, with more messages than it allows in a second.
+  for (const player of [stock, patient]) player.reconnection.minDelay = 2_500;
+  await Promise.all([add(fleet), mature()]);
+  const sent = [];
+  const timer = setInterval(() => {
+    const number = sent.push(sent.length + 1);
+    for (const player of [stock, patient]) player.send("steer", number);
+  }, 1000 / 60);
+  try {
+    await end(old);
+    await until(() => [stock, patient].every(({ returns, left }) => returns || left));
+  } finally {
+    clearInterval(timer);
+  }
+  const received = async (player) => {
+    player.send("turn");
+    await until(() => player.answers.length > 0 || player.left);
+    assert.equal(player.left, undefined);
+    return player.answers.pop().inputs.sort((a, b) => a - b);
+  };
+  assert.deepEqual(await received(patient), sent);
+  assert.ok((await received(stock)).length < sent.length, "the default queue is too short");
+});
+
+/** Has a client reconnect with `skipHandshake=1`, as the SDKs for Unity, Haxe and C do. */
+function imitateOtherSdks({ connection }) {
+  const { reconnect } = connection;
+  connection.reconnect = (query) => reconnect.call(connection, { ...query, skipHandshake: 1 });
+}
+
+for (const name of ["plain", "unheld"])
+  await play(
+    `a player of another SDK stays in a ${name} room when two forwarders end in a row`,
+    3,
+    {},
+    async (fleet, owner, first, second) => {
+      const { roomId } = await owner.ask("create", name);
+      fleet.reroute([first]);
+      const player = await join(fleet.address, roomId);
+      imitateOtherSdks(player);
+      second.isDown = false;
+      first.signal("SIGTERM");
+      await until(() => player.returns > 0);
+      await turn(player);
+      owner.isDown = false;
+      second.kill();
+      await until(() => player.returns > 1 || player.left);
+      assert.equal(player.left, undefined);
+      assert.equal((await turn(player)).card, 2);
+    },
+  );
+
+for (const name of ["waiting", "cards"])
+  await play(
+    `a page that was reloaded stays in a ${name} room when its forwarder ends`,
+    2,
+    {},
+    async (fleet, owner, forwarder) => {
+      const before = await join(owner.address, (await owner.ask("create", name)).roomId);
+      await turn(before);
+      before.reconnection.enabled = false;
+      before.connection.close(4010);
+      fleet.reroute([forwarder]);
+      // With the class of the state, a new client says `skipHandshake=1` too. It does not reconnect for 5 s.
+      const reload = () => new Client(fleet.address).reconnect(before.reconnectionToken, before.state.constructor);
+      const player = watch(await until(() => reload().catch(() => undefined)));
+      assert.match(player.connection.url, /skipHandshake=1/);
+      await turn(player);
+      owner.isDown = false;
+      await end(forwarder);
+      await until(() => player.returns > 0 || player.left);
+      assert.equal(player.left, undefined);
+      assert.equal((await turn(player)).card, 3);
+    },
+  );
 
 await play("after a crash, a room goes on whole or is given up with a warning", 3, {}, async (fleet, owner, other) => {
   const [stuck, cards] = [await enter(fleet, owner, "stuck"), await enter(fleet, owner, "cards")];
@@ -289,6 +374,59 @@ await play(
       const truth = await player.agrees();
       assert.deepEqual([truth.pid, truth.secret], [pid, secret]);
     }
+  },
+);
+
+/** Plays a turn of the quest and lets an hour pass. Checks that the room is in this process, and has all its earlier turns. */
+async function playQuest(player, side, turns) {
+  const upTo = (count, make) => Array.from({ length: Math.max(0, count) }, (_, at) => make(at + 1));
+  assert.deepEqual(await turn(player), {
+    pid: side.pid,
+    gold: 10 * turns,
+    hours: turns - 1,
+    wounds: upTo(turns, (number) => 5 * number).reverse(),
+    hasSword: true,
+    healed: upTo(turns - 2, (number) => [number, 10]),
+  });
+  await side.ask("passHour", player.roomId);
+}
+
+for (const [signal, how] of [
+  ["SIGTERM", "deploys"],
+  ["SIGKILL", "crashes"],
+])
+  await play(`a room goes from release 0.4.0 and back to it by ${how}`, 1, RELEASE_0_4, async (fleet, first) => {
+    const player = await enter(fleet, first, "quest");
+    let turns = 0;
+    await playQuest(player, first, ++turns);
+    await mature();
+    for (const place of [{ package: undefined }, RELEASE_0_4, { package: undefined }]) {
+      const [owner] = fleet.sides;
+      const { returns } = player;
+      const next = await add(fleet, place);
+      owner.signal(signal);
+      await until(() => player.returns > returns || player.left);
+      assert.equal(player.left, undefined);
+      await owner.ended;
+      await playQuest(player, next, ++turns);
+    }
+  });
+
+await play(
+  "a room of release 0.4.0 stays with a warning if the game's code has changed",
+  1,
+  { ...RELEASE_0_4, attach: { drainSeconds: 60 } },
+  async (fleet, old) => {
+    const source = readFileSync(new URL("deploys-quest.mjs", import.meta.url), "utf8");
+    const edited = source.replaceAll("gold", "coins").replace("pid, coins", "pid, gold: coins");
+    writeFileSync(new URL("deploys-quest-edited.mjs", import.meta.url), edited);
+    const player = await enter(fleet, old, "quest");
+    await playQuest(player, old, 1);
+    await add(fleet, { package: undefined, quest: "./deploys-quest-edited.mjs" });
+    old.signal("SIGTERM");
+    await until(() => player.drops > 0 || /Quest\) cannot move: (?!.*in time)/.test(old.output()));
+    await playQuest(player, old, 2);
+    assert.equal(player.drops, 0);
   },
 );
 finish();
