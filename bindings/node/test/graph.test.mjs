@@ -3,53 +3,14 @@ import assert from "node:assert/strict";
 import { EventEmitter } from "node:events";
 import { Socket } from "node:net";
 import { test } from "node:test";
-import { deserialize, serialize, setFlagsFromString } from "node:v8";
+import { deserialize, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
-import { Classes } from "../lib/colyseus/graph/classes.cjs";
 import { differences } from "../lib/colyseus/graph/compare.cjs";
-import { misfits } from "../lib/colyseus/graph/fit.cjs";
-import { Origin } from "../lib/colyseus/graph/origin.cjs";
-import { Program } from "../lib/colyseus/graph/program.cjs";
-import { Reader } from "../lib/colyseus/graph/reader.cjs";
-import { Writer } from "../lib/colyseus/graph/writer.cjs";
+import { create, move, save } from "./graph-sides.mjs";
 
 const GRAPHS = 300;
 const WEAPONS = [{ id: "bow" }, { id: "axe" }];
 const NIGHT = Symbol("night");
-
-const indexes = new Map();
-
-/** Creates a room as a process would. */
-function create(Game, leaveOut = []) {
-  if (!indexes.has(Game)) indexes.set(Game, new Classes(new Program([["Game", Game]])));
-  const self = new Game();
-  const side = {
-    self,
-    roots: [["this", self]],
-    classes: indexes.get(Game),
-    origin: new Origin(),
-    host: { self, anchors: new Map(), leaveOut: new Set(leaveOut) },
-  };
-  new Writer(side.classes, side.origin, side.host).writeFirst(side.roots);
-  return side;
-}
-
-function save({ classes, origin, host, roots }) {
-  const writer = new Writer(classes, origin, host);
-  const graph = writer.write(roots);
-  writer.keepRows();
-  const bytes = serialize(graph);
-  if (writer.obstacle) throw new Error(writer.obstacle);
-  return bytes;
-}
-
-function move(side, Game = side.self.constructor) {
-  const next = create(Game, side.host.leaveOut);
-  const reader = new Reader(next.classes, next.origin, next.host, deserialize(save(side)));
-  const found = misfits(reader, reader.read(), false);
-  if (found.length > 0) throw new Error(found.map(({ message }) => message).join("; "));
-  return next;
-}
 
 class Unit {
   constructor({ name }) {

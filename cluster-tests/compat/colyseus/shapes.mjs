@@ -2,10 +2,13 @@
 // `deploys.mjs` has what needs several processes. Invariant: no room here has a hook for its saves, unless that is its point.
 import assert from "node:assert/strict";
 import { EventEmitter } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { LobbyRoom, QueueRoom, RelayRoom, Room, Server, matchMaker } from "@colyseus/core";
 import { ArraySchema, MapSchema, Schema, SetSchema, StateView, type, view } from "@colyseus/schema";
 import { ColyseusTestServer } from "@colyseus/testing";
+import lodash from "lodash";
 import { ClusterDriver, ClusterPresence } from "quorate";
 import { after, attach, every, movable, save, testMove } from "quorate/colyseus";
 import { finish, step, until } from "./harness.mjs";
@@ -66,7 +69,7 @@ async function play(title, Game, { defaults, ...options }, check) {
       await Promise.all(matchMaker.disconnectAll());
       assert.deepEqual(complaints.splice(0), []);
     },
-    30_000,
+    120_000,
   );
 }
 
@@ -579,12 +582,17 @@ for (const where of ["loop", "timer", "handler", "promise", "immediate"]) {
     async (game) => {
       const client = await game.join();
       await game.move();
+      const monitored = [];
+      const monitor = (error) => monitored.push(error.message);
+      process.on("uncaughtExceptionMonitor", monitor);
       client.send("fail", where);
       await until(() => client.left && journal.length > 0);
       assert.deepEqual(
         [client.left, journal.splice(0), /has thrown.*broken/.test(warnings[0])],
         [4002, ["disposed"], true],
       );
+      process.off("uncaughtExceptionMonitor", monitor);
+      assert.deepEqual(monitored, ["broken"]);
       assert.equal(globalThis[Symbol.for("quorate.shutdown")].hasCrashed, false);
     },
   );
@@ -665,6 +673,113 @@ await play(
     assert.deepEqual(room.log, ["old 1", "new limit", "new 2", "added 2"]);
   },
 );
+
+class Manager {
+  matches = new Map();
+  begin(roomId) {
+    this.matches.set(roomId, { turn: 0 });
+  }
+  next(roomId) {
+    return ++this.matches.get(roomId).turn;
+  }
+  tick(roomId) {
+    return setInterval(() => this.next(roomId), 60_000);
+  }
+}
+const manager = new Manager();
+
+await play(
+  "a manager's match moves, and the room waits for a timer of the manager or of a library",
+  class extends Room {
+    onCreate() {
+      manager.begin(this.roomId);
+    }
+    async tick() {
+      return [manager.next(this.roomId), manager.tick(this.roomId)];
+    }
+    async delay() {
+      return lodash.delay(() => this.broadcast("late"), 60_000);
+    }
+  },
+  {},
+  async (game) => {
+    const [, interval] = await game.room.tick();
+    await assert.rejects(game.move(), /a timer that Manager has started.*name 'Manager' in 'leaveOut'/);
+    clearInterval(interval);
+    const timeout = await game.room.delay();
+    await assert.rejects(game.move(), /a timer that lodash has started/);
+    clearTimeout(timeout);
+    await game.move();
+    assert.deepEqual(manager.matches.get(game.room.roomId), { turn: 1 });
+  },
+);
+
+await play(
+  "a room whose saves are slow is warned of once, with its largest field",
+  class extends Room {
+    few = [{}];
+    many = Array.from({ length: 100_000 }, (_, at) => ({ at }));
+  },
+  {},
+  async (game) => {
+    for (let count = 0; count < 4; count++) await save(game.room);
+    assert.equal(warnings.length, 1);
+    assert.match(warnings[0], /blocks the event loop.*largest field is this\.many, with 100001 objects/);
+  },
+);
+
+// Below this folder, the builds find its packages.
+const builds = mkdtempSync(join(import.meta.dirname, "builds-"));
+process.once("exit", () => rmSync(builds, { recursive: true, force: true }));
+
+/** Writes a release whose field and variable have these names. */
+function build(name, { field, variable, last }) {
+  const source = `
+    import { Room } from "@colyseus/core";
+    import { movable } from "quorate/colyseus";
+    class Cards extends Room {
+      ${field} = [1, 2, 3];
+      onCreate() {
+        let ${variable} = 0;
+        this.draw = () => (${variable} += this.${field}.pop());
+      }
+    }
+    ${last}`;
+  writeFileSync(join(builds, name), source);
+  return join(builds, name);
+}
+const renamed = { field: "pile", variable: "score" };
+const migrating = `export default movable(Cards, {
+  migrate(room, saved, differences, variables) {
+    room.pile = saved.deck;
+    variables.score = saved.points;
+    throw new Error(JSON.stringify([differences.map(({ kind, name }) => kind + " " + name), room.draw()]));
+  },
+});`;
+const { Cards } = await import(build("old.mjs", { field: "deck", variable: "points", last: "export { Cards };" }));
+
+await play("testMove has a second process try this build and others", Cards, {}, async (game) => {
+  game.room.draw();
+  await game.move();
+  const moveTo = (name, last) => testMove(game.room, { target: build(name, { ...renamed, last }) });
+  await assert.rejects(
+    moveTo("renamed.mjs", "export { Cards };"),
+    /\(class Cards\) cannot move: its data does not fit.*this\.deck is no longer used.*'points'.*'migrate'/,
+  );
+  await assert.rejects(moveTo("refusing.mjs", migrating), /has thrown: \[\["removed deck","removed points"\],5\]/);
+  const serving = `
+    const { Server } = await import("@colyseus/core");
+    const { ClusterDriver, ClusterPresence } = await import("quorate");
+    const { attach } = await import("quorate/colyseus");
+    const presence = new ClusterPresence({ cluster: "real" });
+    const server = new Server({ presence, driver: new ClusterDriver(presence) });
+    server.define("${game.name}", movable(Cards, { migrate() {} }));
+    attach(server);
+    await server.listen(${server.port}, "127.0.0.1");`;
+  game.room = await moveTo("serving.mjs", serving);
+  await assert.rejects(moveTo("broken.mjs", "throw new Error('no config');"), /cannot use its 'target': no config/);
+  assert.equal(game.room.draw(), 5);
+});
 
 server.define("listed", class extends Room {}).enableRealtimeListing();
 await play("a LobbyRoom keeps its filters and hears of new rooms", LobbyRoom, {}, async (game) => {

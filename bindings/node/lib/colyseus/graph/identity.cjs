@@ -37,7 +37,7 @@ function indexOf(values) {
 }
 
 /** Returns the values that some keys identify. @param {Map<string, any>} index @param {string} keys */
-const votesOf = (index, keys) => keys.split(" ").flatMap((key) => index.get(key) ?? []);
+const votesOf = (index, keys) => keys.split(" ").map((key) => index.get(key)).filter(Boolean);
 
 class Identities {
   /** @type {Map<any, string>} */

@@ -13,7 +13,7 @@ const { hasIdentity } = require("./values.cjs");
  * @property {(data: any, Class: any, reader: import("./reader.cjs").Reader, twin: any) => any} make returns an empty object
  * @property {(value: any, data: any, reader: import("./reader.cjs").Reader) => void} [clear] empties a twin before any object refers to it
  * @property {(value: any, data: any, reader: import("./reader.cjs").Reader) => void} [fill]
- * @property {(value: any) => Array<string | symbol>} [keys] returns the fields to save; by default all
+ * @property {(value: any, written?: unknown) => Array<string | symbol>} [keys] returns the fields to save; by default all. It may get what `write` has returned.
  * @property {(value: any) => Array<[string, any]>} [contents] returns what `write` saves, for a comparison
  * @property {boolean} [isFinal] whether `make` needs no class, and itself decides about the twin
  * @property {Function} [Base] the class at which the game's own classes end
@@ -44,8 +44,15 @@ const numbered = (elements) => Array.from(elements, (element, at) => [`[${at}]`,
 
 /** Returns whether an array has neither holes nor fields. @param {any[]} array */
 function isDense(array) {
-  const keys = Reflect.ownKeys(array);
+  const keys = ownKeys(array);
   return keys.length === array.length + 1 && keys.at(-1) === "length";
+}
+
+/** Returns the same as `Reflect.ownKeys`. V8 answers these two from a cache. @param {object} object @returns {Array<string | symbol>} */
+function ownKeys(object) {
+  const symbols = Object.getOwnPropertySymbols(object);
+  const names = Object.getOwnPropertyNames(object);
+  return symbols.length === 0 ? names : [...names, ...symbols];
 }
 
 /** @type {Kind[]} */
@@ -59,7 +66,7 @@ const KINDS = [
       for (let at = 0; at < array.length; at++) elements.push(writer.put(array[at], at));
       return elements;
     },
-    keys: (array) => (isDense(array) ? [] : Reflect.ownKeys(array).filter((key) => key !== "length")),
+    keys: (array, written) => (Array.isArray(written) || isDense(array) ? [] : Reflect.ownKeys(array).filter((key) => key !== "length")),
     make: blank(Array),
     fill(array, data, reader) {
       array.length = 0;
@@ -182,4 +189,4 @@ const KINDS = [
 /** @type {Kind} */
 const OBJECT = { name: "object", test: () => true, make: (_, Class) => Object.create(Class?.prototype ?? null) };
 
-module.exports = { KINDS, OBJECT, blank, noKeys, numbered };
+module.exports = { KINDS, OBJECT, blank, noKeys, numbered, ownKeys };

@@ -19,6 +19,8 @@ const REGISTRY_DEPTH = 3;
 const INERT_DEPTH = 4;
 /** A look is repeated only after this many times its own duration, unless the room is about to move. */
 const REST_FACTOR = 100;
+/** A number with such a name hands out ids. The game is warned of it at the start, and its rooms move. */
+const ID_NAME = /(^_*|_)(u?id|seq)(?![a-z])|[a-z](Uid|I[dD]|Seq)(?![a-z])/;
 const LOG_METHODS = ["log", "debug", "info", "warn", "error"];
 
 /** @typedef {import("./uses.cjs").Use} Use */
@@ -92,13 +94,14 @@ class Outside {
       const isShared =
         !["record", "array"].includes(kindOf(first)) || entriesOf(first).some(([, part]) => typeof part === "function");
       const uses = variable.uses.flatMap((use) => [use, ...((isShared && use.field && fields.get(use.field)) || [])]);
-      const isCounter =
-        typeof first === "number" &&
-        uses.some(({ node }) => node.parent.type === "UpdateExpression" && !isDiscarded(node.parent));
-      if (isCounter && !ID_FIELD.test(name.split(".")[1] ?? "")) this.counters.add(name);
+      // `Program.idFields` has the counters that a move raises. Nothing can set a variable from outside its module.
+      const isIdField = ID_FIELD.test(name.split(".")[1] ?? "");
+      const handsOut = (/** @type {Use} */ { node, isWrite }) =>
+        (node.parent.type === "UpdateExpression" && !isDiscarded(node.parent)) || (isWrite && ID_NAME.test(name));
+      const isCounter = typeof first === "number" && !isIdField && uses.some(handsOut);
+      if (isCounter) this.counters.add(name);
       const mayChange = uses.some((use) => use.isWrite || (hasIdentity(first) && (use.isPassed || use.isMethodCall)));
-      if (mayChange && !isCounter && !ID_FIELD.test(name.split(".")[1] ?? ""))
-        this.#roots.push({ ...variable, uses, purpose: purposeOf(uses) });
+      if (mayChange && !isCounter && !isIdField) this.#roots.push({ ...variable, uses, purpose: purposeOf(uses) });
       this.#findRegistries(first, 0, mayChange);
     }
     this.#look();
@@ -198,11 +201,13 @@ class Outside {
   #changeUnder(root, value, seen, isBirth) {
     const isReplaced = !Object.is(value, root.first) && !this.#isInert(value);
     if (isReplaced && root.purpose === "match") return root.name;
+    // A manager that is made at its first use is found like an entry of a cache, and then changes.
+    const isMadeLate = isReplaced && root.purpose === "cache" && kindOf(value) === "class instance";
     const isOnlyPassed = !root.uses.some(({ isWrite, isMethodCall }) => isWrite || isMethodCall);
     /** @type {string | undefined} */
     let found;
     /** @type {Visit[]} */
-    const queue = [{ value, path: root.name, purpose: root.purpose, isInLibrary: false }];
+    const queue = [{ value, path: root.name, purpose: isMadeLate ? "match" : root.purpose, isInLibrary: false }];
     for (const visit of queue) {
       const { value: object, path } = visit;
       if (isBirth && typeof object === "function") this.#born.add(object);

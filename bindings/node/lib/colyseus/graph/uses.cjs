@@ -99,7 +99,7 @@ function useOf(home, start, depth = 0) {
     methods.includes("then") ||
     methods.includes("catch") ||
     (calls.length > 0 &&
-      !methods.every((name) => READS.has(name)) &&
+      (start.object?.type === "ThisExpression" || !methods.every((name) => READS.has(name))) &&
       (role === "body" || parent?.type === "ReturnStatement") &&
       enclosing(node, isFunction)?.async);
   const isUnused = isAssigned

@@ -5,13 +5,15 @@
 
 const { types } = require("node:util");
 const { canInspect } = require("./inspect.cjs");
-const { OBJECT } = require("./kinds.cjs");
+const { OBJECT, ownKeys } = require("./kinds.cjs");
 const { labelOf } = require("./origin.cjs");
 const { isService, isSingleton } = require("./services.cjs");
 const { dataOf, hasIdentity } = require("./values.cjs");
 
 const OBJECTS_MAX = 500_000;
 const PATH_MAX = 12;
+/** How many parts of a row come before its fields. */
+const HEAD = 4;
 const LEAVE_OUT =
   "If onCreate makes it anew, name its field in 'leaveOut'; else carry it with onCacheRoom and onRestoreRoom";
 
@@ -47,14 +49,17 @@ const LEAVE_OUT =
  * @property {Array<[string, any]>} roots
  */
 /** @typedef {import("./classes.cjs").Info} Info */
+/** @typedef {{ layout?: number, next: Map<string, Layouts> }} Layouts A tree with one step for each field. */
+
+const nothing = () => false;
 
 /** @param {Host} host @param {any} object @param {Info} info @returns {(key: string | symbol) => boolean} */
-const leftOutOf =
-  ({ leaveOut, self }, object, { chain }) =>
-  (key) =>
-    leaveOut.size > 0 &&
+function leftOutOf({ leaveOut, self }, object, { chain }) {
+  if (leaveOut.size === 0 || (object !== self && chain.length === 0)) return nothing;
+  return (key) =>
     typeof key === "string" &&
     ((object === self && leaveOut.has(key)) || chain.some(({ name }) => leaveOut.has(`${name}.${key}`)));
+}
 
 /** Distinguishes the objects of a cache, such as levels. @param {object} value */
 const identityOf = (value) =>
@@ -72,7 +77,7 @@ class Writer {
   /** @type {any[]} */
   #keys = [];
   #at = -1;
-  /** @type {Map<Info, { number: number, layouts: Map<string, number>, last: number }>} */
+  /** @type {Map<Info, Layouts & { number: number }>} */
   #seen = new Map();
   /** @type {Array<[number, () => void]>} */
   #later = [];
@@ -81,6 +86,10 @@ class Writer {
   /** @type {Map<unknown, number>} */
   #numbers = new Map();
   #isFirst = false;
+  /** The names and the parts of the row that is being written. Arrays that grow for each row would double the garbage. @type {string[]} */
+  #names = [];
+  /** @type {any[]} */
+  #parts = [0, 0, undefined, undefined];
   /** @type {Graph} */
   #graph;
   /** @type {Map<string, import("./identity.cjs").Known>} */
@@ -182,15 +191,12 @@ class Writer {
     const fields = [];
     /** @type {Map<string, number>} */
     const counts = new Map();
-    this.#parents.forEach((parent, at) => {
-      const field = (fields[at] =
-        parent < 0
-          ? this.#keys[at]
-          : this.#parents[parent] < 0
-            ? `${fields[parent]}.${String(this.#keys[at])}`
-            : fields[parent]);
-      counts.set(field, (counts.get(field) ?? 0) + 1);
-    });
+    for (const [at, parent] of this.#parents.entries()) {
+      const key = String(this.#keys[at]);
+      if (parent < 0) fields[at] = key;
+      else fields[at] = this.#parents[parent] < 0 ? `${fields[parent]}.${key}` : fields[parent];
+      counts.set(fields[at], (counts.get(fields[at]) ?? 0) + 1);
+    }
     return [...counts].reduce((largest, other) => (other[1] > largest[1] ? other : largest));
   }
 
@@ -261,31 +267,37 @@ class Writer {
       this.refuse(`is a ${isProxy ? "Proxy" : info.Class?.name || "native object"}, whose contents cannot be read`);
       return [0, 0, undefined, undefined];
     }
-    /** @type {Row} */
-    const row = [0, 0, kind.write?.(value, this), undefined];
+    const data = kind.write?.(value, this);
     const isLeftOut = leftOutOf(this.host, value, info);
-    const names = [];
-    for (const key of (kind.keys ?? Reflect.ownKeys)(value)) {
+    const names = this.#names;
+    const row = this.#parts;
+    /** @type {Extras | undefined} */
+    let extras;
+    let count = 0;
+    for (const key of (kind.keys ?? ownKeys)(value, data)) {
       if (isLeftOut(key)) continue;
       const field = /** @type {PropertyDescriptor} */ (Object.getOwnPropertyDescriptor(value, key));
       if (field.writable && field.enumerable && typeof key === "string") {
-        names.push(key);
-        row.push(this.put(field.value, key));
+        row[HEAD + count] = this.put(field.value, key);
+        names[count++] = key;
       } else {
         const parts = Object.entries(field).map(([part, held]) => [
           part,
           this.put(held, part === "value" ? key : `${part} ${String(key)}`),
         ]);
-        ((row[3] ??= {}).special ??= []).push([this.put(key, key), parts, names.length]);
+        ((extras ??= {}).special ??= []).push([this.put(key, key), parts, count]);
       }
     }
-    if (info.privates.length + info.tables.length > 0) (row[3] ??= {}).hidden = this.#hidden(value, info, isLeftOut);
+    if (info.privates.length + info.tables.length > 0) (extras ??= {}).hidden = this.#hidden(value, info, isLeftOut);
     if (!Object.isExtensible(value))
-      (row[3] ??= {}).lock = Object.isFrozen(value) ? "freeze" : Object.isSealed(value) ? "seal" : "preventExtensions";
-    if (origin.records.get(value)?.every((key) => Object.hasOwn(value, key))) (row[3] ??= {}).isRecord = true;
-    row[1] = origin.labels.get(value) ?? 0;
-    row[0] = this.#layout(info, names);
-    return row;
+      (extras ??= {}).lock = Object.isFrozen(value) ? "freeze" : Object.isSealed(value) ? "seal" : "preventExtensions";
+    const label = origin.labels.get(value) ?? 0;
+    if (label && origin.records.get(value)?.every((key) => Object.hasOwn(value, key))) (extras ??= {}).isRecord = true;
+    row[0] = this.#layout(info, count);
+    row[1] = label;
+    row[2] = data;
+    row[3] = extras;
+    return /** @type {Row} */ (row.slice(0, HEAD + count));
   }
 
   /** @param {object} value @param {Info} info @param {(key: string) => boolean} isLeftOut */
@@ -311,20 +323,23 @@ class Writer {
       ]);
   }
 
-  /** Returns the number of a class with a list of fields. @param {Info} info @param {string[]} names */
-  #layout(info, names) {
+  /** Returns the number of a class with the fields of the current row. @param {Info} info @param {number} count */
+  #layout(info, count) {
     const { classes, layouts } = this.#graph;
     let seen = this.#seen.get(info);
     if (!seen) {
       const number = classes.push({ kind: info.kind.name, where: this.#whereIs(info), ...info.saved }) - 1;
-      this.#seen.set(info, (seen = { number, layouts: new Map(), last: -1 }));
+      this.#seen.set(info, (seen = { number, next: new Map() }));
     }
-    const last = seen.last < 0 ? undefined : layouts[seen.last][1];
-    if (last?.length === names.length && last.every((name, at) => name === names[at])) return seen.last;
-    const key = JSON.stringify(names);
-    seen.last = seen.layouts.get(key) ?? layouts.push([seen.number, names]) - 1;
-    seen.layouts.set(key, seen.last);
-    return seen.last;
+    /** @type {Layouts} */
+    let step = seen;
+    for (let at = 0; at < count; at++) {
+      const name = this.#names[at];
+      let next = step.next.get(name);
+      if (!next) step.next.set(name, (next = { next: new Map() }));
+      step = next;
+    }
+    return (step.layout ??= layouts.push([seen.number, this.#names.slice(0, count)]) - 1);
   }
 
   /** Returns how the next process finds a class. @param {Info} info */

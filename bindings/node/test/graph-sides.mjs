@@ -1,0 +1,46 @@
+// Creates, saves and restores a game's object as the contents of a room are, without Colyseus.
+import { deserialize, serialize } from "node:v8";
+import { Classes } from "../lib/colyseus/graph/classes.cjs";
+import { misfits } from "../lib/colyseus/graph/fit.cjs";
+import { Origin } from "../lib/colyseus/graph/origin.cjs";
+import { Program } from "../lib/colyseus/graph/program.cjs";
+import { Reader } from "../lib/colyseus/graph/reader.cjs";
+import { Writer } from "../lib/colyseus/graph/writer.cjs";
+
+const indexes = new Map();
+
+/** Creates a room as a process would. */
+export function create(Game, leaveOut = []) {
+  if (!indexes.has(Game)) indexes.set(Game, new Classes(new Program([["Game", Game]])));
+  const classes = indexes.get(Game);
+  const { outside } = classes;
+  const self = new Game();
+  const side = {
+    self,
+    roots: [["this", self]],
+    classes,
+    origin: new Origin(),
+    host: { self, anchors: new Map(), leaveOut: new Set(leaveOut) },
+  };
+  new Writer(classes, side.origin, side.host).writeFirst(side.roots);
+  outside.noteBirth();
+  return side;
+}
+
+export function save({ classes, origin, host, roots }) {
+  const writer = new Writer(classes, origin, host);
+  const graph = writer.write(roots);
+  writer.keepRows();
+  const bytes = serialize(graph);
+  const obstacle = writer.obstacle ?? classes.outside.obstacle(host.leaveOut, writer.values, true);
+  if (obstacle) throw new Error(obstacle);
+  return bytes;
+}
+
+export function move(side, Game = side.self.constructor) {
+  const next = create(Game, side.host.leaveOut);
+  const reader = new Reader(next.classes, next.origin, next.host, deserialize(save(side)));
+  const found = misfits(reader, reader.read(), true);
+  if (found.length > 0) throw new Error(found.map(({ message }) => message).join("; "));
+  return next;
+}

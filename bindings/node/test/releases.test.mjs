@@ -1,0 +1,225 @@
+// A game's object moves to a fresh copy of its module, or to an edited one. `«old|new»` marks an edit in the source.
+// The game gets `onJoin` and `play` before the move, and `play` and `ask` after it. If it moves, it must answer as the new
+// release does without a move. `compat colyseus edits` does the same with real rooms, compilers and processes.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { create, move } from "./graph-sides.mjs";
+
+let copies = 0;
+
+async function load(source, release) {
+  const text = source.replace(/«(.*?)\|(.*?)»/gs, (_, ...sides) => sides[release]);
+  return (await import(`data:text/javascript,${encodeURIComponent(`${text} // ${copies++}`)}`)).Game;
+}
+
+/** `members` are those of the class, and `module` is the code before it. */
+const game = (module, members) => `${module}; export class Game { ${members}; unused(options) { return options; } }`;
+
+async function deploy(source, leaveOut) {
+  const begin = async (release) => {
+    const side = create(await load(source, release), leaveOut);
+    side.self.onJoin?.("ann");
+    side.self.play("ann");
+    return side;
+  };
+  const sides = [move(await begin(0), await load(source, 1)), await begin(1)];
+  return sides.map(({ self }) => (self.play("ann"), self.ask("ann")));
+}
+
+const moves = (title, module, members) =>
+  test(`moves: ${title}`, async () => assert.deepEqual(...(await deploy(game(module, members)))));
+const stays = (title, pattern, module, members) =>
+  test(`stays: ${title}`, () => assert.rejects(deploy(game(module, members)), pattern));
+
+moves(
+  "a renamed class and a renamed constant",
+  `const «BOW|LONGBOW» = { range: 9 }; class «Orc|Brute» { hit() { return 3; } }`,
+  `play() { this.foe ??= new «Orc|Brute»(); this.arm ??= «BOW|LONGBOW»; } ask() { return [this.foe.hit(), this.arm === «BOW|LONGBOW»]; }`,
+);
+moves(
+  "an element whose numbers are edited while its list is reordered",
+  `const ARMS = [«{ name: "bow", hit: 1 }, { name: "axe", hit: 2 }|{ name: "axe", hit: 4 }, { name: "bow", hit: 2 }»]`,
+  `play() { this.arm ??= ARMS.find((arm) => arm.name === "bow"); } ask() { return this.arm; }`,
+);
+stays(
+  "two constants that swap their contents",
+  /two values of this release fit/,
+  `const EASY = { speed: «1|2» }; const HARD = { speed: «2|1» }`,
+  `play() { this.mode ??= EASY; } ask() { return HARD; }`,
+);
+stays(
+  "a list that is reordered under a saved index",
+  /this.level is 1, and LEVELS has another element/,
+  `const LEVELS = [{ name: "cave" }, «|{ name: "moor" },» { name: "peak" }]`,
+  `level = 0; play() { this.level++; } ask() { return LEVELS[this.level]; }`,
+);
+moves(
+  "a list that grows behind a saved index",
+  `const LEVELS = ["cave", "moor", "peak" «|, "sea"»]`,
+  `level = 0; play() { this.level++; } ask() { return LEVELS[this.level]; }`,
+);
+stays(
+  "numbered constants that shift",
+  /this.phase is 1, and PLAYING has another value/,
+  `const WAITING = 0, PLAYING = «1|2»`,
+  `phase = WAITING; play() { this.phase = PLAYING; } ask() { return this.phase === PLAYING; }`,
+);
+stays(
+  "an enum that a compiler has replaced by numbers",
+  /codes of 'phase' have changed/,
+  "",
+  `phase = 0; play() { if (this.phase === 0) this.phase = «1|2»; } ask() { return this.phase === «1|2»; }`,
+);
+stays(
+  "a renamed tag",
+  /this.phase is "running"/,
+  "",
+  `phase = "idle"; play() { if (this.phase === "idle") this.phase = "«running|live»"; } ask() { return this.phase === "«running|live»"; }`,
+);
+moves(
+  "another limit",
+  "",
+  `round = 0; play() { this.round++; } ask() { return this.round === «3|2»; }`,
+);
+stays(
+  "a key that is added to a copied constant",
+  /lacks the key 'luck'/,
+  `const HERO = { gold: 0 «|, luck: 1» }`,
+  `play() { this.hero ??= { ...HERO }; } ask() { return { ...this.hero }; }`,
+);
+moves(
+  "a new key that is only read with a default",
+  "",
+  `play() { this.hero ??= { gold: 0 «|, luck: 1» }; } ask() { return this.hero.luck ?? 1; }`,
+);
+stays(
+  "a new map that a join fills",
+  /'joined'/,
+  "",
+  `«|joined = new Set();» onJoin(id) { «|this.joined.add(id);» } play() {} ask(id) { return «true|this.joined.has(id)»; }`,
+);
+stays(
+  "a new field that earlier play would have set",
+  /new field 'began' has no value/,
+  "",
+  `turn = 0; play() { if (this.turn++ === 0) { «|this.began = 5;» } } ask() { return «0|this.began + 1»; }`,
+);
+stays(
+  "a new index of existing objects",
+  /the new 'byId' is empty/,
+  "",
+  `foes = []; «|byId = new Map();» play() { const foe = { id: this.foes.length }; this.foes.push(foe); «|this.byId.set(foe.id, foe);» } ask() { return «0|this.byId.get(0)?.id»; }`,
+);
+stays(
+  "a field that only other objects had",
+  /'mana'/,
+  "",
+  `foe = { mana: 1 }; heroes = new Map(); onJoin(id) { const hero = { gold: 0 }; «|hero.mana = 5;» this.heroes.set(id, hero); } play() {} ask(id) { return this.foe.mana + «0|this.heroes.get(id).mana»; }`,
+);
+stays(
+  "another kind of container from a function",
+  /this.seen is an array, and this release makes it a Set/,
+  `const empty = () => «[]|new Set()»`,
+  `seen = empty(); play() {} ask() { return [...this.seen]; }`,
+);
+stays(
+  "a field that becomes a getter",
+  /this.total was a field/,
+  "",
+  `turns = 0; «total = 0;|get total() { return 2 * this.turns; }» play() { this.turns++; «this.total += 2;|» } ask() { return this.total; }`,
+);
+moves(
+  "a removed field",
+  "",
+  `turns = 0; «chats = 0;|» play() { this.turns++; «this.chats++;|» } ask() { return this.turns; }`,
+);
+moves(
+  "a new helper that holds what the save replaces",
+  `class Board { constructor(scores) { this.source = scores; } top() { return [...this.source]; } }`,
+  `scores = []; «|board = new Board(this.scores);» play() { this.scores.push(1); } ask() { return «this.scores|this.board.top()»; }`,
+);
+moves(
+  "edited and new closures that use a variable of another",
+  "",
+  `constructor() { let score = 0; const log = []; this.play = () => log.push(++score); «|const sum = () => score + log.length;» this.ask = () => «0|[score, sum()]»; }`,
+);
+moves(
+  "variables of the same name in two blocks",
+  "",
+  `constructor() { { let count = 0; this.play = () => count++; } { let count = 0; this.ask = () => count«| + 1»; } }`,
+);
+stays(
+  "an edited function in a list that has grown",
+  /has changed a callback/,
+  "",
+  `steps = [«|() => "new",» () => "«old|edited»"]; play() { this.step ??= this.steps.at(-1); } ask() { return this.step(); }`,
+);
+
+moves(
+  "a constant that the room has changed",
+  `const CARDS = [{ rank: 1, flips: 0 }, { rank: 2, flips: 0 }]`,
+  `deck = [...CARDS]; play() { this.deck[0].flips++; } ask() { return this.deck; }`,
+);
+const lost = /has changed, and belongs to a module.*'leaveOut'/;
+const outside = {
+  "a typed array": [`const HP = new Float32Array(9)`, `play() { HP[1] += 1; } ask() { return HP[1]; }`],
+  "a variable": [`let turn = 0`, `play() { turn = turn + 1; } ask() { return turn; }`],
+  "a static field": [`class Round { static count = 0; }`, `play() { Round.count++; } ask() { return Round.count; }`],
+  "a sum in a map": [
+    `const gold = new Map()`,
+    `play(id) { gold.set(id, (gold.get(id) ?? 0) + 1); } ask(id) { return gold.get(id) ?? 0; }`,
+  ],
+  "a weak map": [
+    `const hits = new WeakMap()`,
+    `foe = {}; play() { hits.set(this.foe, 1); } ask() { return hits.get(this.foe); }`,
+  ],
+  "a list in a manager": [
+    `class Manager { all = []; add(one) { this.all.push(one); } count() { return this.all.length; } } const manager = new Manager()`,
+    `play() { manager.add({}); } ask() { return manager.count(); }`,
+  ],
+  "a manager that is made at its first use": [
+    `class Manager { static get() { return (Manager.one ??= new Manager()); } turns = 0; }`,
+    `constructor() { Manager.get(); } play() { Manager.get().turns++; } ask() { return Manager.get().turns; }`,
+  ],
+  "a callback that a service has got": [
+    `const jobs = []`,
+    `play() { jobs.push(() => this.ask()); } ask() {}`,
+  ],
+};
+for (const [title, source] of Object.entries(outside)) stays(`${title} of a module`, lost, ...source);
+
+test("leaveOut accepts the loss of a module's data", async () => {
+  assert.deepEqual(await deploy(game(...outside["a variable"]), ["turn"]), [1, 2]);
+});
+
+const harmless = {
+  "a cache": [
+    `const levels = new Map(); function level(name) { let found = levels.get(name); if (!found) levels.set(name, (found = { name })); return found; }`,
+    `play() { level("cave"); } ask() { return level("cave").name; }`,
+  ],
+  "a cache class": [
+    `class Cache { #map = {}; items = new Map(); load(key, make) { if (!this.items.has(key)) this.items.set(key, make()); return this.items.get(key); } } const cache = new Cache()`,
+    `cache = cache; play() { this.cache.load("a", Math.random); } ask() { return typeof this.cache.load("a", Math.random); }`,
+  ],
+  "a value that is loaded again when it is old": [
+    `let news; let loadedAt = 0; function read() { if (!news || Date.now() - loadedAt > 1000) { news = String(["a"]); loadedAt = Date.now(); } return news; }`,
+    `play() { read(); } ask() { return read(); }`,
+  ],
+  "a logger": [
+    `class Logger { lines = []; info(text) { this.lines.push(text); } warn(text) { this.info(text); } flush() { return this.lines.splice(0); } } const logger = new Logger()`,
+    `logger = logger; play() { this.logger.info("played"); } ask() { return 1; }`,
+  ],
+  "a set of metrics": [
+    `const metrics = { isOn: true, plays: 0, times: [] }`,
+    `play() { if (metrics.isOn) metrics.plays++; metrics.times.push(1); } ask() { return 1; }`,
+  ],
+  "a database client": [
+    `class Client { rows = new Map(); async put(key, row) { this.rows.set(key, row); } async find(key) { return this.rows.get(key); } } const database = new Client()`,
+    `play(id) { database.put(id, {}); } ask() { return 1; } async load(id) { return (await database.find(id)).gold; }`,
+  ],
+  "a scratch vector": [
+    `const step = { x: 0 }`,
+    `at = 0; play() { step.x = this.at + 1; this.at += step.x; } ask() { return this.at; }`,
+  ],
+};
+for (const [title, source] of Object.entries(harmless)) moves(`${title} of a module`, ...source);
