@@ -1,6 +1,7 @@
 # Plays Colyseus games of 0.18, 0.17 and 0.16 whose processes are the cluster themselves (ClusterPresence, ClusterDriver), with
 # two and four processes; compares the 33 methods with RedisPresence; kills, stalls and replaces processes, also by PM2. --bench
 # measures. The words from `moves` on are about rooms that move; --rounds and --rooms size those with many players.
+# `edits` moves rooms between edited releases of a game; colyseus/edits.mjs lists its options.
 # `port` plays a game with RedisPresence at the Redis ports of three nodes, and again with bound keys and kills.
 # Invariant: what cannot be installed or started fails; the redis-server beside which things are measured is the test's own.
 options="[--redis] [--bench] [--line 0.18|0.17|0.16]... [--rounds N] [--rooms N]
