@@ -6,8 +6,8 @@ const { methodsOf } = require("./source.cjs");
 const { Home } = require("./home.cjs");
 const { enclosing, isClass, isFunction, thisScopeOf } = require("./syntax.cjs");
 
-/** These libraries' objects are saved through their own kinds, which know each supported version. */
-const FRAMEWORK = /^(@colyseus\/(core|schema)|colyseus|quorate)$/;
+/** The versions of these may differ. Their objects are saved through kinds that know each supported one, or keep their fields. */
+const FRAMEWORK = /^(@colyseus\/(core|schema)|colyseus|quorate|node)$/;
 
 /** @typedef {import("./syntax.cjs").Node} Node */
 /** @typedef {{ home: Home, text?: string }} Field `text` is its first value, if that needs neither an argument nor another field. */

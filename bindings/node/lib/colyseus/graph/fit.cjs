@@ -116,9 +116,9 @@ class Fit {
 
   /** Returns whether a saved field hides a member that this release has given the class in its place. @param {object} object @param {string} key */
   #isComputed(object, key) {
-    const { chain, fields } = this.reader.classes.infoOf(object);
+    const { chain, written } = this.reader.classes.infoOf(object);
     return (
-      !fields.has(key) &&
+      !written.has(key) &&
       typeof Reflect.get(object, key) !== "function" &&
       chain.some(({ prototype }) => Object.hasOwn(prototype, key))
     );

@@ -12,7 +12,7 @@ const { Syntax } = require("./syntax.cjs");
 /** Minifiers use names of three letters only in files with thousands of variables. */
 const MANY_VARIABLES = 1_000;
 /** A script with fewer characters is not searched for bundled libraries. */
-const BUNDLE_MIN = 20_000;
+const BUNDLE_MIN = 40_000;
 const PACKAGE = /^(.*node_modules[\\/]((?:@[^\\/]+[\\/])?[^\\/]+))[\\/]/;
 
 /** @typedef {import("./syntax.cjs").Node} Node */
@@ -42,8 +42,8 @@ function libraryOfFile(url) {
 /** Returns the package whose code a bundle has at a line. esbuild and Rolldown note that in comments. @param {string} scriptId @param {number} line */
 function bundledAt(scriptId, line) {
   if (!sections.has(scriptId)) {
-    const source = sourceOfScript(scriptId);
-    const notes = (source.length < BUNDLE_MIN ? [] : source.split("\n")).flatMap((text, at) =>
+    const source = scriptOf(scriptId).length < BUNDLE_MIN ? "" : sourceOfScript(scriptId);
+    const notes = source.split("\n").flatMap((text, at) =>
       /^\s*\/\/(#region)? \S+\.[cm]?[jt]s(x|on)?$/.test(text) ? [{ line: at, name: PACKAGE.exec(text)?.[2] }] : [],
     );
     sections.set(scriptId, notes.reverse());
@@ -56,7 +56,8 @@ function libraryOf(code) {
   const { location } = firstScopesOf(code);
   if (!location) return undefined;
   const { url } = scriptOf(location.scriptId);
-  if (url.includes("node_modules") || url.startsWith("node:")) return libraryOfFile(url);
+  if (url.startsWith("node:")) return { name: "node", version: "" };
+  if (url.includes("node_modules")) return libraryOfFile(url);
   const name = bundledAt(location.scriptId, location.lineNumber);
   return name ? { name, version: `code ${digestOf(textOf(code)).slice(0, 6)}` } : undefined;
 }

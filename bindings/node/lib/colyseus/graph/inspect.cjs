@@ -10,6 +10,7 @@ const GROUP = "quorate";
 const BOX = 'globalThis[Symbol.for("quorate.inspected")]';
 
 /** @typedef {{ description: string, object: Record<string, any> }} Scope */
+/** @typedef {{ url: string, hash: string, length: number }} Script `hash` is that of its text. */
 /** @typedef {{ scriptId: string, lineNumber: number, columnNumber: number }} Location */
 
 /** @type {import("node:inspector").Session | undefined} */
@@ -108,13 +109,13 @@ function firstScopesOf(code) {
 /** Returns the innermost scope that has a variable. @param {Scope[]} scopes @param {string} name */
 const scopeWith = (scopes, name) => scopes.find(({ object }) => Object.hasOwn(object, name));
 
-/** The scripts that this process had loaded when the debugger was last asked, by their ids. @type {Map<string, { url: string, hash: string }>} */
+/** The scripts that this process had loaded when the debugger was last asked, by their ids. @type {Map<string, Script>} */
 const loadedScripts = new Map();
 
 /** Runs `work` while the debugger is on. It lists all scripts when it is enabled, and no other code runs before it is off again. @template T @param {() => T} work */
 function withDebugger(work) {
-  session?.on("Debugger.scriptParsed", ({ params: { scriptId, url, hash } }) =>
-    loadedScripts.set(scriptId, { url, hash }),
+  session?.on("Debugger.scriptParsed", ({ params: { scriptId, url, hash, length = 0 } }) =>
+    loadedScripts.set(scriptId, { url, hash, length }),
   );
   post("Debugger.enable", {});
   const result = work();
@@ -123,16 +124,16 @@ function withDebugger(work) {
   return result;
 }
 
-/** Returns the URL of a script, and a hash of its text. @param {string} scriptId */
+/** @param {string} scriptId */
 function scriptOf(scriptId) {
   if (!loadedScripts.has(scriptId)) {
-    loadedScripts.set(scriptId, { url: "", hash: "" });
+    loadedScripts.set(scriptId, { url: "", hash: "", length: 0 });
     if (scriptId) withDebugger(() => {});
   }
-  return /** @type {{ url: string, hash: string }} */ (loadedScripts.get(scriptId));
+  return /** @type {Script} */ (loadedScripts.get(scriptId));
 }
 
-/** Returns the text of a script, as it was loaded. @param {string} scriptId @returns {string} */
+/** Returns the text of a script, as it was loaded. That takes tens of milliseconds. @param {string} scriptId @returns {string} */
 const sourceOfScript = (scriptId) =>
   withDebugger(() => post("Debugger.getScriptSource", { scriptId })?.scriptSource ?? "");
 
