@@ -76,11 +76,7 @@ stays(
   "",
   `phase = "idle"; play() { if (this.phase === "idle") this.phase = "«running|live»"; } ask() { return this.phase === "«running|live»"; }`,
 );
-moves(
-  "another limit",
-  "",
-  `round = 0; play() { this.round++; } ask() { return this.round === «3|2»; }`,
-);
+moves("another limit", "", `round = 0; play() { this.round++; } ask() { return this.round === «3|2»; }`);
 stays(
   "a key that is added to a copied constant",
   /lacks the key 'luck'/,
@@ -156,6 +152,34 @@ stays(
 );
 
 moves(
+  "a new listener of the room's own emitter",
+  `import { EventEmitter } from "node:events"`,
+  `bus = new EventEmitter(); log = []; constructor() { «|this.bus.once("ask", () => this.log.push("new"));» this.bus.on("ask", () => this.log.push("old")); } play() {} ask() { return this.bus.emit("ask") && this.bus.emit("ask") && this.log; }`,
+);
+moves(
+  "new entries in a list of systems and in a map",
+  `function walk() { return "walk"; } function fall() { return "fall"; } class Swim { run() {} } class Fly { run() { return 1; } }`,
+  `systems = [«|fall,» walk]; modes = [«|new Fly(),» new Swim()]; prices = new Map([["bow", 1] «|, ["axe", 2]»]); play() {} ask() { return [this.systems.map((run) => run()), this.modes.map((mode) => mode.run()), this.prices]; }`,
+);
+moves(
+  "the only edited function in a list",
+  "",
+  `steps = [() => "first", () => "«old|edited»"]; play() {} ask() { return this.steps.map((step) => step()); }`,
+);
+stays(
+  "objects that become ids",
+  /this.hand\[0\] is a record, and this release makes it a string/,
+  "",
+  `deck = [{ id: "a" }, { id: "b" }]; hand = []; play() { const card = this.deck.pop(); this.hand.push(card«|.id»); } ask() { return this.hand; }`,
+);
+stays(
+  "a map with other keys",
+  /is an id, and this release takes it from 'userId'/,
+  "",
+  `user = { sessionId: "s", userId: "u" }; gold = new Map(); play() { this.gold.set(this.user.«sessionId|userId», 1); } ask() { return this.gold; }`,
+);
+
+moves(
   "a constant that the room has changed",
   `const CARDS = [{ rank: 1, flips: 0 }, { rank: 2, flips: 0 }]`,
   `deck = [...CARDS]; play() { this.deck[0].flips++; } ask() { return this.deck; }`,
@@ -181,10 +205,7 @@ const outside = {
     `class Manager { static get() { return (Manager.one ??= new Manager()); } turns = 0; }`,
     `constructor() { Manager.get(); } play() { Manager.get().turns++; } ask() { return Manager.get().turns; }`,
   ],
-  "a callback that a service has got": [
-    `const jobs = []`,
-    `play() { jobs.push(() => this.ask()); } ask() {}`,
-  ],
+  "a callback that a service has got": [`const jobs = []`, `play() { jobs.push(() => this.ask()); } ask() {}`],
 };
 for (const [title, source] of Object.entries(outside)) stays(`${title} of a module`, lost, ...source);
 

@@ -30,6 +30,8 @@ class Contents {
   anchors = new Map();
   /** The keys of the saved tasks that this release's `onCreate` no longer starts. @type {Set<string>} */
   gone = new Set();
+  /** Whether the room is restored from a save of other code. */
+  isOtherRelease = false;
   #origin = new Origin();
   /** @type {Birth[]} */
   #births = [];
@@ -45,7 +47,6 @@ class Contents {
   #whenAttached = [];
   /** The outline right after `onCreate`. */
   #firstOutline = "";
-  #isOtherRelease = false;
   #rewound = 0;
 
   /** @param {import("./match.cjs").Match} match @param {import("./graph/classes.cjs").Classes} classes */
@@ -108,7 +109,7 @@ class Contents {
     const twin = this.#born.get(key ?? "");
     // A period may be random, but one that a release has changed is meant to apply.
     const isSame =
-      !["timer", "loop"].includes(type) || this.#isOtherRelease || String(twin?.settings) === String(settings);
+      !["timer", "loop"].includes(type) || this.isOtherRelease || String(twin?.settings) === String(settings);
     if (twin?.isActive && isSame && (type !== "listener" || twin.settings[1] === settings[1])) return twin;
     if (needsTwin && !this.gone.has(key ?? "")) throw new Error(`onCreate sets no handler for '${settings[0]}' here`);
     return Object.assign(this.match.activity.start(type, settings, undefined), { key });
@@ -160,7 +161,7 @@ class Contents {
   noteOrigin(saved) {
     const { classes } = this;
     const tasks = this.#tasks();
-    this.#isOtherRelease = saved !== undefined && isOtherRelease(classes, saved.graph);
+    this.isOtherRelease = saved !== undefined && isOtherRelease(classes, saved.graph);
     this.#births = birthsOf(tasks, classes, this.self);
     const pairs = saved ? this.#pair(tasks, saved) : new Map();
     this.#births.forEach((birth, at) => {
@@ -182,7 +183,7 @@ class Contents {
 
   /** Returns the saved task that each task of `onCreate` is. @param {Task[]} tasks @param {SavedContents} saved @returns {Map<Birth, Birth | undefined>} */
   #pair(tasks, { graph, births = [] }) {
-    if (!this.#isOtherRelease || !graph.code) {
+    if (!this.isOtherRelease || !graph.code) {
       const byOrder = new Map(births.map((birth) => [birth.order ?? birth.key, birth]));
       return new Map(
         this.#births.filter(({ key }) => byOrder.has(key)).map((birth) => [birth, byOrder.get(birth.key)]),
@@ -259,9 +260,11 @@ class Contents {
       const roots = reader.read();
       const kept = new Set(roots.values());
       for (const task of this.#tasks().filter((one) => !kept.has(one))) {
-        const isAdded = this.#isOtherRelease && task.key && !born.includes(task.key);
+        const isAdded = this.isOtherRelease && task.key && !born.includes(task.key);
         if (isAdded)
-          [task.callback, ...task.args] = [task.callback, ...task.args].map((part) => reader.substitute(part));
+          [task.callback, ...task.args] = [task.callback, ...task.args].map((part) =>
+            reader.additions.substitute(part),
+          );
         else task.cancel();
       }
       reader.finish();

@@ -178,7 +178,11 @@ async function restore(match, saved) {
     restoreState(match, saved, gap);
   }
   await room.setMatchmaking({ locked: saved.isLocked, maxClients: saved.maxClients });
-  Object.assign(internals.listing(room), saved.listing, { locked: room.locked });
+  const listing = internals.listing(room);
+  const { metadata } = listing;
+  Object.assign(listing, saved.listing, { locked: room.locked });
+  // This release may filter rooms by a key that it has added.
+  if (metadata && contents && match.contents.isOtherRelease) listing.metadata = { ...metadata, ...listing.metadata };
   room.autoDispose = saved.autoDispose;
   if (!contents && replay) {
     await runRestoreHook(match, saved);

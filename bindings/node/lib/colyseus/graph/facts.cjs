@@ -37,10 +37,10 @@ const FACTS_BYTES_MAX = 64 * 1024 * 1024;
  * @property {string[]} written the fields that it sets, as `this.name` or `name`, and the containers that it fills, as `name[]`
  * @property {string[]} joined those of them that are set when a player joins
  * @property {string[]} members each field that it reads from something with a name, as `holder.field`
- * @property {string[]} kinds the kinds of value that it gives to each name, as `name:kind`
+ * @property {string[]} kinds the kinds of value that it gives to each name, as `name:kind`. A value of unknown kind is `name:.field` or `name:@variable`.
  * @property {Array<[target: string, keys: string[]]>} records the keys of each object literal and constant
  * @property {string[]} places its functions and handlers
- * @property {string[]} forms the digests of its closures
+ * @property {string[]} forms the digests of its classes, functions and closures
  * @property {string[]} callbacks the digests or names of what it gives to timers and listeners
  * @property {import("./codes.cjs").Codes} codes
  * @property {Array<[name: string, version: string]>} libraries the installed packages that it uses
@@ -98,6 +98,12 @@ function isSent(literal) {
   const { parent } = outer(literal);
   if (["Property", "ObjectExpression", "ArrayExpression"].includes(parent?.type)) return isSent(parent);
   return SINKS.test(calleeOf(parent));
+}
+
+/** Returns whether a node is a string that is written as a key of a map. @param {Node} node */
+function isKeyOfMap({ value, parent, start }) {
+  if (typeof value !== "string" || (parent.arguments ?? parent.elements)?.[0]?.start !== start) return false;
+  return calleeOf(parent) === "set" || (parent.elements && parent.parent?.parent?.callee?.name === "Map");
 }
 
 class Facts {
@@ -170,6 +176,7 @@ class Facts {
     const unchecked = [];
     /** The fields that each function sets or checks, as `place field`. */
     const provided = new Set();
+    listAt(this.#mentions, home.code.name);
     for (const { name } of syntax.freeIn()) this.variables.add(name);
     for (const node of syntax.nodes) {
       const store = storeOf(syntax, node);
@@ -181,11 +188,15 @@ class Facts {
         if (!store.isUpdate) provided.add(`${place} ${store.name}`);
         if (!store.isUpdate && store.value) this.#noteKind(home, store.name, store.value);
       }
-      if (isFunction(node) && node !== syntax.root) saved.forms.push(home.formOf(node));
+      if (isFunction(node) || node === syntax.root) saved.forms.push(home.formOf(node));
       if (isFunction(node)) listAt(this.#mentions, placeOf(home, node.body));
       if (syntax.bindings.has(node)) listAt(this.#mentions, placeOf(home, node)).push(node.name);
       if (STARTS_TASK.test(calleeOf(node)))
         saved.callbacks.push(...node.arguments.flatMap((/** @type {Node} */ one) => callbackOf(home, one) ?? []));
+      if (calleeOf(node) === "set" && node.arguments.length === 2 && store?.name)
+        this.#noteKind(home, `key of ${store.name}`, node.arguments[0]);
+      if (node.role === "left" && node.computed) this.#noteKind(home, `key of ${nameOf(syntax, node)}`, node.property);
+      if (isKeyOfMap(node)) this.#noteNames([node.value]);
       if (node.type === "ObjectExpression" && !isSent(node)) this.#readLiteral(home, node);
       if (node.type === "ArrayExpression" && targetOf(syntax, node))
         for (const element of node.elements.filter(Boolean))
@@ -233,7 +244,10 @@ class Facts {
 
   /** @param {Home} home @param {string} name @param {Node} value */
   #noteKind(home, name, value) {
-    const kind = kindOfExpression(home, value);
+    const node = inner(value);
+    const source = nameOf(home.syntax, node) || node.name;
+    const kind =
+      kindOfExpression(home, value) || (source && `${keyOf(valueOf(home.syntax, node)) ? "." : "@"}${source}`);
     if (kind) this.saved.kinds.push(`${name}:${kind}`);
   }
 
@@ -248,6 +262,11 @@ class Facts {
   /** @param {string} target @param {string[]} keys */
   #noteRecord(target, keys) {
     this.saved.records.push([target, keys.sort()]);
+    this.#noteNames(keys);
+  }
+
+  /** @param {string[]} keys */
+  #noteNames(keys) {
     this.saved.names.push(...keys);
     this.saved.written.push(...keys);
   }

@@ -11,11 +11,25 @@ const { wordsIn } = require("./source.cjs");
 const { enclosing, isFunction } = require("./syntax.cjs");
 const { entriesOf, isRecord, kindOf, listAt } = require("./values.cjs");
 
+const IDS = /^\.(id|\w+Id)$/;
+/** The kinds of the values that Colyseus and JavaScript give these names. */
+const KNOWN_KINDS = new Map(
+  Object.entries({ client: "class instance", sessionId: "string", roomId: "string", length: "number", size: "number" }),
+);
 const CONTAINERS = ["array", "Map", "Set", "record", "class instance"];
 
 /** @typedef {import("../../../colyseus.js").Difference} Difference */
 /** @typedef {import("./holdings.cjs").Held} Held */
 /** @typedef {import("./facts.cjs").Write} Write */
+
+/** Returns the sources of each name, from facts of the form `name:source`. @param {string[]} kinds */
+function sourcesByName(kinds) {
+  /** @type {Map<string, string[]>} */
+  const sources = new Map();
+  for (const fact of kinds)
+    listAt(sources, fact.slice(0, fact.lastIndexOf(":"))).push(fact.slice(fact.lastIndexOf(":") + 1));
+  return sources;
+}
 
 /** @param {string} kind */
 const withArticle = (kind) => `${kind === "array" ? "an" : "a"} ${kind}`;
@@ -318,21 +332,49 @@ class Fit {
         [holder],
         () => `${path} is ${withArticle(kindOf(value))}, and this release makes it ${withArticle(kind)}`,
       );
-    for (const fact of facts.saved.kinds.filter((one) => !before.kinds.includes(one))) {
-      const name = fact.slice(0, fact.lastIndexOf(":"));
-      const isGone = (/** @type {string} */ old) => before.kinds.includes(old) && !facts.saved.kinds.includes(old);
-      for (const held of holdings.valuesOf(name))
-        if (isGone(`${name}:${kindOf(held.value)}`)) report(name, held, fact.slice(name.length + 1));
+    const [old, now] = [before, facts.saved].map(({ kinds }) => sourcesByName(kinds));
+    /** Returns the kinds of value that a source gives. @param {string} source @returns {string[]} */
+    const kindsOf = (source) => {
+      if (!/^[.@]/.test(source)) return [source];
+      const name = source.slice(1);
+      const all = [
+        KNOWN_KINDS.get(name),
+        ...(now.get(name) ?? []),
+        ...holdings.valuesOf(name).map(({ value }) => kindOf(value)),
+      ];
+      return all.flatMap((kind) => (kind && !/^[.@]/.test(kind) ? [kind] : []));
+    };
+    for (const [name, sources] of now) {
+      const gained = sources.filter((one) => !old.get(name)?.includes(one));
+      const lost = (old.get(name) ?? []).filter((one) => !sources.includes(one));
+      if (gained.length === 0 || lost.length === 0) continue;
+      const kinds = gained.flatMap(kindsOf);
+      const otherId = lost.some((one) => IDS.test(one)) && gained.every((one) => one[0] === ".") && gained[0];
+      for (const held of holdings.valuesOf(name)) {
+        const kind = kindOf(held.value);
+        const isLost = (/** @type {string} */ one) => kindsOf(one).includes(kind) || kindsOf(one).length === 0;
+        // A first value such as 0 or "" that the code still gives says nothing about the others.
+        const isKept = sources.includes(kind) && (!held.value || lost.every((one) => kindsOf(one).length === 0));
+        if (!kind || isKept || !lost.some(isLost)) continue;
+        if (kinds.length > 0 && !kinds.includes(kind)) report(name, held, kinds[0]);
+        else if (otherId)
+          this.#report(
+            "meaning",
+            name,
+            [held.holder],
+            () => `${held.path} is an id, and this release takes it from '${otherId.slice(1)}'`,
+          );
+      }
     }
     // `onCreate` shows what the release makes, also where its code does not.
-    for (const { holder, key, first, value } of reader.replaced) {
+    for (const { holder, key, first, value } of reader.additions.replaced) {
       const path = `${holdings.pathOf(holder)}.${key}`;
       const [sample, firstSample] = [value, first].map((one) =>
         ["array", "Map", "Set"].includes(kindOf(one)) ? entriesOf(one)[0]?.[1] : undefined,
       );
       const differs = (/** @type {unknown} */ old, /** @type {unknown} */ now, /** @type {string} */ name) =>
         CONTAINERS.includes(kindOf(now)) &&
-        kindOf(old) &&
+        !["", "function"].includes(kindOf(old)) &&
         kindOf(old) !== kindOf(now) &&
         !(facts.saved.kinds.includes(`${name}:${kindOf(old)}`) && before.kinds.includes(`${name}:${kindOf(now)}`));
       if (differs(value, first, key)) report(key, { holder, path, value }, kindOf(first));

@@ -146,7 +146,8 @@ function versionOf(saved, twin, reader) {
   if (own.site.digest === saved.digest && (reader.isSameBuild || !exact)) return own;
   if (!reader.before || reader.isSameBuild || !form) return undefined;
   if (form === saved.form && exact === saved.exact) return own;
-  if (reader.origin.positional.has(twin)) return undefined;
+  // A position in a list says which function it is only if no other one in a list is new.
+  if (reader.origin.positional.has(twin) && (reader.newInLists !== 1 || form === saved.form)) return undefined;
   if (reader.host.isPaired?.(twin) || form === saved.form) return own;
   // If either release has the other's code, then `onCreate` has only chosen another function this time.
   return reader.before.forms.includes(form) || reader.classes.facts.saved.forms.includes(String(saved.form))
@@ -194,7 +195,7 @@ function remake(closure, original, saved, reader) {
     reader.get(saved?.self) ??
     (home?.Class.prototype && reader.host.self instanceof home.Class
       ? reader.host.self
-      : reader.substitute(closures.selves.get(original)));
+      : reader.additions.substitute(closures.selves.get(original)));
   const fault = closures.faultOf(closure) ?? (site.usesThis && !self && "has an unknown `this`");
   if (fault)
     throw new Error(
@@ -246,7 +247,7 @@ function make(saved, _Class, reader, twin) {
 function rebind(callback, reader) {
   const bound = boundOf(callback);
   if (bound) {
-    const [target, ...rest] = bound.map((part) => reader.substitute(part));
+    const [target, ...rest] = bound.map((part) => reader.additions.substitute(part));
     return [target, ...rest].every((part, at) => part === bound[at]) ? callback : target.bind(...rest);
   }
   const closure = reader.classes.closures.describe(callback);

@@ -49,10 +49,13 @@ class Holdings {
         // A record with keys that the code does not name is used as a map.
         const isElement = key === undefined || (isRecord(holder) && !fields.has(key));
         if (step === ".length" || step === ".toString()" || step === ".progress") continue;
-        note({ value, holder, path: path + step }, step.startsWith(".keys()") ? "" : isElement ? `${name}[]` : key);
+        note(
+          { value, holder, path: path + step },
+          step.startsWith(".keys()") ? `key of ${name}[]` : isElement ? `${name}[]` : key,
+        );
         if (isElement && key !== undefined) {
           listAt(this.#byName, key).push({ value, holder, path: path + step });
-          note({ value: /^\d+$/.test(key) ? Number(key) : key, holder, path: `a key of ${path}` }, "");
+          note({ value: /^\d+$/.test(key) ? Number(key) : key, holder, path: `a key of ${path}` }, `key of ${name}[]`);
         }
       }
     }

@@ -43,9 +43,11 @@ function libraryOfFile(url) {
 function bundledAt(scriptId, line) {
   if (!sections.has(scriptId)) {
     const source = scriptOf(scriptId).length < BUNDLE_MIN ? "" : sourceOfScript(scriptId);
-    const notes = source.split("\n").flatMap((text, at) =>
-      /^\s*\/\/(#region)? \S+\.[cm]?[jt]s(x|on)?$/.test(text) ? [{ line: at, name: PACKAGE.exec(text)?.[2] }] : [],
-    );
+    const notes = source
+      .split("\n")
+      .flatMap((text, at) =>
+        /^\s*\/\/(#region)? \S+\.[cm]?[jt]s(x|on)?$/.test(text) ? [{ line: at, name: PACKAGE.exec(text)?.[2] }] : [],
+      );
     sections.set(scriptId, notes.reverse());
   }
   return sections.get(scriptId)?.find((section) => section.line <= line)?.name;

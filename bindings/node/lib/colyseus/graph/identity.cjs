@@ -37,7 +37,11 @@ function indexOf(values) {
 }
 
 /** Returns the values that some keys identify. @param {Map<string, any>} index @param {string} keys */
-const votesOf = (index, keys) => keys.split(" ").map((key) => index.get(key)).filter(Boolean);
+const votesOf = (index, keys) =>
+  keys
+    .split(" ")
+    .map((key) => index.get(key))
+    .filter(Boolean);
 
 class Identities {
   /** @type {Map<any, string>} */

@@ -66,7 +66,8 @@ const KINDS = [
       for (let at = 0; at < array.length; at++) elements.push(writer.put(array[at], at));
       return elements;
     },
-    keys: (array, written) => (Array.isArray(written) || isDense(array) ? [] : Reflect.ownKeys(array).filter((key) => key !== "length")),
+    keys: (array, written) =>
+      Array.isArray(written) || isDense(array) ? [] : Reflect.ownKeys(array).filter((key) => key !== "length"),
     make: blank(Array),
     fill(array, data, reader) {
       array.length = 0;

@@ -2,11 +2,11 @@
 // Invariant: it throws if anything is missing or ambiguous in this process, and of the process' own objects it changes only counters of ids.
 "use strict";
 
-const { types } = require("node:util");
+const { Additions } = require("./additions.cjs");
 const { Facts } = require("./facts.cjs");
-const { FUNCTION, rebind, versionOf } = require("./functions.cjs");
+const { FUNCTION, versionOf } = require("./functions.cjs");
 const { Variables } = require("./variables.cjs");
-const { entriesOf, hasIdentity, isRecord } = require("./values.cjs");
+const { hasIdentity } = require("./values.cjs");
 const { identityOf, leftOutOf } = require("./writer.cjs");
 
 /** @typedef {import("./writer.cjs").Row} Row */
@@ -17,18 +17,14 @@ const LOCKS = { freeze: Object.freeze, seal: Object.seal, preventExtensions: Obj
 class Reader {
   /** The objects that the constructor of their class has not made as it would today, with the fields that this concerns. @type {Array<[object, string]>} */
   unknownFields = [];
-  /** What `onCreate` had put where the save has put something else. @type {Array<{ holder: object, key: string, first: unknown, value: unknown }>} */
-  replaced = [];
+  /** How many closures with new code `onCreate` has put into lists. */
+  newInLists = 0;
   /** @type {any[]} */
   #made;
   /** The rows that the present `read` has come to. @type {Set<number>} */
   #reached = new Set();
   /** The rows that are reached, and not filled yet, and other work that must wait until their objects exist. @type {Array<number | (() => void)>} */
   #pending = [];
-  /** In another release: the row that has taken the place of each object of `onCreate`. @type {Map<unknown, number>} */
-  #rowOfTwin = new Map();
-  /** @type {Map<unknown, unknown>} */
-  #substitutes = new Map();
   /** @type {Map<string, unknown>} */
   #found = new Map();
   #graph;
@@ -59,6 +55,8 @@ class Reader {
     this.#made = new Array(graph.rows.length);
     /** @type {Variables} */
     this.variables = new Variables(this);
+    /** @type {Additions} */
+    this.additions = new Additions(this);
     if (this.before) this.#pairTwins();
   }
 
@@ -67,15 +65,19 @@ class Reader {
     const { rows, layouts, classes } = this.#graph;
     /** @type {Parameters<Variables["link"]>[0]} */
     const born = [];
+    const isNew = (/** @type {any} */ twin) =>
+      typeof twin === "function" && this.origin.positional.has(twin) && this.additions.isNewCode(twin);
+    this.newInLists = [...this.origin.twins.values()].filter(isNew).length;
     rows.forEach((row, at) => {
       const twin = row && this.origin.twins.get(row[1]);
       const kind = row?.[1] ? classes[layouts[row[0]][0]].kind : undefined;
       const own = kind === FUNCTION.name ? versionOf(row[2], twin, this) : undefined;
       if (kind === FUNCTION.name) born.push({ saved: row[2], own });
       if (own || (twin && kind !== FUNCTION.name && this.classes.infoOf(twin).kind.name === kind))
-        this.#rowOfTwin.set(twin, at);
+        this.additions.rowOfTwin.set(twin, at);
     });
     this.variables.link(born);
+    this.additions.findEntries();
   }
 
   /** @param {Row} row */
@@ -123,10 +125,12 @@ class Reader {
     }
     const roots = new Map(this.#graph.roots.map(([name, value]) => [name, this.get(value)]));
     this.finish();
+    this.additions.insertEntries();
+    this.finish();
     return roots;
   }
 
-  /** Fills the objects that `get` and `substitute` have returned. */
+  /** Fills the objects that `get` has returned. */
   finish() {
     const late = [];
     while (this.#pending.length + late.length > 0) {
@@ -143,46 +147,9 @@ class Reader {
     this.#pending.push(work);
   }
 
-  /** Returns whether a reference is to an object that was restored. @param {any} reference */
-  hasReached(reference) {
-    return this.#reached.has(reference[0]);
-  }
-
-  /**
-   * Returns what takes the place of something that this release has added to `onCreate`. It may hold an object that the save has
-   * replaced, as after `this.board = new Scoreboard(this.players)`, and would then work on an empty map for ever.
-   *
-   * @param {any} value
-   * @returns {any}
-   */
-  substitute(value) {
-    const { origin, classes } = this;
-    if (!this.before || !hasIdentity(value)) return value;
-    if (this.#rowOfTwin.has(value)) return this.#reach(Number(this.#rowOfTwin.get(value)));
-    if (this.#substitutes.has(value)) return this.#substitutes.get(value);
-    if (
-      !origin.labels.has(value) ||
-      origin.services.has(value) ||
-      origin.isCommon(value) ||
-      classes.program.names.has(value)
-    )
-      return value;
-    this.#substitutes.set(value, value);
-    if (typeof value === "function") this.#substitutes.set(value, rebind(value, this));
-    else if (!classes.infoOf(value).kind.isFinal && !classes.infoOf(value).kind.Base)
-      this.later(() => this.#substituteIn(value));
-    return this.#substitutes.get(value);
-  }
-
-  /** @param {any} object */
-  #substituteIn(object) {
-    for (const [key, part] of entriesOf(object)) {
-      const other = this.substitute(part);
-      if (Object.is(other, part)) continue;
-      if (types.isMap(object)) object.set(key, other);
-      else if (types.isSet(object)) object.add(other).delete(part);
-      else object[key] = other;
-    }
+  /** Returns the object of a row, if it was restored. @param {number | undefined} at */
+  madeFor(at = -1) {
+    return this.#reached.has(at) ? this.#made[at] : undefined;
   }
 
   /** Returns the values of this process that a name in the save may stand for. @param {string} name */
@@ -209,10 +176,9 @@ class Reader {
         `the room holds ${shown}, and two values of this release fit it. Change such a value and its namesake in separate releases`,
       );
     if (found.length === 0) {
-      const remedy =
-        shown.length > 2
-          ? "Rename, move and edit it in separate releases, and remove it when no room holds it"
-          : "Build the game without minifying names";
+      const remedy = /^[\w$]{3}/.test(shown)
+        ? "Rename, move and edit it in separate releases, and remove it when no room holds it"
+        : "Build the game without minifying names";
       throw new Error(`the room holds ${shown}, which this release lacks or cannot tell from another. ${remedy}`);
     }
     this.#found.set(name, found[0]);
@@ -327,7 +293,7 @@ class Reader {
     const isLeftOut = leftOutOf(this.host, value, info);
     const own = (kind.keys ?? Reflect.ownKeys)(value).filter((key) => !isLeftOut(key));
     const news = this.isOtherRelease
-      ? this.#newFields(info.isBuiltIn ? extras.isRecord && twin : value, names, saved, own)
+      ? this.additions.newFields(info.isBuiltIn ? extras.isRecord && twin : value, names, saved, own)
       : [];
     const firsts =
       this.isOtherRelease && twin && typeof twin === "object" ? Object.getOwnPropertyDescriptors(twin) : {};
@@ -348,24 +314,17 @@ class Reader {
       if (at === names.length || isLeftOut(names[at])) continue;
       const field = this.get(fields[at]);
       this.#set(value, names[at], field, added);
-      if (Object.hasOwn(firsts, names[at])) this.#noteReplaced(value, names[at], firsts[names[at]].value, field);
+      if (Object.hasOwn(firsts, names[at]))
+        this.additions.noteReplaced(value, names[at], firsts[names[at]].value, field);
     }
     for (const [key, field] of news) {
       Object.defineProperty(value, key, field);
       if (field.writable && hasIdentity(field.value))
-        this.later(() => Reflect.set(value, key, this.substitute(field.value)));
+        this.later(() => Reflect.set(value, key, this.additions.substitute(field.value)));
     }
     for (const [name, field] of extras.hidden ?? [])
       this.classes.setHidden(value, name[0] === "#" ? name : this.#valueOfProgram(name), this.get(field));
     if (extras.lock) LOCKS[extras.lock](value);
-  }
-
-  /** @param {object} holder @param {string} key @param {any} first @param {unknown} value */
-  #noteReplaced(holder, key, first, value) {
-    this.replaced.push({ holder, key, first, value });
-    // A release that adds a shorter path to an object gives it another label.
-    if (typeof first === "object" && this.origin.labels.has(first) && typeof value === "object" && value)
-      this.#substitutes.set(first, value);
   }
 
   /** Sets a field without running an inherited setter, unless this release has given the field a type. @param {any} object @param {string} key @param {unknown} value @param {string[]} added */
@@ -373,31 +332,6 @@ class Reader {
     const own = key in object ? Object.getOwnPropertyDescriptor(object, key) : undefined;
     if (!(key in object) || (own?.writable && own.enumerable) || added.includes(key)) object[key] = value;
     else Object.defineProperty(object, key, { value, writable: true, enumerable: true, configurable: true });
-  }
-
-  /**
-   * Returns the fields that an object has only because this release has added them. It lacks others because the game deleted them.
-   *
-   * @param {any} object as this release has made it
-   * @param {string[]} names its saved fields
-   * @param {import("./writer.cjs").SavedClass} saved
-   * @param {Array<string | symbol>} own
-   * @returns {Array<[string | symbol, PropertyDescriptor]>}
-   */
-  #newFields(object, names, saved, own) {
-    if (!object) return [];
-    const { records = [], names: oldNames = [] } = this.before ?? {};
-    const isAddedKey = (/** @type {string} */ key) =>
-      this.classes.facts.written.has(key) &&
-      (!oldNames.includes(key) ||
-        !records.some(([, keys]) => keys.includes(key) && keys.every((one) => Object.hasOwn(object, one))));
-    const isAddedField = (/** @type {any} */ key) => !saved.declared.slice(0, saved.fieldCount).includes(key);
-    const keys = isRecord(object)
-      ? (this.origin.records.get(object) ?? []).filter(isAddedKey)
-      : own.filter(isAddedField);
-    return keys
-      .filter((key) => !names.includes(/** @type {string} */ (key)) && Object.hasOwn(object, key))
-      .map((key) => [key, /** @type {PropertyDescriptor} */ (Object.getOwnPropertyDescriptor(object, key))]);
   }
 }
 

@@ -106,7 +106,7 @@ class Variables {
   isUntouched({ value }) {
     const mayBeRenamed =
       typeof value !== "function" && this.#taken.size < this.saved.size && this.reader.host.hasMigrate;
-    return !mayBeRenamed && Object.is(this.reader.substitute(value), value);
+    return !mayBeRenamed && Object.is(this.reader.additions.substitute(value), value);
   }
 
   /** Returns the cell that all closures share for a variable, and a function that returns its value. @param {Variable} variable @param {Closure} closure @param {Saved} [saved] @returns {[Cell, () => unknown]} */
@@ -118,19 +118,24 @@ class Variables {
     if (isShared) this.#cells.set(key, cell);
     if (old) this.#taken.add(keyOfSaved(old));
     if (variable.scope) listAt(this.cellsByName, variable.name).push(cell);
-    return [cell, () => (old ? this.reader.get(old[1]) : this.reader.substitute(variable.value))];
+    return [cell, () => (old ? this.reader.get(old[1]) : this.reader.additions.substitute(variable.value))];
   }
 
-  /** Returns the names of the saved variables whose data nothing in this release has taken. */
+  /** Returns the names of the saved variables whose data nothing in this release has taken. Throws if names mean nothing. */
   dropped() {
     const { reader } = this;
     const isLost = (/** @type {SavedVariable} */ [, value, number]) => {
       if (Array.isArray(value) && typeof value[0] === "number")
-        return reader.peek(value)?.kind?.name !== "function" && (number !== undefined || !reader.hasReached(value));
+        return reader.peek(value)?.kind?.name !== "function" && (number !== undefined || !reader.madeFor(value[0]));
       // A constant that was only renamed has the same value here.
       return number !== undefined || (!Array.isArray(value) && !this.added.some((one) => Object.is(one.value, value)));
     };
-    return [...this.saved].filter(([key, old]) => !this.#taken.has(key) && isLost(old)).map(([, [name]]) => name);
+    const lost = [...this.saved].filter(([key, old]) => !this.#taken.has(key) && isLost(old)).map(([, old]) => old);
+    if (lost.some(([, , , id]) => id?.[0] === "~"))
+      throw new Error(
+        "this release has changed a function whose variables the room holds, and a minifier has named them. Build the game without minifying names",
+      );
+    return lost.map(([name]) => name);
   }
 }
 

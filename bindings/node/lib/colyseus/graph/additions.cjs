@@ -1,0 +1,198 @@
+// Keeps what another release has added to `onCreate`, when a save takes the place of the objects that `onCreate` has made:
+// new fields, new listeners, and new entries in lists of callbacks.
+// Invariant: nothing that is kept still refers to an object that the save has replaced.
+"use strict";
+
+const { EventEmitter } = require("node:events");
+const { types } = require("node:util");
+const { boundOf, rebind } = require("./functions.cjs");
+const { entriesOf, hasIdentity, isRecord, kindOf } = require("./values.cjs");
+
+const ENTRY_DEPTH = 2;
+
+/** Returns the listeners of an emitter as lists by event. @param {EventEmitter} emitter @returns {Array<[string | symbol, any[]]>} */
+const listenersOf = (emitter) => emitter.eventNames().map((event) => [event, emitter.rawListeners(event)]);
+
+class Additions {
+  /** What `onCreate` had put where the save has put something else. @type {Array<{ holder: object, key: string, first: unknown, value: unknown }>} */
+  replaced = [];
+  /** The row that has taken the place of each object of `onCreate`. @type {Map<unknown, number>} */
+  rowOfTwin = new Map();
+  /** @type {Map<unknown, unknown>} */
+  #substitutes = new Map();
+  /** Each adds the new entries to one restored container. @type {Array<() => void>} */
+  #insertions = [];
+
+  /** @param {import("./reader.cjs").Reader} reader */
+  constructor(reader) {
+    this.reader = reader;
+  }
+
+  /** Returns whether the release of the save had no such function or class. @param {any} code @returns {boolean} */
+  isNewCode(code) {
+    const { before, classes } = this.reader;
+    const [target = code] = boundOf(code) ?? [];
+    if (!before || this.rowOfTwin.has(target)) return false;
+    if (classes.program.names.has(target)) {
+      const home = classes.program.homes.get(target);
+      if (target !== code) return !before.callbacks.includes(target.name) && !before.places.includes(target.name);
+      return (
+        home !== undefined &&
+        !home.library &&
+        !before.places.includes(target.name) &&
+        !before.forms.includes(home.formOf())
+      );
+    }
+    const { home, site } = classes.closures.describe(target);
+    return home !== undefined && !home.library && !before.forms.includes(String(site.placeIn(home)?.form));
+  }
+
+  /** Returns whether an entry of a container is new code, or is made of it. @param {any} entry @returns {boolean} */
+  #isNewEntry(entry, depth = 0) {
+    if (typeof entry === "function") return this.isNewCode(entry);
+    if (typeof entry !== "object" || !entry || !this.reader.origin.labels.has(entry)) return false;
+    if (kindOf(entry) === "class instance") return this.isNewCode(entry.constructor);
+    const isCode = (/** @type {unknown} */ part) => typeof part === "function" || this.#isNewEntry(part, depth + 1);
+    const code =
+      depth < ENTRY_DEPTH
+        ? entriesOf(entry)
+            .map(([, part]) => part)
+            .filter(isCode)
+        : [];
+    return code.length > 0 && code.every((part) => this.#isNewEntry(part, depth + 1));
+  }
+
+  /** Finds the new entries in the containers of `onCreate`. It must run before the save has changed any of them. */
+  findEntries() {
+    const { reader } = this;
+    const { origin, classes, before } = reader;
+    const emitters = [...this.rowOfTwin.keys()].filter((twin) => twin instanceof EventEmitter);
+    const internals = new Set(
+      emitters
+        .flatMap((one) => Object.values(one).filter(isRecord))
+        .flatMap((events) => [events, ...Object.values(events)]),
+    );
+    for (const emitter of emitters)
+      for (const [event, listeners] of listenersOf(emitter)) this.#noteListeners(emitter, event, listeners);
+    for (const twin of [...this.rowOfTwin.keys()].filter((one) => !internals.has(one))) {
+      const kind = kindOf(twin);
+      if (!["array", "Set", "Map", "record"].includes(kind) || !this.rowOfTwin.has(twin)) continue;
+      const entries = entriesOf(twin);
+      const isNewKey = (/** @type {any} */ key) =>
+        kind === "Map" && classes.facts.written.has(key) && !before?.names.includes(key);
+      const added = entries.filter(([key, entry]) => isNewKey(key) || this.#isNewEntry(entry));
+      // Another entry of the save may have had its position.
+      for (const [, entry] of kind === "record" ? [] : added) {
+        if (this.rowOfTwin.delete(entry)) origin.twins.delete(Number(origin.labels.get(entry)));
+        if (hasIdentity(entry))
+          for (const [, part] of entriesOf(entry)) if (origin.positional.has(part)) this.rowOfTwin.delete(part);
+      }
+      if (added.length > 0)
+        this.#insertions.push(() => this.#insert(reader.madeFor(this.rowOfTwin.get(twin)), entries, added));
+    }
+  }
+
+  /** @param {EventEmitter} emitter @param {string | symbol} event @param {any[]} listeners those that `onCreate` has added */
+  #noteListeners(emitter, event, listeners) {
+    // `once` adds a wrapper, which has the game's function as its `listener`.
+    /** @type {Array<[number, any]>} */
+    const entries = listeners.map((one, at) => [at, one.listener ?? one]);
+    const added = entries.filter(([, one]) => this.isNewCode(one));
+    if (added.length === 0) return;
+    this.#insertions.push(() => {
+      const all = emitter.rawListeners(event);
+      this.#insert(all, entries, added);
+      const once = new Set(added.filter(([at]) => listeners[at].listener).map(([, one]) => this.substitute(one)));
+      emitter.removeAllListeners(event);
+      for (const one of all) emitter[once.has(one) ? "once" : "on"](event, /** @type {any} */ (one));
+    });
+  }
+
+  /** @param {any} container as restored @param {Array<[any, any]>} entries all that it had after `onCreate` @param {Array<[any, any]>} added */
+  #insert(container, entries, added) {
+    if (!container || !Object.isExtensible(container)) return;
+    for (const [key, entry] of added) {
+      const value = this.substitute(entry);
+      if (Array.isArray(container)) {
+        // It keeps its place before the next entry that the room still has. Their code shows which that is.
+        const textOf = (/** @type {any} */ one) =>
+          String(typeof one === "function" ? (one.listener ?? one) : one?.constructor);
+        const later = entries.slice(key + 1).map(([, one]) => textOf(one));
+        const at = container.findIndex((one) => later.includes(textOf(one)));
+        if (!container.includes(value)) container.splice(at < 0 ? container.length : at, 0, value);
+      } else if (types.isSet(container)) container.add(value);
+      else if (types.isMap(container)) container.set(key, container.has(key) ? container.get(key) : value);
+      else if (!Object.hasOwn(container, key)) container[key] = value;
+    }
+  }
+
+  /** Adds the new entries to the restored containers. */
+  insertEntries() {
+    for (const insert of this.#insertions) insert();
+  }
+
+  /**
+   * Returns what takes the place of something that this release has added to `onCreate`. It may hold an object that the save has
+   * replaced, as after `this.board = new Scoreboard(this.players)`, and would then work on an empty map for ever.
+   *
+   * @param {any} value
+   * @returns {any}
+   */
+  substitute(value) {
+    const { reader } = this;
+    const { origin, classes } = reader;
+    if (!reader.before || !hasIdentity(value)) return value;
+    if (this.rowOfTwin.has(value)) return reader.get([this.rowOfTwin.get(value)]);
+    if (this.#substitutes.has(value)) return this.#substitutes.get(value);
+    const isOfProcess = origin.services.has(value) || origin.isCommon(value) || classes.program.names.has(value);
+    if (isOfProcess || !origin.labels.has(value)) return value;
+    this.#substitutes.set(value, value);
+    const { kind } = classes.infoOf(value);
+    if (typeof value === "function") this.#substitutes.set(value, rebind(value, reader));
+    else if (!kind.isFinal && !kind.Base) reader.later(() => this.#substituteIn(value));
+    return this.#substitutes.get(value);
+  }
+
+  /** @param {any} object */
+  #substituteIn(object) {
+    for (const [key, part] of entriesOf(object)) {
+      const other = this.substitute(part);
+      if (Object.is(other, part)) continue;
+      if (types.isMap(object)) object.set(key, other);
+      else if (types.isSet(object)) object.add(other).delete(part);
+      else object[key] = other;
+    }
+  }
+
+  /** Notes that the save has set a field that `onCreate` had set. @param {object} holder @param {string} key @param {any} first @param {unknown} value */
+  noteReplaced(holder, key, first, value) {
+    this.replaced.push({ holder, key, first, value });
+    // A release that adds a shorter path to an object gives it another label, so that no row stands for it.
+    if (typeof first === "object" && this.reader.origin.labels.has(first) && typeof value === "object" && value)
+      this.#substitutes.set(first, value);
+  }
+
+  /**
+   * Returns the fields that an object has only because this release has added them. It lacks others because the game deleted them.
+   *
+   * @param {any} object as this release has made it
+   * @param {string[]} names its saved fields
+   * @param {import("./writer.cjs").SavedClass} saved
+   * @param {Array<string | symbol>} own
+   * @returns {Array<[string | symbol, PropertyDescriptor]>}
+   */
+  newFields(object, names, saved, own) {
+    const { before, classes, origin } = this.reader;
+    if (!object || !before) return [];
+    const wasInLiteral = (/** @type {string} */ key) =>
+      before.records.some(([, keys]) => keys.includes(key) && keys.every((one) => Object.hasOwn(object, one)));
+    const isAddedKey = (/** @type {string} */ key) => classes.facts.written.has(key) && !wasInLiteral(key);
+    const isAddedField = (/** @type {any} */ key) => !saved.declared.slice(0, saved.fieldCount).includes(key);
+    const keys = isRecord(object) ? (origin.records.get(object) ?? []).filter(isAddedKey) : own.filter(isAddedField);
+    return keys
+      .filter((key) => !names.includes(/** @type {string} */ (key)) && Object.hasOwn(object, key))
+      .map((key) => [key, /** @type {PropertyDescriptor} */ (Object.getOwnPropertyDescriptor(object, key))]);
+  }
+}
+
+module.exports = { Additions };
