@@ -29,12 +29,10 @@ const methods = {
   isLocked: (roomId) => matchMaker.getLocalRoomById(roomId)?.locked,
   /** Lets an hour pass for the timers of a room's clock. */
   async passHour(roomId) {
-    const room = matchMaker.getLocalRoomById(roomId);
-    if (!room) return;
-    const { currentTime, delayed } = room.clock;
-    for (const timer of delayed) timer.elapsedTime += HOUR_MS;
+    const timers = () => matchMaker.getLocalRoomById(roomId)?.clock.delayed.filter(({ active }) => active) ?? [];
+    for (const timer of timers()) timer.elapsedTime += HOUR_MS;
     do await sleep(SETTLE_MS);
-    while (room.clock.currentTime === currentTime && matchMaker.getLocalRoomById(roomId));
+    while (timers().some(({ elapsedTime, time }) => elapsedTime >= time));
   },
 };
 process.on("message", async ({ id, method, args }) => {
