@@ -158,7 +158,7 @@ for (const Game of [Simple, Cards, Stuck, Slow, Patient, Hall, Racing])
 if (!place.package) server.define("only", movable(Hall, { state: State, singleton: true }));
 server.define("quest", movable(Quest));
 server.define("plain", Cards);
-server.define("unheld", movable(Cards, { state: State, holdSeats: false }));
+if (!place.package) server.define("unheld", movable(Cards, { state: State, holdSeats: false }));
 server.define("waiting", Waiting);
 attach(server, place.attach);
 await server.listen(0, place.ip);
@@ -174,9 +174,8 @@ const methods = {
   /** Lets an hour pass for the timers of a room's clock, and saves the room. */
   async passHour(roomId) {
     const room = matchMaker.getLocalRoomById(roomId);
-    const { currentTime, delayed } = room.clock;
-    for (const timer of delayed) timer.elapsedTime += 3_600_000;
-    while (room.clock.currentTime === currentTime) await sleep(20);
+    for (const timer of room.clock.delayed) timer.elapsedTime += 3_600_000;
+    while (room.clock.delayed.some(({ active, elapsedTime, time }) => active && elapsedTime >= time)) await sleep(20);
     await save(room);
   },
   /** Stalls the connection of a room's first player in both directions, from the moment at which the room closes it. */

@@ -377,7 +377,7 @@ await play(
   },
 );
 
-/** Plays a turn of the quest and lets an hour pass. Checks that the room is in this process, and has all its earlier turns. */
+/** Plays a turn of the quest, an hour after the last. Checks that the room is in this process, and has all its earlier turns. */
 async function playQuest(player, side, turns) {
   const upTo = (count, make) => Array.from({ length: Math.max(0, count) }, (_, at) => make(at + 1));
   assert.deepEqual(await turn(player), {
@@ -388,7 +388,6 @@ async function playQuest(player, side, turns) {
     hasSword: true,
     healed: upTo(turns - 2, (number) => [number, 10]),
   });
-  await side.ask("passHour", player.roomId);
 }
 
 for (const [signal, how] of [
@@ -404,6 +403,7 @@ for (const [signal, how] of [
       const [owner] = fleet.sides;
       const { returns } = player;
       const next = await add(fleet, place);
+      await owner.ask("passHour", player.roomId);
       owner.signal(signal);
       await until(() => player.returns > returns || player.left);
       assert.equal(player.left, undefined);
@@ -422,6 +422,7 @@ await play(
     writeFileSync(new URL("deploys-quest-edited.mjs", import.meta.url), edited);
     const player = await enter(fleet, old, "quest");
     await playQuest(player, old, 1);
+    await old.ask("passHour", player.roomId);
     await add(fleet, { package: undefined, quest: "./deploys-quest-edited.mjs" });
     old.signal("SIGTERM");
     await until(() => player.drops > 0 || /Quest\) cannot move: (?!.*in time)/.test(old.output()));
