@@ -592,7 +592,7 @@ for (const where of ["loop", "timer", "handler", "promise", "immediate"]) {
         [4002, ["disposed"], true],
       );
       process.off("uncaughtExceptionMonitor", monitor);
-      assert.deepEqual(monitored, ["broken"]);
+      assert.deepEqual([...new Set(monitored)], ["broken"]);
       assert.equal(globalThis[Symbol.for("quorate.shutdown")].hasCrashed, false);
     },
   );

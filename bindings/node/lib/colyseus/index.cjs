@@ -159,6 +159,7 @@ function make(core, schema, coreVersion) {
       leaveOut: left,
       classes,
       migrate,
+      attach,
     };
     return movableClass(internals, plan, () => {
       if (!fleet) throw wrong("a movable room needs attach(server) before the server listens");

@@ -31,6 +31,7 @@ const PLAN = Symbol("quorate.plan");
  * @property {Set<string>} leaveOut
  * @property {Function[]} classes
  * @property {import("../../colyseus.js").MovableOptions["migrate"]} migrate
+ * @property {(server: unknown) => void} attach the one that belongs to that `movable`. ESM and CommonJS each have their own.
  */
 
 class RoomTypes {

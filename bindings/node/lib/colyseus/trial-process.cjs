@@ -12,7 +12,7 @@ const ATTACH_MAX_MS = 10_000;
 
 const native = require("../native.cjs");
 native.NativeNode = new Proxy(native.NativeNode, {
-  construct: (NativeNode, [, ...rest]) => new NativeNode({ alone: true }, ...rest),
+  construct: (NativeNode, [, ...rest]) => new NativeNode(JSON.stringify({ alone: true }), ...rest),
 });
 const { listen } = Server.prototype;
 Server.prototype.listen = function (/** @type {any[]} */ ...words) {
@@ -56,7 +56,7 @@ async function defineExported({ name, className, options }) {
     const { ClusterDriver, ClusterPresence } = require("../../index.cjs");
     const presence = new ClusterPresence();
     server = new core.Server({ greet: false, presence, driver: new ClusterDriver(presence) });
-    moving.attach(server);
+    (Game[PLAN] ?? moving).attach(server);
   }
   server.define(name, Game[PLAN] ? Game : moving.movable(Game, options));
   return true;

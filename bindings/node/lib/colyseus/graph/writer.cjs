@@ -274,7 +274,7 @@ class Writer {
     /** @type {Extras | undefined} */
     let extras;
     let count = 0;
-    for (const key of (kind.keys ?? ownKeys)(value, data)) {
+    for (const key of kind.keys?.(value, data) ?? ownKeys(value)) {
       if (isLeftOut(key)) continue;
       const field = /** @type {PropertyDescriptor} */ (Object.getOwnPropertyDescriptor(value, key));
       if (field.writable && field.enumerable && typeof key === "string") {
