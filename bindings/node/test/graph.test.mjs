@@ -127,7 +127,8 @@ function flatten(root) {
 test("random graphs are the same after each of three moves", () => {
   for (const number of process.env.SEED ? [Number(process.env.SEED)] : Array(GRAPHS).keys()) {
     seed(number);
-    let side = create(Random);
+    // The random numbers are the test's, and no part of the game.
+    let side = create(Random, ["state"]);
     for (let round = 0; round < 3; round++) {
       side.self.grow(pick(30));
       const [before, next] = [flatten(side.self), move(side)];

@@ -72,7 +72,7 @@ stays(
 );
 stays(
   "a renamed tag",
-  /this.phase is "running"/,
+  /this.phase is "running", which this release may have renamed/,
   "",
   `phase = "idle"; play() { if (this.phase === "idle") this.phase = "«running|live»"; } ask() { return this.phase === "«running|live»"; }`,
 );
@@ -179,6 +179,124 @@ stays(
   `user = { sessionId: "s", userId: "u" }; gold = new Map(); play() { this.gold.set(this.user.«sessionId|userId», 1); } ask() { return this.gold; }`,
 );
 
+const misfits = {
+  "tuple gains element": [
+    ``,
+    `log = []; play(id) { this.log.push([id, «|"move",» 5]); } ask() { return this.log.map(([who, «|kind,» n]) => n); }`,
+  ],
+  "nested flattened": [
+    ``,
+    `«match = { over: false, round: 0 };|round = 0; match = { over: false };» play() { this.«match.round|round»++; } ask() { return this.«match.round|round»; }`,
+  ],
+  "Date to number": [
+    ``,
+    `play() { this.start ??= «new Date(5000)|new Date(5000).getTime()»; } ask() { return «this.start.getTime()|this.start» + 1; }`,
+  ],
+  "board grows": [
+    `const SIZE = «3|4»`,
+    `board = Array(SIZE * SIZE).fill(0); play() { this.board[1 * SIZE + 1]++; } ask() { return [this.board[SIZE + 1], this.board[SIZE * SIZE - 1]]; }`,
+  ],
+  "key format": [
+    ``,
+    `cells = new Map(); play() { const k = «\`\${1},\${2}\`|\`\${1}:\${2}\`»; this.cells.set(k, (this.cells.get(k) ?? 0) + 1); } ask() { return [...this.cells.values()]; }`,
+  ],
+  "map value count to array": [
+    ``,
+    `votes = new Map(); play(id) { «this.votes.set(id, (this.votes.get(id) ?? 0) + 1);|this.votes.set(id, [...(this.votes.get(id) ?? []), 1]);» } ask(id) { return this.votes.get(id); }`,
+  ],
+  "tag passed as an argument": [
+    ``,
+    `phase = "idle"; setPhase(p) { this.phase = p; } is(p) { return this.phase === p; } play() { if (this.is("idle")) this.setPhase("«running|live»"); } ask() { return this.is("«running|live»"); }`,
+  ],
+  "tag in includes": [
+    ``,
+    `fx = []; play() { if (!this.fx.length) this.fx.push("«poison|poisoned»"); } ask() { return this.fx.includes("«poison|poisoned»"); }`,
+  ],
+  "tag in set": [
+    ``,
+    `flags = new Set(); play() { if (!this.flags.size) this.flags.add("«key|hasKey»"); } ask() { return this.flags.has("«key|hasKey»"); }`,
+  ],
+  "bit flags": [
+    `const F = { «|SLOW: 1,» STUN: «1|2», FIRE: «2|4» }`,
+    `flags = 0; play() { if (!this.flags) this.flags = this.flags | F.STUN; } ask() { return Boolean(this.flags & F.STUN); }`,
+  ],
+  "new resource from list": [
+    `const RES = ["wood", "ore" «|, "gold"»]`,
+    `ps = new Map(); onJoin(id) { this.ps.set(id, Object.fromEntries(RES.map((r) => [r, 0]))); } play(id) { for (const r of RES) this.ps.get(id)[r] += 1; } ask(id) { return Object.values(this.ps.get(id)).map(Number.isNaN); }`,
+  ],
+  "null to -1": [``, `winner = «null|-1»; play() {} ask() { return this.winner !== «null|-1»; }`],
+  "number ids to string": [
+    ``,
+    `next = 1; foes = new Map(); play() { const id = «this.next++|String(this.next++)»; this.foes.set(id, { hp: 1 }); } ask() { return this.foes.has(«1|"1"»); }`,
+  ],
+  "card string to record by factory": [
+    `const makeDeck = () => ["A", "K", "Q"].map((r) => «r + "s"|({ r, s: "s" })»)`,
+    `hand = []; play() { this.deck ??= makeDeck(); this.hand.push(this.deck.pop()); } ask() { return this.hand; }`,
+  ],
+  "typed array widened": [
+    ``,
+    `hp = new «Uint8Array|Uint16Array»(2); play() { this.hp[0] += 200; } ask() { return this.hp[0]; }`,
+  ],
+  "phases indexOf": [
+    `const PHASES = ["lobby", «|"draft",» "play", "end"]`,
+    `at = 0; play() { if (this.at === 0) this.at = PHASES.indexOf("play"); } ask() { return this.at === PHASES.indexOf("play"); }`,
+  ],
+  "default differs from first value": [
+    ``,
+    `onJoin() { this.hero = { x: 0 «|, lives: 3» }; } play() {} ask() { return «true|(this.hero.lives ?? 0) > 0»; }`,
+  ],
+  "item id renamed found by find": [
+    `const ITEMS = [{ id: "«sword|iron_sword»", dmg: 5 }, { id: "bow", dmg: 2 }]`,
+    `play() { this.weaponId ??= ITEMS[0].id; } ask() { return ITEMS.find((i) => i.id === this.weaponId).dmg; }`,
+  ],
+};
+for (const [title, source] of Object.entries(misfits)) stays(title, /this release/, ...source);
+
+const fitting = {
+  "shorthand method of module object": [
+    `const rules = { damage(foe) { return foe.hp - 1; } }`,
+    `foe = { hp: 3 }; play() { this.foe.hp = rules.damage(this.foe); } ask() { return this.foe.hp; }`,
+  ],
+  "edited status text": [
+    ``,
+    `status = "Waiting"; play() { this.status = "«Game on|Game on!»"; } ask() { return this.status; }`,
+  ],
+  "arrow field to method": [
+    ``,
+    `n = 0; «tick = () => { this.n++; };|tick() { this.n++; }» play() { this.tick(); } ask() { return this.n; }`,
+  ],
+  "tuned starting lives": [
+    ``,
+    `onJoin() { this.hero = { lives: «3|5» }; } play() {} ask() { return this.hero.lives === 0; }`,
+  ],
+  "one tuned element without a name": [
+    `const WAVES = [{ n: 3, gap: 1 }, { n: «5|7», gap: 2 }]`,
+    `play() { this.wave ??= WAVES[1]; } ask() { return this.wave.n; }`,
+  ],
+  "a new metric of joins": [
+    `«|const stats = { joins: 0 }»`,
+    `n = 0; onJoin() { «|stats.joins++;» } play() { this.n++; } ask() { return this.n; }`,
+  ],
+  "counts by name": [
+    `const counts = {}; function inc(k) { counts[k] = (counts[k] ?? 0) + 1; }`,
+    `play() { inc("plays"); } ask() { return 1; }`,
+  ],
+  "a cache behind two functions": [
+    `const cache = new Map(); const getCached = (k) => cache.get(k); const setCached = (k, v) => cache.set(k, v)`,
+    `play() { let v = getCached("a"); if (!v) setCached("a", (v = 5)); this.v = v; } ask() { return this.v; }`,
+  ],
+  "gauge logged": [
+    `let active = 0`,
+    `onJoin() { active++; console.assert(true, \`players: \${active}\`); } play() {} ask() { return 1; }`,
+  ],
+};
+for (const [title, source] of Object.entries(fitting)) moves(title, ...source);
+
+moves(
+  "a logger that the room has made from another",
+  `class Logger { child(bindings) { return Object.assign(Object.create(this), { bindings: () => bindings }); } info() {} warn() {} error() {} } const logger = new Logger()`,
+  `play(id) { this.log ??= logger.child({ id }); } ask() { return this.log.bindings(); }`,
+);
 moves(
   "a constant that the room has changed",
   `const CARDS = [{ rank: 1, flips: 0 }, { rank: 2, flips: 0 }]`,
@@ -205,9 +323,78 @@ const outside = {
     `class Manager { static get() { return (Manager.one ??= new Manager()); } turns = 0; }`,
     `constructor() { Manager.get(); } play() { Manager.get().turns++; } ask() { return Manager.get().turns; }`,
   ],
+  "read-modify-write": [
+    `let turn = 0`,
+    `play() { turn = (turn + 1) % 4; this.who = "p" + turn; } ask() { return this.who; }`,
+  ],
+  "a random generator": [
+    `class Rng { seed = 1; next() { return (this.seed = (this.seed * 16807) % 2147483647); } } const rng = new Rng()`,
+    `play() { this.r = rng.next(); } ask() { return this.r; }`,
+  ],
+  "seeded rng closure": [
+    `function rng(s) { return () => (s = (s * 16807) % 2147483647); } const random = rng(1)`,
+    `play() { this.roll = random(); } ask() { return this.roll; }`,
+  ],
+  "get-or-create record": [
+    `const ps = {}; function get(name) { if (!ps[name]) ps[name] = { gold: 0 }; return ps[name]; }`,
+    `play() { get("bob").gold++; } ask() { return get("bob").gold; }`,
+  ],
+  "lazy world record": [
+    `let world; function getWorld() { if (!world) world = { tick: 0 }; return world; }`,
+    `play() { getWorld().tick++; } ask() { return getWorld().tick; }`,
+  ],
+  "an inventory that is made at its first use": [
+    `const inv = new Map()`,
+    `play() { if (!inv.has("bob")) inv.set("bob", []); inv.get("bob").push("axe"); } ask() { return inv.has("bob") && inv.get("bob").length; }`,
+  ],
+  "private fields manager": [
+    `class Bank { #gold = 0; add() { this.#gold++; } total() { return this.#gold; } } const bank = new Bank()`,
+    `play() { bank.add(); } ask() { return bank.total(); }`,
+  ],
+  "list elements via helper": [
+    `const doors = [{ open: 0 }, { open: 0 }]; function open(d) { d.open++; }`,
+    `play() { open(doors[0]); } ask() { return doors[0].open; }`,
+  ],
+  "grid via helper": [
+    `const grid = [[0, 0], [0, 0]]; function put(g, x, y) { g[y][x]++; }`,
+    `play() { put(grid, 1, 1); } ask() { return grid[1][1]; }`,
+  ],
+  "first-come claim": [
+    `const owners = new Map()`,
+    `n = 0; play() { const who = "p" + this.n++; if (!owners.has("castle")) owners.set("castle", who); } ask() { return owners.has("castle") && owners.get("castle"); }`,
+  ],
+  "used set": [
+    `const used = new Set(); const WORDS = ["a", "b", "c"]`,
+    `play() { for (const w of WORDS) if (!used.has(w)) { used.add(w); this.word = w; break; } } ask() { return this.word; }`,
+  ],
+  "high score": [
+    `let best = 0`,
+    `n = 9; play() { const score = this.n--; if (score > best) best = score; } ask() { return best > 8 ? "record" : "none"; }`,
+  ],
+  "module host": [
+    `let host = null`,
+    `n = 0; play() { const who = "p" + this.n++; if (!host) host = who; } ask() { return host ? host : "nobody"; }`,
+  ],
+  "cooldown map": [
+    `const cool = new Map()`,
+    `n = 0; play() { if (cool.has("fire")) return; cool.set("fire", Date.now()); this.n++; } ask() { return this.n; }`,
+  ],
+  "turn counter in expression": [
+    `let turn = 0`,
+    `play() { this.who = ["a", "b"][turn++ % 2]; } ask() { return this.who; }`,
+  ],
+  "the id of the current player": [
+    `let currentPlayerId = 0`,
+    `play() { currentPlayerId = (currentPlayerId + 1) % 4; } ask() { return currentPlayerId; }`,
+  ],
+  countdown: [`let timeLeft = 10`, `play() { if (--timeLeft <= 0) this.over = true; } ask() { return timeLeft; }`],
+  "factory store": [
+    `function createStore() { let score = 0; return { add() { score++; }, get() { return score; } }; } const store = createStore()`,
+    `play() { store.add(); } ask() { return store.get(); }`,
+  ],
   "a callback that a service has got": [`const jobs = []`, `play() { jobs.push(() => this.ask()); } ask() {}`],
 };
-for (const [title, source] of Object.entries(outside)) stays(`${title} of a module`, lost, ...source);
+for (const [title, source] of Object.entries(outside)) stays(`in a module, ${title}`, lost, ...source);
 
 test("leaveOut accepts the loss of a module's data", async () => {
   assert.deepEqual(await deploy(game(...outside["a variable"]), ["turn"]), [1, 2]);
@@ -215,7 +402,7 @@ test("leaveOut accepts the loss of a module's data", async () => {
 
 const harmless = {
   "a cache": [
-    `const levels = new Map(); function level(name) { let found = levels.get(name); if (!found) levels.set(name, (found = { name })); return found; }`,
+    `const levels = new Map(); function level(name) { let found = levels.get(name); if (!found) levels.set(name, (found = { name: name.trim() })); return found; }`,
     `play() { level("cave"); } ask() { return level("cave").name; }`,
   ],
   "a cache class": [

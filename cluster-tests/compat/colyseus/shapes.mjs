@@ -759,9 +759,11 @@ const migrating = `export default movable(Cards, {
 const { Cards } = await import(build("old.mjs", { field: "deck", variable: "points", last: "export { Cards };" }));
 
 await play("testMove has a second process try this build and others", Cards, {}, async (game) => {
+  await game.join();
   game.room.draw();
   await game.move();
-  const moveTo = (name, last) => testMove(game.room, { target: build(name, { ...renamed, last }) });
+  const moveTo = (name, last) =>
+    testMove(game.room, { clients: game.clients, target: build(name, { ...renamed, last }) });
   await assert.rejects(
     moveTo("renamed.mjs", "export { Cards };"),
     /\(class Cards\) cannot move: its data does not fit.*this\.deck is no longer used.*'points'.*'migrate'/,

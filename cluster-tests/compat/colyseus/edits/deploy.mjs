@@ -121,14 +121,14 @@ export async function deploy(pairs, folder, packageName) {
   const play = async () => {
     const old = await fleet.add(places.old);
     const sides = [old];
-    const played = await Promise.all(
-      pairs.map(async (pair, at) => {
-        const match = await Match.start(sides, address, types[at]);
-        matches.push(match);
-        await match.play(pair.inputs.before);
-        return match;
-      }),
-    );
+    const played = [];
+    // One after the other, because each first room of a type indexes its code, and all at once could count as a stall.
+    for (const [at, pair] of pairs.entries()) {
+      const match = await Match.start(sides, address, types[at]);
+      matches.push(match);
+      played.push(match);
+      await match.play(pair.inputs.before);
+    }
     const [next, rights] = await Promise.all([
       fleet.add(places.new),
       Promise.all(pairs.map((pair, at) => rightReports(pair, plain, types[at], matches))),

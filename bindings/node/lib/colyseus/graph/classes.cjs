@@ -48,12 +48,23 @@ class Classes {
 
   /** Rooms with hooks need neither this nor `outside`, so both are made at their first use. @returns {Facts} */
   get facts() {
-    return (this.#facts ??= new Facts(this.program, this.identities));
+    return (this.#facts ??= this.#analyze(() => new Facts(this.program, this.identities)));
   }
 
   /** @returns {Outside} */
   get outside() {
-    return (this.#outside ??= new Outside(this));
+    return (this.#outside ??= this.#analyze(() => new Outside(this)));
+  }
+
+  /** Code that cannot be analyzed keeps its rooms from moving, but not from being played. @template T @param {() => T} work */
+  #analyze(work) {
+    try {
+      return work();
+    } catch (error) {
+      this.program.unreadable ??= `has code that quorate cannot analyze: ${/** @type {Error} */ (error).stack}`;
+      this.program.gameHomes = [];
+      return work();
+    }
   }
 
   /** @param {any} Class @param {Kind} kind @returns {Traits} */

@@ -10,18 +10,17 @@ const { hasIdentity, isRecord, listAt } = require("./values.cjs");
 
 const ARITHMETIC = /^([-+*/%]|\*\*|\+\+|--)=?$/;
 const TABLE_MAX = 500;
-/** Bare numbers that are only assigned, and never compared, count as codes up to this one. */
-const SMALL_MAX = 64;
 
 /** @typedef {import("./home.cjs").Home} Home */
 /** @typedef {import("./syntax.cjs").Node} Node */
 /** @typedef {string | number} Code A string is hashed, because it may be a password. */
+/** @typedef {[context: string, code: Code, isCompared?: boolean]} Use */
 /**
  * `uses` has each use of a code with a name, in the order of the source. Its context is the name of a constant after a `=`, or
  * else a digest of the code around it. The name "" has the members of enums, wherever they are used.
  * `tables` has the digests of the elements of each constant list that is indexed by a name, or the keys of such a record.
  *
- * @typedef {{ uses: Array<[name: string, uses: Array<[context: string, code: Code]>]>, tables: Array<[name: string, table: string, elements: string[]]> }} Codes
+ * @typedef {{ uses: Array<[name: string, uses: Use[]]>, tables: Array<[name: string, table: string, elements: string[]]> }} Codes
  */
 
 /** @param {any} value */
@@ -53,7 +52,8 @@ function partnerOf(home, node) {
   const { syntax } = home;
   const { parent, role } = outer(node);
   const other = role === "left" ? parent.right : parent.left;
-  const compared = EQUALITY.has(parent.operator) ? other : role === "test" && parent.parent?.discriminant;
+  const compared =
+    EQUALITY.has(parent.operator) || parent.operator === "&" ? other : role === "test" && parent.parent?.discriminant;
   // A parameter often has the name of the field whose value it gets.
   if (compared) return { name: nameOf(syntax, compared) || (inner(compared).name ?? ""), isCompared: true };
   if (parent.type === "ConditionalExpression" && role !== "test") return partnerOf(home, parent);
@@ -69,12 +69,11 @@ function partnerOf(home, node) {
  * @returns {Codes}
  */
 function codesOf(program, identities, placeOf) {
-  /** @type {Map<string, Array<[string, Code]>>} */
+  /** @type {Map<string, Use[]>} */
   const uses = new Map();
   /** @type {Map<string, [string, string, string[]]>} */
   const tables = new Map();
   const quantities = new Set(["length", "size"]);
-  const compared = new Set();
   const variables = new Set(
     program.gameHomes.flatMap(({ syntax }) =>
       syntax
@@ -103,9 +102,10 @@ function codesOf(program, identities, placeOf) {
       const lookup =
         (node.type === "MemberExpression" && node.computed && node.property) ||
         (["get", "at"].includes(calleeOf(node)) && node.arguments[0]);
-      const table = lookup && home.resolve(node.object ?? inner(node.callee).object ?? node);
+      const isSearch = ["indexOf", "findIndex"].includes(calleeOf(node));
+      const table = (lookup || isSearch) && home.resolve(node.object ?? inner(node.callee).object ?? node);
       const entries = table && program.firstEntries.get(table.value);
-      const index = entries && nameOf(syntax, lookup);
+      const index = entries && (isSearch ? partnerOf(home, node).name : nameOf(syntax, lookup));
       if (index && entries.length <= TABLE_MAX) {
         const elements = entries.map((/** @type {any[]} */ [key, element]) => {
           if (!Array.isArray(table.value)) return `=${key}`;
@@ -122,8 +122,9 @@ function codesOf(program, identities, placeOf) {
       const { code, label } = constant;
       if (node.type === "Literal" && label) listAt(uses, "").push([`=${label}`, code]);
       const { name, isCompared } = partnerOf(home, node);
-      if (isCompared) compared.add(name);
-      if (name) listAt(uses, name).push([label ? `=${label}` : typeof code === "string" ? "" : contextOf(node), code]);
+      // `Facts.tags` has the strings without a name.
+      if (name && (label || typeof code === "number"))
+        listAt(uses, name).push([label ? `=${label}` : contextOf(node), code, isCompared]);
     }
   }
   for (const [value, entries] of program.firstEntries) {
@@ -132,19 +133,14 @@ function codesOf(program, identities, placeOf) {
     for (const [member, code] of membersOfEnum(entries))
       listAt(uses, "").push([`=${user.isStable(variable) ? variable : ""}.${member}`, code]);
   }
-  const isCode = (/** @type {[string, Array<[string, Code]>]} */ [name, all]) => {
-    const codes = new Set(all.map(([, code]) => code));
-    const hasNumbers = [...codes].some((code) => typeof code === "number");
-    if (name === "" || (hasNumbers && quantities.has(name))) return name === "";
-    const isSmall = [...codes].every(
-      (code) => typeof code === "string" || (Number.isInteger(code) && code <= SMALL_MAX),
-    );
-    return compared.has(name) || (codes.size > 1 && isSmall);
-  };
+  const isCode = (/** @type {[string, Use[]]} */ [name, all]) =>
+    name === "" ||
+    (!quantities.has(name) &&
+      (all.some(([, , isCompared]) => isCompared) || new Set(all.map(([, code]) => code)).size > 1));
   return { uses: [...uses].filter(isCode), tables: [...tables.values()] };
 }
 
-/** @param {Array<[string, Code]>} uses */
+/** @param {Use[]} uses */
 function byContext(uses) {
   /** @type {Map<string, Code[]>} */
   const contexts = new Map();
@@ -155,25 +151,31 @@ function byContext(uses) {
   return contexts;
 }
 
-/** Returns a test for the codes of one name that mean something else in the new release. @param {Array<[string, Code]>} before @param {Array<[string, Code]>} after */
+/** Returns a test for the codes of one name that mean something else in the new release. @param {Use[]} before @param {Use[]} after */
 function changedCodes(before, after) {
   const contexts = byContext(after);
   const confirmed = new Set();
   const refuted = new Set();
-  for (const [context, codes] of byContext(before)) {
+  for (const [context, earlier] of byContext(before)) {
     const now = contexts.get(context);
-    if (context && now?.length === codes.length)
-      codes.forEach((code, at) => (now[at] === code ? confirmed : refuted).add(code));
+    if (context && now?.length === earlier.length)
+      earlier.forEach((code, at) => (now[at] === code ? confirmed : refuted).add(code));
   }
   const old = new Set(before.map(([, code]) => code));
   const kept = new Set(after.map(([, code]) => code));
-  const hasNew = [...kept].some((code) => !old.has(code));
+  // A number that is only assigned is a quantity, such as a first health, unless all of them count up as an enum does.
+  const isSequence =
+    old.size > 1 && [...old].every((code) => Number(code) < old.size + Number(!old.has(0)) && Number(code) >= 0);
+  const isCode = (/** @type {Use} */ [, code, isCompared]) =>
+    isCompared !== false || isSequence || typeof code === "string";
+  const codes = new Set(before.filter(isCode).map(([, code]) => code));
+  for (const code of refuted) if (!codes.has(code)) refuted.delete(code);
   const isSameOrder = String([...old]) === String([...kept]);
   return (/** @type {unknown} */ code) => {
-    // A string says what it means, so it fits unless another one has taken its place.
-    if (typeof code === "string") return old.has(code) && (refuted.has(code) || (!kept.has(code) && hasNew));
     if (typeof code !== "number" || refuted.has(code) || confirmed.has(code)) return refuted.has(code);
-    return old.has(code) ? !isSameOrder && after.length > 0 : refuted.size > 0 && old.size > 1;
+    return old.has(code)
+      ? codes.has(code) && codes.size > 1 && !isSameOrder && after.length > 0
+      : refuted.size > 0 && old.size > 1;
   };
 }
 

@@ -17,6 +17,8 @@ const {
   targetOf,
   valueOf,
 } = require("./expressions.cjs");
+const { hash } = require("./identity.cjs");
+const { Inference } = require("./inference.cjs");
 const { digestOf } = require("./source.cjs");
 const { enclosing, isFunction } = require("./syntax.cjs");
 const { isRecord, kindOf, listAt } = require("./values.cjs");
@@ -26,6 +28,8 @@ const SINKS =
   /^(send|sendBytes|broadcast|publish|stringify|json|log|debug|info|warn|error|setMetadata|setMatchmaking)$/;
 const STARTS_TASK =
   /^(set(Timeout|Interval|SimulationInterval|(Fixed)?Timestep)|after|every|onMessage(Bytes)?|subscribe|on|once|addListener)$/;
+const TAG = /^[\w.:-]{1,40}$/;
+const TAGS_MAX = 5_000;
 const CONSTANT_RECORDS_MAX = 200;
 const FACTS_BYTES_MAX = 64 * 1024 * 1024;
 
@@ -37,8 +41,9 @@ const FACTS_BYTES_MAX = 64 * 1024 * 1024;
  * @property {string[]} written the fields that it sets, as `this.name` or `name`, and the containers that it fills, as `name[]`
  * @property {string[]} joined those of them that are set when a player joins
  * @property {string[]} members each field that it reads from something with a name, as `holder.field`
- * @property {string[]} kinds the kinds of value that it gives to each name, as `name:kind`. A value of unknown kind is `name:.field` or `name:@variable`.
+ * @property {string[]} kinds the kinds of value that it gives to each name, as `name:kind`. `Inference.sourcesOf` has the forms.
  * @property {Array<[target: string, keys: string[]]>} records the keys of each object literal and constant
+ * @property {string[]} tags the hashes of its strings that are single words, such as the names of phases and the ids of items
  * @property {string[]} places its functions and handlers
  * @property {string[]} forms the digests of its classes, functions and closures
  * @property {string[]} callbacks the digests or names of what it gives to timers and listeners
@@ -46,7 +51,7 @@ const FACTS_BYTES_MAX = 64 * 1024 * 1024;
  * @property {Array<[name: string, version: string]>} libraries the installed packages that it uses
  */
 /** @typedef {import("./expressions.cjs").Store & { home: Home, place: string }} Write */
-/** @typedef {{ place: string, isChecked: boolean, hasDefault: boolean }} Read */
+/** @typedef {{ place: string, isChecked: boolean, fallback?: string }} Read `fallback` is the text of the default that follows it. */
 
 /**
  * Returns the name of the function that a node is in: that of a method, or `on TYPE` for a handler. Another closure has the name
@@ -60,29 +65,13 @@ function placeOf(home, node) {
   if (!inside) return "constructor";
   const { parent } = outer(inside);
   if (!parent) return home.code.name;
-  const isHandler = parent.type === "Property" && targetOf(home.syntax, parent.parent) === "messages";
+  const isHandler = parent.type === "Property" && parent.parent && targetOf(home.syntax, parent.parent) === "messages";
   if (isHandler) return `on ${keyOf(parent)}`;
   if (calleeOf(parent).startsWith("onMessage")) {
     const [type] = parent.arguments;
     return `on ${String(type.value ?? home.resolve(type)?.value ?? "")}`;
   }
   return inside.id?.name ?? (targetOf(home.syntax, inside) || parent.id?.name || `${placeOf(home, inside)}>`);
-}
-
-/** Returns the kind of value that an expression gives, in the words of `kindOf`, or "" if that is not plain to see. @param {Home} home @param {Node} expression @returns {string} */
-function kindOfExpression(home, expression) {
-  const node = valueOf(home.syntax, expression);
-  if (node.type === "ArrayExpression") return "array";
-  if (node.type === "ObjectExpression") return "record";
-  if (node.type === "TemplateLiteral") return "string";
-  if (node.type === "Literal") return node.regex ? "" : kindOf(node.value);
-  if (node.type === "UnaryExpression") return { "!": "boolean", "-": "number" }[String(node.operator)] ?? "";
-  if (node.type === "NewExpression") {
-    const name = node.callee.name ?? "";
-    return name === "Array" ? "array" : ["Map", "Set", "Date"].includes(name) ? name : "class instance";
-  }
-  if (node.callee?.object?.name === "Date" || node.callee?.object?.name === "Math") return "number";
-  return kindOf(home.resolve(node)?.value);
 }
 
 /** Returns the name by which a timer or listener knows what it calls: the digest of a closure, or the name of a method. @param {Home} home @param {Node} argument */
@@ -93,11 +82,14 @@ function callbackOf(home, argument) {
   return typeof node.value === "string" ? node.value : (keyOf(node) ?? node.name);
 }
 
-/** Returns whether a literal is only sent or logged. @param {Node} literal @returns {boolean} */
+/** A tag is hashed, because it may be a password. @param {string} text */
+const tagOf = (text) => hash(text).slice(-6);
+
+/** Returns whether a literal is only sent or logged, or is the type of a message. @param {Node} literal @returns {boolean} */
 function isSent(literal) {
   const { parent } = outer(literal);
   if (["Property", "ObjectExpression", "ArrayExpression"].includes(parent?.type)) return isSent(parent);
-  return SINKS.test(calleeOf(parent));
+  return SINKS.test(calleeOf(parent)) || (STARTS_TASK.test(calleeOf(parent)) && parent.arguments[0] === literal);
 }
 
 /** Returns whether a node is a string that is written as a key of a map. @param {Node} node */
@@ -113,13 +105,17 @@ class Facts {
   reads = new Map();
   /** The fields that are read from something with a name, without a check and without being set in the same function. @type {Array<[holder: string, field: string]>} */
   needs = [];
+  /** The text of the values that object literals give each key. @type {Map<string, string[]>} */
+  firstValues = new Map();
   /** The variables of modules that the code names. @type {Set<string>} */
   variables = new Set();
   /** The names that each function mentions, among which are the functions that it calls. @type {Map<string, string[]>} */
   #mentions = new Map();
+  #inference;
 
   /** @param {import("./program.cjs").Program} program @param {import("./identity.cjs").Identities} identities */
   constructor(program, identities) {
+    this.#inference = new Inference(program);
     /** @type {SavedFacts} */
     const saved = {
       names: [],
@@ -128,6 +124,7 @@ class Facts {
       members: [],
       kinds: [],
       records: [],
+      tags: [],
       places: [],
       forms: [],
       callbacks: [],
@@ -146,7 +143,16 @@ class Facts {
     saved.libraries = [
       ...new Map(libraries.filter(({ version }) => /^\d/.test(version)).map(({ name, version }) => [name, version])),
     ];
-    for (const key of /** @type {const} */ (["names", "written", "joined", "members", "kinds", "forms", "callbacks"]))
+    for (const key of /** @type {const} */ ([
+      "names",
+      "written",
+      "joined",
+      "members",
+      "kinds",
+      "tags",
+      "forms",
+      "callbacks",
+    ]))
       saved[key] = [...new Set(saved[key])].sort();
     const text = JSON.stringify(saved);
     this.written = new Set(saved.written);
@@ -198,15 +204,17 @@ class Facts {
       if (node.role === "left" && node.computed) this.#noteKind(home, `key of ${nameOf(syntax, node)}`, node.property);
       if (isKeyOfMap(node)) this.#noteNames([node.value]);
       if (node.type === "ObjectExpression" && !isSent(node)) this.#readLiteral(home, node);
-      if (node.type === "ArrayExpression" && targetOf(syntax, node))
-        for (const element of node.elements.filter(Boolean))
-          this.#noteKind(home, `${targetOf(syntax, node)}[]`, element);
+      if (node.type === "Literal" && !isSent(node)) this.#noteTag(node.value);
       const read = this.#readOf(home, node);
       if (!read) continue;
       const place = placeOf(home, node);
       const checked = node.type === "Property" ? node.value.type === "AssignmentPattern" : isChecked(syntax, node);
       listAt(this.#mentions, place).push(read.field);
-      listAt(this.reads, read.field).push({ place, isChecked: checked, hasDefault: hasDefault(node) });
+      listAt(this.reads, read.field).push({
+        place,
+        isChecked: checked,
+        fallback: hasDefault(node) ? syntax.textOf(outer(node).parent.right) : undefined,
+      });
       if (checked) provided.add(`${place} ${read.field}`);
       if (read.field === "has") provided.add(`${place} ${read.holder}[]`);
       if (read.holder) saved.members.push(`${read.holder}.${read.field}`);
@@ -244,18 +252,20 @@ class Facts {
 
   /** @param {Home} home @param {string} name @param {Node} value */
   #noteKind(home, name, value) {
-    const node = inner(value);
-    const source = nameOf(home.syntax, node) || node.name;
-    const kind =
-      kindOfExpression(home, value) || (source && `${keyOf(valueOf(home.syntax, node)) ? "." : "@"}${source}`);
-    if (kind) this.saved.kinds.push(`${name}:${kind}`);
+    for (const source of this.#inference.sourcesOf(home, value, name)) this.saved.kinds.push(`${name}:${source}`);
+    if (name.endsWith("[][][]")) return;
+    for (const element of this.#inference.elementsOf(home, value))
+      this.#noteKind(element.home, `${name}[]`, element.node);
   }
 
   /** @param {Home} home @param {Node} literal */
   #readLiteral(home, literal) {
     const fields = literal.properties.filter((/** @type {Node} */ one) => keyOf(one) !== undefined);
     const keys = fields.map((/** @type {Node} */ one) => String(keyOf(one)));
-    fields.forEach((/** @type {Node} */ { value }, /** @type {number} */ at) => this.#noteKind(home, keys[at], value));
+    for (const [at, { value }] of fields.entries()) {
+      this.#noteKind(home, keys[at], value);
+      listAt(this.firstValues, keys[at]).push(home.syntax.textOf(value));
+    }
     this.#noteRecord(targetOf(home.syntax, literal) || placeOf(home, literal), keys);
   }
 
@@ -263,6 +273,12 @@ class Facts {
   #noteRecord(target, keys) {
     this.saved.records.push([target, keys.sort()]);
     this.#noteNames(keys);
+  }
+
+  /** @param {unknown} value */
+  #noteTag(value) {
+    if (typeof value === "string" && TAG.test(value) && this.saved.tags.length < TAGS_MAX)
+      this.saved.tags.push(tagOf(value));
   }
 
   /** @param {string[]} keys */
@@ -280,15 +296,26 @@ class Facts {
       const entries = firstEntries.get(value) ?? [];
       const isData = entries.every(([, field]) => typeof field !== "function") && kindOf(value) !== "class instance";
       if (isData) owned.add(value);
-      const keys = entries.map(([key]) => key);
-      if (!isData || !isRecord(value) || seen.size >= CONSTANT_RECORDS_MAX || keys.some((key) => /^\d/.test(key)))
+      if (isData) for (const part of entries.flat()) this.#noteTag(part);
+      // A list of words may give a record its keys, as in `Object.fromEntries(RESOURCES.map(…))`.
+      const isWords =
+        Array.isArray(value) && entries.length > 1 && entries.every(([, word]) => typeof word === "string");
+      const keys = entries.map(([key, word]) => (isWords ? word : key));
+      if (
+        !isData ||
+        !(isRecord(value) || isWords) ||
+        seen.size >= CONSTANT_RECORDS_MAX ||
+        keys.some((key) => /^\d/.test(key))
+      )
         continue;
       if (keys.length === 0 || keys.length > CONSTANT_RECORDS_MAX || seen.has(keys.join())) continue;
       seen.add(keys.join());
-      this.#noteRecord("", keys);
-      for (const [key, field] of entries) if (kindOf(field)) this.saved.kinds.push(`${key}:${kindOf(field)}`);
+      if (isWords) this.saved.records.push(["", keys.sort()]);
+      else this.#noteRecord("", keys);
+      for (const [key, field] of isWords ? [] : entries)
+        if (kindOf(field)) this.saved.kinds.push(`${key}:${kindOf(field)}`);
     }
   }
 }
 
-module.exports = { Facts, placeOf };
+module.exports = { Facts, placeOf, tagOf };

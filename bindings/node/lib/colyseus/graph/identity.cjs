@@ -12,6 +12,7 @@ const { methodsOf, textOf } = require("./source.cjs");
 const { hasIdentity, listAt } = require("./values.cjs");
 
 const CONTENT_DEPTH = 6;
+const NEIGHBOURS_MAX = 200;
 
 /** @typedef {import("./program.cjs").Program} Program */
 /**
@@ -159,6 +160,7 @@ class Identities {
   #partsOf(parent) {
     let index = this.#parts.get(parent);
     if (index) return index;
+    const parts = this.#build().parts.get(parent) ?? [];
     /** @type {Map<string, any[]>} */
     const equals = new Map();
     const keysOf = (/** @type {string | undefined} */ key, /** @type {any} */ part) => {
@@ -167,10 +169,16 @@ class Identities {
       const fields = this.program.firstEntries.get(part) ?? [];
       const texts = fields.filter(([, field]) => typeof field === "string").join();
       const id = fields.filter(([name, field]) => name === "id" && !hasIdentity(field)).join();
+      // An element without a name is known by the others, if only it is edited.
+      const others =
+        texts || id || parts.length > NEIGHBOURS_MAX
+          ? ""
+          : parts.map(([, one]) => (one === part ? "" : this.contentOf(one))).join();
       // Equal elements can take each other's place.
-      return [`${content} ${listAt(equals, content).push(part)}`, texts && `texts ${texts}`, id].filter(Boolean);
+      return [others, `${content} ${listAt(equals, content).push(part)}`, texts && `texts ${texts}`, id].filter(
+        Boolean,
+      );
     };
-    const parts = this.#build().parts.get(parent) ?? [];
     index = indexOf(parts.map(([key, part]) => [part, keysOf(key, part).map(hash)]));
     this.#parts.set(parent, index);
     return index;

@@ -9,7 +9,7 @@ const { isDiscarded } = require("./expressions.cjs");
 const { libraryOf } = require("./home.cjs");
 const { scopeWith, scopesOf } = require("./inspect.cjs");
 const { ID_FIELD } = require("./program.cjs");
-const { isService } = require("./services.cjs");
+const { isLogger, isService } = require("./services.cjs");
 const { textOf } = require("./source.cjs");
 const { purposeOf, usesIn } = require("./uses.cjs");
 const { entriesOf, hasIdentity, isRecord, kindOf } = require("./values.cjs");
@@ -20,7 +20,9 @@ const INERT_DEPTH = 4;
 /** A look is repeated only after this many times its own duration, unless the room is about to move. */
 const REST_FACTOR = 100;
 /** A number with such a name hands out ids. The game is warned of it at the start, and its rooms move. */
-const ID_NAME = /(^_*|_)(u?id|seq)(?![a-z])|[a-z](Uid|I[dD]|Seq)(?![a-z])/;
+const ID_NAME = /^_*((next|last|global|unique)\w*id|u?id|\w*id_?counter|\w*seq)$/i;
+/** With such a name, the author has said that the data may be lost. */
+const CACHE_NAME = /cache|memo(?!r)/i;
 const LOG_METHODS = ["log", "debug", "info", "warn", "error"];
 
 /** @typedef {import("./uses.cjs").Use} Use */
@@ -65,6 +67,8 @@ class Outside {
   #first = new WeakMap();
   /** The callbacks that an `onCreate` has left here. It does so again in the next process. @type {WeakSet<Function>} */
   #born = new WeakSet();
+  /** The changed constants that a save has held by value. @type {WeakSet<object>} */
+  #carried = new WeakSet();
   /** @type {Map<string, ReturnType<typeof purposeOf>>} */
   #purposes = new Map();
   /** @type {WeakMap<object, "ignored" | "library" | "game">} */
@@ -97,11 +101,19 @@ class Outside {
       // `Program.idFields` has the counters that a move raises. Nothing can set a variable from outside its module.
       const isIdField = ID_FIELD.test(name.split(".")[1] ?? "");
       const handsOut = (/** @type {Use} */ { node, isWrite }) =>
-        (node.parent.type === "UpdateExpression" && !isDiscarded(node.parent)) || (isWrite && ID_NAME.test(name));
+        (node.parent.operator === "++" &&
+          !isDiscarded(node.parent) &&
+          !/^[^+=]|==/.test(node.parent.parent.operator ?? "")) ||
+        (isWrite && ID_NAME.test(name));
       const isCounter = typeof first === "number" && !isIdField && uses.some(handsOut);
       if (isCounter) this.counters.add(name);
       const mayChange = uses.some((use) => use.isWrite || (hasIdentity(first) && (use.isPassed || use.isMethodCall)));
-      if (mayChange && !isCounter && !isIdField) this.#roots.push({ ...variable, uses, purpose: purposeOf(uses) });
+      if (mayChange && !isCounter && !isIdField)
+        this.#roots.push({
+          ...variable,
+          uses,
+          purpose: CACHE_NAME.test(name) ? "log" : purposeOf(uses, this.program.gameHomes),
+        });
       this.#findRegistries(first, 0, mayChange);
     }
     this.#look();
@@ -178,7 +190,8 @@ class Outside {
       (isRecord(value) && root.uses.some(({ isPassed, node }) => isPassed && node.type === "Identifier"))
     )
       return purpose;
-    if (!this.#purposes.has(String(key))) this.#purposes.set(String(key), purposeOf(uses));
+    if (!this.#purposes.has(String(key)))
+      this.#purposes.set(String(key), CACHE_NAME.test(String(key)) ? "log" : purposeOf(uses, this.program.gameHomes));
     const own = /** @type {Visit["purpose"]} */ (this.#purposes.get(String(key)));
     return own === "match" ? purpose : own;
   }
@@ -187,6 +200,10 @@ class Outside {
   #isLoss(visit, root, key, part) {
     const purpose = this.#purposeOf(visit, root, key);
     if (this.#isInert(part) || (typeof part === "number" && ID_FIELD.test(String(key)))) return false;
+    // The game's wrapper of a client notes whether that is connected.
+    const isClient = (/** @type {[any, any]} */ [, field]) =>
+      kindOf(field) === "class instance" && !types.isProxy(field) && !isLogger(field) && isService(field, () => true);
+    if ((typeof part === "boolean" || types.isPromise(part)) && entriesOf(visit.value).some(isClient)) return false;
     if (visit.isInLibrary) {
       const isOfGame = (/** @type {any} */ Class) =>
         this.program.routes.get(Class)?.some(({ user }) => user && !user.library);
@@ -197,13 +214,26 @@ class Outside {
     return purpose === "match" || this.#leadsToRoom(part);
   }
 
+  /** Returns the entries of an object, with the private fields of the game's classes and what a library hides in a record. @param {any} object @param {Visit} visit @returns {Array<[any, any]>} */
+  #contentsOf(object, { isInLibrary }) {
+    const isOfGame = !isInLibrary && kindOf(object) === "class instance";
+    const symbols = isRecord(object) ? Object.getOwnPropertySymbols(object) : [];
+    const hidden = isOfGame
+      ? this.classes.hiddenFields(object, this.classes.infoOf(object))
+      : symbols.map(
+          (key) => /** @type {[any, any]} */ ([String(key), Object.getOwnPropertyDescriptor(object, key)?.value]),
+        );
+    return hidden.length > 0 ? [...entriesOf(object), ...hidden] : entriesOf(object);
+  }
+
   /** Returns the path of the first change under a variable that a move would lose. @param {Root} root @param {any} value its present value @param {Set<unknown>} seen @param {boolean} isBirth */
   #changeUnder(root, value, seen, isBirth) {
     const isReplaced = !Object.is(value, root.first) && !this.#isInert(value);
-    if (isReplaced && root.purpose === "match") return root.name;
+    // A service that is made at its first use is none of the match's data.
+    const isIgnored = typeof value === "object" && value && !types.isProxy(value) && this.#ownerOf(value) === "ignored";
+    if (isReplaced && root.purpose === "match" && !isIgnored) return root.name;
     // A manager that is made at its first use is found like an entry of a cache, and then changes.
     const isMadeLate = isReplaced && root.purpose === "cache" && kindOf(value) === "class instance";
-    const isOnlyPassed = !root.uses.some(({ isWrite, isMethodCall }) => isWrite || isMethodCall);
     /** @type {string | undefined} */
     let found;
     /** @type {Visit[]} */
@@ -216,7 +246,7 @@ class Outside {
       seen.add(object);
       if (keyedByIds.has(object) || this.program.isRoomData(object) || this.#ownerOf(object) === "ignored") continue;
       visit.isInLibrary ||= this.#ownerOf(object) === "library";
-      const now = ArrayBuffer.isView(object) ? bytesOf(object) : entriesOf(object);
+      const now = ArrayBuffer.isView(object) ? bytesOf(object) : this.#contentsOf(object, visit);
       if (!this.#first.has(object)) this.#first.set(object, Buffer.isBuffer(now) ? Buffer.from(now) : now);
       const first = /** @type {any} */ (this.#first.get(object));
       if (Buffer.isBuffer(now)) {
@@ -228,9 +258,10 @@ class Outside {
         isList || types.isMap(object) || /^\d/.test(key) ? `${path}[…]` : `${path}.${key}`;
       const lost = !isBirth && changesBetween(first, now).find(([key, part]) => this.#isLoss(visit, root, key, part));
       if (lost) found ??= stepTo(lost[0]);
-      // A room that changes an element of a constant list holds that element, and so saves it.
-      for (const [key, part] of isList && isOnlyPassed && first.length > 0 ? [] : now) {
-        if (!hasIdentity(part)) continue;
+      for (const [key, part] of now) {
+        // A room that has changed an element of a constant list, and holds that element, saves it.
+        if (!hasIdentity(part) || (isList && this.#carried.has(part) && !root.uses.some(({ isWrite }) => isWrite)))
+          continue;
         const purpose = this.#purposeOf(visit, root, key);
         // An entry of a cache does not change. One that does is an object of the match, which was made at its first use.
         const isEntry = purpose === "cache" && !visit.isInLibrary && (types.isMap(object) || !this.fields.has(key));
@@ -326,10 +357,14 @@ class Outside {
       written.has(`${String(key)}[]`) ||
       (typeof name === "number" && first.length > 0);
     const now = entriesOf(value);
-    return (
+    const isChanged =
       changesBetween(first, now).some(isByGame) ||
-      now.some(([name, part]) => hasIdentity(part) && this.isChangedConstant(part, name, depth + 1))
-    );
+      now.some(([name, part]) => hasIdentity(part) && this.isChangedConstant(part, name, depth + 1));
+    if (isChanged && depth === 0 && !this.#carried.has(value)) {
+      this.#carried.add(value);
+      this.#nextLookAt = 0;
+    }
+    return isChanged;
   }
 
   /** Returns whether the parts of a value are constants, and no parts of a service. @param {any} parent @returns {boolean} */

@@ -203,6 +203,7 @@ class Reader {
     if (typeof where === "number") return this.#reach(where);
     if (where === "symbol") return Symbol.for(name);
     if (where === "program") return this.#valueOfProgram(name);
+    if (where === "logger") return this.get(name).child(JSON.parse(path));
     if (where === "origin") return this.#localClass(name, path);
     const value = where === "anchor" ? this.host.anchors.get(name) : this.origin.twins.get(name);
     if (!value) throw new Error(`the room holds ${path ?? name}, which this process lacks`);
@@ -295,8 +296,7 @@ class Reader {
     const news = this.isOtherRelease
       ? this.additions.newFields(info.isBuiltIn ? extras.isRecord && twin : value, names, saved, own)
       : [];
-    const firsts =
-      this.isOtherRelease && twin && typeof twin === "object" ? Object.getOwnPropertyDescriptors(twin) : {};
+    const firsts = this.before && twin && typeof twin === "object" ? Object.getOwnPropertyDescriptors(twin) : {};
     // The game may have deleted a field, or changed the order.
     if (own.some((key, at) => key !== names[at] || extras.special))
       for (const key of own) Reflect.deleteProperty(value, key);
@@ -312,6 +312,10 @@ class Reader {
         );
       }
       if (at === names.length || isLeftOut(names[at])) continue;
+      // The release has made a method of a field that held a function.
+      const isMethod =
+        this.isOtherRelease && saved.declared.includes(names[at]) && !info.written.has(names[at]) && names[at] in value;
+      if (isMethod && this.peek(fields[at])?.kind === FUNCTION) continue;
       const field = this.get(fields[at]);
       this.#set(value, names[at], field, added);
       if (Object.hasOwn(firsts, names[at]))

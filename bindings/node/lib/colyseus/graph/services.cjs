@@ -12,6 +12,9 @@ const CLIENT_DEPTH = 4;
 /** @param {unknown} value */
 const isConnection = (value) => value instanceof Stream || value instanceof Agent || value instanceof Server;
 
+/** @param {object} value */
+const isLogger = (value) => ["child", "info", "warn", "error"].every((method) => method in value);
+
 /**
  * Returns whether an object is a connection, a client that holds one, a logger or a formatter.
  *
@@ -27,7 +30,7 @@ function isService(value, isData) {
   )
     return true;
   const has = (/** @type {string} */ method) => method in value;
-  if (["child", "info", "warn", "error"].every(has)) return true;
+  if (isLogger(value)) return true;
   if (!["on", "connect"].every(has) || !["close", "end", "quit", "disconnect"].some(has)) return false;
   let level = [/** @type {any} */ (value)];
   for (let depth = 0; depth < CLIENT_DEPTH; depth++) {
@@ -51,4 +54,4 @@ function isSingleton(value) {
   return kept.length === 1 && kept[0][1] === value;
 }
 
-module.exports = { isService, isSingleton };
+module.exports = { isLogger, isService, isSingleton };

@@ -6,6 +6,7 @@ const {
   TAKES,
   VISITS,
   calleeOf,
+  inner,
   isChecked,
   isDiscarded,
   keyOf,
@@ -103,7 +104,7 @@ function useOf(home, start, depth = 0) {
       (role === "body" || parent?.type === "ReturnStatement") &&
       enclosing(node, isFunction)?.async);
   const isUnused = isAssigned
-    ? parent.operator === "=" || isDiscarded(parent)
+    ? isDiscarded(parent)
     : parent?.operator === "delete" ||
       (calls.length > 0 && (isDiscarded(node) || (methods.at(-1) === "push" && node === outer(calls.at(-1) ?? node))));
   const field = node === outer(start) && role !== "init" ? targetOf(syntax, node) : "";
@@ -111,7 +112,7 @@ function useOf(home, start, depth = 0) {
   return {
     home,
     node,
-    isRead: !isAwaited && !field && (hasCallback || !isUnused),
+    isRead: !isAwaited && !field && !isLogged(node) && (hasCallback || !isUnused),
     isWrite:
       isAssigned ||
       changes ||
@@ -131,7 +132,9 @@ function useOf(home, start, depth = 0) {
       lookups.some((one) => isChecked(syntax, one)) ||
       (node === start && isInTest(node)),
     isReset: isAssigned
-      ? parent.operator === "=" && (!node.computed || node.property.type === "Literal")
+      ? parent.operator === "=" &&
+        !syntax.textOf(parent.right).includes(syntax.textOf(node)) &&
+        (!node.computed || node.property.type === "Literal")
       : (isDiscarded(node) && ["clear", "fill", "copy", "setZero"].includes(methods[0])) ||
         (role === "arguments" && isDiscarded(parent) && node === start),
     aliases,
@@ -143,13 +146,68 @@ function useOf(home, start, depth = 0) {
 /** @param {Node} node */
 const isInTest = (node) => enclosing(node, (one) => one.role === "test" || isFunction(one))?.role === "test";
 
-/** Returns whether a function looks something up, and stores a fresh value if it is missing. @param {Use[]} uses those of one function */
-function fillsOnMiss(uses) {
+/** @param {Node} node */
+function isLogged(node) {
+  const argument =
+    node.role === "arguments" ? node : enclosing(node, (one) => one.role === "arguments" || isFunction(one));
+  return /^(log|debug|info|warn|error|assert)$/.test(calleeOf(argument?.parent));
+}
+
+/** Returns whether the methods of a class change its instances, which then are no entries of a cache. @param {Home} home @param {Node} callee @param {Home[]} homes */
+function isStateful(home, callee, homes) {
+  const { syntax } = homes.find(({ code }) => code === home.resolve(callee)?.value) ?? {};
+  const changes = (/** @type {Node} */ node) => {
+    const store = syntax && storeOf(syntax, node);
+    return (
+      store &&
+      (store.isUpdate || store.name.endsWith("[]")) &&
+      enclosing(node, isFunction)?.parent?.kind !== "constructor"
+    );
+  };
+  return ["Map", "Set", "Array"].includes(callee.name) || Boolean(syntax?.nodes.some(changes));
+}
+
+/**
+ * Returns whether an expression loads or computes its value, so that another process would get the same for the same key.
+ * A player's id, a first value and the present time are not of that kind.
+ *
+ * @param {Home} home @param {Node} expression @param {Home[]} homes
+ * @returns {boolean}
+ */
+function isLoaded(home, expression, homes, depth = 0) {
+  const node = inner(expression);
+  const partsAreLoaded = (/** @type {Node[]} */ parts) =>
+    depth < ALIASES_MAX && parts.some((part) => part && isLoaded(home, part, homes, depth + 1));
+  if (node.type === "NewExpression") return !isStateful(home, node.callee, homes) && node.callee.name !== "Date";
+  if (node.type === "CallExpression") return !["now", "random"].includes(calleeOf(node)) && !TAKES.has(calleeOf(node));
+  if (node.type === "ObjectExpression")
+    return partsAreLoaded(node.properties.map((/** @type {Node} */ one) => one.value ?? one.argument));
+  if (node.type !== "Identifier") return node.type === "AwaitExpression" || partsAreLoaded([node.right, node.object]);
+  const binding = home.syntax.bindings.get(node);
+  const isAnswer = calleeOf(binding?.defs[0].type === "Parameter" ? binding.defs[0].node.parent : undefined) === "then";
+  return isAnswer || partsAreLoaded(binding?.references.map(({ writeExpr }) => writeExpr) ?? []);
+}
+
+/** Returns whether a function looks something up, and loads it if it is missing. @param {Use[]} uses those of one function @param {Home[]} homes */
+function fillsOnMiss(uses, homes) {
   const mentions = uses.flatMap(({ node, aliases }) => [node, ...aliases]);
-  const isFresh = (/** @type {Node} */ value) =>
-    value.type !== "Literal" && !mentions.some((one) => one !== value && contains(value, one));
-  const isFill = (/** @type {Use} */ { store }) =>
-    store?.value && !store.isUpdate && isFresh(store.value) && !["push", "unshift"].includes(calleeOf(store.node));
+  const isFill = (/** @type {Use} */ { home, store, isReplacement }) => {
+    const { value, node } = store ?? {};
+    if (
+      !value ||
+      !node ||
+      calleeOf(node) === "push" ||
+      mentions.some((one) => one !== value && one.role !== "left" && contains(value, one))
+    )
+      return false;
+    // A time next to a loaded value says how old that is.
+    const block =
+      isReplacement && calleeOf(value) === "now" && enclosing(node, ({ type }) => type === "BlockStatement");
+    const values = block
+      ? home.syntax.within(block).flatMap((one) => (one.operator === "=" ? [one.right] : []))
+      : [value];
+    return values.some((one) => isLoaded(home, one, homes));
+  };
   return uses.some((use) => use.isChecked) && uses.some(isFill) && !uses.some(({ store }) => store?.isUpdate);
 }
 
@@ -157,16 +215,20 @@ function fillsOnMiss(uses) {
  * Returns what something is to the game.
  *
  * @param {Use[]} uses
+ * @param {Home[]} homes
  * @returns {"log" | "cache" | "scratch" | "match"} a log is never read back, a cache is filled when a lookup fails, and scratch space is overwritten before each use
  */
-function purposeOf(uses) {
+function purposeOf(uses, homes) {
   /** @type {Map<string, Use[]>} */
   const byFunction = new Map();
   for (const use of uses)
     listAt(byFunction, `${use.home.name} ${placeOf(use.home, use.node).replace(/>+$/, "")}`).push(use);
-  const readers = [...byFunction.values()].filter((own) => own.some(({ isRead }) => isRead));
+  // `counts[key] = (counts[key] ?? 0) + 1` only writes, as `+=` does.
+  const isSum = (/** @type {Use} */ use, /** @type {Use[]} */ own) =>
+    own.some(({ store }) => store?.value && isDiscarded(store.node) && contains(store.value, use.node));
+  const readers = [...byFunction.values()].filter((own) => own.some((use) => use.isRead && !isSum(use, own)));
   if (readers.length === 0) return "log";
-  const others = readers.filter((own) => !fillsOnMiss(own));
+  const others = readers.filter((own) => !fillsOnMiss(own, homes));
   if (others.length < readers.length && others.every((own) => own.some(({ isChecked }) => isChecked))) return "cache";
   return readers.every(([first]) => first.isReset && !isConditional(first.node)) ? "scratch" : "match";
 }

@@ -7,7 +7,7 @@ const { types } = require("node:util");
 const { canInspect } = require("./inspect.cjs");
 const { OBJECT, ownKeys } = require("./kinds.cjs");
 const { labelOf } = require("./origin.cjs");
-const { isService, isSingleton } = require("./services.cjs");
+const { isLogger, isService, isSingleton } = require("./services.cjs");
 const { dataOf, hasIdentity } = require("./values.cjs");
 
 const OBJECTS_MAX = 500_000;
@@ -107,7 +107,7 @@ class Writer {
     for (const [holder] of program.idFields.values()) this.nameOf(holder);
     const code = { build: classes.build, digest: facts.digest, facts: facts.bytes, known: this.#known };
     this.#graph = { release: program.digest, code, ids, classes: [], layouts: [], rows: [], roots: [] };
-    if (program.unreadable) this.obstacle = `the room ${program.unreadable}. Update acorn`;
+    if (program.unreadable) this.obstacle = `the room ${program.unreadable}. Give it onCacheRoom and onRestoreRoom`;
     for (const [name, value] of host.anchors) if (hasIdentity(value)) this.#references.set(value, ["anchor", name]);
   }
 
@@ -211,6 +211,8 @@ class Writer {
       return Symbol.keyFor(value) === undefined
         ? this.refuse(`holds ${String(value)}`, "Use Symbol.for, or a constant of a module")
         : ["symbol", Symbol.keyFor(value)];
+    if (!this.#isFirst && this.#isChildLogger(value))
+      return ["logger", this.put(Object.getPrototypeOf(value), key), JSON.stringify(value.bindings?.() ?? {})];
     if (this.values.length >= OBJECTS_MAX) return this.refuse(`leads to more than ${OBJECTS_MAX} objects`);
     if (this.#isFirst) this.#note(value, key);
     const isShared =
@@ -227,6 +229,13 @@ class Writer {
     this.#parents.push(this.#at);
     this.#keys.push(key);
     return [this.values.push(value) - 1];
+  }
+
+  /** Returns whether a room has made a logger from one of the process. In pino and winston, that is its prototype. @param {any} value */
+  #isChildLogger(value) {
+    const parent = types.isProxy(value) ? undefined : Object.getPrototypeOf(value);
+    if (!parent?.child || this.origin.labels.has(value) || !isLogger(value)) return false;
+    return this.classes.program.names.has(parent) || this.origin.services.has(parent);
   }
 
   /** @param {any} value @param {unknown} key */

@@ -1,0 +1,271 @@
+// The checks of `fit.cjs` for fields, keys and variables that a release has removed, renamed or added.
+"use strict";
+
+const { keyOf, valueOf } = require("./expressions.cjs");
+const { enclosing, isFunction } = require("./syntax.cjs");
+const { isRecord, listAt } = require("./values.cjs");
+
+/** @typedef {import("./fit.cjs").Fit} Fit */
+/** @typedef {import("./facts.cjs").Write} Write */
+
+/** Returns the entries of `these` that are left when each of `those` has cancelled one with the same keys. @param {Array<[string, string[]]>} these @param {Array<[string, string[]]>} those */
+function recordsBeyond(these, those) {
+  const rest = [...those];
+  const cancel =
+    (/** @type {(record: [string, string[]]) => string} */ textOf) => (/** @type {[string, string[]]} */ record) => {
+      const at = rest.findIndex((other) => textOf(other) === textOf(record));
+      return at < 0 || !rest.splice(at, 1);
+    };
+  return these.filter(cancel(String)).filter(cancel(([, keys]) => String(keys)));
+}
+
+/** Data that nothing uses any more was removed, unless the release also has a new place for data. Then it may have been renamed. @param {Fit} fit */
+function checkRenames(fit) {
+  const { reader, facts, oldNames } = fit;
+  const names = new Set(facts.saved.names);
+  const oldWritten = new Set(fit.before.written);
+  const added = [
+    ...facts.saved.written.filter(
+      (name) => !oldWritten.has(name) && !name.endsWith("[]") && (name.length > 2 || !oldNames.has(name)),
+    ),
+    ...reader.variables.added.filter(({ value }) => typeof value !== "function").map(({ name }) => name),
+  ];
+  /** @type {Map<string, any[]>} */
+  const dropped = new Map();
+  for (const [{ saved }, [sample]] of fit.instances) {
+    const old = [...saved.declared.slice(0, saved.fieldCount), ...(saved.later ?? [])];
+    if (!saved.libraries)
+      added.unshift(...[...reader.classes.infoOf(sample).written].filter((name) => !old.includes(name)));
+  }
+  for (const { value, names: keys, type } of fit.restored) {
+    const { saved } = type;
+    const info = reader.classes.infoOf(value);
+    const old = saved.libraries ? [] : [...saved.declared.slice(0, saved.fieldCount), ...(saved.later ?? [])];
+    for (const key of [...keys, ...old.filter((name) => name[0] === "#")]) {
+      if (key[0] !== "#" && (value[key] === undefined || typeof value[key] === "function")) continue;
+      const isOwn = old.includes(key) && !info.written.has(key);
+      if ((isOwn && !info.used.has(key)) || (oldNames.has(key) && !names.has(key) && !saved.libraries))
+        listAt(dropped, key).push(value);
+      if (old.includes(key) && isComputed(fit, value, key) && !type.added.includes(key))
+        fit.report("type", key, [value], (path) => `${path}.${key} was a field, and is a getter or method now`);
+    }
+  }
+  const hint = `and this release adds '${added[0]?.replace(/^this\./, "")}'`;
+  for (const [key, objects] of added.length > 0 ? dropped : [])
+    fit.report("removed", key, objects, (path) => `${path}.${key} is no longer used, ${hint}`);
+  for (const name of added.length > 0 ? reader.variables.dropped() : [])
+    fit.report("removed", name, [], () => `the variable '${name}' of onCreate is gone, ${hint}`);
+  for (const name of reader.variables.ambiguous)
+    fit.report("removed", name, [], () => `several variables of onCreate fit the saved '${name}'`);
+}
+
+/** Returns whether a saved field hides a member that this release has given the class in its place. @param {Fit} fit @param {object} object @param {string} key */
+function isComputed(fit, object, key) {
+  const { chain, written } = fit.reader.classes.infoOf(object);
+  return (
+    !written.has(key) &&
+    typeof Reflect.get(object, key) !== "function" &&
+    chain.some(({ prototype }) => Object.hasOwn(prototype, key))
+  );
+}
+
+/** A record lacks the keys that the release has added to the literal or constant that it was made from. @param {Fit} fit */
+function checkRecords(fit) {
+  const { before, facts, holdings } = fit;
+  const gone = recordsBeyond(before.records, facts.saved.records);
+  const fresh = recordsBeyond(facts.saved.records, before.records);
+  for (const [target, keys] of gone) {
+    const shared = (/** @type {[string, string[]]} */ [other, now]) =>
+      now.filter((key) => keys.includes(key)).length + (other === target ? 0.5 : 0);
+    const best = Math.max(0.5, ...fresh.map(shared));
+    const larger = before.records
+      .map(([, other]) => other)
+      .filter((other) => other.length > keys.length && keys.every((key) => other.includes(key)));
+    const hasAll = (/** @type {object} */ record) => (/** @type {string[]} */ all) =>
+      all.every((key) => Object.hasOwn(record, key));
+    const candidates =
+      keys.length > 0 ? fit.restored.map(({ value }) => value) : holdings.valuesOf(target).map(({ value }) => value);
+    const records = candidates.filter(
+      (value) => isRecord(value) && hasAll(value)(keys) && (keys.length === 0 || !larger.some(hasAll(value))),
+    );
+    const heirs = fresh.filter((record) => shared(record) === best);
+    for (const key of heirs.flatMap(([, now]) => now).filter((one) => !keys.includes(one))) {
+      const lacking = records.filter((record) => !Object.hasOwn(record, key));
+      if (lacking.length > 0 && !hasSameDefault(fit, key))
+        fit.report(
+          "missing",
+          key,
+          lacking,
+          (path) => `${path} lacks the key '${key}', which this release gives such records`,
+        );
+    }
+    const moved = keys.filter(
+      (key) =>
+        heirs.length > 0 &&
+        !heirs.some(([, now]) => now.includes(key)) &&
+        facts.written.has(`this.${key}`) &&
+        !before.written.includes(`this.${key}`),
+    );
+    for (const key of records.length > 0 ? moved : [])
+      fit.report(
+        "removed",
+        key,
+        records,
+        (path) => `${path}.${key} is no longer made, and this release adds a field of that name`,
+      );
+    const isClassNow =
+      keys.length > 0 &&
+      keys.every((key) => facts.written.has(`this.${key}`)) &&
+      keys.some((key) => !before.written.includes(`this.${key}`));
+    if (records.length > 0 && isClassNow && !facts.saved.records.some(([, now]) => String(now) === String(keys)))
+      fit.report(
+        "type",
+        target,
+        records,
+        (path) => `${path} is a record, and this release makes a class instance with its keys`,
+      );
+  }
+}
+
+/** Returns whether each read of a new key has a default, which is the value that new records get. @param {Fit} fit @param {string} key */
+function hasSameDefault(fit, key) {
+  const firsts = fit.facts.firstValues.get(key) ?? [];
+  return fit.facts.reads.get(key)?.every(({ fallback }) => fallback !== undefined && firsts.includes(fallback));
+}
+
+/** Returns whether some code reads a field without a check. @param {Fit} fit @param {string} name @param {string} [writer] a function that sets it first */
+function isNeeded(fit, name, writer) {
+  return fit.facts.reads.get(name)?.some(({ isChecked, place }) => !isChecked && place !== writer);
+}
+
+/** Returns the restored objects whose field a write sets, as far as its code shows that. @param {Fit} fit @param {Write} write */
+function targetsOf(fit, { home, isOwn, object, node, name }) {
+  if (isOwn) return home.Class.prototype ? fit.holdings.objects().filter((value) => value instanceof home.Class) : [];
+  const { syntax } = home;
+  if (!object) return [];
+  const made = valueOf(syntax, object);
+  const Class = made.type === "NewExpression" ? home.resolve(made.callee)?.value : undefined;
+  if (Class?.prototype) return fit.holdings.objects().filter((value) => value instanceof Class);
+  const text = syntax.textOf(object);
+  const uses = syntax
+    .within(enclosing(node, isFunction) ?? node)
+    .filter((one) => one.object && syntax.textOf(one.object) === text);
+  const siblings = [...uses, ...(made.properties ?? [])]
+    .flatMap((one) => keyOf(one) ?? [])
+    .filter((key) => key !== name && fit.oldNames.has(key));
+  return siblings.length > 0 ? fit.holdings.objects().filter((value) => siblings.every((key) => key in value)) : [];
+}
+
+/** A field or container that code from before the move would have filled is empty here. @param {Fit} fit */
+function checkNewFields(fit) {
+  const { reader, facts, holdings, oldWritten } = fit;
+  for (const [object, name] of reader.unknownFields)
+    fit.report(
+      "missing",
+      name,
+      [object],
+      (path) => `${path} lacks the new field '${name}', which its constructor computes from arguments or other fields`,
+    );
+  const oldMembers = new Set(fit.before.members);
+  const writes = facts.writes.filter(
+    ({ place }) => !["constructor", "onCreate"].includes(place) && fit.mayHaveRun.has(place),
+  );
+  const isNewCode = (/** @type {string} */ name) =>
+    facts.writes.some((write) => write.name === name) && !writes.some((write) => write.name === name);
+  for (const [holder, field] of facts.needs.filter(
+    ([one, key]) => !oldMembers.has(`${one}.${key}`) && !key.endsWith("[]"),
+  )) {
+    const held = holdings.valuesOf(holder).filter(({ value }) => (value ?? null) !== null);
+    const isLacked = held.length > 0 && held.every(({ value }) => !(field in Object(value)));
+    if (isLacked && !(isNewCode(field) && !facts.written.has(`this.${field}`)))
+      fit.report(
+        "missing",
+        field,
+        held.map(({ value }) => value),
+        () => `${held[0].path} lacks '${field}', which this release uses`,
+      );
+  }
+  for (const write of writes) {
+    const { name, place, isOwn, isUpdate } = write;
+    if (name.endsWith("[]")) {
+      const isIndex =
+        facts.reads.has(name) &&
+        writes.some(
+          (other) =>
+            other.place === place &&
+            other.name.endsWith("[]") &&
+            oldWritten.has(other.name) &&
+            holdings.valuesOf(other.name).length > 0,
+        );
+      if (
+        !oldWritten.has(name) &&
+        !fit.oldNames.has(name.slice(0, -2)) &&
+        (isIndex || isNeeded(fit, name)) &&
+        holdings.valuesOf(name).length === 0
+      )
+        fit.report(
+          "missing",
+          name.slice(0, -2),
+          [],
+          () => `the new '${name.slice(0, -2)}' is empty, though ${place} fills it`,
+        );
+    } else if (
+      write.object &&
+      !write.home.resolve(write.object) &&
+      (isUpdate || isNeeded(fit, name, place)) &&
+      !(isOwn ? fit.before.written.includes(`this.${name}`) : oldWritten.has(name))
+    ) {
+      const targets = targetsOf(fit, write);
+      if (
+        !(targets.length > 0
+          ? targets.some((one) => one[name] !== undefined)
+          : isOwn || holdings.valuesOf(name).some(({ value }) => value !== undefined))
+      )
+        fit.report("missing", name, targets, () => `the new field '${name}' has no value, because ${place} sets it`);
+    }
+  }
+}
+
+/** The players have joined before the release, so its `onJoin` has not run for them. @param {Fit} fit */
+function checkJoins(fit) {
+  const { reader, facts, before, holdings } = fit;
+  for (const write of facts.joinWrites) {
+    const { name, value, home, isUpdate } = write;
+    const field = name.replace(/\[\]$/, "");
+    const reads = [...(facts.reads.get(field) ?? []), ...(name === field ? [] : (facts.reads.get(name) ?? []))];
+    const isRead =
+      reads.some(({ fallback }) => fallback === undefined) ||
+      (!write.object && !write.isOwn) ||
+      (name !== field && facts.variables.has(field));
+    if (
+      before.joined.includes(name) ||
+      !isRead ||
+      write.node.type === "VariableDeclarator" ||
+      (isUpdate && write.object && home.resolve(write.object)) ||
+      (!home.isStable(field) && !write.object)
+    )
+      continue;
+    const targets = name === field ? targetsOf(fit, write) : [];
+    const isNew =
+      !fit.oldNames.has(field) ||
+      targets.some((one) => one[name] === undefined && !fit.oldWritten.has(name)) ||
+      (targets.length > 0 && targets.every((one) => !(name in one))) ||
+      [...fit.instances].some(([{ added }, [sample]]) => added.includes(name) && targets.includes(sample));
+    const constant = value && !isUpdate ? (value.type === "Literal" ? value : home.resolve(value)) : undefined;
+    const isDefault = constant && targets.length > 0 && targets.every((one) => one[name] === constant.value);
+    const isEmptyNow =
+      name !== field &&
+      !fit.oldWritten.has(name) &&
+      holdings.valuesOf(name).length === 0 &&
+      reader.classes.program.values.get(field) === undefined;
+    if ((isNew || isEmptyNow) && !isDefault)
+      fit.report(
+        "missing",
+        field,
+        targets,
+        () => `this release sets '${field}' when a player joins, and the players are already in the room`,
+      );
+  }
+}
+
+module.exports = { checkJoins, checkNewFields, checkRecords, checkRenames };
