@@ -24,8 +24,8 @@ const WORK_MAX = 10_000;
  */
 
 class Activity {
-  /** @type {any} */
-  room;
+  /** Set by `watch`. @type {import("./internals.cjs").Room} */
+  room = /** @type {any} */ (undefined);
   /** @type {Set<Task>} */
   tasks = new Set();
   /** @type {Set<Work>} */
@@ -278,7 +278,7 @@ class Activity {
   resume() {
     if (!this.isPaused || this.isStopped) return;
     this.isPaused = false;
-    this.room.clock.currentTime = this.room.clock.now();
+    this.room.clock.currentTime = this.room.clock["now"]();
     for (const task of this.tasks) task.resume();
     this.inbox.release();
   }

@@ -144,8 +144,8 @@ class Contents {
   #roots(tasks = this.#tasks()) {
     const { self, match } = this;
     const left = [...this.leaveOut]
-      .filter((name) => !this.classes.program.names.has(self[name]))
-      .map((name) => /** @type {[string, any]} */ ([`this.${name}`, self[name]]));
+      .filter((name) => !this.classes.program.names.has(Reflect.get(self, name)))
+      .map((name) => /** @type {[string, any]} */ ([`this.${name}`, Reflect.get(self, name)]));
     this.anchors = new Map([...left, ...match.internals.belongingsOf(self), ["cancel", cancelTask]]);
     let count = 0;
     return /** @type {Array<[string, any]>} */ ([

@@ -36,7 +36,7 @@ class Listings {
     driver.findOne = async (/** @type {any} */ conditions = {}, /** @type {object} */ sort) => {
       const row = await this.find(conditions, sort);
       // A room that is being restored must not wait for itself.
-      if (row || fleet.arrivals.has(scopes.getStore()?.activity.room?.roomId)) return row;
+      if (row || fleet.arrivals.has(scopes.getStore()?.activity.room?.roomId ?? "")) return row;
       return (await this.#gaps.awaitMissed(conditions)) ? this.find(conditions, sort) : row;
     };
   }
@@ -88,9 +88,10 @@ class Listings {
     const turn = this.#writes.get(row);
     if (turn) {
       // The listing of a room that has ended must not come back.
-      const isLive = () =>
-        this.fleet.matches.has(row.roomId) &&
-        !this.fleet.internals.isDisposing(this.fleet.matches.get(row.roomId)?.room);
+      const isLive = () => {
+        const match = this.fleet.matches.get(row.roomId);
+        return match !== undefined && !this.fleet.internals.isDisposing(match.room);
+      };
       return (turn.next ??= turn.now.catch(() => {}).then(() => isLive() && this.#inTurn(row, write)));
     }
     const now = write(row).finally(() => this.#writes.delete(row));

@@ -26,7 +26,7 @@ async function migrate({ room, plan, activity, internals }, reader, differences)
     .map(([name, value]) => [name, reader.get(value)]);
   reader.finish();
   const oldFields = reader.restored().find(({ value }) => value === room)?.names ?? [];
-  const values = Object.fromEntries([...oldVariables, ...oldFields.map((name) => [name, room[name]])]);
+  const values = Object.fromEntries([...oldVariables, ...oldFields.map((name) => [name, Reflect.get(room, name)])]);
   const variables = {};
   for (const [name, cells] of cellsByName) {
     const set = (/** @type {unknown} */ value) => cells.forEach((cell) => (cell.value = value));
@@ -42,7 +42,8 @@ async function migrate({ room, plan, activity, internals }, reader, differences)
   }
   // The next release must not find them again.
   for (const { kind, name, objects } of differences)
-    if (kind === "removed" && objects.includes(room) && internals.fieldsOfRoom(room).includes(name)) delete room[name];
+    if (kind === "removed" && objects.includes(room) && internals.fieldsOfRoom(room).includes(name))
+      Reflect.deleteProperty(room, name);
 }
 
 module.exports = { migrate, refuseMisfit };

@@ -34,7 +34,7 @@ const SUMMARY_LENGTH = 36;
  * @property {string} [kind]
  * @property {string} [shape] the description of the schema
  * @property {Buffer} [contents] the graph, in bytes that only the next owner decodes
- * @property {Record<string, unknown>} [settings]
+ * @property {Record<string, any>} [settings]
  * @property {Array<[any[], string, any[], unknown]>} [timers] the timers by name, in a save without `contents`
  * @property {string} [underWay] an async call that had not ended
  * @property {string} [lacks] why the room cannot be restored; such a save has only a name and options beside this

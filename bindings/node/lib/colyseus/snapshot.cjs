@@ -18,7 +18,7 @@ const LONG_MS = 5_000;
 const HOOK_PAUSED_MS = 50;
 const FRAME_MS = 1_000 / 60;
 const SLOW_SAVES = 3;
-const SETTINGS = ["patchRate", "seatReservationTimeout", "maxMessagesPerSecond"];
+const SETTINGS = /** @type {const} */ (["patchRate", "seatReservationTimeout", "maxMessagesPerSecond"]);
 const SPLIT = "Split that code into methods, and call them with after() or every()";
 
 /** @typedef {import("./match.cjs").Match} Match */

@@ -85,7 +85,9 @@ class Task {
   call(words, self = this.handle) {
     const { activity, callback } = this;
     return activity.run(this, () =>
-      typeof callback === "string" ? activity.room[callback](...words) : callback.apply(self, words),
+      typeof callback === "string"
+        ? Reflect.get(activity.room, callback).apply(activity.room, words)
+        : callback.apply(self, words),
     );
   }
 }
