@@ -1,12 +1,16 @@
-// How long a save holds the game's thread, here and in release 0.3.0: `node saving.mjs`. The file is also its own game process.
-// The room is a card game: four players with views, 48 cards in the state, a pile of 60 outside it, and a turn timer.
+// How long a save holds the game's thread, here and in release 0.4.0: `node saving.mjs`. The file is also its own game process.
+// One room is a card game: four players with views, 48 cards in the state, a pile of 60 outside it, and a turn timer.
+// The other has 476 bodies of matter-js.
 import { loadavg } from "node:os";
 import { Room, Server, matchMaker } from "@colyseus/core";
 import { ArraySchema, MapSchema, Schema, StateView, type, view } from "@colyseus/schema";
 import { WebSocketTransport } from "@colyseus/ws-transport";
+import Matter from "matter-js";
 import { finish, start, step } from "./harness.mjs";
 
-const [TURNS, SAVES, CALLS] = [5, 100, 2_000];
+const TURNS = 5;
+const SAVES = { table: 100, physics: 10 };
+const CALLS = 2_000;
 
 function typed(fields, Class = class extends Schema {}) {
   for (const [name, kind] of Object.entries(fields)) type(kind)(Class.prototype, name);
@@ -48,6 +52,21 @@ class Table extends Room {
   }
 }
 
+class Physics extends Room {
+  engine = Matter.Engine.create();
+
+  onCreate() {
+    const place = (at) => [(at % 34) * 21, Math.floor(at / 34) * 21, 20, 20, { isStatic: at >= 60 }];
+    for (let at = 0; at < 476; at++) Matter.Composite.add(this.engine.world, Matter.Bodies.rectangle(...place(at)));
+  }
+
+  nextTurn() {
+    Matter.Engine.update(this.engine, 16);
+  }
+
+  async wait() {}
+}
+
 async function serve(place) {
   const { ClusterDriver, ClusterPresence, Node } = await import(place.package);
   const { attach, movable, save } = await import(`${place.package}/colyseus`);
@@ -59,6 +78,7 @@ async function serve(place) {
     driver: new ClusterDriver(presence),
   });
   server.define("table", movable(Table, { state: State }));
+  server.define("physics", movable(Physics));
   attach(server);
   await server.listen(0, "127.0.0.1");
   const claims = Object.getPrototypeOf(await new Node(presence).claim("probe"));
@@ -69,7 +89,7 @@ async function serve(place) {
   };
   process.on("message", async ({ id, args: [roomId] }) => {
     const [room, times] = [matchMaker.getLocalRoomById(roomId), []];
-    while (times.length < SAVES) {
+    while (times.length < SAVES[room.roomName]) {
       room.nextTurn();
       const begin = performance.now();
       await save(room);
@@ -84,11 +104,11 @@ async function serve(place) {
     .send({ ready: `ws://127.0.0.1:${server.transport.server.address().port}` });
 }
 
-async function measure() {
+async function measure(type) {
   const sides = [];
-  for (const name of ["quorate-released", "quorate"]) {
+  for (const name of ["quorate-0.4.0", "quorate"]) {
     const side = { name, turns: [], ...(await start({ file: "saving.mjs", package: name })) };
-    for (let seat = 0; seat < 4; seat++) side.roomId = (await side.client.joinOrCreate("table")).roomId;
+    for (let seat = 0; seat < 4; seat++) side.roomId = (await side.client.joinOrCreate(type)).roomId;
     sides.push(side);
   }
   for (let turn = 0; turn < TURNS; turn++)
@@ -96,11 +116,15 @@ async function measure() {
   const median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];
   for (const { name, turns } of sides) {
     const [saveMs, awaitMs] = [median(turns.flatMap(({ times }) => times)), median(turns.map((turn) => turn.awaitMs))];
+    const ofAwait = type === "table" ? `; an await ${(awaitMs * 1000).toFixed(1)} µs` : "";
     console.log(
-      `figure: ${name}: a save ${saveMs.toFixed(2)} ms, ${turns[0].bytes} bytes; an await ${(awaitMs * 1000).toFixed(1)} µs; load ${loadavg()[0].toFixed(1)}`,
+      `figure: ${type} with ${name}: a save ${saveMs.toFixed(2)} ms, ${turns[0].bytes} bytes${ofAwait}; load ${loadavg()[0].toFixed(1)}`,
     );
   }
 }
 
 if (process.send) await serve(JSON.parse(process.argv[2]));
-else await step("saves of a card game", measure, 180_000).then(finish);
+else {
+  for (const type of Object.keys(SAVES)) await step(`saves of the room '${type}'`, () => measure(type), 90_000);
+  finish();
+}
