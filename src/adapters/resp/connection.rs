@@ -136,6 +136,7 @@ impl Connection {
         if row.name != "exec"
             && let Some(text) = self.recheck_acl(words, self.is_in_exec)
         {
+            Box::pin(self.confirm_subscriptions()).await;
             self.error(&text);
             return before;
         }
@@ -249,7 +250,8 @@ impl Connection {
     /// Writes queued messages while there is space.
     pub(super) fn push_pending(&mut self) -> Result<(), ListenError> {
         self.refresh_user();
-        if self.login.is_revoked {
+        // A message must not come before the confirmation of its subscription.
+        if self.login.is_revoked || !self.pubsub.unconfirmed.is_empty() {
             return Ok(());
         }
         let mut deliveries = std::mem::take(&mut self.deliveries);

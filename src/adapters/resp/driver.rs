@@ -47,6 +47,9 @@ const OFFLOAD_WORDS_MIN: usize = 8 * 1024;
 /// Target number of subscriber deliveries per chunk of published messages.
 const DELIVERIES_PER_CHUNK: usize = 16 * 1024;
 
+/// The most reads while subscriptions wait for their confirmation, which holds messages back.
+const READS_AHEAD_MAX: usize = 64;
+
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CloseReason {
     #[error("the client went away")]
@@ -150,6 +153,7 @@ impl Driver {
     /// any reply as proof that it has every message published before its request.
     pub(super) async fn process(&mut self) -> Result<(), CloseReason> {
         self.push_pending()?;
+        let mut reads_ahead = 0;
         loop {
             match self.wire.decode() {
                 Ok(Some(words)) => {
@@ -159,6 +163,12 @@ impl Driver {
                         Box::pin(self.invalidate_untracked()).await?;
                     }
                 }
+                Ok(None) if reads_ahead < READS_AHEAD_MAX && self.is_subscribing() => {
+                    reads_ahead += 1;
+                    if !Box::pin(self.read_while_subscribing()).await? {
+                        return self.push_pending();
+                    }
+                }
                 Ok(None) => return self.flush().await,
                 Err(error) => return self.refuse(error).await,
             }
@@ -166,6 +176,13 @@ impl Driver {
                 return self.close(CloseReason::Quit).await;
             }
         }
+    }
+
+    /// Returns `true` if the only replies that are due are confirmations of subscriptions.
+    fn is_subscribing(&self) -> bool {
+        let count = self.connection.pubsub.unconfirmed.len();
+        (1..self.connection.shared.config.pipeline_requests_max).contains(&count)
+            && self.batch.is_empty()
     }
 
     async fn refuse(&mut self, error: ProtocolError) -> Result<(), CloseReason> {
@@ -369,6 +386,9 @@ impl Driver {
             self.flush().await?;
         }
         self.await_sync().await?;
+        if self.connection.shared.is_parallel && self.batch.drafts.is_empty() {
+            self.wire.turn.wait().await;
+        }
         let [_, channel, payload, ..] = &mut words[..] else { return Ok(()) };
         let draft =
             Draft { kind, channel: std::mem::take(channel), payload: std::mem::take(payload) };
@@ -382,8 +402,11 @@ impl Driver {
         words: &[Bytes],
         is_silent: bool,
     ) -> Result<(), CloseReason> {
-        self.flush().await?;
-        if matches!(row.name, "subscribe" | "psubscribe" | "ssubscribe" | "exec") {
+        let subscribes = matches!(row.name, "subscribe" | "psubscribe" | "ssubscribe");
+        if !(subscribes && self.is_subscribing()) {
+            self.flush().await?;
+        }
+        if subscribes || row.name == "exec" {
             self.await_sync().await?;
         }
         let connection = &mut self.connection;
@@ -432,8 +455,12 @@ impl Driver {
         ReceiverCounts::new(runs)
     }
 
-    /// Executes the pending batch and writes its replies.
+    /// Confirms pending subscriptions, then executes the pending batch and writes its replies.
     pub(super) async fn flush(&mut self) -> Result<(), CloseReason> {
+        if !self.connection.pubsub.unconfirmed.is_empty() {
+            Box::pin(self.connection.confirm_subscriptions()).await;
+            self.push_pending()?;
+        }
         if self.batch.is_empty() {
             return Ok(());
         }

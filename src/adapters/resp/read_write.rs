@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::driver::{CloseReason, Driver, OUTPUT_HIGH_WATER};
 use super::monitor::Monitor;
 use super::pop_delivery::PendingPop;
+use super::time_slice::TimeSlice;
 use super::tracking::invalidated;
 use crate::time::until;
 
@@ -93,23 +94,53 @@ impl Driver {
             () = until(idle_deadline) => return Err(CloseReason::Idle(idle)),
             () = until(stall_deadline) => return Err(CloseReason::Stalled(stall)),
         };
-        let mut count = 0usize;
         if writes && ready.is_writable() {
-            count = self.wire.write(&mut self.connection.out)?;
-            self.connection.shared.stats.count_write(count);
+            self.write().await?;
         }
         if reads && ready.is_readable() {
-            let read = self.wire.read()?;
-            self.connection.shared.stats.count_read(read);
-            count = count.saturating_add(read);
-            let (last_seen, last_command) = (self.wire.last_read, self.last_command);
-            self.connection.handle.update(|info| {
-                info.last_seen = last_seen;
-                info.last_command = last_command;
-            });
+            self.read_in_turn().await?;
         }
+        Ok(())
+    }
+
+    /// Reads once, after the connections whose input arrived earlier have run theirs.
+    ///
+    /// Cancel safety: safe.
+    async fn read_in_turn(&mut self) -> Result<(), CloseReason> {
+        if !self.connection.shared.is_parallel {
+            self.wire.turn.wait().await;
+        }
+        // A slice that ended before the first command would let later arrivals overtake it.
+        if self.wire.turn.has_rested() {
+            self.connection.budget = TimeSlice::default();
+        }
+        let count = self.wire.read()?;
+        self.connection.shared.stats.count_read(count);
+        let (last_seen, last_command) = (self.wire.last_read, self.last_command);
+        self.connection.handle.update(|info| {
+            info.last_seen = last_seen;
+            info.last_command = last_command;
+        });
         self.connection.budget.spend_bytes(count).await;
         Ok(())
+    }
+
+    /// Waits until the subscriptions are confirmed, or more input has been read. Returns `true` in
+    /// the second case.
+    ///
+    /// A confirmation can take a round trip to other nodes. If the connection did not read
+    /// meanwhile, its next `SUBSCRIBE` would miss what other connections publish in that time.
+    pub(super) async fn read_while_subscribing(&mut self) -> Result<bool, CloseReason> {
+        let has_input = tokio::select! {
+            biased;
+            () = self.connection.confirm_subscriptions() => false,
+            ready = self.wire.ready(true, false) => ready.map(|_| true)?,
+        };
+        if has_input {
+            self.write().await?;
+            self.read_in_turn().await?;
+        }
+        Ok(has_input)
     }
 }
 

@@ -59,6 +59,14 @@ impl Connection {
         requests: Vec<Request>,
         admitted: Vec<RawRequest>,
     ) -> Replies {
+        // Reads after the first write go through the log with it, or follow it.
+        let leading = requests.iter().take_while(|request| !request.is_write()).count();
+        let reads = admitted.iter().take(leading).map(|it| &it.words[..]);
+        if let Some(write) = self.shared.pending_writes.before(reads) {
+            Box::pin(self.shared.pending_writes.wait_for(write)).await;
+        }
+        let writes = requests.iter().zip(&admitted).filter(|(request, _)| request.is_write());
+        let _pending = self.shared.pending_writes.begin(writes.map(|(_, it)| &it.words[..]));
         let is_checked = admitted.iter().all(|it| it.version == self.login.version());
         let mut replies = if is_checked { self.execute(requests).await } else { Vec::new() };
         let mut done = if is_checked { self.first_retry_index(&replies) } else { 0 };

@@ -6,6 +6,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,10 +29,12 @@ use super::handshake::Handshakes;
 use super::keepalive;
 use super::monitor::Monitors;
 use super::pause::Pause;
+use super::pending_writes::PendingWrites;
 use super::registry::{Registration, Registry};
 use super::slow_log::SlowLog;
 use super::socket::{Address, Socket};
 use super::stats::Stats;
+use super::turns::{Turn, Turns};
 use super::unix::{UnixPort, UnixStream};
 use super::wire::Wire;
 use crate::bridge::Bridge;
@@ -113,6 +116,11 @@ pub(super) struct Shared {
     pub(super) slow_log: SlowLog,
     pub(super) inert_settings: InertSettings,
     pub(super) pause: Pause,
+    pub(super) turns: Arc<Turns>,
+    /// Whether several threads serve the clients. Then only `PUBLISH` waits for its turn, because
+    /// taking turns for every command would leave all threads but one idle.
+    pub(super) is_parallel: bool,
+    pub(super) pending_writes: Arc<PendingWrites>,
     pub(super) masters: MasterNames,
     pub(super) probes: ProbeCache,
     pub(super) access: Access,
@@ -246,6 +254,9 @@ impl Server {
             slow_log: SlowLog::default(),
             inert_settings: InertSettings::default(),
             pause: Pause::default(),
+            turns: Arc::default(),
+            is_parallel: tokio::runtime::Handle::current().metrics().num_workers() > 1,
+            pending_writes: PendingWrites::new(),
             masters: MasterNames::default(),
             probes: ProbeCache::default(),
             access: std::mem::take(&mut listeners.access),
@@ -476,8 +487,10 @@ async fn serve_client(
         request_max: size(config.request_max),
         ..Limits::default()
     };
+    let turn = Turn::new(Arc::clone(&shared.turns));
     let connection = Connection::new(shared, Arc::clone(&registration.handle), client);
-    let (end, wire) = Driver::new(Wire::new(socket, limits), connection).run().await;
+    let wire = Wire::new(socket, Arc::clone(&turn), limits);
+    let (end, wire) = turn.drive(pin!(Driver::new(wire, connection).run())).await;
     let address = &registration.handle.address;
     if matches!(
         end,

@@ -3,13 +3,19 @@
 //! Encodes each message or loss notice as one complete push. RESP2 clients get no loss notices,
 //! because they do not expect them.
 
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+
 use super::backend::Backend;
 use crate::pubsub::{
     Cause, Delivery, Error, Kind, Lost, Message, Policy, QueueLimits, QueueReport, Subscriber,
 };
 use crate::resp::{Encoder, Version};
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Subscriptions {
     /// Opened with the first subscription.
     pub(super) subscriber: Option<Subscriber>,
@@ -17,6 +23,18 @@ pub(super) struct Subscriptions {
     pub(super) patterns: usize,
     pub(super) sharded: usize,
     pub(super) options: SubscriberOptions,
+    /// Subscriptions that are in effect on this node, and whose replies are due, oldest first.
+    pub(super) unconfirmed: VecDeque<Unconfirmed>,
+}
+
+/// A subscription that is confirmed once it is in effect on all nodes.
+pub(super) struct Unconfirmed {
+    pub(super) kind: Kind,
+    pub(super) name: Bytes,
+    /// The number of subscriptions that the confirmation reports.
+    pub(super) count: usize,
+    /// The lock is never taken; it only makes the connection `Sync`.
+    pub(super) in_effect: Mutex<BoxFuture<'static, Result<(), Error>>>,
 }
 
 /// The `QUORATE.SUBSCRIBER` settings.

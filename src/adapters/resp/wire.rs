@@ -3,6 +3,7 @@
 //! Invariant: reads happen only on demand, so a client that ignores its replies gets back pressure.
 
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -12,6 +13,7 @@ use tokio::time::Instant;
 use super::driver::CloseReason;
 use super::output::{Output, free_if_large};
 use super::socket::Socket;
+use super::turns::Turn;
 use crate::resp::{Decoder, Limits, ProtocolError};
 
 /// Default read size.
@@ -26,6 +28,7 @@ const SHRINK_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) struct Wire {
     stream: Socket,
+    pub(super) turn: Arc<Turn>,
     decoder: Decoder,
     input: BytesMut,
     read_next: usize,
@@ -37,9 +40,10 @@ pub(super) struct Wire {
 }
 
 impl Wire {
-    pub(super) fn new(stream: Socket, limits: Limits) -> Self {
+    pub(super) fn new(stream: Socket, turn: Arc<Turn>, limits: Limits) -> Self {
         Self {
             stream,
+            turn,
             decoder: Decoder::new(limits),
             input: BytesMut::new(),
             read_next: READ_MIN,
@@ -132,6 +136,9 @@ impl Wire {
             (false, true) => Interest::WRITABLE,
             (false, false) => return std::future::pending().await,
         };
+        if reads {
+            self.turn.watch(&self.stream);
+        }
         self.stream.ready(interest).await.map_err(close_reason)
     }
 
@@ -160,7 +167,9 @@ impl Wire {
         self.make_space();
         // A buffer that has held a large value has more space than may be read at once.
         let space = self.input.capacity().saturating_sub(self.input.len()).min(READ_MAX);
-        match self.stream.try_read(&mut self.input, space) {
+        let result = self.stream.try_read(&mut self.input, space);
+        self.turn.watch(&self.stream);
+        match result {
             Ok(0) => Err(CloseReason::Disconnected),
             Ok(count) => {
                 self.read_next = if count == space { READ_MAX } else { READ_MIN };

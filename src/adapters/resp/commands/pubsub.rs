@@ -4,11 +4,13 @@
 //! arrived before an unsubscribe is written before the confirmation.
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::super::connection::Connection;
 use super::super::slots::SlotShare;
+use super::super::subscriptions::Unconfirmed;
 use super::{Handler, MANY_ARGS, PortCommand, SUBSCRIBER, help, word};
-use crate::pubsub::{Kind, Subscriber};
+use crate::pubsub::{Kind, Subscriber, Subscription};
 
 pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::later("subscribe", SUBSCRIBER | MANY_ARGS, |connection, words| {
@@ -59,8 +61,7 @@ const fn command_names(kind: Kind) -> (&'static str, &'static str) {
     }
 }
 
-fn confirm(connection: &mut Connection, command: &str, kind: Kind, name: Option<&[u8]>) {
-    let count = connection.pubsub.reported_count(kind);
+fn confirm(connection: &mut Connection, command: &str, name: Option<&[u8]>, count: usize) {
     let mut reply = connection.reply();
     reply.push(3);
     reply.bulk(command.as_bytes());
@@ -71,27 +72,53 @@ fn confirm(connection: &mut Connection, command: &str, kind: Kind, name: Option<
     reply.unsigned(count);
 }
 
+/// Starts the subscriptions. Outside a transaction the driver confirms them later, so that those of
+/// several commands share one round trip.
 async fn subscribe(connection: &mut Connection, kind: Kind, words: &[Bytes]) {
-    let args = words.get(1..).unwrap_or_default();
-    let shared = &connection.shared;
-    let policy = connection.pubsub.options.policy;
-    let subscriber = connection.pubsub.open(&*shared.backend, shared.config.queue_limits());
-    // Start all subscriptions before awaiting any, so that they share one round trip.
-    let mut pending = Vec::with_capacity(args.len());
-    for name in args {
-        pending.push(subscriber.subscribe_with(kind, name, policy));
+    for name in words.get(1..).unwrap_or_default() {
+        let Connection { shared, pubsub, .. } = connection;
+        let policy = pubsub.options.policy;
+        let subscriber = pubsub.open(&*shared.backend, shared.config.queue_limits());
+        let started = subscriber.subscribe_with(kind, name, policy);
+        *pubsub.count_mut(kind) += usize::from(started.as_ref().is_ok_and(Subscription::is_new));
+        let in_effect = async move {
+            started?.in_effect().await;
+            Ok(())
+        };
+        pubsub.unconfirmed.push_back(Unconfirmed {
+            kind,
+            name: name.clone(),
+            count: pubsub.reported_count(kind),
+            in_effect: Mutex::new(Box::pin(in_effect)),
+        });
         connection.budget.spend(1).await;
     }
-    for (name, pending) in args.iter().zip(pending) {
-        match pending {
-            Ok(subscription) => {
-                let is_new = subscription.in_effect().await;
-                *connection.pubsub.count_mut(kind) += usize::from(is_new);
-                confirm(connection, command_names(kind).0, kind, Some(name));
+    if connection.is_in_exec {
+        connection.confirm_subscriptions().await;
+    }
+}
+
+impl Connection {
+    /// Writes the confirmation of each subscription once it is in effect on all nodes.
+    ///
+    /// Cancel safety: safe.
+    pub(in crate::adapters::resp) async fn confirm_subscriptions(&mut self) {
+        while let Some(first) = self.pubsub.unconfirmed.front_mut() {
+            let result = first.in_effect.get_mut().await;
+            let (command, name, count) =
+                (command_names(first.kind).0, first.name.clone(), first.count);
+            self.pubsub.unconfirmed.pop_front();
+            match result {
+                Ok(()) => confirm(self, command, Some(&name), count),
+                Err(error) => {
+                    let text = format!("ERR {error}");
+                    self.shared.stats.count_error(command, &text);
+                    self.reply().error(&text);
+                }
             }
-            Err(error) => connection.error(&format!("ERR {error}")),
+            self.budget.spend(1).await;
         }
-        connection.budget.spend(1).await;
+        self.pubsub.unconfirmed.shrink_to_fit();
     }
 }
 
@@ -112,7 +139,7 @@ async fn unsubscribe(connection: &mut Connection, kind: Kind, words: &[Bytes]) {
         (args, _) => args.to_vec(),
     };
     if all.is_empty() {
-        return confirm(connection, command, kind, None);
+        return confirm(connection, command, None, connection.pubsub.reported_count(kind));
     }
     sync_with_gateway(subscriber).await;
     for name in all {
@@ -123,7 +150,7 @@ async fn unsubscribe(connection: &mut Connection, kind: Kind, words: &[Bytes]) {
             *count = count.saturating_sub(1);
             push_before_confirmation(connection).await;
         }
-        confirm(connection, command, kind, Some(&name));
+        confirm(connection, command, Some(&name), connection.pubsub.reported_count(kind));
         connection.budget.spend(1).await;
     }
     sync_with_gateway(connection.pubsub.subscriber.as_ref()).await;

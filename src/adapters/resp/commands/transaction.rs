@@ -90,11 +90,21 @@ async fn watch(connection: &mut Connection, words: &[Bytes]) {
 async fn execute(
     connection: &mut Connection,
     request: Request,
+    commands: &[Vec<Bytes>],
     drafts: &[Draft],
 ) -> (Result<Reply, node::Error>, Vec<u64>) {
     let shared = std::sync::Arc::clone(&connection.shared);
     let backend = &shared.backend;
     let answer = async {
+        let writes = &shared.pending_writes;
+        let _pending = if request.is_write() {
+            writes.begin(commands.iter().map(Vec::as_slice))
+        } else {
+            if let Some(write) = writes.before(commands.iter().map(Vec::as_slice)) {
+                writes.wait_for(write).await;
+            }
+            None
+        };
         connection.execute(vec![request]).await.pop().unwrap_or(Err(node::Error::Stopped))
     };
     if drafts.is_empty() {
@@ -147,7 +157,7 @@ async fn try_exec(connection: &mut Connection) {
             Err(reply) => return connection.out.add_bytes(reply),
         }
     } else if let Some(request) = request {
-        let (answer, counted) = Box::pin(execute(connection, request, &drafts)).await;
+        let (answer, counted) = Box::pin(execute(connection, request, &words, &drafts)).await;
         counts = counted.into_iter();
         match answer {
             Ok(Reply::Array(items)) => replies = items.into_iter(),

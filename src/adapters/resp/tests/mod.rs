@@ -12,6 +12,7 @@ mod discovery;
 mod fairness;
 mod handshakes;
 mod limits;
+mod order;
 mod saving;
 mod scripts;
 mod slow_subscribers;
