@@ -134,7 +134,7 @@ impl Node {
         let generation = store.begin(clock.now().as_millis()).await?;
         let (id, is_durable) = (store.node(), store.is_durable());
         let name = config.node.name.as_ref().map_or_else(|| id.to_string(), ToString::to_string);
-        let (credentials, users) = (config.credentials(next_seed())?, config.cluster.read_users()?);
+        let (credentials, users) = (config.credentials(next_seed())?, config.cluster.load_users()?);
         let identity = identity(&config, id, &name);
         let is_simulated = matches!(socket, Socket::Simulated(_));
         let offer =

@@ -37,6 +37,21 @@ impl ClusterConfig {
         let with_path = |why| format!("cluster.users_file {}: {why}", path.display());
         read(path).map(Some).map_err(|why| config::Error::Secret(with_path(why)))
     }
+
+    /// Like [`ClusterConfig::read_users`], for a file that is about to take effect.
+    pub(super) fn load_users(&self) -> Result<Option<UsersFile>, config::Error> {
+        let file = self.read_users()?;
+        if let Some((path, file)) = self.users_file.as_ref().zip(file.as_ref())
+            && !file.users.contains_key(&DEFAULT)
+        {
+            let lack = if file.users.is_empty() { "no user" } else { "no user `default`" };
+            tracing::warn!(
+                "cluster.users_file {} has {lack}, so a Redis port without resp.password gives all rights to clients that do not log in. Add a line such as `user default off`",
+                path.display()
+            );
+        }
+        Ok(file)
+    }
 }
 
 fn read(path: &Path) -> Result<UsersFile, String> {
@@ -93,7 +108,7 @@ impl Node {
 
     pub(crate) async fn reread_users(&self) -> Result<Option<UsersFile>, String> {
         let cluster = self.config().cluster.clone();
-        let read = tokio::task::spawn_blocking(move || cluster.read_users()).await;
+        let read = tokio::task::spawn_blocking(move || cluster.load_users()).await;
         let file = read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         *self.0.users_file.lock() = file.clone().map(Arc::new);
         Ok(file)

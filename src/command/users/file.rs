@@ -29,7 +29,9 @@ impl UsersFile {
     /// Returns the number of the first invalid line, and the reason.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut users = BTreeMap::new();
-        for (number, line) in (1_u64..).zip(text.lines()) {
+        // With a lone CR as the line end, a comment would otherwise swallow the whole file.
+        let lines = text.lines().flat_map(|line| line.split('\r'));
+        for (number, line) in (1_u64..).zip(lines) {
             if !line.trim().is_empty() && !line.trim().starts_with('#') {
                 parse_line(line, &mut users)
                     .map_err(|reason| format!("line {number}: {reason}"))?;

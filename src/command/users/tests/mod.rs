@@ -116,11 +116,13 @@ fn a_user_cannot_grow_without_bound() {
 fn users_file_errors_name_the_line() {
     let file = UsersFile::parse("# Users\r\n\r\nuser a on >p (+get ~k)\r\n  user\tb\r\n").unwrap();
     assert_eq!(file, UsersFile::parse("user b\nuser a on >p (+get  ~k)").unwrap());
+    assert_eq!(file, UsersFile::parse("# Users\ruser b\ruser a on >p (+get ~k)\r").unwrap());
     assert_ne!(file.digest, UsersFile::parse("user b\nuser a on >q (+get ~k)").unwrap().digest);
     for (text, expected) in [
         ("user a\nb on", "line 2: it must begin with `user` and a name"),
         ("user a on hunter2", "line 1: a rule is wrong: Syntax error"),
         ("user a\n\nuser a", "line 3: the user 'a' is defined twice"),
+        ("user a\r\n\ruser a\r", "line 3: the user 'a' is defined twice"),
         ("user a (+get", "line 1: a selector lacks its `)`"),
     ] {
         assert_eq!(UsersFile::parse(text).unwrap_err(), expected);
