@@ -117,7 +117,8 @@ fn http_url(text: &str) -> Result<String, &'static str> {
 /// The flags of `keygen`.
 #[derive(Clone, Debug, Args)]
 pub struct Keygen {
-    /// Print a QUORATE_URL for these seeds: HOST[:PORT][,HOST[:PORT]]...[/CLUSTER][?option=value]
+    /// Print a QUORATE_URL for these seeds: HOST[:PORT][,HOST[:PORT]]...[/CLUSTER][?option=value].
+    /// If your game names its cluster, give that name, as in game.internal/my-game
     #[arg(long, value_name = "HOSTS", num_args = 0..=1, default_missing_value = "127.0.0.1")]
     pub(super) url: Option<String>,
 }

@@ -146,8 +146,14 @@ impl RunningNode {
     }
 
     /// Prints the `ready` line, then waits until the node stops. The node may not be in sync yet:
-    /// `/readyz` reports that, and requests wait until then.
+    /// `/readyz` reports that, and requests wait until then. While its seeds refuse the node, the
+    /// line is held back.
     async fn run_until_failure(&self) -> Failure {
+        tokio::select! {
+            biased;
+            () = self.node.not_refused() => {}
+            reason = self.node.stopped() => return Failure::Fatal(reason),
+        }
         match self.announce() {
             Ok(()) => Failure::Fatal(self.node.stopped().await),
             Err(failure) => failure,

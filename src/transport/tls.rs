@@ -30,6 +30,8 @@ use crate::time::Timestamp;
 
 /// The ALPN protocol name. Protocol versions are negotiated in the hello.
 const ALPN: &[u8] = b"quorate";
+/// The end of every name in a certificate.
+pub(super) const DOMAIN: &str = ".quorate.internal";
 
 pub(super) struct Tls {
     pub(super) server: rustls::ServerConfig,
@@ -54,11 +56,11 @@ pub(super) fn derive(material: &[u8], purpose: &str, context: &[u8]) -> [u8; 32]
 }
 
 pub(super) fn cluster_name(cluster: &Label) -> String {
-    format!("{cluster}.quorate.internal")
+    format!("{cluster}{DOMAIN}")
 }
 
 fn node_name(cluster: &Label, node: NodeId) -> String {
-    format!("{node}.node.{cluster}.quorate.internal")
+    format!("{node}.node.{cluster}{DOMAIN}")
 }
 
 /// Like [`configure`], but also rejects a certificate that is expired or names another cluster.

@@ -18,6 +18,8 @@ use rustls::{
 };
 
 use super::Error;
+use super::tls::DOMAIN;
+use crate::ids::Label;
 
 #[derive(Debug)]
 pub(super) struct PeerVerifier {
@@ -58,17 +60,14 @@ impl PeerVerifier {
     /// Replaces `error` with a clearer one if the peer has a different cluster name or secret.
     fn explain(&self, certificate: &CertificateDer<'_>, error: rustls::Error) -> rustls::Error {
         let verdict = match (&error, self.check_name(certificate)) {
-            (_, Err(presented)) => format!(
-                "a peer of another cluster: its certificate is for {presented}, not for '{}'",
-                self.name.to_str()
-            ),
+            (_, Err(presented)) => other_cluster(presented.as_deref(), &self.name.to_str()),
             (
                 rustls::Error::InvalidCertificate(
                     CertificateError::BadSignature | CertificateError::UnknownIssuer,
                 ),
                 Ok(()),
             ) => format!(
-                "a peer with another secret: its certificate for '{}' is signed by a different one",
+                "a peer with another secret: its certificate for '{}' is signed by a different one. Give all nodes the same QUORATE_URL or secret",
                 self.name.to_str()
             ),
             (_, Ok(())) => return error,
@@ -76,22 +75,41 @@ impl PeerVerifier {
         CertificateError::Other(OtherError(Arc::new(Verdict(verdict)))).into()
     }
 
-    /// Checks that the certificate is for this cluster. The error is the first name it presents.
-    fn check_name(&self, certificate: &CertificateDer<'_>) -> Result<(), String> {
-        let unreadable = || "no readable name".to_owned();
-        let parsed = ParsedCertificate::try_from(certificate).map_err(|_| unreadable())?;
-        let Err(error) = rustls::client::verify_server_name(&parsed, &self.name) else {
-            return Ok(());
-        };
-        let rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
-            presented,
-            ..
-        }) = error
-        else {
-            return Err(unreadable());
-        };
-        Err(presented.first().map_or_else(unreadable, |name| format!("{name:?}")))
+    /// Checks that the certificate is for this cluster. The error has the first name it presents.
+    fn check_name(&self, certificate: &CertificateDer<'_>) -> Result<(), Option<String>> {
+        let parsed = ParsedCertificate::try_from(certificate).map_err(|_| None)?;
+        match rustls::client::verify_server_name(&parsed, &self.name) {
+            Ok(()) => Ok(()),
+            Err(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+                presented,
+                ..
+            })) => Err(presented.into_iter().next()),
+            Err(_) => Err(None),
+        }
     }
+}
+
+/// Describes a certificate with another name. If that is a cluster's, says how to join it.
+fn other_cluster(presented: Option<&str>, own: &str) -> String {
+    let Some(presented) = presented else {
+        return format!(
+            "a peer of another cluster: its certificate has no readable name, not '{own}'"
+        );
+    };
+    match (cluster_of(presented), cluster_of(own)) {
+        (Some(other), Some(own)) => format!(
+            "a peer of another cluster: '{other}', not '{own}'. To join it, put /{other} after the hosts in QUORATE_URL, or without a URL set cluster.id"
+        ),
+        _ => format!(
+            "a peer of another cluster: its certificate is for {presented:?}, not for '{own}'"
+        ),
+    }
+}
+
+/// Returns the cluster in a certificate's name, which rustls may show as `DnsName("…")`.
+fn cluster_of(name: &str) -> Option<Label> {
+    let name = name.trim_start_matches("DnsName(\"").trim_end_matches("\")");
+    name.strip_suffix(DOMAIN)?.parse().ok()
 }
 
 /// Delegates the three signature methods that both verifier traits share to the given field.

@@ -229,7 +229,9 @@ async fn a_node_with_another_secret_is_refused_and_changes_nothing() -> Outcome 
     let stranger = Node::spawn(&cluster.program, &options, folder.path())?;
     wait_for("both sides to say why", FORM_DEADLINE, || async {
         let names_reason = |log: String| log.lines().any(|line| line.contains("another secret"));
-        let by_stranger = names_reason(stranger.log());
+        let log = stranger.log();
+        let by_stranger =
+            log.contains("not ready, because its seeds refuse it") && names_reason(log);
         let by_cluster = cluster.nodes.iter().any(|node| names_reason(node.process.log()));
         if by_stranger && by_cluster {
             return Ok(());
@@ -241,6 +243,7 @@ async fn a_node_with_another_secret_is_refused_and_changes_nothing() -> Outcome 
     })
     .await?;
     let log = stranger.log();
+    assert!(!stranger.output().contains("ready "), "it must not call itself ready");
     assert!(!log.contains("in sync with the cluster"), "it must not join: {log}");
     for node in &cluster.nodes {
         full_view(node).await?;

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::bootstrap::has_seed;
-use super::seeds::{Contact, DialOutcome, Origin};
+use super::seeds::{Contact, DialOutcome, Origin, SeedTable};
 use crate::ids::NodeId;
 use crate::node::Node;
 use crate::node::lifecycle::Phase;
@@ -26,6 +26,9 @@ const RELOG_INTERVAL: Duration = Duration::from_secs(60);
 const INCIDENT_RETENTION: Duration = Duration::from_secs(3600);
 /// Number of polls that must find this node starved of CPU before that is reported.
 const LATE_POLLS: u32 = 4;
+/// How long a starting node waits to learn whether its seeds refuse it.
+const REFUSAL_WAIT: Duration = Duration::from_millis(500);
+const REFUSAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const PROBLEMS_MAX: usize = 32;
 const SPLIT_PREFIX: &str = "a split";
 
@@ -63,6 +66,33 @@ impl Node {
         self.0.fleet.problems.save_error.lock().clone()
     }
 
+    /// Resolves unless the seeds refuse this node, and otherwise once one of them accepts it.
+    ///
+    /// A seed refuses within a round trip. If none has answered after half a second, this resolves
+    /// too, because the first node of a cluster has nobody to answer it.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn not_refused(&self) {
+        let started = Instant::now();
+        let mut has_warned = false;
+        while !self.0.config.node.seeds.is_empty() && self.phase() < Phase::Ready {
+            match admission(&self.0.fleet.contacts.lock()) {
+                Admission::Granted => return,
+                Admission::Open if started.elapsed() >= REFUSAL_WAIT => return,
+                Admission::Refused(reason) if !std::mem::replace(&mut has_warned, true) => {
+                    tracing::error!(
+                        "this node is not ready, because its seeds refuse it: {reason}"
+                    );
+                }
+                Admission::Open | Admission::Refused(_) => {}
+            }
+            let interval = if has_warned { REFUSAL_WAIT } else { REFUSAL_POLL_INTERVAL };
+            tokio::time::sleep(interval).await;
+        }
+    }
+
     pub(crate) fn set_unsaved(&self, reason: Option<String>) {
         *self.0.fleet.problems.save_error.lock() = reason;
     }
@@ -71,6 +101,28 @@ impl Node {
     pub(crate) fn report_incident(&self, text: String) {
         *self.0.fleet.problems.last_incident.lock() = Some((text, Instant::now()));
     }
+}
+
+/// What the seeds have said to this node.
+enum Admission {
+    /// A seed has accepted it, or it is the only seed.
+    Granted,
+    /// Each seed that has answered has refused it.
+    Refused(String),
+    Open,
+}
+
+fn admission(table: &SeedTable) -> Admission {
+    let outcomes = || table.seeds().map(|(.., outcome)| outcome);
+    let is_only_seed = outcomes().count() > 0 && outcomes().all(|it| *it == DialOutcome::ThisNode);
+    if is_only_seed || outcomes().any(DialOutcome::has_answered) {
+        return Admission::Granted;
+    }
+    let refusal = |outcome: &DialOutcome| {
+        let DialOutcome::Refused(reason) = outcome else { return None };
+        Some(Admission::Refused(reason.clone()))
+    };
+    outcomes().find_map(refusal).unwrap_or(Admission::Open)
 }
 
 fn contact_problem(

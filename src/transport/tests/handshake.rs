@@ -78,7 +78,7 @@ async fn one_sided_trust_is_refused_by_both() {
 async fn another_cluster_is_refused_by_both() {
     let other = NodeSpec { cluster: "chess", ..NodeSpec::default() };
     let reason = refusal(NodeSpec::default(), other, PEER_TWO, Kind::Handshake).await;
-    assert!(reason.contains("chess") && reason.contains("game"), "{reason}");
+    assert!(reason.contains("'chess', not 'game'. To join it, put /chess "), "{reason}");
 }
 
 #[tokio::test(start_paused = true)]
