@@ -1,16 +1,20 @@
 // Lets joins begin only as fast as the fleet ends them. Colyseus gives a reservation two seconds and then starts the join again, up to
 // five times, so a fleet that takes every join at once ends almost none. A join begins with a search for a seat, and waits there.
 //
-// The *steps* of joins are searches, writes of listings and counts, and calls to other processes. As many may be under way as have ended
-// within the last `TARGET_MS`, which by Little's law keeps each near that time.
+// The *steps* of joins are searches, writes of listings and counts, and reservations in other processes. As many may be under way as have
+// ended within the last `TARGET_MS`, which by Little's law keeps each near that time. No step contains the game's own code, which may wait.
 //
 // Node.js accepts one connection in each turn of its event loop. When joins make the turns long, players who have a seat wait in the
 // kernel behind all who ask for one, until the seat expires. So searches also wait until that queue is empty.
 //
+// A burst only waits. Searches are refused if the queue is full, or in an overload: the event loop is late, an old queue keeps growing,
+// and either players hang up or the queue is long.
+//
 // Invariant: only a search waits or is refused.
 "use strict";
 
-const { subscribe } = require("node:diagnostics_channel");
+const { subscribe, unsubscribe } = require("node:diagnostics_channel");
+const { performance } = require("node:perf_hooks");
 const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
 
 const TARGET_MS = 150;
@@ -22,12 +26,16 @@ const WINDOW_MIN = 16;
 /** A step that takes longer no longer counts, so that one silent room or process does not stop all joins. */
 const STEP_MAX_MS = 2_000;
 /** Once the oldest search has waited so long, the newest goes first: its player is the most likely to be still there. */
-const FAIR_MS = 500;
-const WAIT_MAX_MS = 4_000;
-/** While no step succeeds, the cause is an outage, and waiting counts only so much. */
-const OUTAGE_WEIGHT = 0.25;
-const WAITING_MAX = 16_384;
+const PATIENCE_MS = 8_000;
+/** During an overload, a search waits this share of the patience. */
+const OVERLOAD_WAIT = 0.5;
+/** A queue keeps growing if it has grown in so many intervals in a row, each an eighth of the patience. */
+const GROWTH_INTERVALS = 3;
+/** The event loop is late if a timer is so much overdue, or the loop is busy for this share of the time. */
+const [LATE_MS, BUSY_SHARE] = [25, 0.8];
+const [WAITING_LONG, WAITING_MAX] = [4_096, 16_384];
 const TICK_MS = 100;
+const REQUESTS = "http.server.request.start";
 /** So many turns in a row that each accept a connection show a queue in the kernel. */
 const BACKLOG_TURNS = 3;
 
@@ -59,6 +67,50 @@ class Backlog {
 /** Made by the first search. @type {Backlog | undefined} */
 let backlog;
 
+/** Watches the event loop, the length of the queue and the players in it, while there is one. */
+class Trend {
+  /** Whether a player has closed its request for a seat before the answer. */
+  hasHangUps = false;
+  #onRequest = (/** @type {any} */ { request, response }) => {
+    if (request.url?.includes("/matchmake/"))
+      response.once("close", () => (this.hasHangUps ||= !response.writableEnded));
+  };
+  #intervalMs;
+  #lateAt = -Infinity;
+  #sample = { length: 0, at: performance.now() };
+  #growths = 0;
+
+  /** @param {number} intervalMs */
+  constructor(intervalMs) {
+    this.#intervalMs = intervalMs;
+    subscribe(REQUESTS, this.#onRequest);
+  }
+
+  close() {
+    unsubscribe(REQUESTS, this.#onRequest);
+  }
+
+  get isLate() {
+    return performance.now() - this.#lateAt < 2 * this.#intervalMs;
+  }
+
+  get isGrowing() {
+    return this.#growths >= GROWTH_INTERVALS;
+  }
+
+  /** Waits for one tick. @param {() => number} length */
+  async observe(length) {
+    const due = performance.now() + TICK_MS;
+    const before = performance.eventLoopUtilization?.();
+    await sleep(TICK_MS, undefined, { ref: true });
+    const at = performance.now();
+    if (at - due > LATE_MS || performance.eventLoopUtilization?.(before).utilization > BUSY_SHARE) this.#lateAt = at;
+    if (at - this.#sample.at < this.#intervalMs) return;
+    this.#growths = length() > this.#sample.length ? this.#growths + 1 : 0;
+    this.#sample = { length: length(), at };
+  }
+}
+
 /** @typedef {{ since: number, begin: () => void, reject: (error: Error) => void }} Waiter */
 
 class Admission {
@@ -70,19 +122,28 @@ class Admission {
   #ended = 0;
   #endedAt = -Infinity;
   #fastest = { ms: 0, at: -Infinity };
-  /** The clock of the searches that wait. */
-  #waitedMs = 0;
+  #patienceMs;
   #isTicking = false;
+  /** These two hold until the queue is empty. */
+  #isNewestFirst = false;
+  #isOverloaded = false;
   /** Shared by all refusals until the queue is empty, because a stack is costly. @type {Error | undefined} */
   #refusal;
+
+  constructor(patienceMs = PATIENCE_MS) {
+    this.#patienceMs = patienceMs;
+  }
 
   /** Runs a search when there is room for another join. @template T @param {() => Promise<T>} search @returns {Promise<T>} */
   admit(search) {
     backlog ??= new Backlog();
     if (this.#waiting.length === 0 && this.#hasRoom()) return this.#search(search);
     return new Promise((resolve, reject) => {
-      if (this.#waiting.length >= WAITING_MAX) this.#refuseOldest();
-      this.#waiting.push({ since: this.#waitedMs, begin: () => resolve(this.#search(search)), reject });
+      if (this.#waiting.length >= WAITING_MAX) {
+        this.#isNewestFirst = true;
+        this.#refuseOldest();
+      }
+      this.#waiting.push({ since: performance.now(), begin: () => resolve(this.#search(search)), reject });
       if (!this.#isTicking) this.#tick();
     });
   }
@@ -133,12 +194,12 @@ class Admission {
   }
 
   #oldestMs() {
-    return this.#waitedMs - (this.#waiting[0]?.since ?? Infinity);
+    return performance.now() - (this.#waiting[0]?.since ?? Infinity);
   }
 
   #release() {
     while (this.#waiting.length > 0 && this.#hasRoom())
-      (this.#oldestMs() > FAIR_MS ? this.#waiting.pop() : this.#waiting.shift())?.begin();
+      (this.#isNewestFirst ? this.#waiting.pop() : this.#waiting.shift())?.begin();
   }
 
   #refuseOldest() {
@@ -148,29 +209,42 @@ class Admission {
         code: 503,
       });
       process.emitWarning(
-        `joins are refused: ${this.#waiting.length} wait in this process, which is more than the fleet can take now`,
+        `joins are refused: ${this.#waiting.length} wait in this process, which is more than the fleet can take. Add processes or CPU`,
         "QuorateWarning",
       );
     }
     this.#waiting.shift()?.reject(this.#refusal);
   }
 
+  /** Decides about the searches that have waited long. @param {Trend} trend */
+  #judge(trend) {
+    const isOld = () => this.#oldestMs() > this.#patienceMs;
+    this.#isNewestFirst ||= isOld();
+    if (!trend.isLate) {
+      // If no step succeeds, the cause is an outage. The search then gets the error that says so.
+      while (isOld() && performance.now() - this.#endedAt > STEP_MAX_MS) this.#waiting.shift()?.begin();
+      return;
+    }
+    this.#isOverloaded ||= isOld() && trend.isGrowing && (trend.hasHangUps || this.#waiting.length > WAITING_LONG);
+    while (this.#isOverloaded && this.#oldestMs() > this.#patienceMs * OVERLOAD_WAIT) this.#refuseOldest();
+  }
+
   async #tick() {
     const release = () => this.#release();
+    const trend = new Trend(this.#patienceMs / 8);
     backlog?.listeners.add(release);
     for (this.#isTicking = true; this.#waiting.length > 0; release()) {
-      const before = performance.now();
-      await sleep(TICK_MS, undefined, { ref: true });
-      const now = performance.now();
-      this.#waitedMs += (now - before) * (now - this.#endedAt < STEP_MAX_MS / 2 ? 1 : OUTAGE_WEIGHT);
-      while (this.#oldestMs() > WAIT_MAX_MS) this.#refuseOldest();
+      await trend.observe(() => this.#waiting.length);
+      this.#judge(trend);
       for (const [step, begin] of this.#steps) {
-        if (now - begin < STEP_MAX_MS) break;
+        if (performance.now() - begin < STEP_MAX_MS) break;
         this.#steps.delete(step);
       }
     }
+    trend.close();
     backlog?.listeners.delete(release);
-    [this.#isTicking, this.#refusal] = [false, undefined];
+    this.#isTicking = this.#isNewestFirst = this.#isOverloaded = false;
+    this.#refusal = undefined;
   }
 }
 

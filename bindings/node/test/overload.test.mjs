@@ -1,7 +1,9 @@
 // The parts that bound the work of a busy process, without a cluster. `cluster-tests/compat/colyseus/overload.mjs` overloads a whole fleet.
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
 import { test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { Admission } from "../lib/admission.cjs";
 import { Gaps } from "../lib/colyseus/gaps.cjs";
 import { Ring, drawPlace } from "../lib/colyseus/line.cjs";
@@ -83,23 +85,53 @@ test("the event loop turns between long pieces of work", async () => {
   assert.deepEqual(events, ["work", "turn", "work", "turn", "work"]);
 });
 
-test("searches beyond what the fleet ends wait, and then are refused", async () => {
-  const admission = new Admission();
-  let [store, open, most] = [Promise.resolve(), 0, 0];
-  const search = () => {
-    most = Math.max(most, ++open);
-    return (store = store.then(() => sleep(20)).then(() => open--));
-  };
-  const codes = await Promise.all(
-    names(2_000).map(() =>
-      admission.admit(search).then(
+const PATIENCE_MS = 800;
+const work = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+
+/** Returns a function that asks for a search, and gives its status. The searches take turns, and each takes `step`. */
+function searches(step) {
+  const admission = new Admission(PATIENCE_MS);
+  let store = Promise.resolve();
+  return () =>
+    admission
+      .admit(() => (store = store.then(step)))
+      .then(
         () => 200,
         ({ code }) => code,
-      ),
-    ),
-  );
-  assert.deepEqual([new Set(codes), most < 200], [new Set([200, 503]), true]);
-  await admission.admit(search);
+      );
+}
+
+test("a burst waits and is served, however late the event loop is", async () => {
+  const search = searches(() => nextTurn().then(() => work(5)));
+  assert.deepEqual(new Set(await Promise.all(names(300).map(search))), new Set([200]));
+});
+
+test("searches are refused when a late process gets more and more of them, once a player has hung up", async (t) => {
+  const search = searches(() => nextTurn().then(() => work(10)));
+  const server = createServer((request) => request.socket.destroy()).listen(0, "127.0.0.1");
+  t.after(() => server.close());
+  await once(server, "listening");
+  const all = [];
+  let isRefused = false;
+  const arrive = () => {
+    all.push(...names(10).map(() => search().then((code) => ((isRefused ||= code === 503), code))));
+    return sleep(20);
+  };
+  while (all.length < 500) await arrive();
+  assert.ok(!isRefused);
+  fetch(`http://127.0.0.1:${server.address().port}/matchmake/join/game`).catch(() => {});
+  while (!isRefused && all.length < 4_000) await arrive();
+  assert.deepEqual(new Set(await Promise.all(all)), new Set([200, 503]));
+  assert.equal(await search(), 200);
+});
+
+test("a full queue refuses its oldest search", async () => {
+  const admission = new Admission();
+  for (const step of names(16)) admission.begin(step);
+  const all = names(16_385).map(() => admission.admit(async () => 200).catch(({ code }) => code));
+  for (const step of names(16)) admission.end(step, true);
+  const [first, ...others] = await Promise.all(all);
+  assert.deepEqual([first, new Set(others)], [503, new Set([200])]);
 });
 
 test("steps that never end stop no search", async () => {

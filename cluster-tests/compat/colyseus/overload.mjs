@@ -1,9 +1,9 @@
 // A fleet with a small processor quota gets three times the joins that it can take: `node overload.mjs [seconds] [redis|cluster|movable]...`.
-// Players come at a fixed rate, whether or not the earlier ones got in. Invariant: Redis is only measured; quorate is also checked.
+// Before that, a fleet without a quota gets one burst. Players come at a fixed rate, whether or not the earlier ones got in. Invariant: Redis is only measured; quorate is also checked.
 import assert from "node:assert/strict";
 import { loadavg } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
-import { echo, finish, fragile, quiet, start, step, within } from "./harness.mjs";
+import { echo, finish, fragile, quiet, start, startAll, step, within } from "./harness.mjs";
 import { talk } from "./load.mjs";
 import { embedded, redisServer } from "./place.mjs";
 import { Quota, memory } from "./usage.mjs";
@@ -13,6 +13,7 @@ const CORES = Number(process.env.QUORATE_TEST_CORES ?? 0.4);
 const [PROCESSES, ROOMS_EACH] = [3, 4];
 const [MEASURE_MS, PATIENCE_MS, RECOVERY_MS] = [6_000, 10_000, 10_000];
 const [CROWD, WARM_UP_JOINS, MEASURED_JOINS] = [64, 1_500, 400];
+const BURST_JOINS = 1_500;
 const GROWTH_MAX_MIB = 200;
 
 let turn = 0;
@@ -70,6 +71,24 @@ async function outcome(visits) {
   };
 }
 
+/** Asks for many seats at once, with players who wait however long it takes. */
+async function burst(kind, sides) {
+  const begin = performance.now();
+  const ask = async (_, at) => {
+    const url = `${sides[at % sides.length].address.replace("ws", "http")}/matchmake/joinOrCreate/game`;
+    const body = JSON.stringify({ mode: `burst-${at % 50}` });
+    const reply = await fetch(url, { method: "POST", headers: { "content-type": "application/json" }, body });
+    return (await reply.json()).sessionId ? "seated" : reply.status === 503 ? "refused" : "failed";
+  };
+  const all = await Promise.all(Array.from({ length: BURST_JOINS }, (...words) => ask(...words).catch(() => "failed")));
+  const count = (outcome) => all.filter((one) => one === outcome).length;
+  const seconds = ((performance.now() - begin) / 1000).toFixed(1);
+  console.log(
+    `figure: ${kind} burst: ${count("seated")} seated, ${count("refused")} refused and ${count("failed")} failed in ${seconds} s`,
+  );
+  assert.equal(count("refused"), 0);
+}
+
 async function overload(kind, sides, stayers, pids) {
   await capacity(sides, WARM_UP_JOINS);
   for (const pid of pids) quota.add(pid);
@@ -116,6 +135,14 @@ async function overload(kind, sides, stayers, pids) {
       .match(/.*(has lost the room|the program hangs|is given up).*/)?.[0],
     undefined,
   );
+}
+
+for (const kind of ["redis", "cluster"].filter((one) => chosen.length === 0 || chosen.includes(one))) {
+  const backend = kind === "redis" ? await redisServer() : embedded();
+  const sides = await startAll(PROCESSES, backend);
+  await step(`${kind}: nobody is refused in a burst`, () => burst(kind, sides), 120_000);
+  await Promise.all(sides.map((side) => (side.kill(), side.ended)));
+  await backend.close();
 }
 
 let quota;
