@@ -2,13 +2,12 @@
 "use strict";
 
 require("./lib/bundle.cjs");
-const [core, schema, about] = ["@colyseus/core", "@colyseus/schema", "@colyseus/core/package.json"].map((name) =>
-  require(name),
-);
+const { versionOf } = require("./lib/matchmaker.cjs");
+const [core, schema] = ["@colyseus/core", "@colyseus/schema"].map((name) => require(name));
 const { attach, movable, save, after, every, testMove } = require("./lib/colyseus/index.cjs").make(
   core,
   schema,
-  about.version,
+  versionOf(require.resolve("@colyseus/core")),
 );
 
 module.exports = { attach, movable, save, after, every, testMove };

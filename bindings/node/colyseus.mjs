@@ -6,9 +6,10 @@ import * as core from "@colyseus/core";
 // @ts-ignore: the game installs it
 import * as schema from "@colyseus/schema";
 import { make } from "./lib/colyseus/index.cjs";
+import { versionOf } from "./lib/matchmaker.cjs";
 
 export const { attach, movable, save, after, every, testMove } = make(
   core,
   schema,
-  createRequire(import.meta.url)("@colyseus/core/package.json").version,
+  versionOf(createRequire(import.meta.url).resolve("@colyseus/core")),
 );

@@ -20,8 +20,10 @@ export interface NodeOptions {
   joinOnly?: boolean;
   /** With `false`, this node never takes a vote. */
   vote?: boolean;
-  /** The name of the cluster: 1 to 63 of a-z, 0-9 and '-'. Default `quorate`. Nodes of other names refuse each other. */
+  /** The name of the cluster: 1 to 63 of a-z, 0-9 and '-'. Default `quorate`. A name in the URL overrides it. Nodes of other names refuse each other. */
   cluster?: string;
+  /** Marks programs in different folders of one machine as one project, so that they do not warn of each other. Default the folder. */
+  project?: string;
   /** The name of this node in status and logs, in the same form. Default its id. */
   name?: string;
   /** The UDP address on which other nodes reach this one, as `ip:port`. Default `127.0.0.1:0`: this machine, any free port. */
@@ -92,7 +94,7 @@ export interface Leaderboard<T = string> {
 }
 
 export interface ClusterPresence extends Leaderboard {}
-/** The presence of Colyseus 0.16 to 0.18 over the cluster: the calls of `RedisPresence`, with the same values. */
+/** The presence of Colyseus 0.15 to 0.18 over the cluster: the calls of `RedisPresence`, with the same values. */
 export declare class ClusterPresence {
   /** Returns at once; calls wait until the node is ready. All presences with the same options share one node. */
   constructor(options?: NodeOptions);

@@ -70,9 +70,9 @@ class Bookkeeping {
   }
 }
 
-/** @param {Error & { code?: string }} error */
+/** @param {any} error */
 function warn(error) {
-  if (error.code !== "STOPPED")
+  if ((error.cause ?? error).code !== "STOPPED")
     process.emitWarning(`a listing or a count could not be written: ${error.message}`, "QuorateWarning");
 }
 

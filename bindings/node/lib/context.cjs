@@ -1,6 +1,6 @@
-// Detects whether this process is part of a run of tests, and which project it belongs to.
+// Detects whether this process is part of a run of tests or is debugged, and which project it belongs to.
 // `src/options.rs` chooses the cluster from that.
-// Invariant: `NODE_ENV` is no sign, because staging servers set it too.
+// Invariant: `NODE_ENV` is no sign of a test, because staging servers set it too.
 "use strict";
 
 const { randomBytes } = require("node:crypto");
@@ -63,15 +63,24 @@ function project() {
   return start;
 }
 
-/** All of it as JSON, for the addon. */
-function context() {
+/** Returns whether a developer may stop this process at a breakpoint. */
+function isDebugged() {
+  // Some builds of Node.js have no inspector.
+  return (
+    process.env.NODE_ENV !== "production" && Boolean(process.features.inspector && require("node:inspector").url())
+  );
+}
+
+/** All of it, for the addon. @param {{ cluster?: unknown }} options those of the node */
+function context({ cluster }) {
   let folder;
   try {
-    folder = project();
+    // Projects that spell the default name out mean to share it.
+    if (cluster !== "quorate") folder = project();
   } catch {
     // The working directory is gone. Only a warning depends on it.
   }
-  return JSON.stringify({ testRun: testRun(), project: folder, isWorker: !isMainThread });
+  return { testRun: testRun(), project: folder, isWorker: !isMainThread, isDebugged: isDebugged() };
 }
 
 /** @type {Set<string>} */
@@ -95,4 +104,4 @@ function removeAtExit(folder) {
 // Now, because a test may start its servers before it makes a presence.
 testRun();
 
-module.exports = { context, removeAtExit };
+module.exports = { context, removeAtExit, runsTests };

@@ -1,11 +1,12 @@
 // The matchmaking driver of Colyseus over the cluster: room listings that are answered from this process' own memory.
-// Owns: the calls that Colyseus 0.18, 0.17 and 0.16 make on a driver, and the shape of a row as they expect it. Does not
+// Owns: the calls that Colyseus 0.15 to 0.18 make on a driver, and the shape of a row as they expect it. Does not
 // own: filtering, sorting, the binding of rows to this process (all in the addon), and the life of the node (`handle`).
 // Invariant: needs no package; calls take effect in the order in which they were made, awaited or not. Only a search for a seat
 // can be held back (`admission.cjs`).
 "use strict";
 
 const { isOutage } = require("./bookkeeping.cjs");
+const { meetColyseus, throwWithStatus } = require("./matchmaker.cjs");
 
 /**
  * What the driver asks of the handle around the native node. Every call waits by itself until the node is ready.
@@ -66,9 +67,10 @@ class ClusterDriver {
     this.booted = false;
   }
 
-  /** Resolves when the node is in sync. Colyseus 0.16 knows no `boot`: there the first calls wait instead. */
+  /** Resolves when the node is in sync. Colyseus 0.15 and 0.16 know no `boot`: there the first calls wait instead. */
   async boot() {
     this.booted = true;
+    meetColyseus();
     if (this.handle.shared?.isGone) await this.handle.rejoin();
     await this.handle.ready();
   }
@@ -84,6 +86,11 @@ class ClusterDriver {
     return rest.length === 0 ? rows : rows.filter((row) => rest.every((name) => isUndefined(row, name)));
   }
 
+  /** What Colyseus 0.15 calls in place of `query`. */
+  find(conditions) {
+    return this.query(conditions);
+  }
+
   /** The rows as they are stored. One that is asked for by its id, as lobbies do, is looked up and not looked for. */
   async rows(conditions, asked, sort) {
     if (typeof conditions.roomId !== "string") return JSON.parse(await this.handle.driverQuery(asked, order(sort)));
@@ -91,7 +98,15 @@ class ClusterDriver {
     return row === null ? [] : [JSON.parse(row)];
   }
 
-  async findOne(conditions = {}, sort) {
+  /** Every join begins here. Colyseus 0.15 gives the order afterwards, by a call of `sort` on the result. */
+  findOne(conditions = {}, sort) {
+    const search = () => this.search(conditions, sort).catch(throwWithStatus);
+    if (this.booted || sort !== undefined || conditions?.roomId !== undefined) return search();
+    const found = Promise.resolve().then(search);
+    return Object.assign(found, { sort: (wanted) => ((sort = wanted), found) });
+  }
+
+  async search(conditions, sort) {
     if (conditions.roomId !== undefined) {
       return (await this.findByIds([conditions.roomId])).get(conditions.roomId);
     }
@@ -119,14 +134,14 @@ class ClusterDriver {
   /** Lists a room unless one of this id is listed: true for exactly one of those who ask. */
   async insert(room) {
     justRemoved.clear();
-    return this.handle.driverInsert(`${room.roomId}`, JSON.stringify(room));
+    return this.handle.driverInsert(`${room.roomId}`, JSON.stringify(room)).catch(throwWithStatus);
   }
 
   async persist(room, _create = false) {
     // A room that lost its id to another process' insert has no row to write or remove any more.
     if (!room.roomId) return false;
     const written = this.handle.driverPersist(`${room.roomId}`, JSON.stringify(room));
-    await this.handle.books.keep(`room ${room.roomId}`, written, undefined, () => this.persist(room));
+    await this.handle.books.keep(`room ${room.roomId}`, written, undefined, () => this.persist(room)).catch(throwWithStatus);
     return true;
   }
 
@@ -153,7 +168,7 @@ class ClusterDriver {
     await this.handle.leave();
   }
 
-  /** What Colyseus 0.16 calls for each room that it makes: a row that saves itself. */
+  /** What Colyseus 0.15 and 0.16 call for each room that they make: a row that saves itself. */
   createInstance(initial = {}) {
     return new RoomData(initial, this.handle);
   }
@@ -199,7 +214,7 @@ function apply(room, { $set = {}, $inc = {} } = {}) {
   for (const [name, by] of Object.entries($inc)) room[name] += by;
 }
 
-/** A row of Colyseus 0.16, with the methods that its rooms call on their own. */
+/** A row of Colyseus 0.15 and 0.16, with the methods that their rooms call on their own. */
 class RoomData {
   constructor(initial, handle) {
     this.clients = 0;
@@ -223,7 +238,7 @@ class RoomData {
   async save() {
     if (this.removed || !this.roomId) return;
     const written = this.handle.driverPersist(this.roomId, JSON.stringify({ ...this }));
-    await this.handle.books.keep(`room ${this.roomId}`, written, undefined, () => this.save());
+    await this.handle.books.keep(`room ${this.roomId}`, written, undefined, () => this.save()).catch(throwWithStatus);
   }
 
   updateOne(operations) {

@@ -1,4 +1,4 @@
-// Types of the matchmaking driver. They are those of `MatchMakerDriver` in `@colyseus/core` 0.16, 0.17 and 0.18, written
+// Types of the matchmaking driver. They are those of `MatchMakerDriver` in `@colyseus/core` 0.15 to 0.18, written
 // out, so that no package is needed to use them.
 
 /** A room as it is listed. Rooms may add fields of their own; they are stored and matched like the others. */
@@ -23,7 +23,7 @@ export interface SortOptions {
   [field: string]: 1 | -1 | "asc" | "desc" | "ascending" | "descending";
 }
 
-/** A listed room that saves itself: what Colyseus 0.16 works with. */
+/** A listed room that saves itself: what Colyseus 0.15 and 0.16 work with. */
 export interface StoredRoom<Metadata = any> extends RoomListing<Metadata> {
   metadata: Metadata;
   locked: boolean;
@@ -35,7 +35,15 @@ export interface StoredRoom<Metadata = any> extends RoomListing<Metadata> {
   remove(): Promise<number> | undefined;
 }
 
-/** The matchmaking driver of Colyseus over the cluster of the given presence. */
+/** How Colyseus 0.15 orders a search: by a call on its result, before it awaits that. Later versions get no such method. */
+export interface Sortable {
+  sort(order: SortOptions): Promise<any>;
+}
+
+/**
+ * The matchmaking driver of Colyseus over the cluster of the given presence.
+ * The calls that a join makes fail with an HTTP status as their `code`, and a `QuorateError` as their `cause`.
+ */
 export declare class ClusterDriver {
   /** Takes the node of `presence` (a `ClusterPresence`), or the one that all of this process share. */
   constructor(presence?: object);
@@ -44,8 +52,10 @@ export declare class ClusterDriver {
   has(roomId: string): Promise<boolean>;
   /** The rooms that meet every condition: fields of the room first, else of its metadata. */
   query(conditions?: object, sort?: SortOptions): Promise<any[]>;
+  /** The same under its name in Colyseus 0.15. */
+  find(conditions?: object): Promise<any[]>;
   /** The first of them, or `undefined`. A condition on `roomId` alone decides when it is there. */
-  findOne(conditions?: object, sort?: SortOptions): Promise<any>;
+  findOne(conditions?: object, sort?: SortOptions): Promise<any> & Sortable;
   findByIds(roomIds: string[]): Promise<Map<string, any>>;
   /** Lists the room unless its id is listed: true for exactly one of those who ask. */
   insert(room: object): Promise<boolean>;
@@ -58,6 +68,6 @@ export declare class ClusterDriver {
   clear(): Promise<void>;
   /** Flushes outstanding writes, hands over leadership, leaves the cluster, then resolves. */
   shutdown(): Promise<void>;
-  /** For Colyseus 0.16 only. */
+  /** For Colyseus 0.15 and 0.16 only. */
   createInstance(initial?: object): StoredRoom;
 }

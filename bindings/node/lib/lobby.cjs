@@ -4,7 +4,7 @@
 // Colyseus uses itself: `<room>,0` for a room to show, `<room>,1` for one that is gone.
 "use strict";
 
-/** The topic of all lobbies. Source: `@colyseus/core` 0.16 to 0.18, `matchmaker/Lobby.ts`. */
+/** The topic of all lobbies. Source: `@colyseus/core` 0.15 to 0.18, `matchmaker/Lobby.ts`. */
 const LOBBY = "$lobby";
 const ROOMS = "roomcaches";
 

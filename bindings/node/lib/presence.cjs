@@ -1,5 +1,5 @@
 // The presence of Colyseus over the cluster, in the place of RedisPresence.
-// Owns: the 33 calls of Colyseus 0.16 to 0.18 with the values that RedisPresence resolves them with. Does not own: the node
+// Owns: the 33 calls of Colyseus 0.15 to 0.18 with the values that RedisPresence resolves them with. Does not own: the node
 // (`handle`). Invariants: works through `Object.create(presence)`, which Colyseus gives each room, so nothing is private and
 // nothing is assigned outside the constructor; callbacks are called on a later tick, and what they throw is not caught.
 "use strict";
@@ -8,6 +8,8 @@ const { EventEmitter } = require("node:events");
 const { isOutage } = require("./bookkeeping.cjs");
 const { Leaderboard } = require("./leaderboard.cjs");
 const { Lobby, LOBBY } = require("./lobby.cjs");
+const { LostMessages } = require("./lost-messages.cjs");
+const { isCalledByColyseus, meetColyseus, throwWithStatus } = require("./matchmaker.cjs");
 const { Ports } = require("./ports.cjs");
 const { checkReply } = require("./projects.cjs");
 const { open } = require("./shared.cjs");
@@ -24,8 +26,20 @@ const [EXACT_CHOICE_MAX, SAMPLE_SIZE] = [100, 32];
 /** Returns whether the caller is Colyseus' default choice of a process for a new room, which needs only one row of the counts. */
 const isChoosingProcess = () => /selectProcessIdToCreateRoom \(.*@colyseus[\\/]core[\\/]/.test(new Error().stack);
 
-/** Returns whether a message is a remote call that reserves a seat or, without a method, creates a room. */
-const isJoinStep = (data) => Array.isArray(data) && typeof data[1] === "string" && (data[0] === "_reserveSeat" || data[0] === undefined);
+/** Returns whether a message is a remote call that reserves a seat. One that creates a room is no measure of load: `onCreate` may wait. */
+const isJoinStep = (data) => Array.isArray(data) && typeof data[1] === "string" && data[0] === "_reserveSeat";
+
+/** The keys by which Colyseus 0.15 and early 0.16 count rooms and joins, and queue the joins that wait for a new room. */
+const OLD_COUNTS = /^(roomcount$|c:|ch:|l:)/;
+
+/**
+ * Gives `meanwhile` if Colyseus has made the call during an outage. It catches no error of these counts, so the process would end
+ * with all its rooms. Its next step fails too, and refuses the join.
+ */
+const tolerant = (key, call, meanwhile) =>
+  typeof key === "string" && OLD_COUNTS.test(key) && isCalledByColyseus()
+    ? call.catch((error) => (isOutage(error) ? meanwhile : Promise.reject(error)))
+    : call;
 
 /** RedisPresence hands `resolve` to Redis as the callback: these calls never reject, they resolve with the error. */
 const settled = (promise) =>
@@ -56,22 +70,19 @@ class ClusterPresence extends Leaderboard {
     this.handle = open(options);
     this.lobby = new Lobby(this);
     this.roomCounts = { isLarge: false };
-    this.checkReply = this.handle.shared.native.hasDefaultName ? checkReply : undefined;
+    this.colyseus = { line: undefined };
     this.handle.onMessage = (topic, message) => this.handleSubscription(topic, message);
     this.handle.topics = () => this.subscriptions.eventNames();
-    let toldAt = -Infinity;
-    this.handle.onLost = (cause, count) => {
-      // One event loses the messages of many subscriptions and peers.
-      if (count === null && performance.now() - toldAt < 1000) return;
-      if (count === null) toldAt = performance.now();
-      const many = count === null ? "an unknown number of messages" : `${count} messages`;
-      process.emitWarning(`${many} to this process may be lost (${cause})`, "QuorateWarning");
-    };
+    const lost = new LostMessages(this.handle);
+    this.handle.onLost = (cause, count, publisher) => lost.report(cause, count, publisher);
   }
 
   async subscribe(topic, callback) {
     this.subscriptions.addListener(topic, callback);
-    if (this.handle.shared.isGone && `${topic}`.startsWith(PROCESS_TOPICS)) await this.handle.rejoin();
+    if (`${topic}`.startsWith(PROCESS_TOPICS)) {
+      this.colyseus.line ??= meetColyseus();
+      if (this.handle.shared.isGone) await this.handle.rejoin();
+    }
     if (topic === LOBBY) this.lobby.begin();
     await this.handle.subscribe(topic);
     return this;
@@ -98,11 +109,13 @@ class ClusterPresence extends Leaderboard {
     if (topic === LOBBY) this.lobby.published(data);
     // The step lasts until its reply comes, or until Colyseus stops listening for it.
     if (isJoinStep(data) && this.subscriptions.listenerCount(`ipc:${data[1]}`) > 0) this.handle.shared.admission.begin(`ipc:${data[1]}`);
-    this.checkReply?.(topic, data);
+    checkReply(topic, data);
     return this.handle.publish(topic, JSON.stringify(data === undefined ? false : data)).then(() => {});
   }
 
   async exists(key) {
+    // The presences of Colyseus 0.15 say whether a topic has a subscriber.
+    if (this.colyseus.line === "0.15") return (await this.channels(key)).length > 0;
     return (await this.handle.command(["EXISTS", key])) === 1;
   }
 
@@ -157,7 +170,7 @@ class ClusterPresence extends Leaderboard {
   }
 
   hincrby(key, field, value) {
-    return this.handle.command(["HINCRBY", key, field, value]);
+    return tolerant(key, this.handle.command(["HINCRBY", key, field, value]), 0);
   }
 
   async hincrbyex(key, field, value, expireInSeconds) {
@@ -177,13 +190,19 @@ class ClusterPresence extends Leaderboard {
   }
 
   async hgetall(key) {
-    if (key === ROOM_COUNTS && this.roomCounts.isLarge && isChoosingProcess()) {
-      const [count, sample] = await Promise.all([this.hlen(key), this.handle.command(["HRANDFIELD", key, SAMPLE_SIZE, "WITHVALUES"])]);
-      if (count > EXACT_CHOICE_MAX) return record(sample.flat());
+    if (key !== ROOM_COUNTS) return record(await this.handle.command(["HGETALL", key]));
+    // Colyseus reads the counts for each new room.
+    try {
+      if (this.roomCounts.isLarge && isChoosingProcess()) {
+        const [count, sample] = await Promise.all([this.hlen(key), this.handle.command(["HRANDFIELD", key, SAMPLE_SIZE, "WITHVALUES"])]);
+        if (count > EXACT_CHOICE_MAX) return record(sample.flat());
+      }
+      const list = await this.handle.command(["HGETALL", key]);
+      this.roomCounts.isLarge = list.length / 2 > EXACT_CHOICE_MAX;
+      return record(list);
+    } catch (error) {
+      return throwWithStatus(error);
     }
-    const list = await this.handle.command(["HGETALL", key]);
-    if (key === ROOM_COUNTS) this.roomCounts.isLarge = list.length / 2 > EXACT_CHOICE_MAX;
-    return record(list);
   }
 
   async hdel(key, field) {
@@ -198,11 +217,11 @@ class ClusterPresence extends Leaderboard {
   }
 
   incr(key) {
-    return this.handle.command(["INCR", key]);
+    return tolerant(key, this.handle.command(["INCR", key]), 1);
   }
 
   decr(key) {
-    return this.handle.command(["DECR", key]);
+    return tolerant(key, this.handle.command(["DECR", key]), 0);
   }
 
   llen(key) {
@@ -214,7 +233,7 @@ class ClusterPresence extends Leaderboard {
   }
 
   lpush(key, ...values) {
-    return this.handle.command(["LPUSH", key, ...values]);
+    return tolerant(key, this.handle.command(["LPUSH", key, ...values]), 0);
   }
 
   rpop(key) {
@@ -226,7 +245,7 @@ class ClusterPresence extends Leaderboard {
   }
 
   brpop(...args) {
-    return this.handle.command(["BRPOP", ...args]);
+    return tolerant(args[0], this.handle.command(["BRPOP", ...args]), null);
   }
 
   setMaxListeners(number) {
@@ -249,7 +268,7 @@ class ClusterPresence extends Leaderboard {
     }
     if (topic === LOBBY) this.lobby.heard(data);
     this.handle.shared.admission.end(topic, true);
-    this.checkReply?.(topic, data);
+    checkReply(topic, data);
     this.subscriptions.emit(topic, data);
   }
 }

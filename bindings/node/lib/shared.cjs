@@ -10,7 +10,7 @@ const { context, removeAtExit } = require("./context.cjs");
 const { QuorateError } = require("./error.cjs");
 const { Handle } = require("./handle.cjs");
 const { NativeNode } = require("./native.cjs");
-const { warnOfOtherProject } = require("./projects.cjs");
+const { checkProject } = require("./projects.cjs");
 const { shutdown } = require("./shutdown.cjs");
 
 /** The kinds of what comes from the addon, as `src/port.rs` numbers them. */
@@ -67,8 +67,11 @@ class Shared {
   }
 
   start(options) {
+    const given = JSON.parse(options);
+    const found = context(given);
+    this.project = given.project ?? found.project;
     try {
-      this.native = new NativeNode(options, () => this.pump(), context());
+      this.native = new NativeNode(options, () => this.pump(), JSON.stringify(found));
     } catch (error) {
       throw refusal(error);
     }
@@ -181,7 +184,7 @@ class Shared {
 
   /** Tells programs what has happened to the node. One that has stopped, or could not start, is not shared with anybody new. */
   happened(name, ...details) {
-    if (name === "otherProject") return warnOfOtherProject(`it runs in ${details[0]}`);
+    if (name === "otherProject") return checkProject(this.project, details[0], this.native.hasDefaultName);
     if (name === "stopped") {
       this.forget();
       if (details[1]) process.emitWarning(`the node of this process has stopped: ${details[0]}`, "QuorateWarning");

@@ -94,17 +94,17 @@ impl NativeNode {
             Context::from_json(context.as_deref()).map_err(|failure| js_error(&failure))?;
         let setup = options::read(&options, &mut context).map_err(|failure| js_error(&failure))?;
         let limits = Limits::of(&setup.config.cluster.shared());
-        let has_default_name = context.project.is_some();
+        let has_default_name = context.has_default_name;
         let port = Arc::new(Port::new(&wake)?);
         let (stage_tx, stage) = watch::channel(Stage::Starting);
         let (ports, shutdown) = (crate::ports::State::new(&setup.ports), Arc::default());
-        let task =
-            start(setup, context.project, stage_tx, Arc::clone(&port), Arc::clone(&shutdown));
+        let (is_worker, test_folder) = (context.is_worker, context.test_folder.take());
+        let task = start(setup, context, stage_tx, Arc::clone(&port), Arc::clone(&shutdown));
         or_throw(runtime())?.spawn(task);
-        if context.is_worker {
+        if is_worker {
             leave_with_thread(env, stage.clone())?;
         }
-        let test_folder = context.test_folder.map(|folder| folder.display().to_string());
+        let test_folder = test_folder.map(|folder| folder.display().to_string());
         let (requests, responders) = (Arc::default(), Mutex::default());
         let (claims, streams) = (Claims::default(), Arc::default());
         Ok(Self {
@@ -345,7 +345,7 @@ fn leave_with_thread(env: &Env, mut stage: watch::Receiver<Stage>) -> Result<()>
 /// Starts a node and publishes its progress to `stage`.
 async fn start(
     Setup { config, discovery, rendezvous, ports }: Setup,
-    project: Option<String>,
+    context: Context,
     stage: watch::Sender<Stage>,
     port: Arc<Port>,
     shutdown: Arc<Notify>,
@@ -375,8 +375,12 @@ async fn start(
         }
     };
     if let Stage::Ready(node) = &reached {
-        tokio::spawn(watchdog::run(node.clone(), Arc::clone(&port)));
-        if let Some(own) = project {
+        if context.is_debugged {
+            tracing::info!("a debugger is open, so a pause of JavaScript does not count as a hang");
+        } else {
+            tokio::spawn(watchdog::run(node.clone(), Arc::clone(&port)));
+        }
+        if let Some(own) = context.project {
             tokio::spawn(project::compare(node.clone(), own, Arc::clone(&port)));
         }
     }

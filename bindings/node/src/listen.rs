@@ -117,7 +117,11 @@ fn item(call_queue: u32, as_buffers: bool, delivery: Delivery) -> Item {
                 Cause::Link { .. } | Cause::Links => "link",
                 Cause::Keyspace => "keyspace",
             };
-            let value = Value::Array(vec![Value::text(cause), count]);
+            let publisher = match lost.cause {
+                Cause::Link { publisher } => Value::text(publisher.to_string()),
+                Cause::Slow | Cause::Links | Cause::Keyspace => Value::Null,
+            };
+            let value = Value::Array(vec![Value::text(cause), count, publisher]);
             Item { kind: ItemKind::Lost, to: call_queue, value }
         }
     }

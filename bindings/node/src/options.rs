@@ -43,6 +43,7 @@ pub(crate) struct Options {
     vote: Option<bool>,
     alone: bool,
     isolate_tests: Option<bool>,
+    project: Option<String>,
 }
 
 /// Process information collected by `lib/context.cjs`.
@@ -51,9 +52,15 @@ pub(crate) struct Options {
 pub(crate) struct Context {
     /// The id of the current test run, if any.
     test_run: Option<String>,
-    /// The project folder. Cleared unless the node joins the local default cluster.
+    /// The project's folder, or the option `project`. Cleared unless the node meets the processes
+    /// of this machine by the cluster's name alone.
     pub(crate) project: Option<String>,
     pub(crate) is_worker: bool,
+    /// Whether a debugger may pause JavaScript, which must then not count as a hang.
+    pub(crate) is_debugged: bool,
+    /// Whether nothing has named the cluster.
+    #[serde(skip)]
+    pub(crate) has_default_name: bool,
     /// The cluster folder that is private to this test run.
     #[serde(skip)]
     pub(crate) test_folder: Option<PathBuf>,
@@ -118,7 +125,8 @@ pub(crate) fn read(json: &str, context: &mut Context) -> Result<Setup, Failure> 
     }
     let is_local = matches!(discovery, Discovery::Local);
     let is_unnamed = options.cluster.is_none() && config.cluster.id == Config::default().cluster.id;
-    context.project.take_if(|_| !(is_local && is_unnamed));
+    context.has_default_name = is_local && is_unnamed;
+    context.project = options.project.clone().or(context.project.take()).filter(|_| is_local);
     let mut rendezvous = rendezvous::Options::default();
     if is_local && options.isolate_tests.unwrap_or(is_unnamed) {
         context.isolate(&mut config)?;

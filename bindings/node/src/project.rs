@@ -1,7 +1,8 @@
-//! Detects different projects that share the default cluster name.
+//! Detects different projects that share a cluster name on one machine.
 //!
 //! A new process sends its project to some members in a request, which leaves no state behind and
-//! which older releases ignore. Invariant: both sides of a mismatch are notified, once each.
+//! which older releases ignore. `lib/projects.cjs` judges the differences. Invariant: both sides
+//! of a difference are notified.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +36,6 @@ pub(crate) async fn compare(node: Node, project: String, port: Arc<Port>) {
     let members = node.status().members.into_iter().map(|member| member.id);
     let mut answers: FuturesUnordered<_> =
         members.filter(|id| *id != node.id()).take(ASKED_MAX).map(query).collect();
-    let mut is_reported = false;
     loop {
         let other = tokio::select! {
             Some(answer) = answers.next(), if !answers.is_empty() => answer.ok(),
@@ -46,10 +46,10 @@ pub(crate) async fn compare(node: Node, project: String, port: Arc<Port>) {
                 Some(other)
             }
         };
-        if let Some(other) = other.filter(|other| *other != local && !is_reported) {
-            is_reported = true;
+        if let Some(other) = other.filter(|other| *other != local) {
             let value = Value::Array(vec![Value::text("otherProject"), Value::Text(other)]);
             port.send(Kind::Event, 0, value);
+            port.wait_for_space().await;
         }
     }
 }

@@ -100,9 +100,10 @@ test("a test that only names a cluster joins it", async (t) => {
   assert.equal(await runTest(folder, { cluster: "mine" }), 102);
 });
 
-test("different projects under the default name both warn, and no others do", async (t) => {
+/** Returns a function that starts a program in a project of its own, and gives what that prints. */
+function programs(t) {
   const folder = place();
-  const start = async (name, options = "") => {
+  return async (name, options = "") => {
     const file = project(
       folder,
       name,
@@ -116,6 +117,22 @@ test("different projects under the default name both warn, and no others do", as
     await until(`${name} is up`, () => said.out);
     return said;
   };
+}
+
+test("different projects under one chosen name warn, but not two releases or two parts of one", async (t) => {
+  const start = programs(t);
+  const parts = [];
+  for (const name of ["game", "tool"]) parts.push(await start(name, `{ cluster: "parts", project: "mine" }`));
+  const releases = [];
+  for (const name of ["arena-1", "arena-2"]) releases.push(await start(name, `{ cluster: "my-game" }`));
+  const other = await start("chess", `{ cluster: "my-game" }`);
+  await until("all of both projects warn", () => [...releases, other].every(({ err }) => err));
+  for (const { err } of releases) assert.match(err, /another project .*chess\. Give each game its own name/);
+  assert.deepEqual([parts[0].err, parts[1].err], ["", ""]);
+});
+
+test("different projects under the default name both warn, and no others do", async (t) => {
+  const start = programs(t);
   const same = [await start("arena"), await start("arena")];
   const named = await start("tool", `{ cluster: "quorate" }`);
   assert.deepEqual(

@@ -110,6 +110,17 @@ test("calls that are not awaited keep their order", async () => {
   assert.deepEqual(ids(await driver.query({})), ["b"]);
 });
 
+test("for Colyseus 0.15 a search is sorted afterwards, and a query is called find", async (t) => {
+  const driver = new ClusterDriver(new ClusterPresence(await ownCluster()));
+  t.after(() => (driver.handle.shared.leave()));
+  for (const clients of [1, 3, 2]) await driver.createInstance({ roomId: `r${clients}`, name: "game", clients }).save();
+  const search = driver.findOne({ name: "game", locked: false, private: false });
+  search.sort({ clients: -1 });
+  assert.equal((await search).roomId, "r3");
+  assert.equal((await driver.findOne({ name: "game" }).sort({ clients: 1 })).roomId, "r1");
+  assert.equal((await driver.find({ name: "game" }, { _id: 1 })).length, 3);
+});
+
 test("for Colyseus 0.16 rows save themselves", async (t) => {
   const old = new ClusterDriver(presence);
   const listing = old.createInstance({ roomId: "a", name: "game", processId: "p1", mode: "duo" });

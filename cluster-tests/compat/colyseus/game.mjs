@@ -1,10 +1,14 @@
 // One game process on the published Colyseus packages: `node game.mjs <place>`, where `place` is JSON.
 // Owns: a game room, a lobby, and answers to the test that started it. Does not own: checks, and which presence it is given
 // (`place.mjs`). Invariant: the packages of Colyseus are unmodified, and presence and driver get nothing but their options.
+import { createRequire } from "node:module";
 import { createServer } from "node:net";
-import { LobbyRoom, matchMaker, Room, Server } from "@colyseus/core";
-import { WebSocketTransport } from "@colyseus/ws-transport";
 import { services } from "./place.mjs";
+
+// Node.js cannot load the ESM of this version.
+const load = process.env.QUORATE_TEST_COLYSEUS?.startsWith("0.16.0+") ? createRequire(import.meta.url) : (name) => import(name);
+const { LobbyRoom, matchMaker, Room, Server } = await load("@colyseus/core");
+const { WebSocketTransport } = await load("@colyseus/ws-transport");
 
 class GameRoom extends Room {
   maxClients = 8;
@@ -20,7 +24,7 @@ class GameRoom extends Room {
     this.allowReconnection(client, 20);
   }
 
-  // Colyseus 0.16 knows no `onDrop`; it tells `false` here when the player has not asked to leave.
+  // Colyseus 0.15 and 0.16 know no `onDrop`; they tell `false` here when the player has not asked to leave.
   async onLeave(client, consented) {
     if (consented === false) await this.allowReconnection(client, 20).catch(() => {});
   }

@@ -1,13 +1,19 @@
 # Installs the published packages of one line of Colyseus with the tests beside them: sourced by the scripts that play it.
 # Owns: the folder of each line under target/colyseus. Does not own: what is run there. Expects what `run` provides.
 
-install_colyseus() { # install_colyseus <0.16|0.17|0.18>: makes it the current folder
-  local here=$root/cluster-tests/compat/colyseus cache=$target/colyseus/$1
-  install_node "$cache" "$here/packages/$1.json" "$here"/*.mjs "$root/cluster-tests/compat/page/browser.mjs"
+# install_colyseus LINE, such as 0.18, or CORE+TRANSPORT with two exact versions: makes its folder the current one.
+install_colyseus() {
+  local here=$root/cluster-tests/compat/colyseus cache=$target/colyseus/$1 list
+  list=$here/packages/${1:0:4}.json
+  if [[ $1 == *+* ]]; then
+    mkdir -p "$cache" && sed -E "s|(/core\": ).*|\1\"${1%+*}\",|; s|(/ws-transport\": ).*|\1\"${1#*+}\",|" "$list" >"$cache.json" || exit 1
+    list=$cache.json
+  fi
+  install_node "$cache" "$list" "$here"/*.mjs "$root/cluster-tests/compat/page/browser.mjs"
   cd "$cache" || exit 1
   # A copy, so that `quorate/colyseus` finds the Colyseus of this folder.
   rm -rf node_modules/quorate && mkdir node_modules/quorate || exit 1
-  cp -r "$root"/bindings/node/{package.json,*.?js,lib} node_modules/quorate/ || exit 1
+  cp -r "$root"/bindings/node/{package.json,*.?js,bin,lib} node_modules/quorate/ || exit 1
 }
 
 install_released() { # in the folder of a line: the JavaScript of release 0.3.0, as the package `quorate-released`

@@ -1,8 +1,10 @@
 // What players and rooms must be able to do in a Colyseus game of several processes, whatever carries its presence.
 // Owns: the steps. Does not own: starting processes, and what happens to them meanwhile. Invariant: nothing here knows which
-// presence, which driver or which Colyseus it plays on.
+// presence or which driver it plays on.
 import assert from "node:assert/strict";
 import { echo, fragile, heard, quiet, step, until } from "./harness.mjs";
+
+const line = process.env.QUORATE_TEST_COLYSEUS?.slice(0, 4);
 
 /** All that must work between the processes, in rooms of the given mode. The first two carry the game. */
 export async function play(sides, mode) {
@@ -31,6 +33,11 @@ export async function play(sides, mode) {
       assert.equal(rooms[0].clients, 2);
     }
   });
+  if (line === "0.15") {
+    await step(`${mode}: a player lists it`, async () => {
+      assert.ok((await two.client.getAvailableRooms("game")).some(({ roomId }) => roomId === room.roomId));
+    });
+  }
   await step(`${mode}: the lobby of another process hears of it`, async () => {
     const entry = await until(() => news.findLast((item) => item[1] === room.roomId && item[2]?.clients === 2));
     assert.equal(entry[2].metadata.mode, mode);
@@ -46,12 +53,14 @@ export async function play(sides, mode) {
   await step(`${mode}: joinOrCreate at all at once leads into one room`, async () => {
     for (let i = 0; i < 10; i++) {
       const options = { mode: `${mode}-${i}` };
-      const players = [...sides, ...sides].map((side) => side.client.joinOrCreate("game", options));
+      // Colyseus 0.15 has no lock for a new room, so first players who come together get several, also with Redis.
+      const first = line === "0.15" ? [await one.client.joinOrCreate("game", options)] : [];
+      const players = [...first, ...[...sides, ...sides].slice(first.length).map((side) => side.client.joinOrCreate("game", options))];
       const rooms = (await Promise.all(players)).map(quiet);
       assert.equal(new Set(rooms.map((joined) => joined.roomId)).size, 1, `round ${i}`);
       await Promise.all(rooms.map((joined) => joined.leave()));
     }
-  });
+  }, 60_000);
   await step(`${mode}: come back after the connection was lost`, async () => {
     fragile(guest);
     const token = guest.reconnectionToken;
@@ -135,7 +144,7 @@ export async function end(sides, mode, { room, guest, lobby, news }) {
       await until(async () => (await side.ask("query", { roomId: room.roomId })).length === 0);
     }
     // Colyseus 0.16 tells its lobbies to look again before the removal is done. They may still find the room, also with Redis.
-    if (process.env.QUORATE_TEST_COLYSEUS === "0.16") await sides[0].ask("publish", "$lobby", `${room.roomId},0`);
+    if (line === "0.16") await sides[0].ask("publish", "$lobby", `${room.roomId},0`);
     await until(() => news.some((item) => item[0] === "-" && item[1] === room.roomId));
     for (const side of sides) await assert.rejects(side.client.joinById(room.roomId));
     await lobby.leave();

@@ -19,6 +19,7 @@ const OPTIONS = {
   cluster: (value) => LABEL.test(value),
   name: (value) => LABEL.test(value),
   host: (value) => typeof value === "string",
+  project: (value) => typeof value === "string",
   zone: (value) => typeof value === "string",
   keepStateMs: (value, { alone }) => Number.isSafeInteger(value) && value >= 0 && !alone,
   alone: (value) => typeof value === "boolean",
