@@ -75,13 +75,13 @@ class Fleet {
    * @param {unknown[]} exported the functions of `quorate/colyseus`
    */
   constructor(internals, server, settings, exported) {
-    const { presence, driver, devMode, isStandaloneMatchMaker } = server.options;
+    const { presence, driver, isStandaloneMatchMaker } = server.options;
     if (!presence?.handle?.shared || !driver?.handle?.shared)
       throw refuse("with a ClusterPresence and a ClusterDriver");
     if (server.transport && !internals.httpOf(server.transport))
       throw refuse("whose 'transport' is a WebSocketTransport");
-    if (internals.httpOf(server.transport)?.listening) throw refuse("that does not listen yet");
-    if (devMode) throw refuse("without devMode, which restores rooms in its own way");
+    if (internals.httpOf(server.transport)?.listening)
+      throw refuse("that does not listen yet: call it before listen()");
     this.internals = internals;
     this.matchMaker = internals.core.matchMaker;
     this.joins = guardJoins(this.matchMaker.controller);

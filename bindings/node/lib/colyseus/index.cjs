@@ -5,6 +5,7 @@
 const { QuorateError } = require("../error.cjs");
 const { outside, scopes } = require("./ambient.cjs");
 const { leftOutOfBuiltIn } = require("./built-in.cjs");
+const { stepsAside } = require("./development.cjs");
 const { Fleet } = require("./fleet.cjs");
 const { Internals } = require("./internals.cjs");
 const { matches, movableClass } = require("./movable-class.cjs");
@@ -44,9 +45,6 @@ function matchOf(call, room) {
   return match;
 }
 
-/** @param {object} room */
-const save = async (room) => matchOf("save", room).saver.saveOrFail();
-
 /** @param {object} room @param {{ clients?: object[] }} options */
 async function testMove(room, { clients = [], ...rest } = {}) {
   refuseUnknown("testMove", rest);
@@ -78,6 +76,8 @@ const [after, every] = [timerByName("after", "setTimeout"), timerByName("every",
  */
 function make(core, schema, coreVersion) {
   const internals = new Internals(core, schema, coreVersion);
+  /** @param {object} room */
+  const save = async (room) => (stepsAside(core) ? undefined : matchOf("save", room).saver.saveOrFail());
   const exported = { attach, movable, save, after, every, testMove };
   /** @type {Fleet | undefined} */
   let fleet;
@@ -91,6 +91,7 @@ function make(core, schema, coreVersion) {
     if (!(typeof drainSeconds === "number" && drainSeconds >= 1))
       throw wrong(`drainSeconds is at least 1, not ${drainSeconds}`);
     checkPeriod("moveEveryMs", moveEveryMs, MOVE_EVERY_MIN_MS);
+    if (stepsAside(core)) return;
     if (!(server instanceof core.Server))
       throw wrong(
         "attach() needs a Server of the @colyseus/core that quorate finds; are two installed, or are import and require mixed?",

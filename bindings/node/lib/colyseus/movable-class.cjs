@@ -4,6 +4,7 @@
 const { types } = require("node:util");
 const { Activity } = require("./activity.cjs");
 const { scopes } = require("./ambient.cjs");
+const { plainRoom, stepsAside } = require("./development.cjs");
 const { intercept } = require("./hooks.cjs");
 const { Match } = require("./match.cjs");
 const { PLAN } = require("./room-types.cjs");
@@ -50,6 +51,7 @@ function movableClass(internals, plan, fleetOf) {
     /** @param {any[]} words */
     // @ts-ignore: `Reflect.construct` takes the place of `super`, so that the game's constructor runs in the room's scope
     constructor(...words) {
+      if (stepsAside(internals.core)) return plainRoom(Game, words, new.target);
       const activity = new Activity(internals);
       const room = scopes.run(activity.scope, () => Reflect.construct(Game, words, new.target));
       activity.watch(room);

@@ -1,0 +1,30 @@
+// How `quorate/colyseus` steps aside in Colyseus' `devMode`, which its plugin for Vite switches on too.
+// Colyseus then keeps rooms over an edit in its own way, and under Vite it ignores the presence and the driver.
+// Invariant: in that mode a movable room is a plain room, and no call of the game fails because of that.
+"use strict";
+
+const { warnOnce } = require("./warn.cjs");
+
+/** Returns whether Colyseus is in `devMode`, and says once what follows from that. @param {any} core the module `@colyseus/core` */
+function stepsAside(core) {
+  if (core.isDevMode)
+    warnOnce("attach() and movable() do nothing under Vite or in devMode, where Colyseus restores rooms by itself");
+  return Boolean(core.isDevMode);
+}
+
+/**
+ * Constructs a room of a movable class that does not move. Its `onCreate` gets the same arguments as in production.
+ *
+ * @param {Function} Game the game's own class
+ * @param {unknown[]} words the arguments of its constructor
+ * @param {Function} Class the class that Colyseus constructs
+ */
+function plainRoom(Game, words, Class) {
+  const room = Reflect.construct(Game, words, Class);
+  const field = Object.hasOwn(room, "onCreate") && room.onCreate;
+  room.onCreate = (/** @type {unknown} */ options) =>
+    (field || Object.getPrototypeOf(room).onCreate)?.call(room, options, { restored: false });
+  return room;
+}
+
+module.exports = { plainRoom, stepsAside };
