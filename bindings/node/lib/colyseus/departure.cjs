@@ -17,6 +17,7 @@ const { signal, until } = require("./wait.cjs");
 
 /** How long a hand-over waits for joins, leaves and async calls to end. */
 const SETTLE_MS = 3_000;
+const HURRIED_MS = 500;
 /** How long it waits for the last messages of a player. The successor waits twice as long for them. */
 const CLOSE_MS = 1_500;
 const CLOSED = 3;
@@ -27,8 +28,9 @@ class Departure {
   #thaw = signal();
   #hasPaused = false;
 
-  /** @param {Match} match */
-  constructor(match) {
+  /** @param {Match} match @param {boolean} [isHurried] whether to wait for no new player, and only briefly for running work */
+  constructor(match, isHurried = false) {
+    this.isHurried = isHurried;
     this.match = match;
     this.fleet = match.fleet;
   }
@@ -72,9 +74,9 @@ class Departure {
         !match.activity.isPaused &&
         (workOf(match)?.ms ?? 0) < SHORT_MS &&
         !isMatching(match.internals.core, match.room),
-      SETTLE_MS,
+      this.isHurried ? HURRIED_MS : SETTLE_MS,
     );
-    await wait(() => performance.now() - match.joinedAt >= YOUNG_MS, 2 * YOUNG_MS);
+    await wait(() => this.isHurried || performance.now() - match.joinedAt >= YOUNG_MS, 2 * YOUNG_MS);
     if (!match.isOpen || match.isEnding || match.activity.isPaused) throw new Error(BUSY);
     if ((workOf(match)?.ms ?? 0) >= SHORT_MS) throw new Obstacle(`${workOf(match)?.title} is still running. ${SPLIT}`);
   }

@@ -1,6 +1,7 @@
 // Drains a room whose process leaves: it moves as soon as it can, and else ends at the deadline.
 "use strict";
 
+const { runsTests } = require("../context.cjs");
 const { BUSY } = require("./arrival.cjs");
 const { Departure } = require("./departure.cjs");
 const { RemoteArrival } = require("./dialogue.cjs");
@@ -60,14 +61,46 @@ async function stay(match, onBeforeShutdown) {
   await onBeforeShutdown?.();
 }
 
+/**
+ * Returns whether this is the last process, outside production. A developer waits for its end, and nobody for its rooms.
+ * In production it takes its time, so that new players too follow their rooms through a restart.
+ *
+ * @param {import("./fleet.cjs").Fleet} fleet
+ */
+async function isLastInDevelopment(fleet) {
+  const { NODE_ENV, QUORATE_URL, pm_id: idInPm2 } = process.env;
+  const isDeployed = (NODE_ENV === "production" || QUORATE_URL || idInPm2) && !runsTests();
+  if (isDeployed || fleet.hasCrashed) return false;
+  const others = fleet.processes.others().catch(() => undefined);
+  return (await within(others, fleet.deadline - performance.now()))?.size === 0;
+}
+
+/** Leaves a room in the cluster for the next start, if it can be saved right now. @param {Match} match */
+async function releaseAtOnce(match) {
+  await new Departure(match, true).release(false).catch((error) => {
+    if (messageOf(error) !== BUSY) match.report(messageOf(error));
+  });
+}
+
 /** @param {Match} match @param {(() => unknown) | undefined} onBeforeShutdown the game's own, for a room that has to stay */
 async function drain(match, onBeforeShutdown) {
   const { fleet } = match;
-  if (!fleet.hasCluster) return void (await (onBeforeShutdown ?? (() => match.room.disconnect(SERVER_SHUTDOWN)))());
+  const isHere = () => match.stage === "playing" && !match.isEnding;
+  const endAsColyseusDoes = async () =>
+    void (await (onBeforeShutdown ?? (() => match.room.disconnect(SERVER_SHUTDOWN)))());
+  if (!fleet.hasCluster) return endAsColyseusDoes();
   fleet.allowTimeToMove();
+  if (await isLastInDevelopment(fleet)) {
+    // The room of one suite of tests must not come back in the next.
+    if (isHere() && !runsTests()) await releaseAtOnce(match);
+    if (!isHere()) return;
+    if (!match.isAboutToMove) {
+      await endAsColyseusDoes();
+      await until(() => !isHere(), fleet.deadline - performance.now());
+    }
+  }
   /** @type {Refusals} */
   const refusals = new Map();
-  const isHere = () => match.stage === "playing" && !match.isEnding;
   let [blockedAt, hasStayed] = [Infinity, false];
   // A game that was told of the shutdown ends its match, and that must not move with it.
   for (; isHere() && performance.now() < fleet.deadline && !(hasStayed && onBeforeShutdown); await sleep(RETRY_MS)) {
