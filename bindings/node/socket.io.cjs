@@ -4,6 +4,7 @@
 "use strict";
 
 require("./lib/bundle.cjs");
+const { isDeepStrictEqual } = require("node:util");
 const { QuorateAdapter } = require("./lib/socket.io/adapter.cjs");
 const { QuorateError } = require("./lib/error.cjs");
 const { Fleet } = require("./lib/socket.io/fleet.cjs");
@@ -32,6 +33,12 @@ const RULES = {
   recoveryBytesMax: POSITIVE,
 };
 
+const SET_AGAIN =
+  "this server is attached with another node or other settings of the adapter. Set the adapter once, or call attach() after the last one";
+
+/** The fleet of each server, with the node that its adapter was made for. Two would forward requests to each other. @type {WeakMap<object, Fleet & { origin: object }>} */
+const fleets = new WeakMap();
+
 /** @param {Partial<Settings>} given @returns {Settings} */
 function checked(given) {
   if (typeof given !== "object" || given === null) throw new TypeError("the settings of the adapter are an object");
@@ -55,13 +62,27 @@ function createAdapter(node, given = {}) {
   const use = () => (node?.handle?.shared ? new Handle(node.handle.shared) : open(node));
   /** @type {Handle | undefined} */
   let first = use();
-  /** @type {WeakMap<object, Fleet>} */
-  const fleets = new WeakMap();
-  // Socket.IO calls this with `new`, once for each namespace.
-  return function (/** @type {import("socket.io").Namespace} */ nsp) {
-    const fleet = fleets.get(nsp.server) ?? new Fleet(first ?? use(), nsp.server, settings);
+  const { shared } = first;
+  const take = () => {
+    const handle = first ?? use();
     first = undefined;
-    fleets.set(nsp.server, fleet);
+    return handle;
+  };
+  // Socket.IO calls this with `new`, once for each namespace, and again whenever an adapter is set.
+  return function (/** @type {import("socket.io").Namespace} */ nsp) {
+    let fleet = fleets.get(nsp.server);
+    if (fleet && !fleet.closed && fleet.origin === shared && isDeepStrictEqual(fleet.settings, settings)) {
+      if (first) take().mark();
+      // The adapter in use knows the sockets and their rooms.
+      if (nsp.adapter instanceof QuorateAdapter && nsp.adapter.fleet === fleet && !nsp.adapter.isClosed)
+        return nsp.adapter;
+    } else {
+      if (fleet?.router && !fleet.closed) throw new QuorateError("CONFIG", SET_AGAIN);
+      const handle = take();
+      for (const replaced of [...(fleet?.adapters.values() ?? [])]) replaced.close();
+      fleet = Object.assign(new Fleet(handle, nsp.server, settings), { origin: shared });
+      fleets.set(nsp.server, fleet);
+    }
     return new QuorateAdapter(nsp, fleet);
   };
 }

@@ -1,11 +1,16 @@
 // The adapter for Socket.IO: its features on three processes, and its settings.
 // `cluster-tests/run compat socketio` has the longer checks.
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
 import { createRequire } from "node:module";
 import { test } from "node:test";
-import { createAdapter, roomSize } from "quorate/socket.io";
+import { Node } from "quorate";
+import { attach, createAdapter, roomSize } from "quorate/socket.io";
 import { Server } from "socket.io";
+import { io as connect } from "socket.io-client";
 import { decode, encode } from "../lib/socket.io/wire.cjs";
+import { ownCluster } from "./cluster.mjs";
 import { features } from "./socket.io/features.mjs";
 
 features("Socket.IO on three processes");
@@ -27,6 +32,27 @@ test("values travel as JSON does, with their binary data", () => {
 
 test("CommonJS gets the same adapter", () => {
   assert.equal(createRequire(import.meta.url)("quorate/socket.io").createAdapter, createAdapter);
+});
+
+test("a server whose adapter is set again keeps its clients, and admits new ones", async (t) => {
+  const node = await Node.start(await ownCluster());
+  const http = createServer().listen(0, "127.0.0.1");
+  await once(http, "listening");
+  const io = new Server(http, { adapter: createAdapter(node, { key: "replaced" }) });
+  t.after(() => io.close().then(() => node.leave()));
+  const clients = [];
+  for (let round = 0; round < 3; round++) {
+    attach(io.adapter(createAdapter(node)));
+    const client = connect(`http://127.0.0.1:${http.address().port}`, { forceNew: true, reconnection: false });
+    t.after(() => client.close());
+    await new Promise((resolve, reject) => client.once("connect", resolve).once("connect_error", reject));
+    clients.push(client.on("ping", (answer) => answer(round)));
+  }
+  assert.deepEqual((await io.timeout(20_000).emitWithAck("ping")).sort(), [0, 1, 2]);
+  assert.throws(() => io.adapter(createAdapter(node, { key: "other" })), {
+    code: "CONFIG",
+    message: /Set the adapter once/,
+  });
 });
 
 test("wrong options and settings are refused at once", async () => {
