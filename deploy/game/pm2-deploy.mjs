@@ -1,0 +1,110 @@
+// Deploys the release that is on disk to one app of PM2, and stops at the first sign that it is broken.
+//   node pm2-deploy.mjs game      (on one machine after the other; go on only if it exits with 0)
+// `pm2 reload` alone stops each old process whether or not its replacement starts, and exits with 0.
+//
+// First the release runs once beside PM2, on free ports and as a cluster of its own, so that it gets no player and no room.
+// Then the processes are replaced one at a time. Each must call `process.send("ready")`, and then stay up.
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { existsSync, mkdtempSync, realpathSync, rmSync } from "node:fs";
+import { createRequire } from "node:module";
+import { createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { delimiter, dirname, join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
+
+/** How long a process must stay up after it has said that it is ready. */
+const WATCH_MS = Number(process.env.WATCH_SECONDS ?? 5) * 1000;
+/** PM2's default of `listen_timeout`. */
+const LISTEN_TIMEOUT_MS = 3_000;
+/** Loaded into the trial, so that a port that is written in the game's code does not collide with the running processes. */
+const ANY_PORT = `import { Server } from "node:net";
+  const { listen } = Server.prototype;
+  Server.prototype.listen = function (where, ...rest) {
+    return listen.call(this, where > 0 ? 0 : where?.port ? { ...where, port: 0 } : where, ...rest);
+  };`;
+
+/** Loads the PM2 of this project, or else the one on the PATH. */
+function loadPm2() {
+  const programs = (process.env.PATH ?? "").split(delimiter).map((folder) => join(folder, "pm2"));
+  const paths = [process.cwd(), ...programs.filter(existsSync).map((program) => dirname(realpathSync(program)))];
+  const require = createRequire(import.meta.url);
+  return require(require.resolve("pm2", { paths }));
+}
+
+async function freePort() {
+  const probe = createServer().listen(0);
+  await once(probe, "listening");
+  const { port } = probe.address();
+  await once(probe.close(), "close");
+  return port;
+}
+
+/** Runs the release as PM2 would, but apart from the fleet. Throws unless it gets ready and stays up. */
+async function tryRelease(app) {
+  const folder = mkdtempSync(join(tmpdir(), "trial-"));
+  const apart = { PORT: await freePort(), NODE_APP_INSTANCE: 0, QUORATE_URL: "", QUORATE_RENDEZVOUS: folder };
+  const interpreter = app.exec_interpreter === "node" ? process.execPath : app.exec_interpreter;
+  const words = [interpreter === "none" ? [] : [interpreter, app.node_args ?? []], app.pm_exec_path, app.args ?? []].flat(2);
+  const NODE_OPTIONS = `${app.env.NODE_OPTIONS ?? ""} --import=data:text/javascript,${encodeURIComponent(ANY_PORT)}`;
+  const env = { ...app.env, ...apart, NODE_OPTIONS };
+  const child = spawn(words[0], words.slice(1), { cwd: app.pm_cwd, env, stdio: ["ignore", "inherit", "inherit", "ipc"] });
+  const ended = once(child, "exit").then(([code, signal]) => `has ended with ${signal ?? `code ${code}`}`, String);
+  const ready = new Promise((resolve) => child.on("message", (message) => message === "ready" && resolve()));
+  const timeout = app.listen_timeout ?? LISTEN_TIMEOUT_MS;
+  const trouble =
+    (await Promise.race([ready, ended, sleep(timeout, `did not send "ready" within ${timeout} ms`)])) ??
+    (await Promise.race([ended, sleep(WATCH_MS)]));
+  child.kill("SIGKILL");
+  await ended;
+  rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
+  if (trouble) throw new Error(`in its trial, the release ${trouble}. No process was replaced`);
+}
+
+/** Replaces one process. Throws unless the new one gets ready and stays up. */
+async function replace(pm2, bus, { pm_id: id, pm2_env: before }) {
+  let isReady = false;
+  const onMessage = (packet) => (isReady ||= packet.raw === "ready" && packet.process.pm_id === id);
+  bus.on("process:msg", onMessage);
+  await pm2.reload(id);
+  await sleep(WATCH_MS);
+  const after = (await pm2.list()).find((one) => one.pm_id === id)?.pm2_env;
+  const hasStayed = after?.status === "online" && after.restart_time <= before.restart_time + 1;
+  if (!isReady || !hasStayed) {
+    const trouble = hasStayed ? 'did not send "ready"' : "has crashed";
+    throw new Error(`the new process ${id} ${trouble}; see \`pm2 logs ${id}\`. No further process was replaced`);
+  }
+  console.log(`process ${id} runs the new release`);
+}
+
+async function deploy(name) {
+  const api = loadPm2();
+  const calls = ["connect", "launchBus", "list", "reload"];
+  const pm2 = Object.fromEntries(calls.map((call) => [call, promisify(api[call].bind(api))]));
+  await pm2.connect();
+  const processes = (await pm2.list()).filter((one) => one.name === name);
+  if (processes.length === 0) throw new Error(`PM2 has no app '${name}'. Start it with \`pm2 start\``);
+  // After a failed deploy, the broken processes are replaced first, while the good ones carry the game.
+  processes.sort((a, b) => b.pm2_env.pm_uptime - a.pm2_env.pm_uptime);
+  const bus = await pm2.launchBus();
+  try {
+    await tryRelease(processes[0].pm2_env);
+    for (const one of processes) await replace(pm2, bus, one);
+  } catch (error) {
+    error.message += ". Put the last release back on disk now, because PM2 starts a process that crashes from there";
+    throw error;
+  }
+}
+
+if (process.argv.length !== 3 || !(WATCH_MS >= 0)) {
+  console.error("usage: [WATCH_SECONDS=5] node pm2-deploy.mjs APP");
+  process.exit(2);
+}
+try {
+  await deploy(process.argv[2]);
+  process.exit(0);
+} catch (error) {
+  console.error(`the deploy has FAILED: ${error.message ?? JSON.stringify(error)}`);
+  process.exit(1);
+}
