@@ -1,10 +1,11 @@
-# Plays Colyseus games of 0.18, 0.17 and 0.16 whose processes are the cluster themselves (ClusterPresence, ClusterDriver), with
+# Plays Colyseus games of 0.15 to 0.18 whose processes are the cluster themselves (ClusterPresence, ClusterDriver), with
 # two and four processes; compares the 33 methods with RedisPresence; kills, stalls and replaces processes, also by PM2. --bench
 # measures. The words from `moves` on are about rooms that move; --rounds and --rooms size those with many players.
+# `oldest` plays on the first version of each line; `tools` tries Vite, devMode, a test, a debugger and the deploy script of PM2.
 # `port` plays a game with RedisPresence at the Redis ports of three nodes, and again with bound keys and kills.
 # Invariant: what cannot be installed or started fails; the redis-server beside which things are measured is the test's own.
-options="[--redis] [--bench] [--line 0.18|0.17|0.16]... [--rounds N] [--rooms N]
-  [port|play|compare|death|reload|query|matchmaking|idle|overload|moves|shapes|deploys|browser|deploy|kill|kill-apart|freeze|cut|cost|saving]..."
+options="[--redis] [--bench] [--line 0.18|0.17|0.16|0.15|CORE+TRANSPORT]... [--rounds N] [--rooms N]
+  [port|play|oldest|tools|compare|death|reload|query|matchmaking|idle|overload|moves|shapes|deploys|browser|deploy|kill|kill-apart|freeze|cut|cost|saving]..."
 
 words=() lines=() place=embedded is_bench= rounds=2 rooms= wrapper=()
 while (($#)); do
@@ -14,16 +15,16 @@ while (($#)); do
     --line) lines+=("${2:?$options}") && shift ;;
     --rounds) rounds=${2:?$options} && shift ;;
     --rooms) rooms=${2:?$options} && shift ;;
-    port | play | compare | death | reload | query | matchmaking | idle | overload) words+=("$1") ;;
+    port | play | oldest | tools | compare | death | reload | query | matchmaking | idle | overload) words+=("$1") ;;
     moves | shapes | deploys | browser | deploy | kill | kill-apart | freeze | cut | cost | saving) words+=("$1") ;;
     *) usage "$options" ;;
   esac
   shift
 done
 if ((!${#words[@]})); then
-  if [[ $is_bench ]]; then words=(query matchmaking idle); else words=(play compare death reload); fi
+  if [[ $is_bench ]]; then words=(query matchmaking idle); else words=(play oldest tools compare death reload); fi
 fi
-((${#lines[@]})) || lines=(0.18 0.17 0.16)
+((${#lines[@]})) || lines=(0.18 0.17 0.16 0.15)
 
 [[ ${words[*]} == port ]] || command -v redis-server >/dev/null || { echo "redis-server is not installed" >&2; exit 1; }
 [[ $place == redis || ${words[*]} == port ]] || use_addon
@@ -61,7 +62,7 @@ for word in "${words[@]}"; do
       wrapper=("$tools" with --config "$here/compat/colyseus/bind.toml" --)
       [[ $place == redis ]] || run 0.18 300 crash.mjs
       ;;
-    moves | shapes | deploys) for line in "${lines[@]}"; do [[ $line == 0.16 ]] || run "$line" 900 "$word.mjs"; done ;;
+    moves | shapes | deploys) for line in "${lines[@]}"; do [[ $line == 0.1[56]* ]] || run "$line" 900 "$word.mjs"; done ;;
     browser) run 0.18 200 moving-browser.mjs ;;
     kill-apart | cut) wrapper=(unshare --net --map-root-user env QUORATE_TEST_NETWORK=1) ;&
     deploy | kill | freeze) run "$newest" $((200 + 90 * rounds)) moving-load.mjs "$word" "$rounds" "${rooms:-100}" ;;
@@ -69,6 +70,9 @@ for word in "${words[@]}"; do
     saving) run "$newest" 200 saving.mjs ;;
     cost) run "$newest" 1000 moving-cost.mjs "${rooms:-1000}" ;;
     play) for line in "${lines[@]}"; do run "$line" 300 presence.mjs "$place"; done ;;
+    # Each transport of 0.18 on npm needs a later core, and 0.17.1 does not load with its own dependencies.
+    oldest) for line in 0.18.0+0.17.13 0.17.28+0.17.8 0.16.0+0.16.0 0.15.0+0.15.0; do run "$line" 300 presence.mjs "$place"; done ;;
+    tools) [[ $place == redis ]] || run 0.18 600 tools.mjs "$root/deploy/game" ;;
     compare) [[ $place == redis ]] || run "$newest" 200 compare.mjs ;;
     death) run "$newest" 500 death.mjs "$place" ;;
     reload) [[ $place == redis ]] || run "$newest" 300 reload.mjs ;;

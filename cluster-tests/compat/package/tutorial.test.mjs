@@ -110,7 +110,7 @@ test("three processes", async () => {
 });
 
 test("a fleet, a deploy and a crash", async () => {
-  options.env.QUORATE_URL = run(command("npx quorate keygen").replace(/\S+$/, `127.0.0.1:${udp}`)).trim();
+  options.env.QUORATE_URL = run(command("npx quorate keygen").replace(/10\.[\d.,]+/, `127.0.0.1:${udp}`)).trim();
   run(command("npx pm2 kill"));
   run(command("npx pm2 start"));
   await nodes(3);

@@ -1,0 +1,274 @@
+// A game with movable rooms in the tools of its developers, and in trouble: `node tools.mjs DEPLOY_GAME_FOLDER [part of a name]`.
+// Each step writes a small project beside this file, so that it finds the packages. Invariant: nothing outlives its step.
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join, resolve } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Client } from "@colyseus/sdk";
+import { finish, fragile, heard, step, until } from "./harness.mjs";
+import { freePort } from "./place.mjs";
+
+const [deployFolder, only = ""] = process.argv.slice(2);
+
+// Vite's own addon would obey this variable too.
+copyFileSync(process.env.NAPI_RS_NATIVE_LIBRARY_PATH, "node_modules/quorate/quorate.linux-x64-gnu.node");
+delete process.env.NAPI_RS_NATIVE_LIBRARY_PATH;
+
+const LISTEN = `await server.listen(Number(process.env.PORT), "127.0.0.1"); console.log("listens");`;
+
+const game = ({ release = 1, create = "", options = "", last = LISTEN } = {}) => `
+  import { Room, defineRoom, defineServer, matchMaker } from "@colyseus/core";
+  import { ClusterDriver, ClusterPresence } from "quorate";
+  import { attach, movable, save } from "quorate/colyseus";
+  const presence = new ClusterPresence({ cluster: "tools", isolateTests: true });
+  class Game extends Room {
+    count = 0;
+    async onCreate(options, { restored }) {
+      this.onMessage("add", async (client) => {
+        const count = ++this.count;
+        await save(this);
+        client.send("added", { count, release: ${release} });
+      });
+      this.onMessage("break", () => { debugger; });
+      ${create}
+    }
+    onDispose() { console.log("disposed"); }
+  }
+  export const server = defineServer({
+    greet: false, presence, driver: new ClusterDriver(presence), rooms: { game: defineRoom(movable(Game)) }, ${options}
+  });
+  attach(server);
+  ${last}`;
+
+/** A project with a port, and a cluster that only its own processes are in. */
+class Project {
+  folder = resolve(mkdtempSync("project-"));
+  meeting = mkdtempSync(join(tmpdir(), "quorate-tools-"));
+  children = [];
+  rooms = [];
+
+  write(name, text) {
+    writeFileSync(join(this.folder, name), text);
+  }
+
+  /** Runs Node.js. `says` waits for a line of its output, and `ended` gives its exit code. */
+  run(words, env = {}) {
+    env = { ...process.env, PORT: this.port, QUORATE_RENDEZVOUS: this.meeting, PM2_HOME: this.meeting, ...env };
+    const child = spawn(process.execPath, words, { cwd: this.folder, env });
+    this.children.push(child);
+    Object.assign(child, { output: "", ended: once(child, "close").then(([code]) => ((child.isOver = true), code)) });
+    for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (child.output += text));
+    child.says = async (pattern) => {
+      await until(() => child.isOver || pattern.test(child.output));
+      assert.match(child.output, pattern);
+      return child;
+    };
+    return child;
+  }
+
+  async join(how = "create") {
+    const room = await new Client(`http://127.0.0.1:${this.port}`)[how]("game");
+    this.rooms.push(room);
+    return room;
+  }
+
+  async close() {
+    this.rooms.forEach(fragile);
+    await Promise.all(this.children.map((child) => (child.kill("SIGKILL"), child.ended)));
+    for (const path of [this.folder, this.meeting]) rmSync(path, { recursive: true, force: true, maxRetries: 5 });
+  }
+}
+
+async function inProject(name, check) {
+  if (!name.includes(only)) return;
+  const project = Object.assign(new Project(), { port: await freePort() });
+  await step(name, () => check(project), 180_000);
+  await project.beforeClose?.();
+  await project.close();
+}
+
+function add(room) {
+  const answer = heard(room, "added");
+  room.send("add");
+  return answer;
+}
+
+const warnings = ({ output }) => output.match(/QuorateWarning: .*/g) ?? [];
+
+await inProject("under Vite the game runs and reloads, with one line in the log", async (project) => {
+  project.write("game.mjs", game({ last: "" }));
+  project.write(
+    "vite.config.mjs",
+    `import { colyseus } from "colyseus/vite";
+    const server = { port: ${project.port}, host: "127.0.0.1" };
+    export default { cacheDir: "cache", server, plugins: [colyseus({ serverEntry: "/game.mjs" })] };`,
+  );
+  const vite = await project.run([resolve("node_modules/vite/bin/vite.js")]).says(/Server ready/);
+  assert.deepEqual(await add(await project.join()), { count: 1, release: 1 });
+  project.write("game.mjs", game({ release: 2, last: "" }));
+  await vite.says(/Server code reloaded/);
+  assert.equal((await add(await project.join())).release, 2);
+  assert.equal(warnings(vite).length, 1, vite.output);
+});
+
+await inProject("in devMode Colyseus restores a room after a restart", async (project) => {
+  project.write("game.mjs", game({ options: "devMode: true" }));
+  const first = await project.run(["game.mjs"]).says(/listens/);
+  const room = await project.join();
+  room.reconnection.minUptime = 0;
+  await add(room);
+  const back = new Promise((resolve) => room.onReconnect(resolve));
+  first.kill("SIGTERM");
+  await first.ended;
+  const second = project.run(["game.mjs"]);
+  await back;
+  assert.equal((await add(room)).release, 1);
+  assert.match(warnings(second).join("\n"), /^[^\n]*do nothing[^\n]*$/);
+});
+
+await inProject("a suite of tests ends its rooms, and the next one has none", async (project) => {
+  const last = `
+    const { boot } = await import("@colyseus/testing");
+    const first = await boot(server, ${project.port});
+    const player = await first.connectTo(await first.createRoom("game"));
+    const left = new Promise((resolve) => player.onLeave(resolve));
+    await first.shutdown();
+    console.log("left with " + (await left));
+    const second = await boot(server, ${project.port});
+    await second.createRoom("game");
+    console.log("rooms: " + (await matchMaker.query()).length);
+    await second.shutdown();`;
+  project.write("game.test.mjs", game({ last }));
+  const suite = await project.run(["game.test.mjs"]).says(/rooms: \d/);
+  assert.match(suite.output, /disposed\nleft with 4001\nrooms: 1/);
+  assert.deepEqual(warnings(suite), []);
+});
+
+await inProject("the last process saves a room for the next start, and ends one that cannot move", async (project) => {
+  project.write("game.mjs", game({ create: "if (options.isStuck) this.stuck = new WeakRef(this);" }));
+  const first = await project.run(["game.mjs"]).says(/listens/);
+  const client = new Client(`http://127.0.0.1:${project.port}`);
+  const stuck = await client.create("game", { isStuck: true });
+  const room = fragile(await project.join());
+  await add(room);
+  const left = [stuck, room].map((one) => new Promise((resolve) => one.onLeave(resolve)));
+  first.kill("SIGINT");
+  assert.equal((await Promise.all(left))[0], 4001);
+  assert.equal(await first.ended, 0);
+  assert.doesNotMatch(first.output, /finishes here/);
+  await project.run(["game.mjs"]).says(/listens/);
+  const back = fragile(await client.reconnect(room.reconnectionToken));
+  assert.deepEqual(await add(back), { count: 2, release: 1 });
+});
+
+await inProject("a room stays in a process that stands at a breakpoint", async (project) => {
+  project.write("game.mjs", game());
+  const debugged = await project.run(["--inspect=127.0.0.1:0", "game.mjs"]).says(/listens/);
+  const room = await project.join();
+  await add(room);
+  await project.run(["game.mjs"], { PORT: await freePort() }).says(/listens/);
+  const session = new WebSocket(/ws:\S+/.exec(debugged.output)[0]);
+  const events = [];
+  session.onmessage = ({ data }) => events.push(JSON.parse(data));
+  await once(session, "open");
+  session.send(JSON.stringify({ id: 1, method: "Debugger.enable" }));
+  await until(() => events.some(({ id }) => id === 1));
+  room.send("break");
+  await until(() => events.some(({ method }) => method === "Debugger.paused"));
+  // More than twice the time after which a process counts as hung.
+  await sleep(5_000);
+  session.close();
+  assert.deepEqual(await add(room), { count: 2, release: 1 });
+  assert.deepEqual(warnings(debugged), []);
+});
+
+await inProject("rooms whose onCreate waits hold no other join up", async (project) => {
+  const elsewhere = `async selectProcessIdToCreateRoom() {
+    return (await matchMaker.stats.fetchAll()).find(({ processId }) => processId !== matchMaker.processId).processId;
+  }`;
+  const last = `${LISTEN}
+    if (process.env.ASKS) {
+      await matchMaker.createRoom("game", {});
+      const createSlow = () => matchMaker.create("game", { isSlow: true });
+      for (let n = 0; n < 40; n++) createSlow();
+      setInterval(createSlow, 20);
+      await presence.hgetall("roomcount");
+      console.log(await matchMaker.joinOrCreate("game").then(() => "got a seat", (error) => "got " + error.code));
+    }`;
+  project.write("game.mjs", game({ options: elsewhere, last, create: "if (options.isSlow) await new Promise(() => {});" }));
+  // The slow rooms never come, so no deadline may end them either.
+  const env = { COLYSEUS_PRESENCE_SHORT_TIMEOUT: 600_000 };
+  await project.run(["game.mjs"], { ...env, PORT: await freePort() }).says(/listens/);
+  assert.match((await project.run(["game.mjs"], { ...env, ASKS: 1 }).says(/got /)).output, /got a seat/);
+});
+
+await inProject("a join that fails in the cluster has a status, also without attach and in the game's code", async (project) => {
+  const plain = game({ create: `await presence.set("text", "x"); await presence.hget("text", "field");` });
+  project.write("game.mjs", plain.replace("attach(server);", "").replace("movable(Game)", "Game").replace(", { restored }", ""));
+  const post = async () => {
+    const request = { method: "POST", headers: { "content-type": "application/json" }, body: "{}" };
+    const reply = await fetch(`http://127.0.0.1:${project.port}/matchmake/joinOrCreate/game`, request);
+    const { code, error } = await reply.json();
+    return [reply.status, code, error.split(" ")[0]];
+  };
+  await project.run(["game.mjs"]).says(/listens/);
+  assert.deepEqual(await post(), [500, 500, "WRONGTYPE"]);
+  const others = [];
+  for (const PORT of [await freePort(), await freePort()]) others.push(await project.run(["game.mjs"], { PORT }).says(/listens/));
+  await until(async () => {
+    const status = project.run([resolve("node_modules/quorate/bin/quorate.cjs"), "status", "--json"]);
+    return (await status.ended) === 0 && JSON.parse(status.output).voters.length === 3;
+  });
+  for (const other of others) other.kill("SIGSTOP");
+  await sleep(3_000);
+  assert.deepEqual((await post()).slice(0, 2), [503, 503]);
+});
+
+await inProject("an unknown line of Colyseus is named at the start", async (project) => {
+  const path = "node_modules/@colyseus/core/package.json";
+  const original = readFileSync(path, "utf8");
+  project.beforeClose = () => writeFileSync(path, original);
+  writeFileSync(path, JSON.stringify({ ...JSON.parse(original), version: "0.99.0" }));
+  project.write("game.mjs", game().replace("attach(server);", "").replace("movable(Game)", "Game"));
+  const server = await project.run(["game.mjs"]).says(/listens/);
+  await server.says(/QuorateWarning: quorate is made for Colyseus 0.15 to .* @colyseus\/core 0.99.0/);
+});
+
+await inProject("PM2's processes share the port, and a broken release stops at the first", async (project) => {
+  const last = `await (await import("@colyseus/tools")).listen(server);`;
+  const options = `express: (app) => void app.get("/pid", (_, reply) => reply.set("connection", "close").json(process.pid))`;
+  const release = (number, first = "") => project.write("game.mjs", first + game({ release: number, options, last }));
+  for (const name of ["ecosystem.config.cjs", "pm2-deploy.mjs"]) copyFileSync(join(deployFolder, name), join(project.folder, name));
+  const quiet = { PM2_DISCRETE_MODE: "true", PM2_DISABLE_VERSION_CHECK: "true", WATCH_SECONDS: 2 };
+  const pm2 = (...words) => project.run([resolve("node_modules/pm2/bin/pm2"), ...words], quiet).ended;
+  project.beforeClose = () => pm2("kill");
+  const deploy = async (code, pattern) => {
+    const script = project.run(["pm2-deploy.mjs", "game"], quiet);
+    assert.equal(await script.ended, code, script.output);
+    assert.match(script.output, pattern);
+  };
+  const pids = new Set();
+  release(1);
+  await pm2("start", "ecosystem.config.cjs");
+  await until(async () => pids.add(await (await fetch(`http://127.0.0.1:${project.port}/pid`)).json()).size === 2);
+  const room = await project.join();
+  await add(room);
+  release(2, `throw new Error("a setting is missing");`);
+  await deploy(1, /a setting is missing[^]*FAILED: in its trial/);
+  for (const pid of pids) process.kill(pid, 0);
+  release(3);
+  await deploy(0, /process 0 runs the new release/);
+  assert.deepEqual(await add(room), { count: 2, release: 3 });
+  // This one passes its trial, which runs outside PM2.
+  release(4, `if (process.env.pm_id) throw new Error("only in the fleet");`);
+  await deploy(1, /FAILED: the new process \d /);
+  assert.deepEqual(await add(room), { count: 3, release: 3 });
+  release(5);
+  await deploy(0, /runs the new release/);
+  assert.deepEqual(await add(room), { count: 4, release: 5 });
+});
+
+finish();
