@@ -13,7 +13,9 @@ pub enum Error {
     #[error("name of a cluster: {0}")]
     Name(#[from] ids::Error),
     /// The folder is unusable or belongs to another user. Fix it, or choose another.
-    #[error("{0}. QUORATE_RENDEZVOUS can name another folder, such as a tmpfs in a read-only container")]
+    #[error(
+        "{0}. QUORATE_RENDEZVOUS can name another folder, such as a tmpfs in a read-only container"
+    )]
     Folder(#[from] host::Error),
     /// The folder has an unrecognized file, or a restore was requested while the cluster is
     /// running. Stop all its processes before removing the file or restoring.

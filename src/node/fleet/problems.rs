@@ -27,7 +27,7 @@ const INCIDENT_RETENTION: Duration = Duration::from_secs(3600);
 /// Number of polls that must find this node starved of CPU before that is reported.
 const LATE_POLLS: u32 = 4;
 /// How long a starting node waits to learn whether its seeds refuse it.
-const REFUSAL_WAIT: Duration = Duration::from_millis(500);
+const REFUSAL_WAIT: Duration = Duration::from_secs(1);
 const REFUSAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const PROBLEMS_MAX: usize = 32;
 const SPLIT_PREFIX: &str = "a split";
@@ -68,7 +68,7 @@ impl Node {
 
     /// Resolves unless the seeds refuse this node, and otherwise once one of them accepts it.
     ///
-    /// A seed refuses within a round trip. If none has answered after half a second, this resolves
+    /// A seed refuses within a round trip. If none has answered after a second, this resolves
     /// too, because the first node of a cluster has nobody to answer it.
     ///
     /// # Cancel safety
@@ -88,7 +88,7 @@ impl Node {
                 }
                 Admission::Open | Admission::Refused(_) => {}
             }
-            let interval = if has_warned { REFUSAL_WAIT } else { REFUSAL_POLL_INTERVAL };
+            let interval = if has_warned { POLL_INTERVAL } else { REFUSAL_POLL_INTERVAL };
             tokio::time::sleep(interval).await;
         }
     }
