@@ -71,6 +71,8 @@ function createAdapter(node, given = {}) {
   // Socket.IO calls this with `new`, once for each namespace, and again whenever an adapter is set.
   return function (/** @type {import("socket.io").Namespace} */ nsp) {
     let fleet = fleets.get(nsp.server);
+    // A namespace that appears while its server closes must not start anything.
+    if (fleet?.closed && nsp.name !== "/") return new QuorateAdapter(nsp, fleet);
     if (fleet && !fleet.closed && fleet.origin === shared && isDeepStrictEqual(fleet.settings, settings)) {
       if (first) take().mark();
       // The adapter in use knows the sockets and their rooms.

@@ -25,7 +25,7 @@ const DRIFT = 0.002;
 const WINDOW_MIN = 16;
 /** A step that takes longer no longer counts, so that one silent room or process does not stop all joins. */
 const STEP_MAX_MS = 2_000;
-/** Once the oldest search has waited so long, the newest goes first: its player is the most likely to be still there. */
+/** Once the queue is so old, or keeps growing, the newest search goes first: its player is the most likely to be still there. */
 const PATIENCE_MS = 8_000;
 /** During an overload, a search waits this share of the patience. */
 const OVERLOAD_WAIT = 0.5;
@@ -219,7 +219,7 @@ class Admission {
   /** Decides about the searches that have waited long. @param {Trend} trend */
   #judge(trend) {
     const isOld = () => this.#oldestMs() > this.#patienceMs;
-    this.#isNewestFirst ||= isOld();
+    this.#isNewestFirst ||= isOld() || trend.isGrowing;
     if (!trend.isLate) {
       // If no step succeeds, the cause is an outage. The search then gets the error that says so.
       while (isOld() && performance.now() - this.#endedAt > STEP_MAX_MS) this.#waiting.shift()?.begin();
