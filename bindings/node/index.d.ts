@@ -123,7 +123,8 @@ export declare class ClusterPresence {
   hset(key: string, field: string, value: string): Promise<boolean>;
   hincrby(key: string, field: string, value: number): Promise<number>;
   hincrbyex(key: string, field: string, value: number, expireInSeconds: number): Promise<number>;
-  hget(key: string, field: string): Promise<string | null>;
+  /** Gives a string or null. Colyseus 0.15 declares only the string, so the type is left open. */
+  hget(key: string, field: string): Promise<any>;
   hgetall(key: string): Promise<{ [key: string]: string }>;
   hdel(key: string, field: string): Promise<boolean>;
   hlen(key: string): Promise<number>;
