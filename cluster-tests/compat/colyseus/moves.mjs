@@ -277,6 +277,8 @@ await play(
 await play("the only process leaves its rooms to the next one that starts", 1, {}, async (fleet, enter) => {
   const player = await enter(fleet.address, "create", "game", { name: "first" });
   await player.hears();
+  // Outside production, the last process does not wait until a new player would reconnect.
+  player.room.reconnection.minUptime = 0;
   fleet.sides[0].signal("SIGTERM");
   await fleet.sides[0].ended;
   await fleet.add();
