@@ -1,8 +1,9 @@
 // Lets joins begin only as fast as the fleet ends them. Colyseus gives a reservation two seconds and then starts the join again, up to
 // five times, so a fleet that takes every join at once ends almost none. A join begins with a search for a seat, and waits there.
 //
-// The *steps* of joins are searches, writes of listings and counts, and reservations in other processes. As many may be under way as have
-// ended within the last `TARGET_MS`, which by Little's law keeps each near that time. No step contains the game's own code, which may wait.
+// The *steps* of joins are searches, writes of listings and counts, and calls to other processes. As many may be under way as have ended
+// within the last `TARGET_MS`, which by Little's law keeps each near that time. A step that runs the game's `onCreate` may only be waiting
+// for a database, so it counts only while the event loop is late.
 //
 // Node.js accepts one connection in each turn of its event loop. When joins make the turns long, players who have a seat wait in the
 // kernel behind all who ask for one, until the seat expires. So searches also wait until that queue is empty.
@@ -31,10 +32,12 @@ const PATIENCE_MS = 8_000;
 const OVERLOAD_WAIT = 0.5;
 /** A queue keeps growing if it has grown in so many intervals in a row, each an eighth of the patience. */
 const GROWTH_INTERVALS = 3;
-/** The event loop is late if a timer is so much overdue, or the loop is busy for this share of the time. */
+/** The event loop is late if a tick is so much overdue, or the loop is busy for this share of the time. */
 const [LATE_MS, BUSY_SHARE] = [25, 0.8];
 const [WAITING_LONG, WAITING_MAX] = [4_096, 16_384];
 const TICK_MS = 100;
+/** A CPU quota stops a process for a part of every 100 ms. One timer of that length would always fire in the other part. */
+const TICK_PARTS = 5;
 const REQUESTS = "http.server.request.start";
 /** So many turns in a row that each accept a connection show a queue in the kernel. */
 const BACKLOG_TURNS = 3;
@@ -71,6 +74,8 @@ let backlog;
 class Trend {
   /** Whether a player has closed its request for a seat before the answer. */
   hasHangUps = false;
+  /** Whether the last tick was on time. */
+  isCalm = true;
   #onRequest = (/** @type {any} */ { request, response }) => {
     if (request.url?.includes("/matchmake/"))
       response.once("close", () => (this.hasHangUps ||= !response.writableEnded));
@@ -102,9 +107,10 @@ class Trend {
   async observe(length) {
     const due = performance.now() + TICK_MS;
     const before = performance.eventLoopUtilization?.();
-    await sleep(TICK_MS, undefined, { ref: true });
+    for (let part = 0; part < TICK_PARTS; part++) await sleep(TICK_MS / TICK_PARTS, undefined, { ref: true });
     const at = performance.now();
-    if (at - due > LATE_MS || performance.eventLoopUtilization?.(before).utilization > BUSY_SHARE) this.#lateAt = at;
+    this.isCalm = !(at - due > LATE_MS || performance.eventLoopUtilization?.(before).utilization > BUSY_SHARE);
+    if (!this.isCalm) this.#lateAt = at;
     if (at - this.#sample.at < this.#intervalMs) return;
     this.#growths = length() > this.#sample.length ? this.#growths + 1 : 0;
     this.#sample = { length: length(), at };
@@ -114,7 +120,7 @@ class Trend {
 /** @typedef {{ since: number, begin: () => void, reject: (error: Error) => void }} Waiter */
 
 class Admission {
-  /** When each step under way began, the oldest first. @type {Map<unknown, number>} */
+  /** The steps under way, the oldest first. @type {Map<unknown, { since: number, mayWait: boolean }>} */
   #steps = new Map();
   /** @type {Waiter[]} */
   #waiting = [];
@@ -158,9 +164,9 @@ class Admission {
     return step;
   }
 
-  /** @param {unknown} step */
-  begin(step) {
-    this.#steps.set(step, performance.now());
+  /** @param {unknown} step @param {boolean} [mayWait] whether it runs code of the game */
+  begin(step, mayWait = false) {
+    this.#steps.set(step, { since: performance.now(), mayWait });
   }
 
   /** Does nothing for an unknown step. @param {unknown} step @param {boolean} hasSucceeded */
@@ -236,10 +242,9 @@ class Admission {
     for (this.#isTicking = true; this.#waiting.length > 0; release()) {
       await trend.observe(() => this.#waiting.length);
       this.#judge(trend);
-      for (const [step, begin] of this.#steps) {
-        if (performance.now() - begin < STEP_MAX_MS) break;
-        this.#steps.delete(step);
-      }
+      const now = performance.now();
+      for (const [step, { since, mayWait }] of this.#steps)
+        if (now - since >= STEP_MAX_MS || (mayWait && trend.isCalm)) this.#steps.delete(step);
     }
     trend.close();
     backlog?.listeners.delete(release);

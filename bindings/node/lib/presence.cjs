@@ -26,8 +26,8 @@ const [EXACT_CHOICE_MAX, SAMPLE_SIZE] = [100, 32];
 /** Returns whether the caller is Colyseus' default choice of a process for a new room, which needs only one row of the counts. */
 const isChoosingProcess = () => /selectProcessIdToCreateRoom \(.*@colyseus[\\/]core[\\/]/.test(new Error().stack);
 
-/** Returns whether a message is a remote call that reserves a seat. One that creates a room is no measure of load: `onCreate` may wait. */
-const isJoinStep = (data) => Array.isArray(data) && typeof data[1] === "string" && data[0] === "_reserveSeat";
+/** Returns whether a message is a remote call that reserves a seat or, without a method, creates a room. */
+const isJoinStep = (data) => Array.isArray(data) && typeof data[1] === "string" && (data[0] === "_reserveSeat" || data[0] === undefined);
 
 /** The keys by which Colyseus 0.15 and early 0.16 count rooms and joins, and queue the joins that wait for a new room. */
 const OLD_COUNTS = /^(roomcount$|c:|ch:|l:)/;
@@ -108,7 +108,7 @@ class ClusterPresence extends Leaderboard {
   async publish(topic, data) {
     if (topic === LOBBY) this.lobby.published(data);
     // The step lasts until its reply comes, or until Colyseus stops listening for it.
-    if (isJoinStep(data) && this.subscriptions.listenerCount(`ipc:${data[1]}`) > 0) this.handle.shared.admission.begin(`ipc:${data[1]}`);
+    if (isJoinStep(data) && this.subscriptions.listenerCount(`ipc:${data[1]}`) > 0) this.handle.shared.admission.begin(`ipc:${data[1]}`, data[0] === undefined);
     checkReply(topic, data);
     return this.handle.publish(topic, JSON.stringify(data === undefined ? false : data)).then(() => {});
   }
