@@ -243,8 +243,10 @@ class Admission {
       await trend.observe(() => this.#waiting.length);
       this.#judge(trend);
       const now = performance.now();
+      // Even an overloaded process has a tick on time now and then.
+      const isIdle = trend.isCalm && !(this.#isNewestFirst && trend.isLate);
       for (const [step, { since, mayWait }] of this.#steps)
-        if (now - since >= STEP_MAX_MS || (mayWait && trend.isCalm)) this.#steps.delete(step);
+        if (now - since >= STEP_MAX_MS || (mayWait && isIdle)) this.#steps.delete(step);
     }
     trend.close();
     backlog?.listeners.delete(release);
