@@ -46,10 +46,18 @@ async function tryRelease(app) {
   const folder = mkdtempSync(join(tmpdir(), "trial-"));
   const apart = { PORT: await freePort(), NODE_APP_INSTANCE: 0, QUORATE_URL: "", QUORATE_RENDEZVOUS: folder };
   const interpreter = app.exec_interpreter === "node" ? process.execPath : app.exec_interpreter;
-  const words = [interpreter === "none" ? [] : [interpreter, app.node_args ?? []], app.pm_exec_path, app.args ?? []].flat(2);
+  const words = [
+    interpreter === "none" ? [] : [interpreter, app.node_args ?? []],
+    app.pm_exec_path,
+    app.args ?? [],
+  ].flat(2);
   const NODE_OPTIONS = `${app.env.NODE_OPTIONS ?? ""} --import=data:text/javascript,${encodeURIComponent(ANY_PORT)}`;
   const env = { ...app.env, ...apart, NODE_OPTIONS };
-  const child = spawn(words[0], words.slice(1), { cwd: app.pm_cwd, env, stdio: ["ignore", "inherit", "inherit", "ipc"] });
+  const child = spawn(words[0], words.slice(1), {
+    cwd: app.pm_cwd,
+    env,
+    stdio: ["ignore", "inherit", "inherit", "ipc"],
+  });
   const ended = once(child, "exit").then(([code, signal]) => `has ended with ${signal ?? `code ${code}`}`, String);
   const ready = new Promise((resolve) => child.on("message", (message) => message === "ready" && resolve()));
   const timeout = app.listen_timeout ?? LISTEN_TIMEOUT_MS;

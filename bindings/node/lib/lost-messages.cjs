@@ -47,7 +47,8 @@ class LostMessages {
   #warn(cause, count) {
     if (count === null && performance.now() - this.#warnedAt < QUIET_MS) return;
     if (count === null) this.#warnedAt = performance.now();
-    const loss = count === null ? "an unknown number of messages to this process may be" : `${count} messages to this process are`;
+    const loss =
+      count === null ? "an unknown number of messages to this process may be" : `${count} messages to this process are`;
     process.emitWarning([`${loss} lost (${cause})`, REMEDIES[cause] ?? []].flat().join(". "), "QuorateWarning");
   }
 }

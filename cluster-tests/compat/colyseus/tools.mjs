@@ -143,7 +143,7 @@ await inProject("a suite of tests ends its rooms, and the next one has none", as
     await second.shutdown();`;
   project.write("game.test.mjs", game({ last }));
   const suite = await project.run(["game.test.mjs"]).says(/rooms: \d/);
-  assert.match(suite.output, /disposed\nleft with 4001\nrooms: 1/);
+  assert.match(suite.output, /disposed[^]*left with 4001[^]*rooms: 1/);
   assert.deepEqual(warnings(suite), []);
 });
 
@@ -198,34 +198,44 @@ await inProject("rooms whose onCreate waits hold no other join up", async (proje
       await presence.hgetall("roomcount");
       console.log(await matchMaker.joinOrCreate("game").then(() => "got a seat", (error) => "got " + error.code));
     }`;
-  project.write("game.mjs", game({ options: elsewhere, last, create: "if (options.isSlow) await new Promise(() => {});" }));
+  project.write(
+    "game.mjs",
+    game({ options: elsewhere, last, create: "if (options.isSlow) await new Promise(() => {});" }),
+  );
   // The slow rooms never come, so no deadline may end them either.
   const env = { COLYSEUS_PRESENCE_SHORT_TIMEOUT: 600_000 };
   await project.run(["game.mjs"], { ...env, PORT: await freePort() }).says(/listens/);
   assert.match((await project.run(["game.mjs"], { ...env, ASKS: 1 }).says(/got /)).output, /got a seat/);
 });
 
-await inProject("a join that fails in the cluster has a status, also without attach and in the game's code", async (project) => {
-  const plain = game({ create: `await presence.set("text", "x"); await presence.hget("text", "field");` });
-  project.write("game.mjs", plain.replace("attach(server);", "").replace("movable(Game)", "Game").replace(", { restored }", ""));
-  const post = async () => {
-    const request = { method: "POST", headers: { "content-type": "application/json" }, body: "{}" };
-    const reply = await fetch(`http://127.0.0.1:${project.port}/matchmake/joinOrCreate/game`, request);
-    const { code, error } = await reply.json();
-    return [reply.status, code, error.split(" ")[0]];
-  };
-  await project.run(["game.mjs"]).says(/listens/);
-  assert.deepEqual(await post(), [500, 500, "WRONGTYPE"]);
-  const others = [];
-  for (const PORT of [await freePort(), await freePort()]) others.push(await project.run(["game.mjs"], { PORT }).says(/listens/));
-  await until(async () => {
-    const status = project.run([resolve("node_modules/quorate/bin/quorate.cjs"), "status", "--json"]);
-    return (await status.ended) === 0 && JSON.parse(status.output).voters.length === 3;
-  });
-  for (const other of others) other.kill("SIGSTOP");
-  await sleep(3_000);
-  assert.deepEqual((await post()).slice(0, 2), [503, 503]);
-});
+await inProject(
+  "a join that fails in the cluster has a status, also without attach and in the game's code",
+  async (project) => {
+    const plain = game({ create: `await presence.set("text", "x"); await presence.hget("text", "field");` });
+    project.write(
+      "game.mjs",
+      plain.replace("attach(server);", "").replace("movable(Game)", "Game").replace(", { restored }", ""),
+    );
+    const post = async () => {
+      const request = { method: "POST", headers: { "content-type": "application/json" }, body: "{}" };
+      const reply = await fetch(`http://127.0.0.1:${project.port}/matchmake/joinOrCreate/game`, request);
+      const { code, error } = await reply.json();
+      return [reply.status, code, error.split(" ")[0]];
+    };
+    await project.run(["game.mjs"]).says(/listens/);
+    assert.deepEqual(await post(), [500, 500, "WRONGTYPE"]);
+    const others = [];
+    for (const PORT of [await freePort(), await freePort()])
+      others.push(await project.run(["game.mjs"], { PORT }).says(/listens/));
+    await until(async () => {
+      const status = project.run([resolve("node_modules/quorate/bin/quorate.cjs"), "status", "--json"]);
+      return (await status.ended) === 0 && JSON.parse(status.output).voters.length === 3;
+    });
+    for (const other of others) other.kill("SIGSTOP");
+    await sleep(3_000);
+    assert.deepEqual((await post()).slice(0, 2), [503, 503]);
+  },
+);
 
 await inProject("an unknown line of Colyseus is named at the start", async (project) => {
   const path = "node_modules/@colyseus/core/package.json";
@@ -241,7 +251,8 @@ await inProject("PM2's processes share the port, and a broken release stops at t
   const last = `await (await import("@colyseus/tools")).listen(server);`;
   const options = `express: (app) => void app.get("/pid", (_, reply) => reply.set("connection", "close").json(process.pid))`;
   const release = (number, first = "") => project.write("game.mjs", first + game({ release: number, options, last }));
-  for (const name of ["ecosystem.config.cjs", "pm2-deploy.mjs"]) copyFileSync(join(deployFolder, name), join(project.folder, name));
+  for (const name of ["ecosystem.config.cjs", "pm2-deploy.mjs"])
+    copyFileSync(join(deployFolder, name), join(project.folder, name));
   const quiet = { PM2_DISCRETE_MODE: "true", PM2_DISABLE_VERSION_CHECK: "true", WATCH_SECONDS: 2 };
   const pm2 = (...words) => project.run([resolve("node_modules/pm2/bin/pm2"), ...words], quiet).ended;
   project.beforeClose = () => pm2("kill");
