@@ -160,7 +160,8 @@ await inProject("the last process saves a room for the next start, and ends one 
   assert.equal(await first.ended, 0);
   assert.doesNotMatch(first.output, /finishes here/);
   await project.run(["game.mjs"]).says(/listens/);
-  const back = fragile(await client.reconnect(room.reconnectionToken));
+  // The process restores its rooms after it has begun to listen.
+  const back = fragile(await until(() => client.reconnect(room.reconnectionToken).catch(() => undefined)));
   assert.deepEqual(await add(back), { count: 2, release: 1 });
 });
 
