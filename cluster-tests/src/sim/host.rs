@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use super::invariants::Witnesses;
 use super::local_rendezvous::{self, JoinResult};
 use super::processor::Processor;
+use super::threads;
 use super::view::HostView;
 use crate::harness::failure::Failure;
 
@@ -128,11 +129,9 @@ impl Host {
         assemble: impl AsyncFnOnce(Parts) -> Result<(Node, Option<JoinResult>), Failure>,
     ) -> Result<(), Failure> {
         let has_threads = Arc::clone(&self.has_threads);
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .on_thread_start(move || has_threads.store(true, Ordering::Relaxed))
-            .build()?;
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        threads::take_turns(&mut builder, move || has_threads.store(true, Ordering::Relaxed));
+        let runtime = builder.enable_time().start_paused(true).build()?;
         let skew = Arc::clone(&self.skew);
         let socket = Socket::Simulated(self.processor.meter(network.socket(self.address)));
         let disk = self.disk.clone().map(|disk| -> Arc<dyn Disk> { Arc::new(disk) });

@@ -1,8 +1,7 @@
 //! Simulated processes that share a rendezvous folder, whose journals survive killing all of them.
 //!
-//! Real threads write real files. The paused clock waits for them, so they take no virtual time,
-//! but their order is not deterministic; only scenarios use this. As in a game, clients start only
-//! after the rendezvous has finished.
+//! Real threads write real files. The paused clock waits for them, so they take no virtual time.
+//! Only scenarios use this. As in a game, clients start only after the rendezvous has finished.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};

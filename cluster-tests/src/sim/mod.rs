@@ -28,6 +28,7 @@ pub mod scenario;
 pub mod seeds;
 pub mod settle;
 pub mod setup;
+mod threads;
 pub mod view;
 pub mod world;
 

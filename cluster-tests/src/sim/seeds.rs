@@ -48,7 +48,7 @@ pub struct SimArgs {
     #[arg(long)]
     fleet: bool,
     /// Fleets whose machines restart with their folders; with --scenarios, the named plans
-    #[arg(long, conflicts_with_all = ["fleet", "twice", "seconds"])]
+    #[arg(long, conflicts_with_all = ["fleet", "seconds"])]
     restarts: bool,
     /// With --restarts: every order of stops and starts, or the sample that --seeds selects
     #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "from", "count"])]
@@ -56,6 +56,10 @@ pub struct SimArgs {
     /// With --restarts: fleets that lack processor time, and are cut, stalled or starved
     #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "orders"])]
     overloads: bool,
+    /// With --restarts: only these plans
+    #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "orders", "overloads"])]
+    #[arg(value_delimiter = ',', value_name = "NAMES")]
+    plans: Vec<String>,
     /// Light nodes in every seed; with --restarts --scenarios, the named plans that have them
     #[arg(long)]
     light: bool,
@@ -152,7 +156,9 @@ pub async fn run(args: &SimArgs) -> Outcome<ExitCode> {
     let mut jobs: Box<dyn Iterator<Item = Job>> =
         Box::new(seeds.clone().map(move |seed| Job::Seed { seed, seconds, is_fleet, is_light }));
     if args.restarts {
-        let names = if args.scenarios {
+        let names = if !args.plans.is_empty() {
+            args.plans.clone()
+        } else if args.scenarios {
             restarts::named_plans(is_light)
         } else if args.overloads {
             restarts::overload_plans(seeds)

@@ -7,16 +7,20 @@
 //! Until [`seed`] and [`set_clocks`] are called, all three forward to the system. Afterwards, a
 //! thread's values depend only on the seed and on its own earlier calls, never on other threads or
 //! programs. Calls to one symbol do not affect the results of another.
+//!
+//! It also overrides `write`, so that [`set_disk_full`] reaches code that uses real files.
 #![cfg(target_os = "linux")]
 
 use std::cell::Cell;
 use std::ffi::{CStr, c_int, c_long, c_void};
 use std::ptr::null_mut;
-use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Initial generator state of threads that did not call [`seed`]. Zero until seeded.
 static DEFAULT_STATE: AtomicU64 = AtomicU64::new(0);
+
+static IS_DISK_FULL: AtomicBool = AtomicBool::new(false);
 
 /// Separates the random stream of `syscall` from that of `getrandom`.
 const SYSCALL_SALT: u64 = 0x6a09_e667_f3bc_c908;
@@ -42,6 +46,12 @@ pub fn seed(seed: u64) {
 /// `monotonic` from boot.
 pub fn set_clocks(wall: Duration, monotonic: Duration) {
     CLOCKS.set(Some((wall, monotonic)));
+}
+
+/// Makes writes to regular files fail with `ENOSPC` on all threads, or succeed again. Standard
+/// output and standard error are exempt.
+pub fn set_disk_full(is_full: bool) {
+    IS_DISK_FULL.store(is_full, Ordering::SeqCst);
 }
 
 /// SplitMix64's output function (Steele, Lea, Flood 2014).
@@ -149,6 +159,35 @@ pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::
     time.tv_sec = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     time.tv_nsec = now.subsec_nanos().into();
     0
+}
+
+#[expect(unsafe_code, reason = "a C function is called")]
+fn is_regular_file(descriptor: c_int) -> bool {
+    // SAFETY: zero bytes are a valid `stat`, and `fstat` writes only to that structure.
+    unsafe {
+        let mut status: libc::stat = std::mem::zeroed();
+        libc::fstat(descriptor, &raw mut status) == 0
+            && status.st_mode & libc::S_IFMT == libc::S_IFREG
+    }
+}
+
+/// Writes as write(2) does, unless the disk is full.
+///
+/// # Safety
+/// `buffer` must be valid for reads of `length` bytes.
+#[expect(unsafe_code, reason = "a C symbol is defined, and C's error number set")]
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn write(descriptor: c_int, buffer: *const c_void, length: usize) -> isize {
+    let is_full = IS_DISK_FULL.load(Ordering::SeqCst) && descriptor > libc::STDERR_FILENO;
+    if is_full && is_regular_file(descriptor) {
+        // SAFETY: the C library returns a valid pointer to this thread's error number.
+        unsafe { *libc::__errno_location() = libc::ENOSPC };
+        return -1;
+    }
+    // SAFETY: the caller guarantees a valid buffer, which is all the kernel requires.
+    let written =
+        unsafe { real_syscall()(libc::SYS_write, c_long::from(descriptor), buffer, length) };
+    isize::try_from(written).unwrap_or(-1)
 }
 
 /// Forwards to syscall(2), except for getrandom(2) once seeded. The C function is variadic, but

@@ -168,8 +168,8 @@ impl World {
         }
     }
 
-    /// Returns when the first cut ended between host `number` and an earlier member of `node`'s
-    /// cluster. That is at most the time when `node` joined, and zero without such a cut.
+    /// Returns until when host `number` was cut off from all earlier members of `node`'s cluster.
+    /// That is at most the time when `node` joined, and zero if one of them was never cut off.
     fn hidden_until(&self, number: usize, node: NodeId) -> Duration {
         let monitor = &self.fleet.monitor;
         let Some(member) = monitor.processes.get(&node) else { return Duration::ZERO };
@@ -177,7 +177,7 @@ impl World {
             let info = monitor.processes.get(&host.node()?.id())?;
             let is_earlier = info.history == member.history && info.joined < member.joined;
             let pair = (number.min(host.number), number.max(host.number));
-            monitor.last_cut.get(&pair).copied().filter(|_| is_earlier)
+            is_earlier.then(|| monitor.last_cut.get(&pair).copied().unwrap_or_default())
         });
         visible_since.min().min(member.joined).unwrap_or_default()
     }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::excuses::{self, Excuse};
+use super::machines::SLOTS;
 
 /// A part of the state. The number is that of the round that wrote it, except for the counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,7 +29,7 @@ pub(super) enum Item {
 pub(super) enum Holder {
     /// The folders of the machine of a voter.
     Machine(usize),
-    /// The memory of a process without a vote.
+    /// The memory of a process without a vote, or with a full disk.
     Process(usize),
 }
 
@@ -38,10 +39,19 @@ pub(super) struct Round {
     /// Start time on the checker's logical clock; unique per round.
     pub(super) number: u64,
     pub(super) machine: usize,
+    process: usize,
     /// `None` for a light node.
     pub(super) holder: Option<Holder>,
     /// Whether the node served under [`Excuse::EmptyMachineAlone`].
     pub(super) is_isolated: bool,
+}
+
+/// The voters that a node knew of.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Voters {
+    pub(super) count: usize,
+    /// The processes among them that have run and held a copy ever since.
+    pub(super) running: BTreeSet<usize>,
 }
 
 /// An acknowledged write.
@@ -50,9 +60,12 @@ pub(super) struct Write {
     pub(super) item: Item,
     pub(super) round: Round,
     pub(super) copies: BTreeSet<Holder>,
-    /// Whether any machine has lost its folders since the write.
+    pub(super) voters: Voters,
+    /// Whether any folder was lost since the write, other than that of a pod that left in order.
     pub(super) any_folder_lost: bool,
-    is_delete: bool,
+    /// Whether any disk was full when the write was acknowledged.
+    pub(super) was_disk_full: bool,
+    pub(super) is_delete: bool,
     acknowledged: u64,
 }
 
@@ -71,6 +84,13 @@ pub(super) struct Checker {
     pub(super) writes: Vec<Write>,
     /// Keys that had not been carried over yet at the last read.
     pub(super) uncarried: Vec<Item>,
+    /// The voters of the node of each process, when its last client began.
+    pub(super) voters: BTreeMap<usize, Voters>,
+    pub(super) is_any_disk_full: bool,
+    /// Whether a node has reported that the fleet may have gone back to an older state.
+    pub(super) is_rollback_reported: bool,
+    /// The names and contents of the files in which merges have saved conflicts.
+    pub(super) conflict_files: BTreeMap<String, String>,
     pub(super) excused: BTreeSet<Excuse>,
     pub(super) finding: Option<String>,
     clock: u64,
@@ -99,16 +119,16 @@ impl Checker {
     }
 
     /// Begins a round.
-    pub(super) const fn begin(&mut self, machine: usize, holder: Option<Holder>) -> Round {
+    pub(super) const fn begin(&mut self, process: usize, holder: Option<Holder>) -> Round {
         self.clock += 1;
-        Round { number: self.clock, machine, holder, is_isolated: false }
+        Round { number: self.clock, machine: process / SLOTS, process, holder, is_isolated: false }
     }
 
     /// Records an acknowledged write.
     pub(super) fn acknowledge(&mut self, round: Round, item: Item, is_delete: bool) {
         if matches!(item, Item::Counter(_)) && !round.is_isolated {
             let earlier = self.writes.iter().rfind(|it| it.item == item && !it.round.is_isolated);
-            match earlier.map(excuses::for_loss) {
+            match earlier.map(|it| excuses::for_loss(self, it)) {
                 Some(None) => {
                     self.report(format!("machine {} gives {item:?} again", round.machine))
                 }
@@ -120,7 +140,9 @@ impl Checker {
             item,
             round,
             copies,
+            voters: self.voters.get(&round.process).cloned().unwrap_or_default(),
             any_folder_lost: false,
+            was_disk_full: self.is_any_disk_full,
             is_delete,
             acknowledged,
         });
@@ -130,12 +152,24 @@ impl Checker {
     pub(super) fn destroy(&mut self, holder: Holder) {
         for write in &mut self.writes {
             write.copies.remove(&holder);
-            write.any_folder_lost |= matches!(holder, Holder::Machine(_));
         }
-        if let Holder::Machine(machine) = holder {
-            self.established.remove(&machine);
-            self.alone.remove(&machine);
+        match holder {
+            Holder::Machine(machine) => {
+                self.established.remove(&machine);
+                self.alone.remove(&machine);
+            }
+            Holder::Process(process) => {
+                let of_writes = self.writes.iter_mut().map(|it| &mut it.voters);
+                for voters in of_writes.chain(self.voters.values_mut()) {
+                    voters.running.remove(&process);
+                }
+            }
         }
+    }
+
+    /// Records that a folder is gone whose processes had no chance to hand over.
+    pub(super) fn record_lost_folder(&mut self) {
+        self.writes.iter_mut().for_each(|write| write.any_folder_lost = true);
     }
 
     /// Checks the read of a round. It covers only keys, unless it `is_last`.
@@ -158,7 +192,7 @@ impl Checker {
             if !(is_last || write.item.is_key()) || self.is_in_effect(write, seen) {
                 continue;
             }
-            if let Some(excuse) = excuses::for_loss(write) {
+            if let Some(excuse) = excuses::for_loss(self, write) {
                 self.excused.insert(excuse);
             } else if write.round.is_isolated && !is_last {
                 self.uncarried.push(write.item);
@@ -191,6 +225,9 @@ impl Checker {
         match write.item {
             item if write.is_delete => !seen.contains(&item),
             Item::Counter(_) => seen.range(write.item..=Item::Counter(u64::MAX)).next().is_some(),
+            Item::Setting(_) if write.round.is_isolated => {
+                seen.range(write.item..=Item::Setting(u64::MAX)).next().is_some()
+            }
             Item::Setting(_) => {
                 seen.range(Item::Setting(1)..=Item::Setting(u64::MAX)).any(|value| {
                     let source = self.writes.iter().find(|it| it.item == *value);

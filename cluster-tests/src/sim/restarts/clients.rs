@@ -13,6 +13,8 @@ use quorate::node::status::State;
 use tokio::time::{Instant, sleep};
 
 use super::checker::{Holder, Item, Round, SharedChecker};
+use super::machines::SLOTS;
+use super::pods::BYTES_PER_MEGABYTE;
 use crate::sim::clients::level3::request;
 
 /// How long a ready node may leave a client without an answer.
@@ -33,6 +35,8 @@ pub(super) enum Work {
     WriteAll,
     /// Reads and writes keys without a pause.
     Load,
+    /// Writes keys that stand for this many megabytes.
+    Ballast(u32),
     /// Reads everything. This deletes the users, because a node has no call that lists them.
     FinalRead,
 }
@@ -41,7 +45,7 @@ pub(super) enum Work {
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) node: Node,
-    pub(super) machine: usize,
+    pub(super) process: usize,
     pub(super) holder: Option<Holder>,
     pub(super) checker: SharedChecker,
 }
@@ -59,7 +63,7 @@ impl Client {
             }
             let text = format!(
                 "machine {} is ready, but serves no {work:?} for {REPLY_TIMEOUT:?}",
-                self.machine
+                self.process / SLOTS
             );
             self.checker.lock().report(text);
         };
@@ -80,7 +84,12 @@ impl Client {
     }
 
     async fn round(&self, work: Work) -> Option<()> {
-        let mut round = self.checker.lock().begin(self.machine, self.holder);
+        if let Work::Ballast(megabytes) = work {
+            let value = "x".repeat(10 * BYTES_PER_MEGABYTE);
+            let set = |number| request(["SET", &format!("ballast-{number}"), &value]);
+            return self.execute((0..megabytes / 10).map(set).collect()).await.map(drop);
+        }
+        let mut round = self.checker.lock().begin(self.process, self.holder);
         let mut seen = self.read_keys().await?;
         if work == Work::FinalRead {
             self.read_others(&mut seen).await?;

@@ -1,6 +1,6 @@
 //! The exceptions to the durability guarantee that the checker accepts, and their conditions.
 //!
-//! Conditions depend only on client observations and machine faults.
+//! Conditions depend only on what clients and operators see, and on machine faults.
 
 use super::checker::{Checker, Item, Write};
 
@@ -8,15 +8,20 @@ use super::checker::{Checker, Item, Write};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Excuse {
     /// No copy of the write remains. A folder was destroyed after the write, every voter that
-    /// served it has lost its folder, and every other process that served it has ended.
+    /// served it has lost its folder, every other process that served it has ended, and so have
+    /// half of its voters. The folder of a pod that has left in order excuses nothing.
     EveryCopyDestroyed,
+    /// The same, but a disk was full when the write was acknowledged, and the processes ended
+    /// before they could journal it. A node must report that the fleet has gone back.
+    DiskFull,
     /// A machine serves an empty state because it cannot distinguish its start from the fleet's
     /// first. It never stored the fleet's state, and it reached no machine that has it. Its URL
     /// lists addresses, or a name that lists no such machine. The fleet's state must still win in
     /// full.
     EmptyMachineAlone,
-    /// A write to an isolated empty machine is discarded because the fleet's state wins. New keys
-    /// cannot conflict, so they must still be carried over.
+    /// A write to an isolated empty machine conflicts with the fleet's state, and a file has it.
+    /// That covers the counter, the setting, and the deletion of a key. New keys, users, functions
+    /// and claims cannot conflict, so they must be carried over.
     SetAsideAfterYielding,
     /// The fleet waits for `recover` because a machine that may have a newer state never returns.
     /// This does not cover a machine that left a healthy fleet cleanly, and it excuses no loss.
@@ -35,12 +40,29 @@ pub(super) enum Excuse {
 }
 
 /// Returns the excuse for an acknowledged write that has no effect any more.
-pub(super) fn for_loss(write: &Write) -> Option<Excuse> {
-    if write.any_folder_lost && write.copies.is_empty() {
-        return Some(Excuse::EveryCopyDestroyed);
+pub(super) fn for_loss(checker: &Checker, write: &Write) -> Option<Excuse> {
+    let has_majority = write.voters.running.len() > write.voters.count / 2;
+    let is_destroyed = write.copies.is_empty() && !has_majority;
+    if is_destroyed && write.any_folder_lost {
+        Some(Excuse::EveryCopyDestroyed)
+    } else if is_destroyed && write.was_disk_full {
+        Some(Excuse::DiskFull)
+    } else {
+        (write.round.is_isolated && is_set_aside(checker, write))
+            .then_some(Excuse::SetAsideAfterYielding)
     }
-    (write.round.is_isolated && !matches!(write.item, Item::Key(_)))
-        .then_some(Excuse::SetAsideAfterYielding)
+}
+
+/// Returns `true` if `write` may conflict with the fleet's state, and a merge has saved it.
+fn is_set_aside(checker: &Checker, write: &Write) -> bool {
+    let (extension, text) = match write.item {
+        Item::Counter(_) => (".rdb", "counter".to_owned()),
+        Item::Setting(_) => (".txt", "QUORATE.SET key_max ".to_owned()),
+        Item::Token(number) if write.is_delete => (".txt", format!("DEL \"token-{number}\"")),
+        _ => return false,
+    };
+    let mut files = checker.conflict_files.iter();
+    files.any(|(name, content)| name.ends_with(extension) && content.contains(&text))
 }
 
 /// Returns the excuse for a machine that serves nothing of the fleet's state.

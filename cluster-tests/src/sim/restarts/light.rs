@@ -12,6 +12,7 @@ use quorate::storage::Survival;
 use super::checker::Holder;
 use super::machines::{Fleet, SLOTS};
 use super::plan::{Plan, Step};
+use super::pods;
 use super::steps::{POLL_INTERVAL, SETTLE_TIMEOUT};
 use crate::harness::failure::{Outcome, ensure};
 use crate::harness::rng::Rng;
@@ -89,7 +90,7 @@ pub(super) fn named() -> Vec<(&'static str, Plan)> {
             .then([Role(StartLightMachines), Wait(15_000)])
             .then([Role(Refill)])
     };
-    vec![
+    let mut plans = vec![
         (
             "all-replicas-leave",
             fleet(4, 2, Some(3))
@@ -107,7 +108,16 @@ pub(super) fn named() -> Vec<(&'static str, Plan)> {
         ("light-machines-first-after-a-stop", full_stop(Stop)),
         ("light-machines-first-after-a-kill", full_stop(Kill)),
         ("cold-start-of-thirty", fleet(6, 5, None).then(undisturbed())),
-    ]
+    ];
+    plans.extend(pods::named());
+    plans
+}
+
+impl Light {
+    /// Returns the layout with one process on each machine.
+    pub(super) const fn one_process(replicas: Option<usize>) -> Self {
+        Self { processes: 1, replicas, has_never: false }
+    }
 }
 
 impl Plan {
@@ -192,8 +202,11 @@ impl Fleet {
 
     /// Returns `true` if a process has a data folder, or votes beside one that has.
     fn needs_copy(&self, process: usize) -> bool {
-        let votes = self.hosts[&process].status().is_some_and(|it| it.voters.contains(&it.node.id));
-        self.plan.has_disk(process) || votes && !self.plan.durable.is_empty()
+        self.plan.has_disk(process) || self.votes(process) && !self.plan.durable.is_empty()
+    }
+
+    pub(super) fn votes(&self, process: usize) -> bool {
+        self.hosts[&process].status().is_some_and(|it| it.voters.contains(&it.node.id))
     }
 
     fn await_light(&mut self) -> Outcome {

@@ -24,7 +24,6 @@ use super::plan::Plan;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::rng::Rng;
 use crate::sim::host::{EPOCH, Host};
-use crate::sim::node_log;
 use crate::sim::world::INITIAL_UPTIME;
 
 /// The length of a step, which is also the round trip between two processes.
@@ -53,6 +52,10 @@ pub(super) struct Fleet {
     pub(super) recovered: Option<usize>,
     pub(super) is_verbose: bool,
     pub(super) role_log: RoleLog,
+    /// The disks that have been full, and since when they have room again.
+    pub(super) full_disks: BTreeMap<usize, Option<Duration>>,
+    /// How long it takes to send the state to another node.
+    pub(super) copy_time: Duration,
     any_removed: bool,
     locks: Vec<MemoryHost>,
     root: PathBuf,
@@ -74,6 +77,7 @@ impl Fleet {
         checker.lock().uses_dns = plan.uses_dns;
         checker.lock().worker = plan.worker;
         seeded::set_clocks(Duration::from_millis(EPOCH), INITIAL_UPTIME);
+        let boots: Vec<_> = (0..plan.machines).map(|_| rng.next()).collect();
         Self {
             now: Duration::ZERO,
             network,
@@ -85,9 +89,13 @@ impl Fleet {
             may_wait: None,
             recovered: None,
             role_log: RoleLog::default(),
+            full_disks: BTreeMap::new(),
+            copy_time: Duration::ZERO,
             any_removed: false,
             is_verbose,
-            locks: (0..plan.machines).map(|_| MemoryHost::booted(rng.next())).collect(),
+            locks: (0..plan.machines)
+                .map(|it| MemoryHost::booted(boots[plan.kernel_of(it)]))
+                .collect(),
             root: root.to_owned(),
             rng,
             plan,
@@ -103,7 +111,7 @@ impl Fleet {
         self.hosts.values().filter(|host| host.is_alive()).map(|host| host.number)
     }
 
-    fn folder(&self, machine: usize) -> PathBuf {
+    pub(super) fn folder(&self, machine: usize) -> PathBuf {
         self.root.join(format!("machine-{machine}"))
     }
 
@@ -122,6 +130,7 @@ impl Fleet {
     pub(super) fn start(&mut self, process: usize) -> Outcome {
         let machine = process / SLOTS;
         let (folder, url) = (self.folder(machine), self.url(process)?);
+        self.switch_to(process);
         let Some(host) = self.hosts.get_mut(&process).filter(|host| !host.is_alive()) else {
             return Ok(());
         };
@@ -141,7 +150,6 @@ impl Fleet {
         config.node.host = Some(format!("machine-{machine}"));
         config.node.data_dir = host.disk().map(|_| folder.join(format!("data-{process}")));
         fs::create_dir_all(config.node.data_dir.as_ref().unwrap_or(&folder))?;
-        node_log::set_current_host(self.now, process);
         let (locks, rng_seed) = (&self.locks[machine], self.rng.bytes());
         host.start_with(&self.network, locks, self.now, rng_seed, async |parts| {
             match rendezvous::assemble_in_fleet(&folder.join("meet"), &url, config, parts).await {
@@ -153,15 +161,15 @@ impl Fleet {
         Ok(())
     }
 
-    /// Ends a process, if it runs. No file is being written, since a step waits for all threads.
+    /// Ends a process, if it runs. No file is being written, since threads run only within a step.
     pub(super) fn kill(&mut self, process: usize, survival: Survival) -> Outcome {
         let (folder, hidden) = (self.folder(process / SLOTS), self.root.join("hidden"));
+        self.switch_to(process);
         let Some(host) = self.hosts.get_mut(&process) else { return Ok(()) };
         let Some(id) = host.node().map(Node::id) else { return Ok(()) };
         // A file in place of the folder makes every path below it fail.
         fs::rename(&folder, &hidden)?;
         fs::write(&folder, "")?;
-        node_log::set_current_host(self.now, process);
         host.kill(&self.network, survival);
         fs::remove_file(&folder)?;
         fs::rename(&hidden, &folder)?;
@@ -181,13 +189,17 @@ impl Fleet {
     /// Reboots a machine without its folders. If it `is_removed`, it also leaves the DNS name.
     pub(super) fn destroy(&mut self, machine: usize, is_removed: bool) -> Outcome {
         self.reboot(machine)?;
+        self.collect_conflicts();
         fs::remove_dir_all(self.folder(machine))?;
         self.hosts.values_mut().filter(|host| host.number / SLOTS == machine).for_each(Host::wipe);
+        let has_left_cleanly = self.left_cleanly.contains(&machine);
         self.checker.lock().destroy(Holder::Machine(machine));
+        if !(has_left_cleanly && self.plan.kernels.is_some()) {
+            self.checker.lock().record_lost_folder();
+        }
         self.present.send_if_modified(|present| is_removed && present.remove(&machine));
         let is_durable = self.plan.durable.contains(&machine);
-        let excuse =
-            excuses::for_wait(is_removed, is_durable, self.left_cleanly.contains(&machine));
+        let excuse = excuses::for_wait(is_removed, is_durable, has_left_cleanly);
         let stale_url = excuses::for_stale_url(self.plan.uses_dns, self.any_removed, !is_removed);
         self.any_removed |= is_removed;
         self.may_wait = self.may_wait.or(excuse).or(stale_url);
@@ -213,8 +225,9 @@ impl Fleet {
         seeded::set_clocks(Duration::from_millis(EPOCH) + self.now, INITIAL_UPTIME + self.now);
         self.network.advance_to(self.now);
         let mut ended = Vec::new();
-        for host in self.hosts.values_mut() {
-            node_log::set_current_host(self.now, host.number);
+        for process in self.running().collect::<Vec<_>>() {
+            self.switch_to(process);
+            let Some(host) = self.hosts.get_mut(&process) else { continue };
             host.step_by(TICK);
             if host.has_left() || host.failure().is_some() {
                 ended.push((host.number, host.failure()));
@@ -227,8 +240,12 @@ impl Fleet {
             }
         }
         self.track_roles();
+        if self.now.subsec_millis().is_multiple_of(200) {
+            self.watch_disks();
+        }
         if self.now.subsec_millis() == 0 {
             self.record_isolated();
+            self.collect_conflicts();
         }
         self.checker.lock().finding.take().map_or(Ok(()), |text| Err(Failure::new(text)))
     }

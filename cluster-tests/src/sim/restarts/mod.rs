@@ -1,11 +1,13 @@
 //! Restarts the machines of a fleet, and checks from the clients' side that the newest state wins.
 //!
-//! `named`, `orders` and `random` make a `plan`, and `steps` performs it on the `machines`. The
-//! `clients` report to the `checker`, which accepts only the `excuses`. Invariant: nothing here
-//! knows how nodes decide to bootstrap, wait or yield.
+//! `named`, `orders` and `random` make a `plan`, and `steps` performs it on the `machines`. `light`,
+//! `pods` and `disks` add their own plans and steps. The `clients` report to the `checker`, which
+//! accepts only the `excuses`. Invariant: nothing here knows how nodes decide to bootstrap, wait or
+//! yield.
 
 mod checker;
 mod clients;
+mod disks;
 mod excuses;
 mod light;
 mod machines;
@@ -13,6 +15,7 @@ mod named;
 mod orders;
 mod overload;
 mod plan;
+mod pods;
 mod random;
 mod steps;
 
@@ -24,6 +27,9 @@ use super::run::{Report, digest, on_seeded_thread};
 use super::setup::odds;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::rng::Rng;
+
+const POD_PERCENT: usize = 6;
+const FULL_DISK_PERCENT: usize = 15;
 
 /// Returns the names of the named plans with light nodes, or of the others.
 pub(super) fn named_plans(is_light: bool) -> Vec<String> {
@@ -64,7 +70,7 @@ fn find(name: &str) -> Option<(Plan, Option<u64>)> {
 }
 
 /// Runs the plan called `name` up to its first finding. A third of the random plans get light
-/// nodes, and any plan does if `is_light`.
+/// nodes, and any plan does if `is_light`. Some get full disks, or are replaced by a fleet of pods.
 pub(super) fn run(name: &str, is_light: bool, is_verbose: bool) -> Outcome<Report> {
     let (mut plan, number) =
         find(name).ok_or_else(|| Failure::new(format!("no plan is called {name}")))?;
@@ -73,6 +79,13 @@ pub(super) fn run(name: &str, is_light: bool, is_verbose: bool) -> Outcome<Repor
     let rng = &mut Rng::new(Some(!rng_seed));
     if plan.light.is_none() && (odds(rng, 33) && name.starts_with("seed-") || is_light) {
         plan = plan.with_light_nodes(rng);
+    }
+    if name.starts_with("seed-") {
+        if odds(rng, POD_PERCENT) {
+            plan = pods::generate(rng);
+        } else if odds(rng, FULL_DISK_PERCENT) && plan.durable.is_empty() {
+            plan = plan.with_full_disks(rng);
+        }
     }
     let (report, ()) = on_seeded_thread(rng_seed, move || {
         (Fleet::new(plan, &path, rng_seed, is_verbose).run(), ())

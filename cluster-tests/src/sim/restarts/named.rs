@@ -1,10 +1,10 @@
 //! Plans that once lost writes or halted a fleet, and controls that never did.
 
-use super::overload;
 use super::plan::Step::{
     AwaitVotes, Cut, Heal, Kill, Load, RebootEmpty, Remove, Settle, Start, Stop, Wait, Write,
 };
 use super::plan::{Overload, Plan};
+use super::{disks, overload};
 
 /// Returns the plans with their names.
 pub(super) fn all() -> Vec<(&'static str, Plan)> {
@@ -60,6 +60,7 @@ pub(super) fn all() -> Vec<(&'static str, Plan)> {
         ("control-lost-majority", three().then([Remove(0), Remove(1), Settle, AwaitVotes])),
     ];
     plans.extend(lost_folders());
+    plans.extend(disks::named());
     plans
 }
 

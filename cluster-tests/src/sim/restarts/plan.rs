@@ -6,6 +6,7 @@ use std::fmt;
 
 use super::light::{Light, RoleStep};
 use super::machines::SLOTS;
+use super::pods::PodStep;
 
 /// One step of a plan. The listed machines take the step simultaneously.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +47,12 @@ pub(super) enum Step {
     Overload(Overload),
     /// Acts on the replicas or the light nodes.
     Role(RoleStep),
+    /// Acts on pods, as a supervisor does.
+    Pod(PodStep),
+    /// Makes every write to the folders of the machines fail.
+    FillDisks(Vec<usize>),
+    /// Makes room on all disks.
+    FreeDisks,
 }
 
 /// Trouble for a whole fleet, with its length in milliseconds.
@@ -64,6 +71,8 @@ pub(super) enum Overload {
 pub(super) struct Plan {
     /// The number of machines, including those added later.
     pub(super) machines: usize,
+    /// The number of real machines, if the machines are pods that share their kernels in turn.
+    pub(super) kernels: Option<usize>,
     /// The machines that run two processes.
     pub(super) two_process: Vec<usize>,
     /// The machines whose processes have data folders.
@@ -97,6 +106,11 @@ impl Plan {
     /// Returns `true` if the process would also run in the plan without light nodes.
     fn is_regular(&self, process: usize) -> bool {
         process % SLOTS <= usize::from(self.two_process.contains(&(process / SLOTS)))
+    }
+
+    /// Returns the number of the kernel that runs `machine`.
+    pub(super) fn kernel_of(&self, machine: usize) -> usize {
+        self.kernels.map_or(machine, |count| machine % count)
     }
 
     pub(super) fn has_disk(&self, process: usize) -> bool {
@@ -149,6 +163,7 @@ impl fmt::Display for Plan {
                 write!(f, ", {label} on {machines:?}")?;
             }
         }
+        self.kernels.iter().try_for_each(|count| write!(f, ", pods on {count} kernels"))?;
         self.light.iter().try_for_each(|light| write!(f, ", {light:?}"))?;
         f.write_str(":")?;
         self.steps.iter().try_for_each(|step| write!(f, " {step}"))

@@ -11,8 +11,9 @@ use quorate::node::status::State;
 use quorate::storage::Survival;
 use tokio::sync::mpsc;
 
-use super::checker::{Holder, Item};
+use super::checker::{Holder, Item, Voters};
 use super::clients::{Client, LOAD_TIME, Work};
+use super::excuses::Excuse;
 use super::machines::{Fleet, SLOTS, TICK};
 use super::plan::Step;
 use crate::harness::failure::{Outcome, ensure};
@@ -28,6 +29,8 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 const START_TIMEOUT: Duration = Duration::from_millis(6_400);
 /// How long a leave, a change of the voters, a merge or a recovery may take.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a merge may take after it has carried the keys over.
+const MERGE_TIME: Duration = Duration::from_secs(3);
 /// How long a whole fleet may take to become one ready cluster.
 pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(45);
 
@@ -51,6 +54,8 @@ impl Fleet {
             ok: checker.writes.len() as u64,
             counts: checker.excused.iter().map(|it| (format!("excused by {it:?}"), 1)).collect(),
             datagrams: self.network.trace().sent,
+            trace: self.network.trace().digest,
+            contents: self.network.trace().contents,
             ..Report::default()
         };
         let saves = checker.writes.iter().filter(|it| matches!(it.item, Item::Claim(_))).count();
@@ -112,6 +117,9 @@ impl Fleet {
                 })?;
             }
             Step::Role(step) => self.perform_role_step(*step)?,
+            Step::Pod(step) => self.perform_pod_step(step)?,
+            Step::FillDisks(machines) => self.fill_disks(machines),
+            Step::FreeDisks => self.free_disks(),
             Step::Settle => self.settle()?,
             Step::Overload(overload) => self.overload(*overload)?,
         }
@@ -167,7 +175,7 @@ impl Fleet {
     }
 
     /// Returns `true` if nothing is cut or down, and all nodes are one cluster.
-    fn is_healthy(&self) -> bool {
+    pub(super) fn is_healthy(&self) -> bool {
         let present: Vec<_> = self.present.borrow().iter().copied().collect();
         self.cut_off.is_empty()
             && self.running().eq(self.processes(&present))
@@ -202,12 +210,15 @@ impl Fleet {
         let (done, results) = mpsc::channel(self.hosts.len());
         for (index, (process, status)) in ready.into_iter().enumerate() {
             let (machine, checker, done) = (process / SLOTS, self.checker.clone(), done.clone());
-            let votes = status.voters.contains(&status.node.id);
-            let holder = if votes { Holder::Machine(machine) } else { Holder::Process(process) };
+            let has_journal =
+                status.voters.contains(&status.node.id) && !self.may_lack_journal(machine);
+            let holder =
+                if has_journal { Holder::Machine(machine) } else { Holder::Process(process) };
+            checker.lock().voters.insert(process, self.voters_in(&status));
             let holder = self.hosts[&process].has_copy().then_some(holder);
             let work = if index == chosen { one } else { others };
             self.hosts[&process].spawn(|node| async move {
-                let client = Client { node, machine, holder, checker };
+                let client = Client { node, process, holder, checker };
                 if client.run(work).await {
                     let _is_awaited = done.try_send(()).is_ok();
                 }
@@ -216,8 +227,16 @@ impl Fleet {
         results
     }
 
+    fn voters_in(&self, status: &Status) -> Voters {
+        let is_voter = |process: &usize| {
+            let host = &self.hosts[process];
+            host.has_copy() && host.node().is_some_and(|it| status.voters.contains(&it.id()))
+        };
+        Voters { count: status.voters.len(), running: self.running().filter(is_voter).collect() }
+    }
+
     /// Runs clients to completion and returns how many succeeded.
-    fn run_clients(&mut self, one: Work, others: Work) -> Outcome<usize> {
+    pub(super) fn run_clients(&mut self, one: Work, others: Work) -> Outcome<usize> {
         let results = self.spawn_clients(one, others);
         self.wait_until(CHANGE_TIMEOUT, TICK, |_| results.is_closed())?;
         Ok(results.len())
@@ -259,10 +278,11 @@ impl Fleet {
         {
             self.checker.lock().excused.insert(excuse);
         }
-        let converged = self.await_converged(SETTLE_TIMEOUT)?;
+        let timeout = SETTLE_TIMEOUT + self.hand_over_time();
+        let converged = self.await_converged(timeout)?;
         let help = self.recovered.map(|it| format!(" and recover at n{it}")).unwrap_or_default();
         ensure(converged, || {
-            format!("not one ready cluster after {SETTLE_TIMEOUT:?}{help}: {}", self.describe())
+            format!("not one ready cluster after {timeout:?}{help}: {}", self.describe())
         })
     }
 
@@ -308,9 +328,17 @@ impl Fleet {
                 break;
             }
         }
+        if self.checker.lock().writes.iter().any(|it| it.round.is_isolated) {
+            // Only the last read shows more than keys, so it cannot be repeated until it succeeds.
+            self.wait(MERGE_TIME)?;
+        }
         let served = self.run_clients(Work::FinalRead, Work::Read)?;
         ensure(served == self.running().count(), || {
             format!("the last read fails: {}", self.describe())
+        })?;
+        let checker = self.checker.lock();
+        ensure(checker.is_rollback_reported || !checker.excused.contains(&Excuse::DiskFull), || {
+            "a full disk has cost writes, and no node has reported that".to_owned()
         })
     }
 }
