@@ -60,6 +60,13 @@ pub(crate) struct Report {
     /// Whether the node has served as a light node, so that its trace is of a running fleet.
     #[serde(default)]
     pub(crate) is_light: bool,
+    /// Whether the node would keep a journal, and has applied entries that are in none.
+    #[serde(default)]
+    pub(crate) is_journal_behind: bool,
+    /// Whether the node's lineage began empty less than `keep_state` ago, so that copies of an
+    /// earlier one may still turn up.
+    #[serde(default)]
+    pub(crate) is_new: bool,
 }
 
 impl Report {
@@ -116,8 +123,13 @@ impl Survival {
         let is_member = is_member || light_leader.is_some();
         let is_light = trace.is_some();
         records.extend(trace);
+        let age = replica.clock.now().as_millis().saturating_sub(current.founded_at());
+        let began_empty = history.origin == Origin::Established && !current.is_restored();
+        let keep_state = self.census.discovery.lock().keep_state;
         let report = Report {
             is_light,
+            is_journal_behind: recorder.is_some_and(|it| it.is_behind()),
+            is_new: began_empty && Duration::from_millis(age) < keep_state,
             formation: is_member.then_some(current),
             entering: (!is_member && !is_light && current.is_some()).then_some(current),
             left: self.splits.last_left(),

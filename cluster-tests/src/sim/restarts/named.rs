@@ -65,7 +65,7 @@ pub(super) fn all() -> Vec<(&'static str, Plan)> {
 }
 
 /// Returns the plans in which half of the voters or more lose their folders.
-fn lost_folders() -> [(&'static str, Plan); 2] {
+fn lost_folders() -> [(&'static str, Plan); 3] {
     // Machine 1 knows only that machine 0 has left.
     let unseen_return = Plan { worker: Some(1), ..Plan::new(3) }
         .form(3)
@@ -74,7 +74,12 @@ fn lost_folders() -> [(&'static str, Plan); 2] {
         .then([AwaitVotes])
         .then([Kill(vec![0, 2]), RebootEmpty(2)]);
     let worker = Plan { uses_dns: true, worker: Some(1), ..Plan::new(2) }.form(2);
+    let with_disk = Plan { durable: vec![0], ..worker.clone() };
     [
+        (
+            "only-data-folder-is-wiped",
+            with_disk.then([Stop(vec![1]), Kill(vec![0]), RebootEmpty(0)]).start(&[0]).start(&[1]),
+        ),
         (
             "silent-seed-has-the-newest-state",
             unseen_return.start(&[1, 2]).then([Wait(5_000)]).start(&[0]),

@@ -117,8 +117,8 @@ fn prevails(one: &Report, other: &Report) -> bool {
     let is_replaced = first.replaces(&second) || second.replaces(&first);
     if one.formation == other.formation {
         false
-    } else if !is_replaced && (one.is_pinned || other.is_pinned) {
-        !other.is_pinned
+    } else if !is_replaced && (one.resists(&second) || other.resists(&first)) {
+        !other.resists(&first)
     } else {
         first.outranks(&second)
     }
@@ -206,6 +206,18 @@ fn has_lost_records(frontier: &[&Record], records: &[&Record]) -> bool {
         || frontier.iter().any(|record| record.position.voters.iter().any(|it| is_lost(record, it)))
 }
 
+impl Report {
+    /// Returns `true` if this node's cluster does not yield to `other`, whatever their ranks.
+    ///
+    /// A new cluster may have begun empty only because the machines with the state were down. So
+    /// it yields to an earlier lineage even if it is pinned, or that state would become conflicts.
+    fn resists(&self, other: &History) -> bool {
+        let ours = self.history();
+        let is_earlier = other.formation.lineage != ours.formation.lineage && other.outranks(&ours);
+        self.is_pinned && !(self.is_new && is_earlier)
+    }
+}
+
 impl Peer {
     fn records(&self) -> impl Iterator<Item = &Record> {
         self.report.records.iter()
@@ -241,7 +253,8 @@ impl View {
     /// Returns a member's report of the highest-ranked cluster that has a leader.
     fn serving(&self) -> Option<&Report> {
         let reports = self.others.iter().map(|it| &it.report);
-        let serving = reports.filter(|it| it.leader.is_some() && self.may_enter(&it.history()));
+        let may_join = |it: &History| self.may_enter(it) || !self.local.report.resists(it);
+        let serving = reports.filter(|it| it.leader.is_some() && may_join(&it.history()));
         serving.reduce(|best, it| if prevails(it, best) { it } else { best })
     }
 
@@ -250,7 +263,7 @@ impl View {
         let history = cluster.history();
         let may_yield = match history.origin {
             Origin::Provisional => true,
-            Origin::Established => !cluster.is_pinned && !self.is_expired,
+            Origin::Established => !cluster.resists(&copy.history) && !self.is_expired,
             Origin::Unknown => false,
         };
         let is_related = copy.formation().lineage == history.formation.lineage;
