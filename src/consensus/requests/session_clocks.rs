@@ -3,7 +3,7 @@
 //! A new leader restarts these clocks. `sessions.rs` ends the sessions. Invariant: a leader that
 //! was stalled itself does not count that time as a session's silence.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,6 +22,9 @@ const ORPHAN_FACTOR: u32 = 3;
 const QUEUE_FACTOR: u32 = 10;
 /// With fewer sessions, no such queue forms.
 const QUEUE_SESSIONS_MIN: usize = 64;
+/// While this many sessions open within [`ORPHAN_FACTOR`] timeouts, all get [`QUEUE_FACTOR`].
+/// Starting processes take the CPU from their neighbours too suddenly for those to report it.
+const RUSH_LEN: usize = 16;
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -37,6 +40,8 @@ struct Inner {
     timeout: Option<(Duration, Instant)>,
     /// When a session last came back after more than the timeout.
     last_return: Option<Instant>,
+    /// When the last [`RUSH_LEN`] sessions opened, oldest first.
+    openings: VecDeque<Instant>,
 }
 
 impl Inner {
@@ -50,6 +55,20 @@ impl Inner {
         true
     }
 
+    fn record_opening(&mut self, now: Instant) {
+        if self.openings.len() == RUSH_LEN {
+            self.openings.pop_front();
+        }
+        self.openings.push_back(now);
+    }
+
+    /// Returns `true` while many nodes start in a large fleet.
+    fn is_rush(&self, now: Instant, timeout: Duration) -> bool {
+        let first = self.openings.front().filter(|_| self.openings.len() == RUSH_LEN);
+        self.last_seen.len() >= QUEUE_SESSIONS_MIN
+            && first.is_some_and(|at| now - *at <= timeout.saturating_mul(ORPHAN_FACTOR))
+    }
+
     /// Returns the sessions that have been silent for longer than their limit.
     fn silent(
         &self,
@@ -61,6 +80,8 @@ impl Inner {
             && self.last_return.is_some_and(|at| now - at <= timeout);
         let orphan_timeout =
             timeout.saturating_mul(if has_queue { QUEUE_FACTOR } else { ORPHAN_FACTOR });
+        let timeout =
+            if self.is_rush(now, timeout) { timeout.saturating_mul(QUEUE_FACTOR) } else { timeout };
         let is_silent = |(session, seen_at): &(&SessionId, &Instant)| {
             let is_orphan = || match self.gateway_of.get(session) {
                 Some(gateway) => gateway
@@ -126,6 +147,9 @@ impl SessionClocks {
         inner.last_seen.retain(|session, _| open.contains(session));
         inner.gateway_of.retain(|session, _| open.contains(session));
         for session in open {
+            if !is_fresh && !inner.last_seen.contains_key(&session) {
+                inner.record_opening(now);
+            }
             inner.last_seen.entry(session).or_insert(now);
         }
         if let Some(mine) = replica.state.pending.session() {
@@ -161,6 +185,26 @@ mod tests {
             }
             inner.silent(now, timeout, |_| false).contains(&dead)
         })
+    }
+
+    /// Returns the second in which a silent node times out, if others open for `seconds`.
+    fn expiry_in_rush(sessions: u64, seconds: u64, per_second: usize) -> Option<u64> {
+        let start = Instant::now();
+        let last_seen = (1..=sessions).map(|id| (SessionId(id), start)).collect();
+        let mut inner = Inner { last_seen, ..Inner::default() };
+        (1..60).find(|second| {
+            let now = start + Duration::from_secs(*second);
+            (0..per_second).filter(|_| *second <= seconds).for_each(|_| inner.record_opening(now));
+            !inner.silent(now, Duration::from_secs(2), |_| true).is_empty()
+        })
+    }
+
+    #[test]
+    fn sessions_get_more_time_only_while_a_crowd_starts() {
+        assert_eq!(expiry_in_rush(100, 60, 1), Some(3));
+        assert_eq!(expiry_in_rush(100, 5, 30), Some(12));
+        assert_eq!(expiry_in_rush(100, 60, 30), Some(21));
+        assert_eq!(expiry_in_rush(20, 60, 30), Some(3));
     }
 
     #[test]
