@@ -9,7 +9,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::bound::stakes::ValuePath;
-use super::{Keyspace, Left, Owner, Session, Taken, TakenWhat};
+use super::records::shards::hash_of;
+use super::{Keyspace, Left, Outcome, Owner, Session, Taken, TakenWhat};
+use crate::codec;
 use crate::ids::{NodeId, SessionId, WaitId};
 
 /// The state of one session. Changes do not update `session` and `waits`.
@@ -65,6 +67,28 @@ impl Excerpt {
     /// Removes everything that ends with the session.
     pub(crate) fn clear(&mut self) {
         *self = Self { last_epoch: self.last_epoch, ..Self::default() };
+    }
+}
+
+impl Taken {
+    /// Returns a hash of the place of this value and of its `client`. It is equal on all nodes.
+    pub(crate) fn fingerprint(&self, client: u64) -> u64 {
+        let part = match &self.what {
+            TakenWhat::Key { .. } | TakenWhat::Share { .. } => None,
+            TakenWhat::Field { field, .. }
+            | TakenWhat::FieldShare { field, .. }
+            | TakenWhat::TimedField { field, .. } => Some(field),
+            TakenWhat::Member { member } | TakenWhat::Scored { member, .. } => Some(member),
+        };
+        hash_of(&codec::encode(&(client, self.database, &self.key, part)))
+    }
+}
+
+impl Outcome {
+    /// Returns the fingerprints of the bound values of `session` that the entry has removed.
+    pub(crate) fn fingerprints(&self, session: SessionId) -> Vec<u64> {
+        let owners = self.taken.iter().filter(|(owner, _)| owner.session == session);
+        owners.flat_map(|(owner, all)| all.iter().map(|it| it.fingerprint(owner.client))).collect()
     }
 }
 

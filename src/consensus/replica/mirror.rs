@@ -120,7 +120,7 @@ impl Replica {
         let state = &self.state;
         if mirror.history.formation != history.formation {
             state.time.reset();
-            state.pending.written.set(0);
+            state.pending.leave_formation();
             mirror.logged_message_index = 0;
         }
         if state.pending.len() > 0 {
@@ -197,7 +197,7 @@ impl Replica {
             }
             if !self.links.is_formation(mirror.history.formation) {
                 state.time.reset();
-                state.pending.written.set(0);
+                state.pending.leave_formation();
             }
             state.pending.forget_announced();
             state.light.send_replace(false);

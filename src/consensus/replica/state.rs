@@ -14,8 +14,10 @@ use tokio::sync::watch;
 
 use super::background_drop::BackgroundDrop;
 use super::cluster_time::ClusterTime;
+use super::endings::Endings;
 use super::feed_wire::Down;
-use super::feeds::{FeedEffects, Feeds, excerpt_before};
+use super::feeds::{FeedEffects, Feeds, ended_session, excerpt_before};
+use super::known_users::KnownUsers;
 use super::long_entry::{Clearance, LONG_EFFORT};
 use super::mirror::Mirror;
 use super::raft::{LogId, SnapshotMeta, StoredMembership};
@@ -105,6 +107,9 @@ pub(crate) struct State {
     pub(crate) light: watch::Sender<bool>,
     pub(crate) mirror: Mutex<Mirror>,
     pub(crate) feeds: Feeds,
+    pub(crate) endings: Endings,
+    /// Signals that this node has skipped entries, in which sessions may have ended.
+    pub(crate) endings_missed: watch::Sender<()>,
     pub(crate) vacancies: watch::Sender<Vacancies>,
     pub(crate) users: watch::Sender<KnownUsers>,
     pub(crate) pending: PendingWrites,
@@ -147,6 +152,8 @@ impl State {
             light: watch::Sender::new(false),
             mirror: Mutex::default(),
             feeds: Feeds::default(),
+            endings: Endings::default(),
+            endings_missed: watch::Sender::default(),
             vacancies: watch::Sender::default(),
             users: watch::Sender::default(),
             next_rng_seed: AtomicU64::new(pending.node().as_u64()),
@@ -366,6 +373,9 @@ impl State {
         let changes_sessions =
             matches!(outcome.event, Event::Opened { .. } | Event::Expired { .. })
                 || effects.for_feeds.role_of.is_some();
+        if let Some(id) = ended_session(&outcome.event) {
+            self.endings.remember((id, outcome.fingerprints(id.0)));
+        }
         let shared = self.feeds.select(&outcome, &effects.for_feeds);
         self.pending.settle(id.index(), outcome);
         // After `settle`, which tells this node which session is its own.
@@ -437,9 +447,10 @@ impl State {
     /// Resets the applied position. The keyspace stays readable until a snapshot replaces it.
     pub(crate) fn forget_position(&self) {
         self.feeds.reset();
+        self.endings.clear();
         *self.position.lock() = Position::default();
         if !self.is_light() {
-            self.pending.written.set(0);
+            self.pending.leave_formation();
         }
         self.clearance.cleared.send_replace(0);
         self.clearance.read_floor.store(0, Ordering::SeqCst);
@@ -489,7 +500,8 @@ impl State {
     /// Brings callers from `before` to the current state, without the entries in between.
     pub(super) fn resynchronize(&self, index: u64, before: &Excerpt) {
         self.time.set_offset(self.with(Keyspace::offset));
-        self.publish_users();
+        self.publish_users(true);
+        self.endings_missed.send_replace(());
         self.wake_readers();
         let node = self.pending.node();
         self.pending.settle_snapshot(index, before, &self.with(|it| it.excerpt(node)));

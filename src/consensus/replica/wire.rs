@@ -15,6 +15,7 @@ use openraft::raft::{
 use serde::{Deserialize, Serialize};
 
 use super::budget::Demand;
+use super::endings::{Ending, EndingId};
 use super::history::History;
 use super::raft::{LogId, SnapshotMeta, Types, Vote};
 use super::settings::AdoptedSettings;
@@ -153,6 +154,12 @@ pub(crate) enum Call {
     Lookup(Lookup),
     /// Requires feature level 4.
     Light(LightCall),
+    /// Asks what a session owned at its end; see `endings.rs`.
+    Ending(EndingId),
+    /// Asks for the next page of all that the peer remembers of ended sessions.
+    Endings {
+        after: Option<EndingId>,
+    },
 }
 
 /// A call to the leader about light nodes.
@@ -294,6 +301,7 @@ pub(crate) enum Answer {
         voters: usize,
     },
     Directed(Box<Directions>),
+    Endings(Vec<Ending>),
 }
 
 /// A batch of writes sent to the leader.

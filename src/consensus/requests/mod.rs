@@ -4,6 +4,7 @@
 //! the log in the order of their serials.
 
 pub(super) mod clearance;
+mod endings;
 mod eviction;
 pub(super) mod features;
 pub(super) mod index_queue;

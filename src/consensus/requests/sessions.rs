@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
+use super::endings;
 use super::features::review;
 use super::shared::Requests;
 use crate::command::Action;
@@ -130,6 +131,10 @@ async fn end_session(shared: &Requests, session: SessionId) {
 
 /// The task that keeps this node's session alive at the leader. Runs until the node is dropped.
 pub(crate) async fn keep_session(shared: Arc<Requests>) {
+    tokio::join!(renew(&shared), endings::fetch_after_snapshots(&shared));
+}
+
+async fn renew(shared: &Requests) {
     let mut ticks = shared.replica.ticker(|timing| timing.session_timeout / 4);
     loop {
         ticks.tick().await;

@@ -14,8 +14,8 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-use super::propose;
 use super::shared::Requests;
+use super::{endings, propose};
 use crate::codec;
 use crate::command::entry::SessionRole;
 use crate::consensus::error::Error;
@@ -228,7 +228,7 @@ impl Writer {
             return;
         };
         if pending.session().is_none() {
-            self.open_session();
+            self.open_session(target.peer);
             return;
         }
         if self.stream.as_ref().is_some_and(|stream| stream.target != target) {
@@ -247,7 +247,7 @@ impl Writer {
         }
     }
 
-    fn open_session(&mut self) {
+    fn open_session(&mut self, replica: Peer) {
         // If the leader has already opened the session, its entry will arrive with the log.
         let pending = &self.shared.replica.state.pending;
         if pending.known_session().is_some() || pending.is_retired() {
@@ -259,6 +259,7 @@ impl Writer {
         let shared = Arc::clone(&self.shared);
         let nonce = shared.replica.state.pending.nonce();
         self.open_task = Some(tokio::spawn(async move {
+            endings::recall_own(&shared, &replica).await;
             let (node, placement) = (shared.replica.node, shared.replica.placement.clone());
             let (replica, feed) = (&shared.replica, shared.replica.uplink.attachment());
             let opened = if replica.is_leader() {

@@ -2,9 +2,9 @@
 //!
 //! Keeps the items from the end of one session until `pending.rs` sends them in the next. An item
 //! is restored at most once, and only if nothing has replaced it. A counter's share is added again
-//! only if the end of a session removed it.
+//! only if the end of a session removed it. An item that another client deleted stays deleted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::codec;
 use crate::command::entry::Binding;
@@ -36,6 +36,13 @@ pub(crate) struct LostBindings {
     sessions: BTreeSet<SessionId>,
     first_lost: Option<SessionId>,
     to_restore: Vec<BoundItem>,
+    /// What this node last knew of each session whose end it has skipped.
+    last_known: BTreeMap<SessionId, Vec<BoundItem>>,
+    /// The fingerprints of what sessions still owned at their end, as a replica has reported them.
+    proofs: BTreeMap<SessionId, BTreeSet<u64>>,
+    /// Whether the next snapshot is of another formation. That may never have had the newest
+    /// items, so its reports prove no deletion.
+    pub(super) has_left_formation: bool,
     /// Restore batches of lost sessions, by session and serial, whose outcome is not yet known.
     unconfirmed: Vec<(SessionId, u64, Vec<BoundItem>)>,
     in_flight: usize,
@@ -68,12 +75,45 @@ impl LostBindings {
     pub(crate) fn apply_snapshot(&mut self, before: &Excerpt, now: &Excerpt) {
         let open = |session: &SessionId| now.session.as_ref().filter(|(id, _)| id == session);
         let ended: Vec<_> = self.sessions.iter().copied().filter(|it| open(it).is_none()).collect();
+        let has_left_formation = std::mem::take(&mut self.has_left_formation);
         for session in ended {
+            let known = self.to_restore.len();
             self.session_ended(session, &before.bound());
+            if !has_left_formation && self.to_restore.len() > known {
+                self.last_known.insert(session, self.to_restore.split_off(known));
+            }
         }
         self.unconfirmed.retain(|(session, serial, _)| {
             open(session).is_none_or(|(_, open)| open.last_serial() < *serial)
         });
+    }
+
+    /// Returns the lost sessions whose end this node has skipped, or may yet skip.
+    pub(super) fn unproven(&self) -> Vec<SessionId> {
+        let sessions = self.sessions.iter().chain(self.last_known.keys());
+        sessions.filter(|it| !self.proofs.contains_key(it)).copied().collect()
+    }
+
+    pub(super) fn prove(&mut self, session: SessionId, owned: Vec<u64>) {
+        self.proofs.insert(session, owned.into_iter().collect());
+    }
+
+    /// Takes the items of skipped session ends, without those that were deleted before the end.
+    fn take_last_known(&mut self) -> Vec<BoundItem> {
+        let proofs = std::mem::take(&mut self.proofs);
+        let mut all = Vec::new();
+        for (session, mut items) in std::mem::take(&mut self.last_known) {
+            match proofs.get(&session) {
+                Some(owned) => {
+                    items.retain(|(client, it)| owned.contains(&it.fingerprint(*client)))
+                }
+                None => {
+                    tracing::warn!(%session, "no replica remembers the end of this session; restoring all its bound values, even if one was deleted meanwhile")
+                }
+            }
+            all.append(&mut items);
+        }
+        all
     }
 
     /// Keeps items sent as batch `serial` of a lost session, until their outcome is known.
@@ -105,7 +145,8 @@ impl LostBindings {
         is_alive: impl Fn(u64) -> bool,
         bytes_max: usize,
     ) -> Vec<(Request, Vec<BoundItem>)> {
-        let mut items = std::mem::take(&mut self.to_restore);
+        let mut items = self.take_last_known();
+        items.append(&mut self.to_restore);
         for (_, _, unconfirmed) in std::mem::take(&mut self.unconfirmed) {
             items.extend(unconfirmed);
         }

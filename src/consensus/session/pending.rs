@@ -452,6 +452,21 @@ impl PendingWrites {
         }
     }
 
+    /// Forgets what holds only within one formation.
+    pub(crate) fn leave_formation(&self) {
+        self.written.set(0);
+        self.inner.lock().lost_bindings.has_left_formation = true;
+    }
+
+    pub(crate) fn unproven_sessions(&self) -> Vec<SessionId> {
+        self.inner.lock().lost_bindings.unproven()
+    }
+
+    /// Records the fingerprints of the values that a lost session owned at its end.
+    pub(crate) fn prove_owned(&self, session: SessionId, owned: Vec<u64>) {
+        self.inner.lock().lost_bindings.prove(session, owned);
+    }
+
     pub(crate) fn take_resend(&self) -> bool {
         std::mem::take(&mut self.inner.lock().is_resend_due)
     }

@@ -193,10 +193,12 @@ async fn bound_state_is_restored_after_catching_up_by_snapshot() {
     let mut events = writer.events();
     write_bound(writer, "HSET h f v").await;
     write_bound(writer, "INCRBY n 4").await;
+    write_bound(writer, "HSET h deleted v").await;
     writer.set_notify_flags("Ex".parse().unwrap());
     let listener = writer.subscriber();
     assert!(listener.subscribe(Kind::Channel, b"__keyevent@0__:expired").unwrap().is_new());
     network.isolate(address(u8::try_from(writer_index).unwrap() + 1));
+    assert_eq!(exec(other, "HDEL h deleted").await, Reply::Integer(1));
     until(other, "EXISTS h", &Reply::Integer(0)).await;
     let value = "x".repeat(500);
     for round in 0..200 {
@@ -211,6 +213,7 @@ async fn bound_state_is_restored_after_catching_up_by_snapshot() {
     let (event, _) = next_renewal(&mut events).await;
     assert!(matches!(event, Event::SessionRenewed { restored: 2, .. }), "{event:?}");
     assert_eq!(exec(other, "HGET h f").await, bulk("v"));
+    assert_eq!(exec(other, "HGET h deleted").await, Reply::Nil);
     assert_eq!(exec(other, "GET n").await, bulk("4"));
     // The partition also causes link losses, which may be reported first.
     let keyspace = Delivery::Lost(Lost { cause: Cause::Keyspace, count: None });

@@ -283,6 +283,28 @@ async fn a_value_deleted_during_a_cut_stays_deleted_if_the_node_fetches_a_copy()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_value_deleted_during_a_cut_stays_deleted_if_all_replicas_are_replaced() {
+    let TestFleet { network, replicas, light, other } = TestFleet::start(AUTO).await;
+    for words in ["SET kept 1", "SET deleted 1"] {
+        light.bound().command(command(words)).await.unwrap();
+    }
+    network.isolate(light.address());
+    assert_eq!(exec(&other, "DEL deleted").await, Reply::Integer(1));
+    until(&other, "GET kept", &Reply::Nil).await;
+    join_all(replicas.iter().map(Node::leave)).await;
+    // The light node knows only the old addresses.
+    network.remove(address(1));
+    let mut config = config(1, &[], 1);
+    config.node.seeds = vec![other.address().to_string()];
+    let parts = Parts { rng_seed: [9; 32], ..parts(&network, 1) };
+    let successor = Box::pin(Node::assemble_with_copy(config, parts, AUTO)).await.unwrap();
+    in_time(successor.ready()).await;
+    network.heal();
+    until(&other, "GET kept", &bulk("1")).await;
+    assert_eq!(exec(&other, "GET deleted").await, Reply::Nil);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_program_that_hangs_loses_its_bound_state_until_it_resumes() {
     let TestFleet { light, other, .. } = TestFleet::start(CopyMode::Never).await;
     light.bound().command(command("SET mine 1")).await.unwrap();
