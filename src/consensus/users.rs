@@ -11,8 +11,8 @@ use tokio::time::{Instant, timeout};
 
 use super::Consensus;
 use super::replica::feed_wire::Question;
+use super::replica::known_users::KnownUsers;
 use super::replica::shared::Replica;
-use super::replica::state::KnownUsers;
 use super::replica::wire::{Answer, Call};
 use crate::codec;
 use crate::time::Timestamp;

@@ -75,6 +75,14 @@ impl Edits {
         self.deleted.iter().chain(self.finished.iter())
     }
 
+    /// Returns `true` if a deletion after `revision` may have no tombstone: of a claim if
+    /// `is_claim`, or else of a user or a library.
+    pub(super) fn may_have_forgotten(&self, revision: u64, is_claim: bool) -> bool {
+        let list = if is_claim { &self.finished } else { &self.deleted };
+        let oldest = list.front().filter(|_| list.len() == TOMBSTONES_MAX);
+        self.known_from > revision || oldest.is_some_and(|it| it.stamp.changed > revision)
+    }
+
     pub(super) fn record_change(&mut self, item: Item, is_new: bool, revision: u64) {
         let stamp = Arc::make_mut(&mut self.stamps).entry(item).or_default();
         *stamp = if is_new { Stamp::new(revision) } else { Stamp { changed: revision, ..*stamp } };

@@ -52,6 +52,12 @@ impl Users {
         !self.stored.is_empty()
     }
 
+    /// Returns `true` if a client may do everything without a password.
+    pub(crate) fn is_open(&self) -> bool {
+        let default = self.default_user();
+        default.accepts(None, None) && default.is_unrestricted()
+    }
+
     /// Returns the caller's user, or `None` if it has since been changed or deleted.
     pub(crate) fn for_caller(&self, caller: &Caller) -> Option<&Arc<User>> {
         self.get(caller.name()).filter(|user| user.version == caller.version)

@@ -267,6 +267,8 @@ fn init_fleet(
     }
     let folder = match locks {
         Place::Folder(folder) => Some(folder.clone()),
+        // A simulated fleet has real folders, but keeps its locks in memory.
+        Place::Memory(_) if machine.is_some() => config.node.lock_dir.clone(),
         Place::Memory(_) | Place::Nowhere => (!is_simulated).then(std::env::temp_dir),
     };
     (Fleet::new(machine, folder), facts)

@@ -2,7 +2,8 @@
 //! current.
 //!
 //! Invariant: the copy counts as stale until the node has caught up. If users are defined, it also
-//! counts as stale while no leader confirms reads.
+//! counts as stale while no leader confirms reads. A port that had users never opens because its
+//! node has entered a cluster without them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,12 +18,16 @@ use crate::codec;
 use crate::command::users::{self, Caller, DEFAULT, User, UsersChange, UsersFile};
 use crate::command::{Level, Reply};
 use crate::consensus::{self, KnownUsers};
+use crate::ids::FormationId;
 use crate::keyspace::Users;
 use crate::time::beat;
 
 /// How often the local copy is confirmed while users are defined.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long a merge or a users file gets to close an open cluster, before this node does. They know
+/// better what has changed. The port stays closed meanwhile.
+const CLOSE_DELAY: Duration = Duration::from_secs(10);
 /// The largest users file. It must fit one log entry.
 const FILE_BYTES_MAX: u64 = 512 * 1024;
 
@@ -135,9 +140,16 @@ async fn keep_current(node: &Node) {
             return;
         }
     }
+    if node.0.fleet.machine.is_some() {
+        // Until then, the machine may turn out to have a copy with other users.
+        node.ready().await;
+    }
     let (mut changes, mut warning) = (node.users(), None);
+    let mut guard = PortGuard { confirmed_in: node.consensus().formation(), withheld_since: None };
     loop {
-        let users = Arc::clone(&changes.borrow_and_update().users);
+        guard.step(node).await;
+        let formation = node.consensus().formation();
+        let users = Arc::clone(changes.borrow_and_update().of_cluster());
         let file = node.0.users_file.lock().clone();
         let mut is_current = true;
         if let Some(file) = &file {
@@ -150,8 +162,13 @@ async fn keep_current(node: &Node) {
             warning = problem;
         }
         is_current &= !users.is_customized() || node.consensus().confirm_read().await.is_ok();
+        let is_withheld = changes.borrow().withheld.is_some();
+        is_current &= !is_withheld;
         set_current(node, is_current);
-        if users.is_customized() || file.is_some() {
+        if is_current && users.is_customized() {
+            guard.confirmed_in = formation;
+        }
+        if users.is_customized() || file.is_some() || is_withheld {
             beat::next(if is_current { CONFIRM_INTERVAL } else { RETRY_DELAY }).await;
         } else if changes.changed().await.is_err() {
             return;
@@ -159,13 +176,50 @@ async fn keep_current(node: &Node) {
     }
 }
 
+/// Ends the time in which the cluster is open to all, and this node still has its earlier users.
+struct PortGuard {
+    /// The formation that last confirmed this node's users.
+    confirmed_in: Option<FormationId>,
+    withheld_since: Option<Instant>,
+}
+
+impl PortGuard {
+    /// Opens the port if a command has opened this node's own cluster. Otherwise gives the new
+    /// cluster this node's users.
+    async fn step(&mut self, node: &Node) {
+        let consensus = node.consensus();
+        let known = consensus.users().borrow().clone();
+        let Some(open) = &known.withheld else {
+            self.withheld_since = None;
+            return;
+        };
+        let since = *self.withheld_since.get_or_insert_with(Instant::now);
+        if consensus.is_merging() {
+            return;
+        }
+        if !known.is_foreign && consensus.formation() == self.confirmed_in {
+            return consensus.users().send_modify(KnownUsers::release);
+        }
+        if since.elapsed() >= CLOSE_DELAY {
+            self.withheld_since = None;
+            let replies = consensus.submit(known.users.requests_to_close(open)).await;
+            if replies.is_ok_and(|replies| replies.last() == Some(&Reply::Ok)) {
+                let text = "this node has entered a cluster that was open to all, and has given it the users that it had before; check them with ACL LIST";
+                tracing::warn!("{text}");
+                node.record_trouble("users restored", text.to_owned());
+            }
+        }
+    }
+}
+
 fn was_loaded(node: &Node, file: &UsersFile) -> bool {
-    node.consensus().users().borrow().users.files.contains(&file.digest)
+    node.consensus().users().borrow().of_cluster().files.contains(&file.digest)
 }
 
 fn set_current(node: &Node, is_current: bool) {
     let users = node.consensus().users();
     let has_changed = users.send_if_modified(|known| {
+        let is_current = is_current && known.withheld.is_none();
         std::mem::replace(&mut known.is_current, is_current) != is_current
     });
     if has_changed && !is_current {

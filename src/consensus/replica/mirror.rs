@@ -36,14 +36,14 @@ impl State {
         ClusterConfig { level, settings: *self.settings.borrow(), notify, users }
     }
 
-    fn adopt_config(&self, config: ClusterConfig) {
+    fn adopt_config(&self, config: ClusterConfig, has_skipped: bool) {
         let ClusterConfig { level, settings, notify, users } = config;
         self.notifications.set_cluster_flags(notify);
         self.level.send_if_modified(|current| std::mem::replace(current, level) != level);
         if settings.is_valid() {
             self.adopt_settings(settings);
         }
-        self.users.send_modify(|current| current.users = users);
+        self.users.send_if_modified(|known| known.update(users, has_skipped));
     }
 }
 
@@ -93,7 +93,7 @@ impl Replica {
                 // A session's id is the index of the entry that opened it.
                 mirror.index = mirror.index.max(self.state.roster.last().0);
             }
-            Down::Config(config) => self.state.adopt_config(*config),
+            Down::Config(config) => self.state.adopt_config(*config, false),
             Down::Figures(figures) => mirror.figures = Some(figures),
             Down::Position(position) => {
                 // A node that follows the log records the position of its own journal.
@@ -129,7 +129,7 @@ impl Replica {
         }
         self.links.set_history(&history);
         (mirror.history, mirror.index) = (history, index);
-        state.adopt_config(config);
+        state.adopt_config(config, true);
         // A wait that lasted as long as its session was never served. Leave it pending, so that it
         // blocks again in the next session instead of failing with an unknown outcome.
         excerpt.waits.extend(ended.iter().flat_map(|it| it.waits.iter().copied()));

@@ -14,6 +14,7 @@ pub(super) mod engine;
 pub(super) mod feed_wire;
 pub(super) mod feeds;
 pub(super) mod history;
+pub(super) mod known_users;
 pub(super) mod lease;
 pub(super) mod links;
 pub(super) mod log;

@@ -36,7 +36,7 @@ use crate::consensus::session::tracking::Trackers;
 use crate::ids::{NodeId, SessionId};
 use crate::keyspace::{
     Answer, Changes, Event, Excerpt, Flags, Grown, KeyStats, Keyspace, Limits, LoggedMessage,
-    Outcome, Removed, Seen, Snapshot, Users,
+    Outcome, Removed, Seen, Snapshot,
 };
 use crate::time::{Timestamp, UnixOffset};
 
@@ -46,13 +46,6 @@ pub(crate) struct Vacancies {
     /// Number of snapshots installed. Each one restarts the sequence.
     pub(crate) generation: u64,
     pub(crate) last: u64,
-}
-
-#[derive(Clone, Debug, Default)]
-pub(crate) struct KnownUsers {
-    pub(crate) users: Arc<Users>,
-    /// Whether the copy is recent enough to serve clients.
-    pub(crate) is_current: bool,
 }
 
 #[derive(Debug, Default)]
@@ -210,11 +203,9 @@ impl State {
         self.settings.send_if_modified(|current| std::mem::replace(current, settings) != settings);
     }
 
-    fn publish_users(&self) {
+    fn publish_users(&self, has_skipped: bool) {
         let users = self.with(|keyspace| Arc::clone(keyspace.users()));
-        self.users.send_if_modified(|current| {
-            !Arc::ptr_eq(&std::mem::replace(&mut current.users, Arc::clone(&users)), &users)
-        });
+        self.users.send_if_modified(|known| known.update(users, has_skipped));
     }
 
     /// Publishes the keyspace's level and settings. Settings are published only once this node has
@@ -344,7 +335,7 @@ impl State {
             return deed;
         }
         if effects.is_reconfigured {
-            self.publish_users();
+            self.publish_users(false);
             self.publish_config();
             self.feeds.push_to_all(&Down::Config(Box::new(self.cluster_config())));
         }

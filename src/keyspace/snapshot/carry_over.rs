@@ -3,6 +3,7 @@
 //! `merge.rs` chooses the items. Invariant: no request replaces a key or a library of the winner.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,12 +12,12 @@ use crate::codec;
 use crate::command::expire::Expiry;
 use crate::command::function::{FunctionCommand, Policy};
 use crate::command::settings::Setting;
-use crate::command::users::{Rules, User, UsersChange};
+use crate::command::users::{Caller, DEFAULT, Rules, User, UsersChange};
 use crate::command::{ClusterCommand, Command, KeyCommand, Operation, Request};
 use crate::keyspace::cost::footprint::{FUNCTION_COST, KEY_COST, cost_of};
 use crate::keyspace::edits::Item;
 use crate::keyspace::keys::dump::payload;
-use crate::keyspace::{Flags, Keyspace};
+use crate::keyspace::{Flags, Keyspace, Users};
 use crate::rdb;
 
 /// A merge leaves `limit / HEADROOM_DIVISOR` bytes free, twice the margin at which eviction starts.
@@ -44,6 +45,24 @@ fn rules(user: &User) -> Vec<Bytes> {
 
 fn quoted(bytes: &[u8]) -> String {
     format!("\"{}\"", bytes.escape_ascii())
+}
+
+impl Users {
+    /// Returns the requests that give the cluster with the users `open` this `default`, and the
+    /// users with a password that it lacks. They have no effect once its `default` has changed.
+    pub(crate) fn requests_to_close(&self, open: &Self) -> Vec<Request> {
+        let is_lacking = |(name, user): &(&Bytes, &Arc<User>)| {
+            open.get(name).is_none() && !user.accepts(None, None)
+        };
+        let default = DEFAULT;
+        let users = self.stored.iter().filter(is_lacking).chain([(&default, self.default_user())]);
+        let set = |(name, user): (&Bytes, &Arc<User>)| {
+            Some(UsersChange::Set(name.clone(), Rules::parse(&rules(user)).ok()?).into())
+        };
+        let mut requests: Vec<Request> = users.filter_map(set).collect();
+        requests.insert(0, Caller::new(&default, open.default_user()).guard(requests.len()));
+        requests
+    }
 }
 
 impl Keyspace {
@@ -159,6 +178,21 @@ impl Keyspace {
                 )
             }
         })
+    }
+}
+
+impl Item {
+    /// Returns the commands that delete this item, in the syntax of `redis-cli`. They are a comment
+    /// unless it `is_certain` that the item was deleted.
+    pub(crate) fn deletion_line(&self, is_certain: bool) -> String {
+        let line = match self {
+            Self::Key(0, key) => format!("DEL {}", quoted(key)),
+            Self::Key(database, key) => format!("SELECT {database}\nDEL {}\nSELECT 0", quoted(key)),
+            Self::Library(name) => format!("FUNCTION DELETE {}", quoted(name)),
+            Self::Claim(name) => format!("claim {} is finished", quoted(name)),
+            Self::User(_) | Self::Setting(_) | Self::NotifyFlags => self.to_string(),
+        };
+        if is_certain { line } else { format!("# perhaps: {}", line.replace('\n', "; ")) }
     }
 }
 

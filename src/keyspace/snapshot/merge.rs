@@ -1,7 +1,8 @@
 //! After a split, compares the state of the side that yielded with that of the winner.
 //!
 //! Decides which changes are safe to carry over and which conflict; `carry_over.rs` turns them into
-//! requests. Invariant: a change that is not known to be safe is a conflict.
+//! requests. Invariants: a change that is not known to be safe is a conflict; a deletion that the
+//! merge may undo is named.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +28,8 @@ pub(crate) struct Scope {
     pub(crate) merged: u64,
     /// Changes up to this revision must not be carried over. They are conflicts if they differ.
     pub(crate) barred: u64,
+    /// Whether the states may share keys although `fork` is zero, because it is unknown.
+    pub(crate) may_share_keys: bool,
 }
 
 /// The changes that the winner lacks. An item absent from the yielding state is a deletion.
@@ -34,6 +37,9 @@ pub(crate) struct Scope {
 pub(crate) struct Difference {
     pub(crate) safe: BTreeSet<Item>,
     pub(crate) conflicts: BTreeSet<Item>,
+    /// The items that one side has deleted, and that exist after the merge. The flag is `false` if
+    /// that side has forgotten its deletions, so that the other may have created the item instead.
+    pub(crate) undone: BTreeMap<Item, bool>,
 }
 
 struct Comparison<'a> {
@@ -55,6 +61,7 @@ impl Keyspace {
         let (barred, diff) = (scope.barred.max(since), Difference::default());
         let mut comparison = Comparison { ours: self, winner, fork, since, barred, diff };
         comparison.keys();
+        comparison.deleted_keys(since > 0 || scope.may_share_keys);
         comparison.claims();
         comparison.libraries();
         comparison.users();
@@ -70,7 +77,7 @@ fn needs_login(user: &User) -> bool {
 
 impl Comparison<'_> {
     fn add(&mut self, item: Item, is_safe: bool) {
-        let Difference { safe, conflicts } = &mut self.diff;
+        let Difference { safe, conflicts, .. } = &mut self.diff;
         if is_safe { safe } else { conflicts }.insert(item);
     }
 
@@ -95,7 +102,14 @@ impl Comparison<'_> {
                 let Some(theirs) = winner.live(database, &key) else {
                     let is_deleted = self.barred > 0
                         && winner.deletions.deleted_since(database, &key, self.fork);
-                    self.add(Item::Key(database, key), self.is_unseen(revision) && !is_deleted);
+                    let is_safe = self.is_unseen(revision) && !is_deleted;
+                    if is_safe
+                        && self.barred > 0
+                        && winner.deletions.maybe_deleted_since(database, &key, self.fork)
+                    {
+                        self.diff.undone.insert(Item::Key(database, key.clone()), false);
+                    }
+                    self.add(Item::Key(database, key), is_safe);
                     continue;
                 };
                 if record.value != theirs.value
@@ -103,6 +117,26 @@ impl Comparison<'_> {
                         != payload(&theirs.value, winner.clocks())
                 {
                     self.add(Item::Key(database, key), false);
+                }
+            }
+        }
+    }
+
+    /// Finds the winner's keys that our side has deleted. Such a deletion is never carried over.
+    fn deleted_keys(&mut self, may_share_keys: bool) {
+        let Self { ours, winner, fork, since, .. } = *self;
+        for (database, db) in (0_u8..).zip(&winner.databases) {
+            for (key, record) in db.iter() {
+                let key = key.bytes();
+                if !winner.is_live(record) || ours.live(database, &key).is_some() {
+                    continue;
+                }
+                let was_shared = fork > 0 && record.revision.max(db.swap_revision) <= fork;
+                let is_certain = was_shared || ours.deletions.deleted_since(database, &key, since);
+                let may_be_deleted =
+                    may_share_keys && ours.deletions.maybe_deleted_since(database, &key, since);
+                if is_certain || may_be_deleted {
+                    self.diff.undone.insert(Item::Key(database, key), is_certain);
                 }
             }
         }
@@ -148,7 +182,7 @@ impl Comparison<'_> {
         });
         // Trust new users only if their creator could have created them on the winning side too.
         let default = winner.users.default_user();
-        let is_open = !needs_login(default) && default.is_unrestricted();
+        let is_open = winner.users.is_open();
         let is_trusted = is_open
             || self.fork > 0 && differing.keys().all(|name| stamp(name).created > self.fork);
         for (name, user) in differing {
@@ -196,10 +230,17 @@ impl Comparison<'_> {
             return;
         }
         let mut deleted = BTreeMap::new();
-        if self.fork > 0 && ours.edits.known_from > since {
-            // A user that only the winner has may have been deleted before our edit history starts.
+        // What only the winner has may have been deleted before our edit history starts.
+        let mut suspects = Vec::new();
+        if self.fork > 0 && ours.edits.may_have_forgotten(since, false) {
             deleted
                 .extend(winner.users.stored.keys().map(|name| (Item::User(name.clone()), false)));
+            suspects.extend(winner.libraries.iter().map(|it| Item::Library(it.name.clone())));
+        }
+        if self.fork > 0 && ours.edits.may_have_forgotten(since, true) {
+            let saved = winner.claims.iter().filter(|(_, claim)| claim.saved.is_some());
+            let names = saved.filter(|(name, _)| !name.starts_with(MARKER_PREFIX.as_bytes()));
+            suspects.extend(names.map(|(name, _)| Item::Claim(name.clone())));
         }
         for Tombstone { item, stamp, identity } in ours.edits.tombstones() {
             if (stamp.created..stamp.changed).contains(&since)
@@ -208,6 +249,8 @@ impl Comparison<'_> {
                 deleted.insert(item.clone(), theirs == *identity && self.is_unseen(stamp.changed));
             }
         }
+        suspects.retain(|item| ours.identity(item).is_none() && !deleted.contains_key(item));
+        self.diff.undone.extend(suspects.into_iter().map(|item| (item, false)));
         for (item, is_safe) in deleted.into_iter().filter(|(item, _)| ours.identity(item).is_none())
         {
             self.add(item, is_safe);

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::facts::MERGE_PROGRESS;
-use super::merge_files;
+use super::merge_files::Unmerged;
 use super::merge_marker::Marker;
 use crate::command::{Level, Reply, Request};
 use crate::consensus::{DivergedState, Error};
@@ -33,7 +33,6 @@ const DEFER_TIMEOUT: Duration = Duration::from_secs(120);
 /// How many keys and bytes go into one log entry, unless one key is larger.
 const BATCH_LIMITS: (usize, u64) = (256, 512 * 1024);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-const REPORTED_CONFLICTS_MAX: usize = 5;
 
 /// Gossips this node's copy of a yielded branch, and spawns the task that may merge it.
 pub(super) async fn start(node: &Node, branch: DivergedState) {
@@ -111,7 +110,9 @@ struct MergeInputs {
 pub(super) async fn merge(node: &Node, branch: &DivergedState) {
     let (formation, revision) = (branch.formation, branch.keyspace.revision());
     // Let this node's users file take effect first, so that its users do not count as conflicts.
-    let _timed_out = node.await_users(node.0.consensus.deadline()).await;
+    if node.0.users_file.lock().is_some() {
+        let _timed_out = node.await_users(node.0.consensus.deadline()).await;
+    }
     // The marker is a claim. Below level 3 it would raise the level, and prevent a rollback.
     let has_marker = !branch.is_replaced && node.level() >= Level::V0_3;
     let marker = if has_marker { Marker::acquire(node, formation).await } else { None };
@@ -119,8 +120,10 @@ pub(super) async fn merge(node: &Node, branch: &DivergedState) {
     if revision <= merged {
         return;
     }
-    let scope = Scope { fork: branch.since, merged, barred: begun };
-    let (Difference { mut safe, mut conflicts }, inputs) = compare(node, branch, scope).await;
+    let scope =
+        Scope { fork: branch.since, merged, barred: begun, may_share_keys: branch.is_replaced };
+    let (Difference { mut safe, mut conflicts, mut undone }, inputs) =
+        compare(node, branch, scope).await;
     let may_apply = match &marker {
         Some(marker) => marker.raise(0, revision).await,
         None => !has_marker && !branch.is_replaced,
@@ -131,6 +134,7 @@ pub(super) async fn merge(node: &Node, branch: &DivergedState) {
     let refused = apply_items(node, &inputs, &safe).await;
     let carried = safe.len().saturating_sub(refused.len());
     conflicts.extend(refused);
+    undone.retain(|item, _| !conflicts.contains(item));
     drop(inputs.winner);
     let cause = match formation {
         FormationId::NONE => {
@@ -141,15 +145,12 @@ pub(super) async fn merge(node: &Node, branch: &DivergedState) {
     };
     let mut text = format!("{cause}; {carried} of its changes were carried over");
     // Release the marker while saving conflicts, so that another node can merge if this one fails.
-    let marker = marker.filter(|_| conflicts.is_empty());
-    if !conflicts.is_empty() {
-        let names: Vec<_> =
-            conflicts.iter().take(REPORTED_CONFLICTS_MAX).map(Item::to_string).collect();
-        text = format!("{text}, and {} conflict, such as {}", conflicts.len(), names.join(", "));
-        text = format!(
-            "{text}. {}",
-            save_conflicts(node, branch, inputs.yielded, conflicts, &text).await
-        );
+    let is_clean = conflicts.is_empty() && undone.is_empty();
+    let marker = marker.filter(|_| is_clean);
+    if !is_clean {
+        let unmerged = Unmerged { state: inputs.yielded, conflicts, undone };
+        text += &unmerged.summary();
+        text = format!("{text}. {}", save_conflicts(node, branch, unmerged, &text).await);
         tracing::error!("{text}");
         node.report_incident(text.clone());
         node.record_trouble(&format!("healed {formation}"), text);
@@ -273,19 +274,17 @@ async fn apply_claim(
 async fn save_conflicts(
     node: &Node,
     branch: &DivergedState,
-    state: Keyspace,
-    conflicts: BTreeSet<Item>,
+    unmerged: Unmerged,
     report: &str,
 ) -> String {
     let Some(folder) = &node.0.fleet.folder else {
         return "They are lost, because this node has no folder".to_owned();
     };
     let name = format!("split-{}-{}-{}", branch.formation, branch.applied, node.0.id);
-    let (shared, mut logged) = (Arc::new((folder.join(name), state, conflicts)), String::new());
+    let (shared, mut logged) = (Arc::new((folder.join(name), unmerged)), String::new());
     loop {
         let shared = Arc::clone(&shared);
-        let saved =
-            run_blocking(node, move || merge_files::save(&shared.0, &shared.1, &shared.2)).await;
+        let saved = run_blocking(node, move || shared.1.save(&shared.0)).await;
         let error = match saved.unwrap_or_else(|| Err(io::ErrorKind::Interrupted.into())) {
             Ok(location) => return location,
             Err(error) => error,

@@ -1,8 +1,8 @@
-//! Writes the conflicts of a merge to files: keys as RDB, and everything else as text.
+//! Writes the conflicts of a merge to files: values as RDB, and everything else as text.
 //!
 //! Invariant: a file appears complete or not at all, and only its user can read it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
@@ -12,25 +12,64 @@ use bytes::Bytes;
 use crate::keyspace::Keyspace;
 use crate::keyspace::merge::Item;
 
-/// Writes `<stem>.rdb` and `<stem>.txt` as needed. Returns a text that names them. Blocks.
-pub(super) fn save(stem: &Path, state: &Keyspace, items: &BTreeSet<Item>) -> io::Result<String> {
-    let mut locations = Vec::new();
-    if items.iter().any(|item| matches!(item, Item::Key(..))) {
-        let path = stem.with_added_extension("rdb");
-        let is_conflict =
-            |database, key: &[u8]| items.contains(&Item::Key(database, key.to_vec().into()));
-        write_atomically(&path, &mut state.snapshot().redis_file_of(&is_conflict))?;
-        let path = path.display();
-        locations.push(format!("Its values are in {path}, which `quorate serve --restore` opens"));
+const LISTED_MAX: usize = 5;
+
+/// The changes that a merge has not carried over.
+pub(super) struct Unmerged {
+    /// The state of the side that has yielded.
+    pub(super) state: Keyspace,
+    pub(super) conflicts: BTreeSet<Item>,
+    /// The undone deletions, and whether each is certain.
+    pub(super) undone: BTreeMap<Item, bool>,
+}
+
+/// Returns a clause that counts `items` and names the first few, or nothing if there are none.
+fn clause<'a>(items: impl Iterator<Item = &'a Item> + Clone, what: &str) -> String {
+    let names: Vec<_> = items.clone().take(LISTED_MAX).map(Item::to_string).collect();
+    match items.count() {
+        0 => String::new(),
+        count => format!(", and {count} {what}, such as {}", names.join(", ")),
     }
-    let mut lines = items.iter().filter_map(|item| state.cli_line(item)).peekable();
-    if lines.peek().is_some() {
-        let path = stem.with_added_extension("txt");
-        write_atomically(&path, &mut lines.map(|line| (line + "\n").into()))?;
-        locations
-            .push(format!("Its claims, functions, users and settings are in {}", path.display()));
+}
+
+impl Unmerged {
+    /// Returns the end of the sentence that reports the merge.
+    pub(super) fn summary(&self) -> String {
+        let undone = |is_certain| {
+            self.undone.iter().filter(move |(_, it)| **it == is_certain).map(|(item, _)| item)
+        };
+        clause(self.conflicts.iter(), "conflict")
+            + &clause(undone(true), "deletions are undone")
+            + &clause(undone(false), "items exist that one side may have deleted")
     }
-    Ok(locations.join(". "))
+
+    /// Writes `<stem>.rdb` and `<stem>.txt` as needed. Returns a text that names them. Blocks.
+    pub(super) fn save(&self, stem: &Path) -> io::Result<String> {
+        let Self { state, conflicts, undone } = self;
+        let mut locations = Vec::new();
+        if conflicts.iter().any(|item| matches!(item, Item::Key(..))) {
+            let path = stem.with_added_extension("rdb");
+            let is_conflict = |database, key: &[u8]| {
+                conflicts.contains(&Item::Key(database, key.to_vec().into()))
+            };
+            write_atomically(&path, &mut state.snapshot().redis_file_of(&is_conflict))?;
+            let path = path.display();
+            locations
+                .push(format!("Its values are in {path}, which `quorate serve --restore` opens"));
+        }
+        let deletions = undone.iter().map(|(item, is_certain)| item.deletion_line(*is_certain));
+        let changes = conflicts.iter().filter_map(|item| state.cli_line(item));
+        let mut lines = changes.chain(deletions).peekable();
+        if lines.peek().is_some() {
+            let path = stem.with_added_extension("txt");
+            write_atomically(&path, &mut lines.map(|line| (line + "\n").into()))?;
+            let path = path.display();
+            locations.push(format!(
+                "Its deletions, claims, functions, users and settings are in {path}"
+            ));
+        }
+        Ok(locations.join(". "))
+    }
 }
 
 fn write_atomically(path: &Path, chunks: &mut dyn Iterator<Item = Bytes>) -> io::Result<()> {

@@ -62,7 +62,7 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub(super) struct Fleet {
     pub(super) machine: Option<Arc<dyn Machine>>,
-    /// The folder for merge conflicts. `None` in a simulation, which has no files or threads.
+    /// The folder for merge conflicts. `None` in a simulation that has no files or threads.
     pub(super) folder: Option<PathBuf>,
     contacts: Contacts,
     problems: Problems,

@@ -1,5 +1,7 @@
 //! Tests of which changes a merge applies, saves as conflicts, or ignores.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use futures_util::FutureExt;
 
@@ -7,6 +9,7 @@ use super::*;
 use crate::command::function::{FunctionCommand, Policy};
 use crate::command::settings::Setting;
 use crate::command::users::{Rules, UsersChange};
+use crate::command::{Operation, Request};
 use crate::consensus::DivergedState;
 use crate::keyspace::merge::{Item, Scope};
 use crate::keyspace::{Keyspace, Limits, Restore};
@@ -105,6 +108,7 @@ async fn a_healed_split_merges_new_items_and_revives_no_deleted_ones() {
     world.network.heal();
     wait_until("the merge ends", || has_problem(loser, "conflict")).await;
     assert!(has_problem(loser, "4 conflict, such as user 'touched'"), "{:?}", loser.problems());
+    assert!(has_problem(loser, "1 deletions are undone, such as 'revoked'"));
     assert_eq!(exists(winner, "new").await, [true; 4]);
     assert_eq!(exists(winner, "untouched").await, [false; 4]);
     assert_eq!(exists(winner, "touched").await, [false; 4]);
@@ -146,6 +150,71 @@ async fn snapshot_items_that_may_predate_the_fork_are_conflicts() {
     assert_eq!(difference.safe, [Item::Key(0, "new".into())].into());
     let kinds = [Item::User, Item::Library, Item::Claim];
     assert_eq!(difference.conflicts, kinds.map(|kind| kind("old".into())).into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_names_the_deletions_that_it_undoes_even_if_they_are_forgotten() {
+    let (node, _) = separate_clusters().await;
+    exec(&node, "MSET same 1 changed 1 kept 1").await;
+    let scope = Scope { fork: state(&node).revision(), ..Scope::default() };
+    let side = |commands: &[&str]| {
+        let mut side = state(&node);
+        for words in commands {
+            let request = Request::One(Operation::new(0, command(words)));
+            side.apply_request(side.now(), &request);
+        }
+        side
+    };
+    let keys = |keys: &[(&'static str, bool)]| {
+        BTreeMap::from_iter(keys.iter().map(|(key, it)| (Item::Key(0, (*key).into()), *it)))
+    };
+    let winner = side(&["SET changed 2", "SET new 1"]);
+    let undone = side(&["DEL same changed"]).difference(&winner, scope).undone;
+    assert_eq!(undone, keys(&[("same", true), ("changed", true)]));
+    let undone = side(&["FLUSHALL", "SET kept 1"]).difference(&winner, scope).undone;
+    assert_eq!(undone, keys(&[("same", true), ("changed", false), ("new", false)]));
+    let revived = side(&["SET changed 2"]).difference(&side(&["FLUSHALL"]), scope);
+    assert_eq!((revived.safe.len(), revived.undone), (1, keys(&[("changed", false)])));
+    let key = Item::Key(2, "k".into());
+    assert_eq!(key.deletion_line(true), "SELECT 2\nDEL \"k\"\nSELECT 0");
+    assert_eq!(key.deletion_line(false), "# perhaps: SELECT 2; DEL \"k\"; SELECT 0");
+}
+
+/// Returns a task that ends if the users of `node` are ever open to all.
+fn watch_for_opening(node: &Node) -> tokio::task::JoinHandle<bool> {
+    let mut users = node.users();
+    tokio::spawn(async move { users.wait_for(|known| known.users.is_open()).await.is_ok() })
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_port_of_a_node_that_yields_to_an_open_cluster_stays_closed() {
+    // A merge carries a new password over. An old one that the winner has removed, it does not.
+    for winner_changes in [false, true] {
+        let mut world = World::new(&[1, 2, 3]);
+        world.config.cluster.lost_majority = LostMajority::Continue;
+        let nodes = world.fleet(&[1, 2, 3]).await;
+        let (loser, winner) = (&nodes[0], &nodes[1]);
+        exec(loser, "QUORATE.UPGRADE").await;
+        set_user(loser, "admin", "on >secret ~* &* +@all").await;
+        if winner_changes {
+            set_user(loser, "default", "resetpass >secret").await;
+        }
+        world.cut(&[1], &[2, 3]);
+        let is_split = || formations(&nodes).len() == 2 && nodes.iter().all(is_ready);
+        wait_until("both sides serve", is_split).await;
+        match winner_changes {
+            true => set_user(winner, "default", "nopass").await,
+            false => set_user(loser, "default", "resetpass >secret").await,
+        }
+        let opening = watch_for_opening(loser);
+        world.network.heal();
+        until_one_cluster(&nodes).await;
+        wait_until("the fleet is closed", || !state(winner).users().is_open()).await;
+        wait_until("the port serves", || loser.users().borrow().is_current).await;
+        assert!(!opening.is_finished());
+        set_user(winner, "default", "nopass").await;
+        wait_until("a command opens the port", || opening.is_finished()).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

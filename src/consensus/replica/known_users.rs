@@ -1,0 +1,54 @@
+//! The users by which this node checks its clients.
+//!
+//! Invariant: they become open to all only through a log entry, or through [`KnownUsers::release`].
+//! A node that skips entries may have entered a cluster that never had its users.
+
+use std::sync::Arc;
+
+use crate::keyspace::Users;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct KnownUsers {
+    pub(crate) users: Arc<Users>,
+    /// Whether the copy is recent enough to serve clients.
+    pub(crate) is_current: bool,
+    /// The cluster's users, while they are open to all and this node keeps earlier ones in effect.
+    /// `node/users.rs` ends that.
+    pub(crate) withheld: Option<Arc<Users>>,
+    /// Whether `users` is from the stored copy of another cluster.
+    pub(crate) is_foreign: bool,
+}
+
+impl KnownUsers {
+    /// Returns the users that the cluster has.
+    pub(crate) fn of_cluster(&self) -> &Arc<Users> {
+        self.withheld.as_ref().unwrap_or(&self.users)
+    }
+
+    /// Takes the cluster's users. `has_skipped` says that they do not follow from a log entry.
+    /// Returns `true` if they have changed.
+    pub(super) fn update(&mut self, users: Arc<Users>, has_skipped: bool) -> bool {
+        let has_changed = !Arc::ptr_eq(self.of_cluster(), &users);
+        if users.is_open() && (self.withheld.is_some() || has_skipped && !self.users.is_open()) {
+            self.withheld = Some(users);
+            self.is_current = false;
+        } else {
+            *self = Self { users, is_current: self.is_current, ..Self::default() };
+        }
+        has_changed
+    }
+
+    /// Puts `users` into effect on this node, if they are closed and the present ones are open.
+    pub(crate) fn keep_closed(&mut self, users: &Arc<Users>) {
+        if self.users.is_open() && !users.is_open() {
+            self.withheld = Some(std::mem::replace(&mut self.users, Arc::clone(users)));
+            self.is_current = false;
+            self.is_foreign = true;
+        }
+    }
+
+    /// Puts the cluster's users into effect, although they are open to all.
+    pub(crate) fn release(&mut self) {
+        *self = Self { users: Arc::clone(self.of_cluster()), ..Self::default() };
+    }
+}
