@@ -141,6 +141,20 @@ impl Consensus {
         Ok(())
     }
 
+    /// Keeps the users of a stored copy in effect on this node, if they are not open to all.
+    pub(crate) async fn withhold_open_users(&self, copy: &Record) {
+        // The merge reports a copy that cannot be read.
+        if let Ok(keyspace) = resume::load(&self.shared, copy).await {
+            self.users().send_modify(|known| known.keep_closed(keyspace.users()));
+            self.shared.replica.state.drop_in_background(keyspace);
+        }
+    }
+
+    /// Returns `true` if most voters of `record` confirm that their disks have the state.
+    pub(crate) async fn do_voters_keep_state(&self, record: &Record) -> bool {
+        self.shared.do_voters_keep_state(record).await
+    }
+
     /// Returns `true` if this node holds a diverged state that is not merged yet.
     pub(crate) fn is_merging(&self) -> bool {
         self.shared.splits.is_merging()

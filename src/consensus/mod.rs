@@ -65,7 +65,7 @@ pub(crate) use self::replica::known_users::KnownUsers;
 use self::replica::lease::Lease;
 use self::replica::links::Links;
 pub(crate) use self::replica::peers::{NodeTraits, with_hysteresis};
-pub(crate) use self::replica::record::{Kind, Position, Record, newest};
+pub(crate) use self::replica::record::{ALL_LOST, Completeness, Kind, Position, Record, newest};
 pub(crate) use self::replica::recorder::Recorder;
 use self::replica::restart::{PROMISE_MAX, VoteGate};
 pub use self::replica::roster::{SessionPeer, SessionPeers};

@@ -14,10 +14,11 @@ use tokio::time::Instant;
 use super::Error;
 use super::cluster_dir::ClusterDir;
 use super::journal_files::{JournalName, RECORDS_SUFFIX};
+use super::journal_mark::Mark;
 use super::state_file::STATE_FILE;
 use crate::codec;
 use crate::command::{Entry, Level};
-use crate::consensus::{Backup, Kind, Record};
+use crate::consensus::{Backup, Completeness, Kind, Record};
 use crate::host::Place;
 use crate::ids::{FormationId, NodeId};
 use crate::keyspace::Limits;
@@ -74,10 +75,15 @@ impl StoredCopies {
         let nodes: Vec<_> = self.nodes().into_iter().map(|it| (it, self.is_dead(it))).collect();
         let (journals, mut records) = (dir.usable_journals(age_max), Vec::new());
         for (node, is_dead) in nodes {
+            let completeness =
+                if is_dead { self.completeness_of(node) } else { Completeness::Complete };
             let trace = JournalName::records_only(node);
             if dir.age(&trace.file(RECORDS_SUFFIX)).is_ok_and(|age| age < age_max) {
-                records
-                    .extend(dir.read_records(trace).into_iter().map(|it| Record { is_dead, ..it }));
+                records.extend(dir.read_records(trace).into_iter().map(|it| Record {
+                    is_dead,
+                    completeness,
+                    ..it
+                }));
             }
             for name in journals.iter().filter(|it| it.node == node) {
                 let kind = if is_dead {
@@ -85,7 +91,7 @@ impl StoredCopies {
                 } else {
                     Kind::Trace
                 };
-                records.push(Record { node, is_dead, kind, ..self.record_of(*name) });
+                records.push(Record { node, is_dead, kind, completeness, ..self.record_of(*name) });
             }
         }
         if let Ok(Some(path)) = dir.saved_state(age_max) {
@@ -95,6 +101,14 @@ impl StoredCopies {
             records.push(Record { is_dead: true, position, ..saved });
         }
         records
+    }
+
+    fn completeness_of(&self, node: NodeId) -> Completeness {
+        match self.dir.mark_of(node) {
+            Some(Mark::Behind) => Completeness::Behind,
+            Some(Mark::Current) if self.locks.is_from_earlier_boot(node) => Completeness::Unsynced,
+            Some(Mark::Current | Mark::Synced) | None => Completeness::Complete,
+        }
     }
 
     /// Touches the usable files of dead processes. Returns `true` if there are any.

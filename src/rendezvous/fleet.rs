@@ -212,6 +212,7 @@ impl Machine for FleetMachine {
             tracing::warn!(%error, "this node will not sync its journal when it leaves");
         }
         journal.update(node).await;
+        journal.withhold_open_users(node).await;
         Arc::clone(journal).spawn(node.clone());
     }
 }

@@ -1,8 +1,8 @@
 //! A node's journal: a base snapshot plus later entries, kept in the machine's folder.
 //!
-//! Entries are not synced, so they survive a crash but not a power cut. Invariant: a copy is
-//! removed only when a newer journal is complete, or when a cluster with a leader holds its
-//! content.
+//! Entries are not synced, so they survive a crash but not a power cut. Invariants: a copy is
+//! removed only when a newer journal is complete, here or on most voters; before a caller hears of
+//! an entry, a journal has it, or the node's mark says that none has.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,12 +13,14 @@ use async_trait::async_trait;
 use bytesize::ByteSize;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
 use super::cluster_dir::ClusterDir;
 use super::copies::StoredCopies;
 use super::fence::ignore_kind;
 use super::journal_files::{JournalName, JournalWriter, RECORDS_SUFFIX};
+use super::journal_mark::{Mark, MarkFile};
+use super::state_file::SIZE_MAX;
 use crate::command::settings::Setting;
 use crate::command::{Entry, Level};
 use crate::consensus::{Backup, History, Kind, Position, Record, Recorder, newest};
@@ -30,9 +32,14 @@ use crate::node::Node;
 const ROTATE_SIZE: ByteSize = ByteSize::mib(16);
 /// How often a process touches its journal and removes those of dead processes.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
-/// The pause after a failed write. Long, because each attempt may write the whole state.
-const RETRY_DELAY: Duration = Duration::from_secs(300);
-/// How long a journal is kept after the set of holders changes, while the new ones write theirs.
+/// How often a failed write is repeated while no entry arrives. Each entry repeats it too.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// After a failed rotation, the pause is this many times as long as the attempt was. Otherwise a
+/// state that does not fit would keep the disk busy and full.
+const PAUSE_FACTOR: u32 = 100;
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// The least time for which a journal is kept after the set of holders changes. After that, it
+/// stays until the voters confirm that they have theirs.
 const HAND_OVER_GRACE: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -69,9 +76,22 @@ struct Inner {
     applied: u64,
     /// The size of the entries at which the journal is rotated.
     bytes_max: u64,
-    /// Why the last write failed, until that is reported.
+    /// Whether `record` or `promises` have changed since they were written.
+    is_position_due: bool,
+    mark: MarkFile,
+    /// Whether the journal was closed, which makes the mark final.
+    is_closed: bool,
+    /// Why the last flush failed, if it did.
     failure: Option<io::Error>,
-    paused_until: Option<Instant>,
+    pause: Option<Pause>,
+}
+
+/// The pause after a failed rotation. It ends early when room for the state appears.
+#[derive(Debug)]
+struct Pause {
+    error: io::Error,
+    until: Instant,
+    had_room: bool,
 }
 
 impl Inner {
@@ -79,12 +99,18 @@ impl Inner {
         self.writers.last().is_some_and(|writer| writer.bytes() > self.bytes_max)
     }
 
-    fn close_on_error(&mut self, result: io::Result<()>) {
-        if let Err(error) = result {
-            self.writers.clear();
-            self.failure = Some(error);
-        }
+    fn is_complete(&self) -> bool {
+        !self.is_position_due && self.writers.iter().any(JournalWriter::is_complete)
     }
+
+    fn error(&self) -> Option<&io::Error> {
+        self.failure.as_ref().or(self.pause.as_ref().map(|pause| &pause.error))
+    }
+}
+
+/// Returns `true` if `copy` is stored, and may have changes that `history` lacks.
+fn is_diverged(copy: &Record, history: &History) -> bool {
+    copy.is_stored() && copy.formation() != history.formation && !history.replaces(&copy.history)
 }
 
 #[async_trait]
@@ -93,11 +119,14 @@ impl Recorder for Journal {
         let mut inner = self.inner.lock();
         inner.applied = index;
         let level = entry.raises_to().filter(|_| !self.is_durable);
-        let raised = level.map_or(Ok(()), |level| self.raise_level(&mut inner, level));
-        let append = |writer: &mut JournalWriter| writer.append(index, entry);
-        let result = raised.and_then(|()| inner.writers.iter_mut().try_for_each(append));
-        inner.close_on_error(result);
-        if inner.is_full() || inner.failure.is_some() {
+        if let Some(Err(error)) = level.map(|level| self.raise_level(&mut inner, level)) {
+            tracing::warn!(%error, "cannot rename the journal for a new feature level; beginning another");
+            inner.writers.clear();
+            self.changed.notify_one();
+        }
+        inner.writers.iter_mut().for_each(|writer| writer.push_entry(index, entry));
+        self.flush(&mut inner);
+        if inner.is_full() && inner.pause.is_none() {
             self.changed.notify_one();
         }
     }
@@ -116,11 +145,10 @@ impl Recorder for Journal {
             last.position.index = record.position.index;
         }
         if inner.record.as_ref() != Some(&record) {
-            let result =
-                inner.writers.iter_mut().try_for_each(|it| it.write_record(&self.dir, &record));
-            inner.close_on_error(result);
+            inner.writers.iter_mut().for_each(|writer| writer.push_record(&record));
             (inner.record, inner.changed_at) = (Some(record), Some(Instant::now()));
-            self.write_position(&mut inner);
+            inner.is_position_due = true;
+            self.flush(&mut inner);
         }
         self.changed.notify_one();
     }
@@ -128,7 +156,12 @@ impl Recorder for Journal {
     fn record_promises(&self, promises: &[Record]) {
         let mut inner = self.inner.lock();
         promises.clone_into(&mut inner.promises);
-        self.write_position(&mut inner);
+        inner.is_position_due = true;
+        self.flush(&mut inner);
+    }
+
+    fn is_behind(&self) -> bool {
+        !self.is_durable && !self.inner.lock().is_complete()
     }
 
     fn records(&self) -> Vec<Record> {
@@ -148,8 +181,9 @@ impl Recorder for Journal {
         let (_guard, state) =
             (self.io_lock.lock().await, Backup::new(copy.position.index, keyspace));
         let write = async {
-            let writer = self.create_writer(&mut self.inner.lock(), copy, state.level())?;
+            let mut writer = self.create_writer(&mut self.inner.lock(), copy, state.level())?;
             let size = self.dir.write_state(writer.name().base(), state.to_chunks()).await?;
+            writer.has_base = true;
             let mut inner = self.inner.lock();
             (inner.bytes_max, inner.adopted) = (size.max(ROTATE_SIZE).as_u64(), Some(writer));
             io::Result::Ok(())
@@ -196,7 +230,11 @@ impl Journal {
     async fn update_loop(&self, node: &Node) -> Infallible {
         loop {
             self.update(node).await;
-            self.changed.notified().await;
+            if self.inner.lock().error().is_some() {
+                let _is_due = timeout(RETRY_INTERVAL, self.changed.notified()).await.is_err();
+            } else {
+                self.changed.notified().await;
+            }
         }
     }
 
@@ -210,38 +248,67 @@ impl Journal {
         }
     }
 
+    /// Repeats failed writes, begins a journal if one is due, and reports what still fails.
     pub(super) async fn update(&self, node: &Node) {
         let _guard = self.io_lock.lock().await;
-        let (failure, is_due) = {
-            let mut inner = self.inner.lock();
-            let is_paused = inner.paused_until.is_some_and(|until| Instant::now() < until);
-            let may_rotate = !is_paused && inner.adopted.is_none();
-            (inner.failure.take(), may_rotate && (inner.writers.is_empty() || inner.is_full()))
-        };
-        let failure = match failure {
-            None if is_due && self.is_needed(node) => self.rotate(node).await.err(),
-            failure => failure,
-        };
-        if let Some(error) = failure {
-            let folder = self.dir.path().display();
-            let text = format!(
-                "cannot write the journal in {folder}: {error}. If all processes end, the state may be lost"
-            );
-            tracing::warn!("{text}");
-            node.set_unsaved(Some(text));
-            // No pause for a deleted folder: it is recreated by the next refresh.
-            let pause =
-                (error.kind() != io::ErrorKind::NotFound).then(|| Instant::now() + RETRY_DELAY);
-            self.inner.lock().paused_until = pause;
-            // Keep every journal that has a base, so a failed rotation leaves the old one running.
-            let has_base = |name: JournalName| self.dir.path().join(name.base()).exists();
-            self.inner.lock().writers.retain(|writer| has_base(writer.name()));
-            let (complete, closed) =
-                (self.dir.usable_journals(Duration::MAX), self.closed_journals());
-            let is_broken =
-                |name| closed.contains(&name) && !complete.iter().any(|it| it.is_same(name));
-            self.dir.remove_journals(is_broken).await;
+        self.flush(&mut self.inner.lock());
+        if self.is_rotation_due(node) {
+            let started = Instant::now();
+            let result = self.rotate(node).await;
+            let length = (started.elapsed() * PAUSE_FACTOR).clamp(RETRY_INTERVAL, PAUSE_MAX);
+            if result.is_err() {
+                self.abandon_rotation().await;
+            }
+            let pause = result.err().map(|error| Pause {
+                error,
+                until: Instant::now() + length,
+                had_room: self.has_room(node),
+            });
+            self.inner.lock().pause = pause;
         }
+        let folder = self.dir.path().display();
+        let problem = self.inner.lock().error().map(|error| {
+            format!("cannot write the journal in {folder}: {error}. If all processes end, the state may be lost")
+        });
+        if problem != node.unsaved() {
+            match &problem {
+                Some(text) => tracing::warn!("{text}"),
+                None => tracing::info!("the journal can be written again"),
+            }
+            node.set_unsaved(problem);
+        }
+    }
+
+    fn is_rotation_due(&self, node: &Node) -> bool {
+        let is_needed = self.is_needed(node);
+        let mut inner = self.inner.lock();
+        let is_wanted = inner.is_full() || inner.writers.is_empty() && is_needed;
+        if !is_wanted || inner.adopted.is_some() {
+            inner.pause = None;
+            return false;
+        }
+        let pause = inner.pause.as_ref().map(|pause| (pause.until, pause.had_room));
+        // The state's lock comes before this one.
+        drop(inner);
+        pause.is_none_or(|(until, had_room)| {
+            Instant::now() >= until || !had_room && self.has_room(node)
+        })
+    }
+
+    /// Returns `true` if a base will probably fit on the disk, and below the limit for its size.
+    fn has_room(&self, node: &Node) -> bool {
+        let size = node.consensus().with_state(|state| state.usage().used);
+        size <= SIZE_MAX.as_u64() && self.dir.free_bytes().is_none_or(|free| size <= free)
+    }
+
+    /// Removes what a failed rotation has left. The old journal keeps running.
+    async fn abandon_rotation(&self) {
+        self.inner.lock().writers.retain(|writer| writer.has_base);
+        let complete = self.dir.usable_journals(Duration::MAX);
+        let closed = self.closed_journals();
+        let is_broken =
+            |name| closed.contains(&name) && !complete.iter().any(|it| it.is_same(name));
+        self.dir.remove_journals(is_broken).await;
     }
 
     /// Completes and syncs the journal of a node that has stopped, so that its machine keeps a
@@ -252,12 +319,19 @@ impl Journal {
         if self.inner.lock().writers.is_empty() {
             self.rotate(node).await?;
         }
-        self.inner.lock().failure = None;
         node.consensus().record_unapplied();
-        let (Inner { writers, failure, .. }, dir) =
-            (std::mem::take(&mut *self.inner.lock()), self.dir.clone());
+        let closed = Inner { is_closed: true, ..Inner::default() };
+        let Inner { mut writers, mut mark, failure, .. } =
+            std::mem::replace(&mut *self.inner.lock(), closed);
         failure.map_or(Ok(()), Err)?;
-        tokio::task::spawn_blocking(move || writers.iter().try_for_each(|it| it.sync(&dir))).await?
+        writers.retain(JournalWriter::is_complete);
+        let dir = self.dir.clone();
+        let node = self.node;
+        let sync = move || {
+            writers.iter().try_for_each(|writer| writer.sync(&dir))?;
+            if writers.is_empty() { Ok(()) } else { mark.set(&dir, node, Mark::Synced) }
+        };
+        tokio::task::spawn_blocking(sync).await?
     }
 
     /// Touches the journal's files, and schedules a rewrite if any was removed.
@@ -268,8 +342,10 @@ impl Journal {
         if inner.record.is_some()
             && self.dir.touch(&JournalName::records_only(self.node).file(RECORDS_SUFFIX)).is_err()
         {
-            self.write_position(&mut inner);
+            inner.is_position_due = true;
         }
+        inner.mark.touch(&self.dir, self.node);
+        self.flush(&mut inner);
         let has_journal = !inner.writers.is_empty();
         drop(inner);
         if has_journal && let Err(error) = self.dir.fence(level) {
@@ -279,10 +355,34 @@ impl Journal {
         self.changed.notify_one();
     }
 
-    fn write_position(&self, inner: &mut Inner) {
-        let records: Vec<_> = inner.record.iter().chain(&inner.promises).collect();
-        let result = self.dir.write_records(JournalName::records_only(self.node), &records);
-        inner.close_on_error(result);
+    /// Writes all that is pending, and sets the mark to whether that has succeeded.
+    fn flush(&self, inner: &mut Inner) {
+        let mut failure = None;
+        inner.writers.retain_mut(|writer| {
+            let Err(error) = writer.flush(&self.dir) else { return true };
+            failure = Some(error);
+            !writer.is_overrun()
+        });
+        if inner.is_position_due {
+            let records: Vec<_> = inner.record.iter().chain(&inner.promises).collect();
+            let result = self.dir.write_records(JournalName::records_only(self.node), &records);
+            inner.is_position_due = result.is_err();
+            failure = failure.or(result.err());
+        }
+        let mark = if inner.is_complete() {
+            Mark::Current
+        } else if inner.applied > 0 || inner.is_position_due {
+            Mark::Behind
+        } else {
+            inner.mark.get()
+        };
+        if !self.is_durable && !inner.is_closed && (inner.record.is_some() || inner.applied > 0) {
+            failure = failure.or(inner.mark.set(&self.dir, self.node, mark).err());
+        }
+        if failure.is_some() != inner.failure.is_some() {
+            self.changed.notify_one();
+        }
+        inner.failure = failure;
     }
 
     /// Hides the journal from release 0.2.0. Call this before appending an entry that raises the
@@ -332,7 +432,7 @@ impl Journal {
         });
         let Some(name) = new_journal.transpose()? else { return Ok(()) };
         let size = self.dir.write_state(name.base(), chunks).await?;
-        {
+        let keeps_old = {
             let mut inner = self.inner.lock();
             // If the level rose during the write, the base needs its fenced name.
             let mut names = inner.writers.iter().map(JournalWriter::name);
@@ -341,12 +441,21 @@ impl Journal {
                 ignore_kind(fs::rename(path(name), path(current)), io::ErrorKind::NotFound)?;
             }
             inner.bytes_max = size.max(ROTATE_SIZE).as_u64();
-            inner.writers.retain(|writer| writer.name().is_same(name));
-            if inner.writers.is_empty() {
+            let is_new = |writer: &JournalWriter| writer.name().is_same(name);
+            let Some(writer) = inner.writers.iter_mut().find(|it| is_new(it)) else {
                 return Ok(());
-            }
+            };
+            writer.has_base = true;
+            // If the disk has filled meanwhile, the old journal may have more entries.
+            let keeps_old = writer.flush(&self.dir).err().filter(|_| inner.writers.len() > 1);
+            inner.writers.retain(|writer| is_new(writer) == keeps_old.is_none());
+            self.flush(&mut inner);
+            keeps_old
+        };
+        if let Some(error) = keeps_old {
+            self.dir.remove_journals(|it| it.is_same(name)).await;
+            return Err(error);
         }
-        node.set_unsaved(None);
         self.remove_older().await;
         Ok(())
     }
@@ -399,15 +508,19 @@ impl Journal {
             return;
         }
         self.update(node).await;
+        let record = self.inner.lock().record.clone();
+        let is_kept_elsewhere = match &record.filter(|_| !self.is_needed(node)) {
+            Some(record) => consensus.do_voters_keep_state(record).await,
+            None => false,
+        };
         let _guard = self.io_lock.lock().await;
         let is_needed = self.is_needed(node);
-        let has_no_copy = is_needed && self.inner.lock().writers.is_empty();
-        if has_no_copy || consensus.is_merging() || consensus.formation() != formation {
+        let is_kept = if is_needed { self.inner.lock().is_complete() } else { is_kept_elsewhere };
+        if !is_kept || consensus.is_merging() || consensus.formation() != formation {
             return;
         }
         if !is_needed {
             self.inner.lock().writers.clear();
-            node.set_unsaved(None);
         }
         if has_saved && let Err(error) = self.dir.remove_saved_state() {
             tracing::warn!(%error, "cannot remove the saved state");
@@ -416,13 +529,27 @@ impl Journal {
         self.dir.remove_journals(|name| dead.contains(&name.node) || closed.contains(&name)).await;
     }
 
+    /// Keeps the Redis port closed if the cluster is open to all, and this machine has a diverged
+    /// copy that is not. Call it before the node serves, because the merge of that copy comes later.
+    pub(super) async fn withhold_open_users(&self, node: &Node) {
+        let consensus = node.consensus();
+        let history = consensus.history();
+        let is_foreign = |it: &Record| is_diverged(it, &history);
+        if !consensus.users().borrow().users.is_open() || !self.records().iter().any(is_foreign) {
+            return;
+        }
+        let mut copies = self.scan().await;
+        copies.retain(is_foreign);
+        if let Some(copy) = newest(&copies) {
+            consensus.withhold_open_users(copy).await;
+        }
+    }
+
     /// Starts merging the newest copy of each diverged branch. Returns `false` if one is
     /// unreadable.
     async fn merge_foreign_copies(&self, node: &Node) -> bool {
         let (history, mut offered) = (node.consensus().history(), self.offered.lock().await);
-        let is_foreign = |it: &Record| {
-            it.is_stored() && it.formation() != history.formation && !history.replaces(&it.history)
-        };
+        let is_foreign = |it: &Record| is_diverged(it, &history);
         let mut copies =
             if self.records().iter().any(is_foreign) { self.scan().await } else { Vec::new() };
         copies.retain(is_foreign);

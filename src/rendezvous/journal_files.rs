@@ -13,12 +13,14 @@
 //! ```
 //!
 //! The entries file is a snapshot file without an end marker. Generation 0 has only records: the
-//! node's position, and its promises.
+//! node's position, and its promises. `journal_mark.rs` adds one file to it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::time::Duration;
+
+use bytes::{Buf, Bytes};
 
 use super::cluster_dir::ClusterDir;
 use super::fence::ignore_kind;
@@ -29,6 +31,8 @@ use crate::consensus::Record;
 use crate::ids::{Branch, FormationId, NodeId};
 use crate::storage::Encoder;
 
+/// How many bytes of entries wait in memory for room on the disk.
+const BACKLOG_MAX: u64 = 64 * 1024 * 1024;
 const BRANCH_SUFFIX: &str = "branch";
 pub(super) const RECORDS_SUFFIX: &str = "branch.json";
 
@@ -86,12 +90,25 @@ impl JournalName {
 }
 
 #[derive(Debug)]
+enum Pending {
+    /// The unwritten rest of an entry.
+    Entry(Bytes),
+    Record(Box<Record>),
+}
+
+/// Appends to a journal. What a full disk refuses waits in memory, so that the same journal can go
+/// on without a gap, and without room for a second base.
+#[derive(Debug)]
 pub(super) struct JournalWriter {
     name: JournalName,
     file: File,
     encoder: Encoder,
+    /// The size of all entries, and of those that are in the file.
     bytes: u64,
+    written: u64,
+    backlog: VecDeque<Pending>,
     formation: FormationId,
+    pub(super) has_base: bool,
 }
 
 impl JournalWriter {
@@ -100,7 +117,16 @@ impl JournalWriter {
         let mut file = create_private(&dir.path().join(name.entries()))?;
         let (encoder, head) = Encoder::begin(&codec::encode(&record.position.index));
         file.write_all(&head)?;
-        let mut writer = Self { name, file, encoder, bytes: 0, formation: FormationId::NONE };
+        let mut writer = Self {
+            name,
+            file,
+            encoder,
+            bytes: 0,
+            written: 0,
+            backlog: VecDeque::new(),
+            formation: FormationId::NONE,
+            has_base: false,
+        };
         writer.write_record(dir, record)?;
         Ok(writer)
     }
@@ -114,24 +140,70 @@ impl JournalWriter {
     }
 
     /// Writes the record for subsequent entries, and the equivalent files for release 0.3.0.
-    pub(super) fn write_record(&mut self, dir: &ClusterDir, record: &Record) -> io::Result<()> {
+    fn write_record(&mut self, dir: &ClusterDir, record: &Record) -> io::Result<()> {
         let formation = record.formation();
         dir.write_records(self.name, &[record])?;
-        if std::mem::replace(&mut self.formation, formation) != formation {
+        if self.formation != formation {
             create_private(&dir.path().join(self.name.epoch(formation.epoch)))?;
             create_private(&dir.path().join(self.name.file(BRANCH_SUFFIX)))?
                 .write_all(formation.branch().to_string().as_bytes())?;
+            self.formation = formation;
         }
         Ok(())
     }
 
-    pub(super) fn append(&mut self, index: u64, entry: &Entry) -> io::Result<()> {
+    pub(super) fn push_entry(&mut self, index: u64, entry: &Entry) {
         let chunk = self.encoder.chunk(&codec::encode(&(index, entry)));
         self.bytes = self.bytes.saturating_add(chunk.len() as u64);
+        self.backlog.push_back(Pending::Entry(chunk));
+    }
+
+    pub(super) fn push_record(&mut self, record: &Record) {
+        self.backlog.pop_back_if(|last| matches!(last, Pending::Record(_)));
+        self.backlog.push_back(Pending::Record(Box::new(record.clone())));
+    }
+
+    /// Writes what was pushed, in order. After an error, the next call goes on at the same byte.
+    pub(super) fn flush(&mut self, dir: &ClusterDir) -> io::Result<()> {
         if self.bytes > (SIZE_MAX * 2_u64).as_u64() {
             return Err(too_large(SIZE_MAX * 2_u64));
         }
-        self.file.write_all(&chunk)
+        while let Some(mut next) = self.backlog.pop_front() {
+            let result = match &mut next {
+                Pending::Entry(rest) => self.write_rest(rest),
+                Pending::Record(record) => self.write_record(dir, record),
+            };
+            if result.is_err() {
+                self.backlog.push_front(next);
+                return result;
+            }
+        }
+        Ok(())
+    }
+
+    fn write_rest(&mut self, rest: &mut Bytes) -> io::Result<()> {
+        while !rest.is_empty() {
+            match self.file.write(rest) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(count) => {
+                    rest.advance(count);
+                    self.written = self.written.saturating_add(count as u64);
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if the files have the base and all that was pushed.
+    pub(super) fn is_complete(&self) -> bool {
+        self.has_base && self.backlog.is_empty()
+    }
+
+    /// Returns `true` if so much is unwritten that a new journal must replace this one.
+    pub(super) const fn is_overrun(&self) -> bool {
+        self.bytes.saturating_sub(self.written) > BACKLOG_MAX
     }
 
     /// Hard-links the files under their names for `level`, so that the journal is always complete

@@ -13,7 +13,7 @@
 //!   state                the last process's saved state (not in fleets), or the `fence` marker
 //!   state.damaged/       from feature level 3 on, keeps release 0.2.0 from starting; see `fence`
 //!   <node id>.<n>.*      a voter's journal, in case all processes are killed
-//!   <node id>.0.*        a node's log position, and the nodes that may have later entries
+//!   <node id>.0.*        a node's log position, its holders, and whether its journal is complete
 //!   <node id>.lock       locked while the process is alive; see `host`
 //!   <node id>.member     a member's address; valid only while its lock is held
 //! ```
@@ -27,6 +27,7 @@ mod fence;
 mod fleet;
 mod journal;
 mod journal_files;
+mod journal_mark;
 #[cfg(feature = "admin")]
 pub(crate) mod lookup;
 mod registration;

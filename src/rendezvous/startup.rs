@@ -17,8 +17,7 @@ use super::cluster_dir::{ClusterDir, Members};
 use super::copies::StoredCopies;
 use super::journal::Journal;
 use super::registration::Registration;
-use crate::consensus::CopyMode;
-use crate::consensus::newest;
+use crate::consensus::{ALL_LOST, CopyMode, Record, newest};
 use crate::host::{Place, Share, Turn};
 use crate::keyspace::Limits;
 use crate::node::status::State;
@@ -132,7 +131,16 @@ impl Startup<'_> {
         if let Some(backup) = &self.config.node.restore {
             return self.bootstrap_from(Some(backup.clone()), secret).await;
         }
-        self.recover_from_journals().await?;
+        let loss = self.recover_from_journals().await?;
+        let node = self.bootstrap_from_saved(secret).await?;
+        if let Some(text) = loss {
+            tracing::error!("{text}");
+            node.report_incident(text.to_owned());
+        }
+        Ok(node)
+    }
+
+    async fn bootstrap_from_saved(&self, secret: Option<Secret>) -> Result<Node, Error> {
         let Some(saved) = self.dir.saved_state(self.keep_state)? else {
             self.dir.remove_journals(|_| true).await;
             self.dir.remove_fence()?;
@@ -145,22 +153,24 @@ impl Startup<'_> {
     }
 
     /// Converts the newest journal of killed processes into a saved state, unless one exists.
-    async fn recover_from_journals(&self) -> Result<(), Error> {
+    /// Returns a text for the operator if acknowledged writes may be missing.
+    async fn recover_from_journals(&self) -> Result<Option<&'static str>, Error> {
         if self.dir.saved_state(self.keep_state)?.is_some() {
-            return Ok(());
+            return Ok(None);
         }
         let (copies, limits) =
             (self.copies(), Limits { value_max: self.config.cluster.value_max.as_u64() });
         // No member is left, so each journal is final even if its process still holds its lock.
         let copies = copies.assume_all_dead();
         let records = copies.scan().await;
-        if let Some(copy) = newest(records.iter().filter(|it| it.is_stored())) {
-            let state = copies.load(copy, limits).await?;
-            let saved = self.dir.save(state.level(), state.to_chunks()).await;
-            let size = saved.map_err(|error| self.dir.io_error(error))?;
-            tracing::info!(%size, "the last process did not save the state; beginning with its journal");
-        }
-        Ok(())
+        let Some(copy) = newest(records.iter().filter(|it| it.is_stored())) else {
+            return Ok(records.iter().any(Record::has_position).then_some(ALL_LOST));
+        };
+        let state = copies.load(copy, limits).await?;
+        let saved = self.dir.save(state.level(), state.to_chunks()).await;
+        let size = saved.map_err(|error| self.dir.io_error(error))?;
+        tracing::info!(%size, "the last process did not save the state; beginning with its journal");
+        Ok(copy.possible_loss(&records.iter().collect::<Vec<_>>()))
     }
 
     /// Bootstraps a cluster from the file `saved`, or an empty one.

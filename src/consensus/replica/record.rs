@@ -29,6 +29,27 @@ pub(crate) enum Kind {
     Durable,
 }
 
+/// The report of a cluster that begins empty although there are records of an earlier one.
+pub(crate) const ALL_LOST: &str = "this cluster has begun empty: an earlier one has left no copy of its state in reach, so its keys and all later writes are lost";
+
+/// Whether the journals of a dead process have every entry that it had applied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Completeness {
+    /// They have, or the process is alive, or its release does not say.
+    #[default]
+    Complete,
+    /// They had, but the machine went down before they were synced.
+    Unsynced,
+    /// They have not, and its records may be old too. A full disk does that.
+    Behind,
+}
+
+impl Completeness {
+    fn is_complete(&self) -> bool {
+        *self == Self::Complete
+    }
+}
+
 /// A position in the log of a formation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
@@ -71,11 +92,20 @@ pub(crate) struct Record {
     pub(crate) kind: Kind,
     pub(crate) history: History,
     pub(crate) position: Position,
+    #[serde(default, skip_serializing_if = "Completeness::is_complete")]
+    pub(crate) completeness: Completeness,
 }
 
 impl Record {
     pub(crate) const fn new(node: NodeId, kind: Kind, history: History, at: Position) -> Self {
-        Self { node, is_dead: false, kind, history, position: at }
+        Self {
+            node,
+            is_dead: false,
+            kind,
+            history,
+            position: at,
+            completeness: Completeness::Complete,
+        }
     }
 
     /// Describes a file of an earlier release. `formation` is `NONE` if the file does not name it.
@@ -105,6 +135,31 @@ impl Record {
 
     pub(crate) const fn is_stored(&self) -> bool {
         matches!(self.kind, Kind::Stored { .. })
+    }
+
+    /// Returns a text for the operator if this copy, the newest of `records`, may lack acknowledged
+    /// writes because a journal is incomplete.
+    ///
+    /// A voter acknowledges a write once it has applied it, which can be before any other has. So
+    /// one incomplete journal is enough, unless every majority has a voter that still runs.
+    pub(crate) fn possible_loss(&self, records: &[&Self]) -> Option<&'static str> {
+        let voters = &self.position.voters;
+        let runs = |node: &&NodeId| {
+            let is_log = |it: &&Self| it.kind == Kind::Log && it.formation() == self.formation();
+            records.iter().any(|it| it.node == **node && is_log(it))
+        };
+        let is_covered = |set: &BTreeSet<NodeId>| set.iter().filter(runs).count() * 2 >= set.len();
+        let is_voter = |node| node == self.node || voters.iter().any(|set| set.contains(&node));
+        let is_behind = |it: &&Self| it.completeness == Completeness::Behind && is_voter(it.node);
+        if !voters.is_empty() && voters.iter().all(is_covered) {
+            None
+        } else if records.iter().any(is_behind) {
+            Some(
+                "the cluster continues from an incomplete copy, and may have lost later writes: a voter ended before it could write its journal. Check the free space in its temporary folder",
+            )
+        } else {
+            (self.completeness == Completeness::Unsynced).then_some("the cluster continues from a journal that was not synced when its machine went down, and may have lost later writes")
+        }
     }
 
     /// Orders two copies. The greater one is the one to continue with.

@@ -24,6 +24,9 @@ pub(crate) trait Recorder: fmt::Debug + Send + Sync {
 
     fn record_promises(&self, promises: &[Record]);
 
+    /// Returns `true` if an applied entry is neither in a journal nor in a data folder.
+    fn is_behind(&self) -> bool;
+
     /// Returns the records of the machine's other processes. Their indexes are lower bounds.
     fn records(&self) -> Vec<Record>;
 

@@ -19,6 +19,7 @@ pub(super) mod recovery;
 pub(super) mod reform;
 pub(super) mod resume;
 pub(super) mod retiming;
+mod rollback;
 pub(super) mod shared;
 pub(super) mod silence;
 pub(super) mod split;

@@ -165,7 +165,16 @@ pub(super) async fn continue_as(
         Ok((basis, epoch)) => {
             // A journal may be of a later epoch than the one that was promised.
             let next = FormationId { epoch: next.epoch.max(epoch.saturating_add(1)), ..next };
+            let log = shared.log_record();
+            let copy = match &basis {
+                Basis::Loaded(loaded) => Some(loaded.0.clone()),
+                Basis::Local => log.clone(),
+            };
+            let records = shared.machine_records();
             reform(shared, current, basis, next, origin).await;
+            if let Some(copy) = copy.filter(|_| shared.replica.links.is_formation(next)) {
+                shared.check_completeness(&copy, records.iter().chain(&log));
+            }
         }
         Err(error) => {
             shared.loss.halt(format!("the majority is dead; {error}"));

@@ -154,11 +154,13 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
         )
     };
     let may_be_old = plan.is_branch && plan.copy.is_stored() && !view.is_forced;
+    let is_reported = plan.copy.possible_loss(&view.records().collect::<Vec<_>>()).is_some();
     match resume(shared, view, plan, next, origin).await {
         Ok(true) => {
             let text = "the fleet continues with the newest copy in reach; a machine that has lost its folder or stays away may have had later writes";
-            let is_known = plan.copy.position.leader.is_some();
-            *shared.census.warning.lock() = (may_be_old && is_known).then(|| text.to_owned());
+            if may_be_old && plan.copy.position.leader.is_some() && !is_reported {
+                shared.report_rollback(text);
+            }
         }
         // Random backoff, so that competing founders do not collide again.
         Ok(false) => tokio::time::sleep(Duration::from_millis(replica.random_u64() % 1_000)).await,
@@ -220,6 +222,7 @@ pub(super) async fn resume(
     }
     let is_done = shared.rebase(before, basis, next).await?;
     if is_done {
+        shared.check_completeness(&plan.copy, view.records());
         finish_reform(shared, next, origin.to_owned());
     }
     Ok(is_done)

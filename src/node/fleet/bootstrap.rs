@@ -171,7 +171,13 @@ impl JoinLoop<'_> {
         if let Some(origin) = origin
             .filter(|_| self.mode == BootstrapMode::Any && self.should_bootstrap(&view, &others))
         {
+            let index_of = |it: &Member| facts::read::<u64>(&it.facts, STORED_INDEX);
+            let had_state = view.values().any(|it| it.alive && index_of(it) > Some(0));
             consensus.bootstrap(&others, origin).await?;
+            if had_state && consensus.formation_of_copy().is_some() {
+                tracing::error!("{}", consensus::ALL_LOST);
+                node.report_incident(consensus::ALL_LOST.to_owned());
+            }
             node.0.membership.put(START_INDEX, "0").await;
         }
         if let Some(branch) = consensus.take_diverged() {

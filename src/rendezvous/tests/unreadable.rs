@@ -13,6 +13,7 @@ use crate::consensus::Recorder;
 use crate::rendezvous::copies::StoredCopies;
 use crate::rendezvous::journal::Journal;
 use crate::rendezvous::journal_files::JournalName;
+use crate::rendezvous::journal_mark::{Mark, MarkFile};
 use crate::storage::{BackupFile, Encoder};
 use crate::time::Timestamp;
 
@@ -134,6 +135,41 @@ async fn after_a_power_cut_a_journal_is_replayed_up_to_the_damage() {
     let next = join(&folder).await;
     assert_eq!((has_key(&next, "first").await, has_key(&next, "last").await), (true, false));
     next.leave().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_start_from_a_journal_that_fell_behind_is_reported() {
+    for mark in [Mark::Current, Mark::Behind] {
+        let (_temp, folder, name) = folder_after_kill().await;
+        MarkFile::default().set(&cluster_dir(&folder), name.node, mark).unwrap();
+        let next = join(&folder).await;
+        assert!(has_key(&next, "last").await);
+        let is_reported = next.status().problems.iter().any(|it| it.contains("incomplete copy"));
+        assert_eq!(is_reported, mark == Mark::Behind);
+        next.leave().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_journal_is_marked_while_a_write_fails_and_resumes_by_itself() {
+    let (_temp, folder) = folder();
+    let node = join(&folder).await;
+    let dir = cluster_dir(&folder);
+    until(|| dir.mark_of(node.id()) == Some(Mark::Current)).await;
+    let journals = dir.journals();
+    let obstacle = dir.path().join(journals.first().unwrap().file("branch.json.new"));
+    until(|| fs::create_dir(&obstacle).is_ok()).await;
+    // A second voter changes the record, and later entries wait behind that.
+    let second = join(&folder).await;
+    until(|| node.unsaved().is_some()).await;
+    set(&node, "late").await;
+    assert_eq!(dir.mark_of(node.id()), Some(Mark::Behind));
+    fs::remove_dir(obstacle).unwrap();
+    until(|| node.unsaved().is_none()).await;
+    assert_eq!(dir.mark_of(node.id()), Some(Mark::Current));
+    let entries = fs::read(dir.path().join(journals.first().unwrap().entries())).unwrap();
+    assert!(entries.windows(4).any(|bytes| bytes == b"late"), "the same journal goes on");
+    tokio::join!(node.leave(), second.leave());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 pub(crate) use self::wait::Wait;
 use super::probe::{Report, is_same_machine};
 use crate::consensus::replica::history::{History, Origin};
-use crate::consensus::replica::record::{Kind, Record, newest};
+use crate::consensus::replica::record::{Completeness, Kind, Record, newest};
 use crate::ids::{NodeId, Placement};
 
 #[derive(Clone, Debug)]
@@ -190,15 +190,16 @@ fn decide_for_lineage(
     })
 }
 
-/// Returns `true` if at least half the voters of a `frontier` record have left no record. The votes
-/// may then have moved without a trace.
+/// Returns `true` if at least half the voters of a `frontier` record have left no record, or could
+/// not write their last ones. The votes may then have moved without a trace.
 fn has_lost_records(frontier: &[&Record], records: &[&Record]) -> bool {
     let is_lost = |record: &Record, voters: &BTreeSet<NodeId>| {
         let counts = |it: &Record| {
             record.kind == Kind::Promise
                 || it.has_position() && it.formation().branch() == record.formation().branch()
         };
-        let is_known = |node: &&NodeId| records.iter().any(|it| it.node == **node && counts(it));
+        let is_last = |it: &Record| counts(it) && it.completeness != Completeness::Behind;
+        let is_known = |node: &&NodeId| records.iter().any(|it| it.node == **node && is_last(it));
         voters.iter().filter(is_known).count() <= voters.len() / 2
     };
     // Release 0.3.0 lists no voters in journals or in the last node's saved state.

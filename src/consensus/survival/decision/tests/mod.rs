@@ -166,6 +166,49 @@ fn if_most_voters_have_lost_their_folders_every_seed_must_answer() {
 }
 
 #[test]
+fn journals_that_fell_behind_count_as_lost_and_are_reported() {
+    let voters = [1, 2, 3];
+    let mut view =
+        view(&voters.map(|machine| restarted(machine, 20 - u64::from(machine), &voters)));
+    let loss = |view: &View| {
+        view.local.report.records[0].possible_loss(&view.records().collect::<Vec<_>>())
+    };
+    assert_eq!((resume_plan(&view), loss(&view)), ((19, false), None));
+    view.others[0].report.records[0].completeness = Completeness::Behind;
+    assert_eq!(resume_plan(&view), (19, false));
+    assert!(loss(&view).unwrap().contains("incomplete copy"));
+    view.others[1].report.records[0].completeness = Completeness::Behind;
+    assert_eq!(resume_plan(&view), (19, true));
+    view.silent_seeds.push(node_at(4).1.address);
+    assert_waits(&view, "10.0.0.4");
+}
+
+#[test]
+fn the_survivor_of_two_voters_has_what_the_journal_of_the_other_lacks() {
+    let behind = Record { completeness: Completeness::Behind, ..stored(2, (1, 5), &[1, 2]) };
+    for (voters, may_lose) in [(&[1, 2][..], false), (&[1, 2, 3], true)] {
+        let log = &survivor(1, 10, voters).report.records[0];
+        assert_eq!(log.possible_loss(&[log, &behind]).is_some(), may_lose);
+    }
+}
+
+#[test]
+fn a_pinned_cluster_yields_to_an_earlier_lineage_only_while_it_is_new() {
+    let mut empty = leader(12, &History::new(FormationId::founded(9_000, 1), Origin::Established));
+    empty.report.is_pinned = true;
+    let with_copy = restarted(1, 10, &[1]);
+    assert!(matches!(decide(&view(&[with_copy.clone(), empty.clone()])), Verdict::Join(_)));
+    empty.report.is_new = true;
+    assert_eq!(resume_plan(&view(&[with_copy, empty.clone()])), (10, false));
+    for is_pinned in [false, true] {
+        let mut earlier = leader(1, &fleet());
+        (earlier.report.is_pinned, earlier.report.is_new) = (is_pinned, true);
+        assert_eq!(decide(&view(&[empty.clone(), earlier.clone()])), Verdict::Join(fleet()));
+        assert_eq!(decide(&view(&[earlier, empty.clone()])), Verdict::Serve);
+    }
+}
+
+#[test]
 fn a_survivor_needs_a_proof_of_death_and_an_answer_from_the_machine() {
     let mut pair = view(&[survivor(1, 10, &[1, 2]), peer(12, &[])]);
     assert_waits(&pair, "for m2");
