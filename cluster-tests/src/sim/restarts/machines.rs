@@ -147,7 +147,8 @@ impl Fleet {
                 .collect()
         }));
         (config.node.listen, config.node.advertise) = (host.address, Some(host.address));
-        config.node.host = Some(format!("machine-{machine}"));
+        // Pods have only their boot id to show which of them share a machine.
+        config.node.host = self.plan.kernels.is_none().then(|| format!("machine-{machine}"));
         config.node.data_dir = host.disk().map(|_| folder.join(format!("data-{process}")));
         fs::create_dir_all(config.node.data_dir.as_ref().unwrap_or(&folder))?;
         let (locks, rng_seed) = (&self.locks[machine], self.rng.bytes());

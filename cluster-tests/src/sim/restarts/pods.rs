@@ -70,7 +70,10 @@ pub(super) fn named() -> [(&'static str, Plan); 6] {
         ("eight-pods-scale-down", scale_down(8)),
         ("blue-green", swap(large(5, 5), (0..5).collect(), (5..10).collect(), 120)),
         ("grace-period-ends", large(6, 0).then([Pod(ScaleDown(2, 5)), Settle])),
-        ("recover-without-replicas", fleet(12, 0, None).then([Pod(RemoveReplicas), Settle])),
+        (
+            "recover-without-replicas",
+            fleet(12, 0, Some(5)).then([Wait(5_000), Pod(RemoveReplicas), Wait(15_000), Settle]),
+        ),
         ("real-machine-fails", rolled.then([Wait(10_000), Pod(LoseBusiestKernel)])),
     ]
 }
@@ -88,7 +91,8 @@ pub(super) fn generate(rng: &mut Rng) -> Plan {
         0 => swap(plan, (0..count).collect(), new(), grace),
         1 => (0..count).fold(plan, |plan, old| swap(plan, vec![old], vec![old + count], grace)),
         2 if replicas.is_some() && count > 3 => {
-            plan.then([Step::Pod(PodStep::RemoveReplicas), Step::Settle])
+            let wait = Step::Wait(rng.pick(&[0, 5_000]).unwrap_or(0));
+            plan.then([wait, Step::Pod(PodStep::RemoveReplicas), Step::Settle])
         }
         _ => {
             let kept = 1 + rng.below(count - 1);
