@@ -25,7 +25,7 @@ use super::sources::{self, Attempt, Candidates, RoleStatus};
 use crate::codec;
 use crate::consensus::replica::raft::{Vote, foreign_id};
 use crate::consensus::replica::wire::{
-    Answer, Call, FollowRequest, RelayFrame, ResumePoint, SourceStatus,
+    Answer, Call, FollowRequest, RelayFrame, ResumePoint, SourceStatus, Urgency,
 };
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId};
@@ -143,7 +143,11 @@ async fn try_sources(
     lost: Option<NodeId>,
 ) -> Option<NodeId> {
     let formation = shared.replica.links.formation();
-    for attempt in sources::attempts(&shared.candidates(lost)) {
+    // Another source has another snapshot, so the transfer would start over. A large one would
+    // then never finish on a machine that is busy enough to break a stream now and then.
+    let resume = lost.filter(|_| partial.is_some());
+    let resume = resume.map(|source| Attempt { source, urgency: Urgency::Last });
+    for attempt in resume.into_iter().chain(sources::attempts(&shared.candidates(lost))) {
         let Some(placement) = shared.placement_of(attempt.source) else {
             continue;
         };
@@ -218,6 +222,7 @@ async fn follow(
         partial_len: 0,
         intake: Intake::new(&shared.replica, partial),
         is_accepted: false,
+        snapshot_started: None,
     };
     shared.upstream.set_source(attempt.source);
     let end = tokio::select! {
@@ -251,6 +256,8 @@ struct SourceStream<'a> {
     partial_len: usize,
     intake: Intake<'a>,
     is_accepted: bool,
+    /// When the snapshot that is now arriving on this stream began.
+    snapshot_started: Option<Instant>,
 }
 
 impl SourceStream<'_> {
@@ -338,13 +345,17 @@ impl SourceStream<'_> {
                 self.intake.append(request).await
             }
             RelayFrame::Snapshot { vote, meta, from } => {
+                self.snapshot_started = Some(Instant::now());
                 self.intake.begin_snapshot(vote, meta, from)
             }
             RelayFrame::Chunk(chunk) => {
                 self.shared.upstream.count_chunk();
                 self.intake.add_chunk(&chunk)
             }
-            RelayFrame::SnapshotEnd => self.intake.install().await,
+            RelayFrame::SnapshotEnd => {
+                self.snapshot_started = None;
+                self.intake.install().await
+            }
             RelayFrame::Refused { reason, others } => {
                 let has_new_sources = self.shared.upstream.add_known(others);
                 return Err(FollowEnd::Refused { has_new_sources, reason });
@@ -372,8 +383,8 @@ impl SourceStream<'_> {
         }
         let (since, alive) = shared.upstream.source_status()?;
         let stale_after = sources::stale_after(shared.replica.timing().election_max);
-        // Keep even a last-resort source for a while, to avoid constant switching.
-        if since <= stale_after {
+        // Keep even a last-resort source for a while, and to the end of its snapshot.
+        if since <= stale_after || self.snapshot_started.is_some() {
             return None;
         }
         let leader = shared.leader().map(|(id, _)| id);

@@ -124,6 +124,8 @@ impl<'a> Intake<'a> {
         {
             request.vote = vote;
         }
+        // The source continues this node's log, so the rest of an earlier snapshot will not come.
+        *self.partial = None;
         let input = self.input.get_or_insert_with(|| open_input(shared));
         let Some(outbox) = &input.outbox else {
             return Err("the way into the engine is closed".to_owned());
