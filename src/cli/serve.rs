@@ -80,7 +80,8 @@ pub(crate) fn runtime(threads: Option<u16>) -> Result<Runtime, Failure> {
 }
 
 pub(crate) fn second_signal_error() -> Failure {
-    Failure::Fatal("a second signal ended the node before it had left its cluster".to_owned())
+    let text = "a second signal ended the node before it had left its cluster; if it was still handing over, the cluster may halt or lose its state";
+    Failure::Fatal(text.to_owned())
 }
 
 pub(crate) struct RunningNode {

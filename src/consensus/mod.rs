@@ -110,6 +110,7 @@ use self::tasks::Inboxes;
 use self::voters::leave;
 use self::voters::shared::Voters;
 pub use self::voters::tracker::LastDecision;
+pub(crate) use self::voters::tracker::Turnover;
 use crate::command::Level;
 use crate::command::cluster::Capacity;
 use crate::host::Host;
@@ -405,7 +406,8 @@ impl Consensus {
 
     /// Transfers this node's leadership and vote to other nodes, while it keeps serving.
     ///
-    /// Returns when done, or after 1.5 s plus 25 round trips to the farthest node.
+    /// Waits without a limit while a node that stays can take over. Without a leader or such a
+    /// node, it returns after 1.5 s plus 25 round trips to the farthest node.
     ///
     /// # Cancel safety
     /// Cancel safe. A transfer that has started continues.
@@ -413,9 +415,24 @@ impl Consensus {
         leave::hand_over(&self.shared.voters).await;
     }
 
+    /// The first part of [`Self::hand_over`]: waits until this node's vote and copy are not needed.
+    pub(crate) async fn resign(&self) {
+        leave::resign(&self.shared.voters).await;
+    }
+
+    /// Returns `true` once [`Self::resign`] has been called.
+    pub(crate) fn is_departing(&self) -> bool {
+        self.shared.voters.is_departing()
+    }
+
     /// Sets the draining nodes, which are chosen as voters only as a last resort.
     pub(crate) fn set_draining(&self, nodes: &[NodeId]) {
         self.shared.voters.tracker.set_draining(nodes);
+    }
+
+    /// Sets the nodes that a leaving node waits for, and those that it need not wait for.
+    pub(crate) fn set_turnover(&self, turnover: Turnover) {
+        self.shared.voters.tracker.lock().gossip = turnover;
     }
 
     /// Waits until the other nodes on this host have exited, or until `timeout` elapses.
@@ -426,7 +443,7 @@ impl Consensus {
         leave::wait_until_last(&self.shared.voters, timeout).await;
     }
 
-    /// Hands over if needed, then ends the session. Returns even if no other node replies.
+    /// Calls [`Self::hand_over`], then ends the session.
     pub async fn leave(&self) {
         leave::leave(&self.shared.voters).await;
     }

@@ -16,7 +16,8 @@ use super::replica::feed_wire::{EndedSession, Question};
 use super::replica::wire::{Answer, Call};
 use super::voters::shared::HandOverHook;
 use super::{Advice, Consensus, CopyGuard, Directions, Error, SessionPeers};
-use crate::ids::NodeId;
+use crate::command::entry::SessionRole;
+use crate::ids::{FormationId, NodeId};
 use crate::transport::Peer;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -106,6 +107,18 @@ impl Consensus {
     pub(crate) fn begin_drain(&self) {
         self.shared.replica.copy.is_draining.store(true, Ordering::SeqCst);
         self.shared.replica.copy.changed.notify_one();
+    }
+
+    /// Returns `true` if a light node would take the copy of a replica that drains.
+    pub(crate) fn has_promotable_node(&self) -> bool {
+        let roles = self.shared.replica.state.roster.roles.lock();
+        roles.values().any(|role| *role == SessionRole::Light)
+    }
+
+    /// Returns the formation whose state this node has begun to receive, until it has a session.
+    pub(crate) fn fetched_formation(&self) -> Option<FormationId> {
+        let has_begun = self.shared.observers.upstream.chunks() > 0 || self.applied_index() > 0;
+        (has_begun && self.session().is_none()).then(|| self.shared.replica.links.formation())
     }
 
     /// Sets the function that answers [`Self::ask_gateway`] for other nodes.

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Node;
 use super::lifecycle::Phase;
+use crate::ids::NodeId;
 use crate::membership::{Facts, State};
 
 /// Gossip fact set by a draining node whose configuration allows it to vote.
@@ -17,7 +18,8 @@ const DRAIN_FACT: &str = "drains";
 /// Gossip fact that says whether a node may vote. Leaders on 0.3.0 ignore [`DRAIN_FACT`], so a
 /// draining node also sets this to false while another node can take its vote.
 const VOTE_FACT: &str = "vote";
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a drain waits for a leader, without which no vote can move.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns `true` if the member is draining. It may then vote regardless of [`VOTE_FACT`].
@@ -32,7 +34,8 @@ impl Node {
     /// If the process is killed in between, the cluster loses no voter. If all nodes are draining,
     /// they vote as usual. A drain cannot be undone.
     ///
-    /// Returns when this node has no vote, when no other node stays, or after 10 s.
+    /// Returns when this node has no vote, when no other node stays, or after 10 s without a leader.
+    /// A successor may first have to receive the state, however long that takes.
     ///
     /// # Cancel safety
     /// This method is cancel safe: a drain that has started continues.
@@ -42,12 +45,28 @@ impl Node {
             if self.0.config.node.vote {
                 self.0.membership.put(DRAIN_FACT, "true").await;
             }
-            let deadline = Instant::now() + DRAIN_TIMEOUT;
-            let still_votes = || self.phase() < Phase::Leaving && self.0.consensus.votes();
-            while still_votes() && self.has_staying_peer() && Instant::now() < deadline {
+            let consensus = &self.0.consensus;
+            let mut last_led = Instant::now();
+            while self.phase() < Phase::Leaving
+                && consensus.votes()
+                && self.expects_successor()
+                && last_led.elapsed() < LEADER_TIMEOUT
+            {
                 sleep(POLL_INTERVAL).await;
+                if consensus.has_leader() {
+                    last_led = Instant::now();
+                }
             }
         })
+    }
+
+    /// Like [`Self::has_staying_peer`], but also counts the nodes that gossip does not show yet.
+    fn expects_successor(&self) -> bool {
+        let view = self.0.membership.view();
+        let is_unseen = |id: &NodeId| view.get(id).is_none_or(|member| !member.alive);
+        self.has_staying_peer()
+            || self.0.consensus.has_promotable_node()
+            || self.replica_nodes().iter().any(is_unseen)
     }
 
     /// Returns `true` if another member may vote and is neither draining nor leaving.

@@ -55,27 +55,49 @@ impl Node {
 
     /// Transfers this node's leadership and vote while it keeps serving.
     ///
-    /// This is the first part of [`Node::leave`]; call it before closing the ports. Takes up to
-    /// about 1.5 s, or 7 s if a node is 200 ms away. The last node of a rendezvous also waits for
-    /// others that are joining or leaving.
+    /// This is the first part of [`Node::leave`]; call it before closing the ports. It usually takes
+    /// milliseconds. If the nodes that stay have no copy of the state yet, it waits until one has,
+    /// however long that takes. Without a leader or a node that stays, it returns after about 1.5 s,
+    /// or 7 s if a node is 200 ms away. The last node of a rendezvous also waits for others that are
+    /// joining or leaving.
     pub fn hand_over(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             self.before_leave().await;
-            self.advance_to(Phase::Leaving);
-            // From now on, discovery directs clients to other nodes.
-            self.advertise_redis_endpoint(None).await;
+            self.resign().await;
             self.0.consensus.hand_over().await;
         })
     }
 
+    /// Waits until this node's vote and copy are not needed, then enters [`Phase::Leaving`].
+    ///
+    /// That phase ends the tasks that find other nodes, write the journal and follow changes of
+    /// users. A node that may wait for minutes, and serves meanwhile, cannot do without them.
+    async fn resign(&self) {
+        let resign = async {
+            tokio::select! {
+                biased;
+                () = self.0.consensus.resign() => {}
+                _reason = self.stopped() => {}
+            }
+        };
+        // From now on, discovery directs clients to other nodes.
+        tokio::join!(resign, self.advertise_redis_endpoint(None));
+        self.advance_to(Phase::Leaving);
+    }
+
+    /// Returns `true` from the start of the hand-over, which precedes [`Phase::Leaving`].
+    pub(super) fn is_leaving(&self) -> bool {
+        self.0.consensus.is_departing()
+    }
+
     /// Leaves the cluster gracefully: hands over, ends the session, notifies the peers, and stops.
     ///
-    /// Takes up to about 3 s, or 11 s if a node is 200 ms away. The last node of a rendezvous also
-    /// waits for others that are joining or leaving, and saves the state.
+    /// Waits as [`Node::hand_over`] does, and up to 1.5 s more. The last node of a rendezvous also
+    /// saves the state. Dropping the future early can lose the state, as a kill would.
     pub fn leave(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             let is_last = self.before_leave().await;
-            self.advance_to(Phase::Leaving);
+            self.resign().await;
             tokio::join!(self.announce_leave(), self.release_claims());
             if is_last {
                 self.0.consensus.leave().await;

@@ -10,7 +10,6 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
-use super::lifecycle::Phase;
 use super::ports::OpenPorts;
 use super::queries::Query;
 use super::{Error, Node};
@@ -148,7 +147,7 @@ impl Node {
             return Vec::new();
         }
         let mut excluded = self.0.consensus.dead().borrow().clone();
-        if self.phase() == Phase::Leaving {
+        if self.is_leaving() {
             excluded.insert(self.0.id);
         }
         let (sessions, directory) = (self.0.consensus.sessions(), self.0.ports.directory.borrow());

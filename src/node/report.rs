@@ -201,8 +201,9 @@ impl Node {
                 let halted = stuck.or_else(|| raft.halted.clone());
                 (State::Syncing, halted.or_else(|| with_causes("catching up with the cluster")))
             }
-            Phase::Ready if stuck.is_some() => (State::Halted, stuck),
             Phase::Leaving => (State::Leaving, plain("leaving")),
+            Phase::Ready if self.is_leaving() => (State::Leaving, plain("leaving")),
+            Phase::Ready if stuck.is_some() => (State::Halted, stuck),
             Phase::Ready if self.0.consensus.is_between_clusters() => {
                 (State::Syncing, with_causes("taking the state of the cluster that goes on"))
             }

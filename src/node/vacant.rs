@@ -13,7 +13,6 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::claims::is_marker;
-use super::lifecycle::Phase;
 use super::queries::{Query, Source};
 use super::{Error, Node};
 use crate::consensus::Vacancies;
@@ -119,7 +118,7 @@ impl Vacant {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn next(&mut self) -> Option<Bytes> {
-        while self.node.phase() < Phase::Leaving {
+        while !self.node.is_leaving() {
             if self.batch.names.is_empty() && self.query.is_empty() {
                 self.refill();
             }

@@ -1,6 +1,7 @@
 //! Graceful leave: a node hands over leadership and its vote while serving, then ends its session.
 //!
-//! Invariant: a leave completes in bounded time, even if no other node replies.
+//! Invariant: a node stays for as long as `stay.rs` gives a reason. Every other step of a leave takes
+//! bounded time, even if no other node replies.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,96 +11,131 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::plan::Step;
 use super::shared::Voters;
+use super::stay::{Departure, LEADER_TIMEOUT, Reason, ScaledTimeout};
 use crate::command::Action;
+use crate::consensus::replica::engine::Phase;
 use crate::consensus::replica::raft::StoredMembership;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{NodeId, Placement, SessionId};
 
-/// Must cover two membership changes and one leadership transfer.
-const HAND_OVER_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 1_500, round_trips: 25 };
+/// After this, the session is left to expire.
 const END_SESSION_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 1_000, round_trips: 10 };
-/// How long the leader tries to demote a leaving voter before it refuses the request.
+/// How long the leader tries to demote a leaving voter before it answers. The voter asks again.
 const DEMOTION_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 1_200, round_trips: 5 };
-/// How long the leader waits for a successor to appear.
-const SUCCESSOR_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 200, round_trips: 5 };
-/// How long a leaving voter waits for a light node to get the state.
-const PROMOTION_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a leaving gateway waits for its light nodes to move.
+/// How long a leaving gateway waits for its light nodes to move. The rest move when it has gone.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// A hand-over that takes longer than this is logged, and is polled at [`SLOW_POLL_INTERVAL`].
+const SLOW_AFTER: Duration = Duration::from_secs(2);
+const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
 const ANNOUNCE_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 100, round_trips: 1 };
-/// Cap on the round-trip time that scales a timeout.
-const ROUND_TRIP_MAX: Duration = Duration::from_millis(250);
+/// A leave is announced again at this interval, because other nodes forget it after a minute.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Matches every current and future session of a process.
 const ANY_SESSION: Option<SessionId> = Some(SessionId(u64::MAX));
 
-/// A timeout that grows with the round trip to the farthest node, which may be the successor.
-#[derive(Clone, Copy)]
-struct ScaledTimeout {
-    millis: u64,
-    round_trips: u32,
-}
-
-impl ScaledTimeout {
-    fn duration(self, shared: &Voters) -> Duration {
-        let farthest = shared.replica.links.peers.farthest().min(ROUND_TRIP_MAX);
-        Duration::from_millis(self.millis) + farthest * self.round_trips
-    }
-}
-
-/// Transfers this node's leadership and vote while it keeps serving requests. Gives up after
-/// [`HAND_OVER_TIMEOUT`].
+/// Like [`resign`], and then gives this node's light nodes time to move to other gateways.
 ///
 /// # Cancel safety
 /// Cancel safe. A hand-over that has started continues.
 pub(crate) async fn hand_over(shared: &Arc<Voters>) {
-    shared.tracker.record_leaver(shared.replica.node, ANY_SESSION);
-    // Observers announce their leave too, so that they are not promoted.
-    tokio::join!(announce_leave(shared), resign(shared));
+    resign(shared).await;
     if shared.replica.state.is_light() {
         shared.request_leave(false, Instant::now() + ANNOUNCE_TIMEOUT.duration(shared)).await;
         return;
     }
-    let (feeds, deadline) = (&shared.replica.state.feeds, Instant::now() + MOVE_TIMEOUT);
-    let can_move = || {
-        shared.has_other_gateway(true) && shared.observers.has_live_leader()
-            || shared.expects_successor()
-    };
+    let feeds = &shared.replica.state.feeds;
+    let deadline = Instant::now() + MOVE_TIMEOUT;
+    let can_move = || shared.has_other_gateway(true) && shared.observers.has_live_leader();
     while !feeds.is_empty() && Instant::now() < deadline && can_move() {
         sleep(POLL_INTERVAL).await;
     }
     shared.run_hand_over_hook().await;
 }
 
-async fn resign(shared: &Voters) {
-    let mut started = Instant::now();
-    let announced =
-        shared.tracker.lock().leavers.get(&shared.replica.node).map_or(started, |(at, _)| *at);
-    let mut deadline = || {
-        if announced.elapsed() < PROMOTION_TIMEOUT && shared.expects_successor() {
-            started = Instant::now();
+/// Announces the leave, and waits until this node's vote and copy are no longer needed.
+///
+/// The node keeps serving meanwhile. The wait has no time limit: a successor may need minutes to
+/// receive a large state, and the replicas that leave may have its only copies.
+pub(crate) async fn resign(shared: &Voters) {
+    let started = shared.departure.lock().get_or_insert_with(Departure::new).started;
+    shared.tracker.record_leaver(shared.replica.node, ANY_SESSION);
+    let keep_announcing = async {
+        loop {
+            sleep(ANNOUNCE_INTERVAL).await;
+            announce_if_due(shared).await;
         }
-        started + HAND_OVER_TIMEOUT.duration(shared)
     };
-    let mut metrics = shared.replica.raft().server_metrics();
-    let mut successor_wait = SuccessorWait::default();
-    while shared.replica.voters().contains(&shared.replica.node) && Instant::now() < deadline() {
-        if shared.replica.is_leader() {
-            if successor_wait.has_expired(shared) || shared.is_alone() {
-                break;
-            }
-        } else if shared.request_leave(false, deadline()).await {
-            shared.is_leave_confirmed.store(true, Ordering::SeqCst);
-            break;
+    let wait = async {
+        tokio::select! {
+            biased;
+            () = wait_while_needed(shared, started) => {}
+            () = keep_announcing => {}
         }
-        if let Ok(Err(_)) = timeout(POLL_INTERVAL, metrics.changed()).await {
+    };
+    // Observers announce their leave too, so that they are not promoted.
+    tokio::join!(announce_if_due(shared), wait);
+}
+
+async fn wait_while_needed(shared: &Voters, started: Instant) {
+    let mut metrics = shared.replica.raft().server_metrics();
+    let mut next_warning = Instant::now() + SLOW_AFTER;
+    while !shared.replica.state.is_light() && !has_failed(shared) {
+        let Some(reason) = shared.reason_to_stay() else { return };
+        if Instant::now() >= next_warning {
+            next_warning = Instant::now() + WARN_INTERVAL;
+            let waited = Duration::from_secs(started.elapsed().as_secs());
+            tracing::warn!(?waited, "this node cannot leave yet: {reason}");
+        }
+        if shared.replica.is_leader() {
+            if shared.is_alone() && !shared.has_successor() {
+                return;
+            }
+        } else if shared.replica.votes() && ask_for_demotion(shared, reason).await {
+            shared.is_leave_confirmed.store(true, Ordering::SeqCst);
+            // The answer can overtake the entry that removes the vote.
+            let has_no_vote = async {
+                while shared.replica.votes() && shared.has_successor() {
+                    sleep(POLL_INTERVAL).await;
+                }
+            };
+            if timeout(ANNOUNCE_TIMEOUT.duration(shared), has_no_vote).await.is_err()
+                || shared.replica.votes()
+            {
+                return shared.release();
+            }
+            continue;
+        }
+        let pause = if started.elapsed() < SLOW_AFTER { POLL_INTERVAL } else { SLOW_POLL_INTERVAL };
+        if let Ok(Err(_)) = timeout(pause, metrics.changed()).await {
             // The engine stopped and may be replaced, so subscribe again.
             sleep(POLL_INTERVAL).await;
             metrics = shared.replica.raft().server_metrics();
         }
+    }
+}
+
+/// Returns `true` if the engine has stopped for good. It then serves nobody by staying.
+fn has_failed(shared: &Voters) -> bool {
+    let is_restarting = matches!(*shared.replica.engines.phase.borrow(), Phase::Restarting);
+    !is_restarting && shared.replica.check_running().is_err()
+}
+
+/// Returns `true` if the leader has removed this node's vote, or has found that none can take it.
+async fn ask_for_demotion(shared: &Voters, reason: Reason) -> bool {
+    let is_pointless = async {
+        while shared.reason_to_stay() == Some(reason) {
+            sleep(SLOW_POLL_INTERVAL).await;
+        }
+    };
+    let deadline = Instant::now() + LEADER_TIMEOUT.duration(shared);
+    tokio::select! {
+        biased;
+        is_done = shared.request_leave(false, deadline) => is_done,
+        () = is_pointless => false,
     }
 }
 
@@ -131,11 +167,18 @@ pub(crate) async fn wait_until_last(shared: &Voters, max_wait: Duration) {
     }
 }
 
-/// Hands any leader, voter or gateway role to other nodes, then ends the session. Returns in
-/// bounded time even without replies.
+/// Hands any leader, voter or gateway role to other nodes, then ends the session.
 pub(crate) async fn leave(shared: &Arc<Voters>) {
     shared.replica.state.pending.retire();
     hand_over(shared).await;
+    end_session(shared).await;
+    // A leader that heard of the leave late may have given this node a vote meanwhile.
+    if shared.replica.votes() && !shared.is_leave_confirmed.load(Ordering::SeqCst) {
+        resign(shared).await;
+    }
+}
+
+async fn end_session(shared: &Voters) {
     let end_timeout = END_SESSION_TIMEOUT.duration(shared);
     // Flush receipts first, or ending the session would put back items that clients have confirmed.
     let deadline = Instant::now() + end_timeout / 4;
@@ -151,6 +194,10 @@ pub(crate) async fn leave(shared: &Arc<Voters>) {
         // No node took over. Release the session's state in case another node joins later.
         let expire = shared.requests.propose(Action::Expire { session });
         let _ended = timeout(end_timeout / 4, expire).await.is_ok();
+        if !shared.has_successor() {
+            // The other voters may not know that the light nodes have left too.
+            notify_members(shared, &shared.leave_call(true)).await;
+        }
         return;
     }
     let deadline = Instant::now() + end_timeout;
@@ -164,18 +211,25 @@ pub(crate) async fn leave(shared: &Arc<Voters>) {
 }
 
 /// Announces the leave to all Raft members, so that none transfers leadership to this node.
-async fn announce_leave(shared: &Voters) {
+async fn announce_if_due(shared: &Voters) {
+    let is_due = shared.departure.lock().as_mut().is_some_and(|departure| {
+        departure.announced.take_if(|at| at.elapsed() >= ANNOUNCE_INTERVAL);
+        let is_due = departure.announced.is_none();
+        departure.announced.get_or_insert_with(Instant::now);
+        is_due
+    });
+    if is_due {
+        shared.tracker.record_leaver(shared.replica.node, ANY_SESSION);
+        notify_members(shared, &shared.leave_call(false)).await;
+    }
+}
+
+async fn notify_members(shared: &Voters, call: &Call) {
     let membership = shared.replica.membership();
+    let max_wait = ANNOUNCE_TIMEOUT.duration(shared);
     let notify = |(node, placement): (&NodeId, &Placement)| {
         let peer = shared.replica.links.peer(*node, placement);
-        async move {
-            shared
-                .replica
-                .links
-                .call(&peer, &shared.leave_call(false), ANNOUNCE_TIMEOUT.duration(shared))
-                .await
-                .is_ok()
-        }
+        async move { shared.replica.links.call(&peer, call, max_wait).await.is_ok() }
     };
     let others = membership.nodes().filter(|(node, _)| **node != shared.replica.node);
     futures_util::future::join_all(others.map(notify)).await;
@@ -204,23 +258,6 @@ pub(super) async fn pass_on_leavers(shared: &Voters, successor: NodeId) {
         sent.push(replica.links.call(&peer, call, max_wait));
     }
     futures_util::future::join_all(sent).await;
-}
-
-/// Tracks how long the leader has been without a possible successor.
-#[derive(Default)]
-struct SuccessorWait {
-    since: Option<Instant>,
-}
-
-impl SuccessorWait {
-    /// Returns `true` once no successor has appeared for [`SUCCESSOR_TIMEOUT`]. Must be polled.
-    fn has_expired(&mut self, shared: &Voters) -> bool {
-        if shared.plan().is_none_or(|plan| plan.step != Step::Idle) || shared.expects_successor() {
-            self.since = None;
-            return false;
-        }
-        self.since.get_or_insert_with(Instant::now).elapsed() > SUCCESSOR_TIMEOUT.duration(shared)
-    }
 }
 
 impl Voters {
@@ -271,7 +308,11 @@ pub(crate) async fn handle_leave(
     };
     shared.tracker.record_leaver(node, session.or_else(open_session));
     if !shared.replica.is_leader() || node == shared.replica.node {
-        return Answer::NotLeader { leader: shared.observers.leader() };
+        let leader = shared.observers.leader();
+        if is_end && leader.as_ref().is_some_and(|(id, _)| *id == node) {
+            shared.release();
+        }
+        return Answer::NotLeader { leader };
     }
     let Some(session) = session.filter(|_| is_end) else {
         return wait_for_demotion(shared, node, DEMOTION_TIMEOUT.duration(shared)).await;
@@ -288,7 +329,6 @@ pub(crate) async fn handle_leave(
 async fn wait_for_demotion(shared: &Voters, node: NodeId, max_wait: Duration) -> Answer {
     let mut metrics = shared.replica.raft().metrics();
     let deadline = Instant::now() + max_wait;
-    let mut successor_wait = SuccessorWait::default();
     loop {
         {
             let metrics = metrics.borrow_watched();
@@ -300,15 +340,17 @@ async fn wait_for_demotion(shared: &Voters, node: NodeId, max_wait: Duration) ->
                 return Answer::Done;
             }
         }
-        let leavers = shared.leavers();
-        if shared.is_whole_cluster(&leavers)
-            || shared.replica.voters().is_subset(&leavers) && successor_wait.has_expired(shared)
-        {
-            // Either the whole cluster is leaving, or the remaining nodes cannot take over.
-            return Answer::Done;
-        }
         if !shared.replica.is_leader() {
             return Answer::NotLeader { leader: shared.observers.leader() };
+        }
+        // Either the whole cluster is leaving, or the remaining nodes cannot take over.
+        if shared.is_departing()
+            && !shared.has_successor()
+            && (shared.is_whole_cluster(&shared.leavers())
+                || shared.observers.has_live_leader() && shared.reason_to_stay().is_none())
+        {
+            shared.release();
+            return Answer::Done;
         }
         if Instant::now() >= deadline {
             let reason = shared.plan().map_or_else(String::new, |decision| decision.reason);

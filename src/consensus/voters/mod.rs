@@ -9,4 +9,5 @@ pub(super) mod manager;
 pub(super) mod observation;
 pub(super) mod plan;
 pub(super) mod shared;
+mod stay;
 pub(super) mod tracker;

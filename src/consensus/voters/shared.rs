@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 
+use super::stay::Departure;
 use super::tracker::VoterTracker;
-use crate::command::entry::SessionRole;
 use crate::consensus::observers::shared::Observers;
 use crate::consensus::replica::shared::Replica;
 use crate::consensus::requests::shared::Requests;
@@ -22,6 +23,8 @@ pub(crate) struct Voters {
     pub(crate) observers: Arc<Observers>,
     pub(crate) requests: Arc<Requests>,
     pub(crate) tracker: VoterTracker,
+    /// `None` until this node begins to leave.
+    pub(super) departure: Mutex<Option<Departure>>,
     pub(crate) is_leave_confirmed: AtomicBool,
     pub(crate) hand_over_hook: OnceLock<HandOverHook>,
 }
@@ -33,6 +36,7 @@ impl Voters {
             observers: Arc::clone(&requests.observers),
             requests,
             tracker: VoterTracker::default(),
+            departure: Mutex::new(None),
             is_leave_confirmed: AtomicBool::new(false),
             hand_over_hook: OnceLock::new(),
         }
@@ -53,22 +57,6 @@ impl Voters {
         others.any(|it| {
             !inner.leavers.contains_key(&it) && (may_drain || !inner.draining.contains_key(&it))
         })
-    }
-
-    /// Returns `true` if a node that stays can get a copy and a vote, or is getting them.
-    pub(crate) fn expects_successor(&self) -> bool {
-        let (leavers, voters, state) = (self.leavers(), self.replica.voters(), &self.replica.state);
-        let roles = state.roster.roles.lock().clone();
-        let flexible = roles
-            .into_iter()
-            .filter(|(_, it)| !matches!(it, SessionRole::Pinned | SessionRole::Never));
-        let mut nodes = flexible.filter_map(|(session, _)| state.node_of(session));
-        self.observers.has_live_leader()
-            && nodes.any(|it| {
-                !leavers.contains(&it)
-                    && !voters.contains(&it)
-                    && self.replica.links.peers.may_vote(it)
-            })
     }
 
     pub(crate) async fn run_hand_over_hook(&self) {

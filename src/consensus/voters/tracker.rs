@@ -17,6 +17,7 @@ use crate::time::Timestamp;
 
 /// A longer gap between polls means that the leader was stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(500);
+/// How long a leave is remembered after its last announcement.
 const LEAVER_RETENTION: Duration = Duration::from_secs(60);
 const DEAD_NODES_MAX: usize = 1024;
 const DECISIONS_MAX: usize = 32;
@@ -39,10 +40,21 @@ pub(crate) struct LeaderTimers {
     pub(crate) sessionless_since: BTreeMap<NodeId, Instant>,
 }
 
+/// What gossip says about the nodes that come and go.
+#[derive(Debug, Default)]
+pub(crate) struct Turnover {
+    /// The live nodes that are receiving this cluster's state, and have no session yet.
+    pub(crate) fetching: BTreeSet<NodeId>,
+    pub(crate) leaving: BTreeSet<NodeId>,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Inner {
     /// When and in which session each node announced its leave. A newer session cancels it.
     pub(crate) leavers: BTreeMap<NodeId, (Instant, Option<SessionId>)>,
+    /// When each of the `leavers` last announced its leave.
+    last_announced: BTreeMap<NodeId, Instant>,
+    pub(crate) gossip: Turnover,
     /// When this node first saw each draining node.
     pub(crate) draining: BTreeMap<NodeId, Instant>,
     /// `None` unless this node is the leader.
@@ -91,6 +103,7 @@ impl VoterTracker {
         let mut inner = self.inner.lock();
         // Prune here too: a node that never leads does not call `update_timers`.
         inner.prune_leavers(Instant::now());
+        inner.last_announced.insert(node, Instant::now());
         let previous = inner.leavers.get(&node);
         if previous.is_none_or(|(_, announced)| *announced < session) {
             inner.leavers.insert(node, (Instant::now(), session));
@@ -180,7 +193,8 @@ impl VoterTracker {
 
 impl Inner {
     fn prune_leavers(&mut self, now: Instant) {
-        self.leavers.retain(|_, (since, _)| now.duration_since(*since) < LEAVER_RETENTION);
+        self.last_announced.retain(|_, at| now.duration_since(*at) < LEAVER_RETENTION);
+        self.leavers.retain(|node, _| self.last_announced.contains_key(node));
     }
 
     pub(crate) fn update_timers(&mut self, sessions: &SessionPeers) {

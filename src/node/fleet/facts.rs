@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::consensus::{NodeTraits, with_hysteresis};
-use crate::membership::{Facts, SEEDLESS, View};
+use crate::consensus::{NodeTraits, Turnover, with_hysteresis};
+use crate::membership::{Facts, Member, SEEDLESS, State, View};
 use crate::node::lifecycle::Phase;
 use crate::node::{Config, Node};
 use crate::time::beat;
@@ -21,6 +21,8 @@ const DISTANCE: &str = "distance";
 pub(super) const STORED_INDEX: &str = "founds";
 /// The log index of a cluster's initial state, set by the node that bootstrapped it.
 pub(super) const START_INDEX: &str = "began";
+/// The formation whose state a new node is receiving. Replicas that leave wait for such a node.
+const FETCHES: &str = "fetches";
 /// See `merge.rs`.
 pub(super) const MERGE_PROGRESS: &str = "brought";
 
@@ -69,12 +71,28 @@ pub(super) fn forward_traits(node: &Node, view: &View) {
     let all = view.values().filter_map(|it| Some((it.id, traits(&it.facts)?)));
     node.0.consensus.set_fleet_size(view.values().filter(|it| it.alive).count());
     node.0.consensus.set_traits(all.collect());
+    node.0.consensus.set_turnover(turnover(node, view));
+}
+
+fn turnover(node: &Node, view: &View) -> Turnover {
+    let formation = node.0.consensus.formation().map(|it| it.to_string());
+    let is_leaving = |it: &&Member| it.facts.state == State::Leaving;
+    let is_fetching = |it: &&Member| {
+        it.alive
+            && !matches!(it.facts.state, State::Ready | State::Leaving)
+            && it.facts.others.get(FETCHES).is_some_and(|it| Some(it) == formation.as_ref())
+    };
+    Turnover {
+        fetching: view.values().filter(is_fetching).map(|it| it.id).collect(),
+        leaving: view.values().filter(is_leaving).map(|it| it.id).collect(),
+    }
 }
 
 /// Forwards traits to consensus and gossips this node's distance, until the node leaves.
 pub(super) async fn run(node: &Node) {
     let (mut views, mut ticks) = (node.0.membership.changes(), beat::every(DISTANCE_POLL_INTERVAL));
     let mut gossiped = Duration::ZERO;
+    let mut fetched = None;
     views.mark_changed();
     while node.phase() < Phase::Leaving {
         tokio::select! {
@@ -86,6 +104,11 @@ pub(super) async fn run(node: &Node) {
                 forward_traits(node, &view);
             }
             _ = ticks.tick() => {
+                if let Some(formation) = node.0.consensus.fetched_formation()
+                    && fetched.replace(formation) != Some(formation)
+                {
+                    node.0.membership.put(FETCHES, &formation.to_string()).await;
+                }
                 let distance = with_hysteresis(gossiped, node.0.consensus.distance());
                 if std::mem::replace(&mut gossiped, distance) != distance {
                     node.0.membership.put(DISTANCE, &distance.as_millis().to_string()).await;
