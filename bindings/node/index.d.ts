@@ -243,10 +243,10 @@ export declare class Node implements Commands {
   status(): Promise<Status>;
   /**
    * Gives the lead and the vote to processes that stay, and keeps serving. Resolves when this node has no vote, when no other
-   * process stays, or after 10 s. It is called automatically when Colyseus shuts down, and on a SIGTERM or SIGINT that the program handles.
+   * process stays, or after 10 s without a leader. It is called automatically when Colyseus shuts down, and on a SIGTERM or SIGINT that the program handles.
    */
   drain(): Promise<void>;
-  /** Ends what is under way, hands over and leaves. Takes up to three seconds. */
+  /** Ends what is under way, hands over and leaves. Waits while another process receives the state from this one, else up to three seconds. */
   leave(): Promise<void>;
   on<E extends keyof NodeEvents>(event: E, listener: (details: NodeEvents[E]) => void): this;
   once<E extends keyof NodeEvents>(event: E, listener: (details: NodeEvents[E]) => void): this;

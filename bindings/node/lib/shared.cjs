@@ -16,9 +16,10 @@ const { shutdown } = require("./shutdown.cjs");
 /** The kinds of what comes from the addon, as `src/port.rs` numbers them. */
 const [ANSWER, FAILURE, MESSAGE, LOST, EVENT, REQUEST, STREAM] = [0, 1, 2, 3, 4, 5, 6];
 
-/** How long what was asked before a leave may take, and how long the leave itself. */
+/** How long what was asked before a leave may take. */
 const FLUSH_MAX_MS = 5_000;
-const LEAVE_MAX_MS = 5_000;
+/** How long a leave waits for a node that is still starting. A node that runs gets all the time that its hand-over needs. */
+const START_MAX_MS = 5_000;
 /**
  * The most calls of a node that wait for their answers. The addon limits only those that it has not begun. Answers come between turns of
  * the event loop, so one long turn could make any number of calls, each of which holds its promises.
@@ -77,6 +78,8 @@ class Shared {
     /** The call queue that collects saves now. See `Handle.batchWithSaves`. */
     this.batchQueue = undefined;
     this.left = undefined;
+    /** The drain that a shutdown has begun: the number of its call, a promise of its end, and what resolves that. */
+    this.drain = undefined;
     this.isGone = false;
     this.hold = setInterval(() => {}, FOREVER_MS).unref();
     shutdown.add(this);
@@ -84,7 +87,11 @@ class Shared {
 
   /** Begins to give the lead and the vote away. Nothing waits for the answer, so this does not keep the event loop alive. */
   beginDrain() {
-    if (!this.left) this.native.drain(this.next());
+    if (this.left || this.drain) return;
+    let end;
+    const ended = new Promise((resolve) => (end = resolve)).then(shutdown.beginHandOver());
+    this.drain = { number: this.next(), ended, end };
+    this.native.drain(this.drain.number);
   }
 
   /** Starts another node for the same handles, after this shared one has left. */
@@ -158,7 +165,8 @@ class Shared {
     const items = this.native.take();
     for (let at = 0; at < items.length; at += 3) {
       const [kind, number, value] = [items[at], items[at + 1], items[at + 2]];
-      if (kind === ANSWER) this.take(number)?.resolve(value);
+      if ((kind === ANSWER || kind === FAILURE) && number === this.drain?.number) this.drain.end();
+      else if (kind === ANSWER) this.take(number)?.resolve(value);
       else if (kind === FAILURE) this.take(number)?.reject(new QuorateError(value.code, value.message));
       else this.tell(kind, number, value);
     }
@@ -211,9 +219,17 @@ class Shared {
       this.forget();
       this.native.cancelStart?.();
       await this.settle([...this.handles]);
-      const left = this.ask((call) => this.native.leave(call, shutdown.hasCrashed));
-      // The exit code is set last, because Colyseus ends with `process.exit(0)`.
-      await within(LEAVE_MAX_MS, left.then((isUnsaved) => isUnsaved && process.once("exit", () => (process.exitCode ||= 1))));
+      const endHandOver = shutdown.beginHandOver();
+      let hasStarted = false;
+      const started = this.ask((call) => this.native.status(call, false)).then(() => (hasStarted = true));
+      const left = this.ask((call) => this.native.leave(call, shutdown.hasCrashed)).then(
+        // The exit code is set last, because Colyseus ends with `process.exit(0)`.
+        (isUnsaved) => isUnsaved && process.once("exit", () => (process.exitCode ||= 1)),
+        () => {},
+      );
+      await within(START_MAX_MS, started);
+      if (hasStarted) await left;
+      endHandOver();
       this.isGone = true;
       // What was asked while it left may have had its effect or not; nobody will say.
       for (const number of [...this.calls.keys()]) this.take(number).reject(stopped());

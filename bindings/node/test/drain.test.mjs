@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Node } from "quorate";
-import { cluster, until } from "./cluster.mjs";
+import { IS_LIGHT, Member, cluster, place, until } from "./cluster.mjs";
 
 /** @param {import("./cluster.mjs").Member} member @param {NodeJS.Signals} name */
 const signal = (member, name) => member.call("survive", name).then(() => member.child.kill(name));
@@ -29,6 +29,23 @@ for (const [cause, begin] of Object.entries(CAUSES)) {
     assert.equal(await old.kill("SIGTERM"), "SIGTERM");
   });
 }
+
+test("a second signal ends a hand-over that is stuck, with the exit code 1", { skip: IS_LIGHT }, async (t) => {
+  const secret = "6f".repeat(32);
+  // Each has a lock folder of its own, as on separate machines, so that neither goes on alone.
+  const start = (seeds) => new Member({ secret, seeds }, { TMPDIR: place() });
+  const old = start([]);
+  t.after(() => old.kill());
+  await old.call("node.ready");
+  const next = start([(await old.call("node.status")).node.address]);
+  t.after(() => next.kill());
+  await next.call("node.ready");
+  await until("both vote", async () => (await old.call("node.status")).voters.length === 2, 30_000);
+  next.child.kill("SIGSTOP");
+  await signal(old, "SIGTERM");
+  await until("it listens for a second signal", () => old.call("awaitsSecondSignal"));
+  assert.equal(await old.kill("SIGTERM"), 1);
+});
 
 test("a leave counts against a claim's state only after an uncaught exception", async (t) => {
   const secret = "5e".repeat(32);

@@ -9,12 +9,14 @@ const driver = new ClusterDriver(presence);
 const received = [];
 let counting;
 let held;
+let hasSurvived = false;
 
 const own = {
   listen: (topic) => presence.subscribe(topic, (data) => received.push([topic, data])).then(() => true),
   received: () => received,
   /** @param {NodeJS.Signals} signal */
-  survive: (signal) => void process.once(signal, () => {}),
+  survive: (signal) => void process.once(signal, () => (hasSurvived = true)),
+  awaitsSecondSignal: () => hasSurvived && process.listenerCount("SIGTERM") > 0,
   addresses: () => presence.ports.addresses(),
   publishMany(topics, count) {
     for (let at = 0; at < count; at += 1) presence.publish(topics[at % topics.length], at);
