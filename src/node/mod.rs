@@ -7,6 +7,7 @@ mod assembly;
 pub mod bind;
 mod bound;
 mod cache;
+mod claimed_facts;
 mod claims;
 mod client_queries;
 pub mod config;

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -16,17 +15,14 @@ use tokio::time::Instant;
 use super::client_queries::QueryHandlers;
 use super::queries::Query;
 use super::redis_endpoints::{self, Directory, HOST_FACT, TLS_FACT};
-use super::{ClaimError, Error, Node};
-use crate::codec;
+use super::{Error, Node, claimed_facts};
 use crate::command::Level;
 use crate::ids::{NodeId, Placement};
 use crate::membership::{Facts, Member, State, View};
-use crate::time::beat;
 
 const HTTP_FACT: &str = "http";
 /// The start of a light node's claim. Its encoded id and [`OpenPorts`] follow.
 const CLAIM_PREFIX: &[u8] = b"\0quorate:ports:";
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The ports on which a process listens.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,24 +113,11 @@ impl Node {
         self.consensus().replicas().borrow().values().map(|peer| peer.node).collect()
     }
 
-    /// Passes the ports that are announced by claims to `visit`. The caller must hold the copy.
-    fn visit_claimed_ports(&self, mut visit: impl FnMut(NodeId, &Placement, OpenPorts)) {
-        self.consensus().with_claims(|claims, sessions| {
-            for (name, session) in claims.owned_with_prefix(CLAIM_PREFIX) {
-                // Later releases may append fields.
-                let decoded = codec::decode_prefix::<(NodeId, _)>(&name[CLAIM_PREFIX.len()..]);
-                if let (Ok(((_, ports), _)), Some(owner)) = (decoded, sessions.get(&session)) {
-                    visit(owner.node, &owner.placement, ports);
-                }
-            }
-        });
-    }
-
     /// Returns the members of gossip, and the light nodes that pass `is_wanted` and have a port.
     /// The caller must hold the copy.
     pub(super) fn view_of_ports(&self, is_wanted: impl Fn(&Placement) -> bool) -> View {
         let (mut view, replicas) = (View::clone(&self.0.membership.view()), self.replica_ids());
-        self.visit_claimed_ports(|id, placement, ports| {
+        self.visit_claimed(CLAIM_PREFIX, |id, placement, ports: OpenPorts| {
             if is_wanted(placement) && !(replicas.contains(&id) && view.contains_key(&id)) {
                 view.insert(id, ports.member(id, placement));
             }
@@ -180,7 +163,9 @@ impl Query for NodesWithClients {
     async fn run(&self, node: &Node, deadline: Instant) -> Result<Self::Answer, Error> {
         node.confirm(deadline).await?;
         let mut nodes = node.replica_ids();
-        node.visit_claimed_ports(|id, _, ports| nodes.extend(ports.has_clients.then_some(id)));
+        node.visit_claimed(CLAIM_PREFIX, |id, _, ports: OpenPorts| {
+            nodes.extend(ports.has_clients.then_some(id));
+        });
         Ok(nodes)
     }
 }
@@ -190,42 +175,7 @@ pub(super) async fn run(node: Node) {
     tokio::select! {
         biased;
         () = node.ends() => {}
-        () = announce_by_claim(&node) => {}
+        () = claimed_facts::announce(&node, CLAIM_PREFIX, node.0.ports.own.subscribe()) => {}
         () = redis_endpoints::keep_directory(&node) => {}
-    }
-}
-
-async fn announce_by_claim(node: &Node) {
-    let mut own = node.0.ports.own.subscribe();
-    // Cannot fail: the node owns the sender.
-    let _is_open = own.wait_for(|own| *own != OpenPorts::default()).await.is_ok();
-    node.ready().await;
-    // A replica begins as soon as the fleet has light nodes, so that its demotion leaves no gap.
-    while !node.has_light_nodes() {
-        beat::next(RETRY_INTERVAL).await;
-    }
-    let (mut held, mut is_logged) = (None, false);
-    loop {
-        let ports = own.borrow_and_update().clone();
-        let name = [CLAIM_PREFIX, &codec::encode(&(node.id(), &ports))].concat();
-        match node.claim(&name).await {
-            Ok(Some(claim)) => {
-                // This releases the claim that described the earlier ports.
-                let lost = held.insert(claim).lost();
-                tokio::select! {
-                    biased;
-                    () = lost => {}
-                    _changed = own.wait_for(|own| *own != ports) => {}
-                }
-                continue;
-            }
-            Err(ClaimError::Refused(error)) if !is_logged => {
-                is_logged = true;
-                tracing::warn!(%error, "cannot announce this node's ports; it keeps trying");
-            }
-            Ok(None) | Err(_) => {}
-        }
-        held = None;
-        beat::next(RETRY_INTERVAL).await;
     }
 }

@@ -1,0 +1,75 @@
+//! Announces facts about a node to the replicas, which a light node cannot do by gossip.
+//!
+//! The node claims a name that contains them. No client sees that name, and it ends with the node's
+//! session. Invariant: a fleet without light nodes has no such claim.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+
+use super::{ClaimError, Node};
+use crate::codec;
+use crate::ids::{NodeId, Placement};
+use crate::time::beat;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Node {
+    /// Passes the facts that are announced under `prefix` to `visit`. Needs this node's copy.
+    pub(super) fn visit_claimed<T: DeserializeOwned>(
+        &self,
+        prefix: &'static [u8],
+        mut visit: impl FnMut(NodeId, &Placement, T),
+    ) {
+        self.consensus().with_claims(|claims, sessions| {
+            for (name, session) in claims.owned_with_prefix(prefix) {
+                // Later releases may append fields.
+                let decoded = codec::decode_prefix::<(NodeId, _)>(&name[prefix.len()..]);
+                if let (Ok(((_, facts), _)), Some(owner)) = (decoded, sessions.get(&session)) {
+                    visit(owner.node, &owner.placement, facts);
+                }
+            }
+        });
+    }
+}
+
+/// Holds a claim on `prefix`, this node's id and the current value of `own`. Never returns.
+pub(super) async fn announce<T>(node: &Node, prefix: &[u8], mut own: watch::Receiver<T>)
+where
+    T: Clone + Default + PartialEq + Serialize,
+{
+    // Cannot fail: the node owns the sender.
+    let _is_open = own.wait_for(|own| *own != T::default()).await.is_ok();
+    node.ready().await;
+    // A replica begins as soon as the fleet has light nodes, so that its demotion leaves no gap.
+    while !node.has_light_nodes() {
+        beat::next(RETRY_INTERVAL).await;
+    }
+    let mut held = None;
+    let mut is_logged = false;
+    loop {
+        let facts = own.borrow_and_update().clone();
+        let name = [prefix, &codec::encode(&(node.id(), &facts))].concat();
+        match node.claim(&name).await {
+            Ok(Some(claim)) => {
+                // This releases the claim that had the earlier facts.
+                let lost = held.insert(claim).lost();
+                tokio::select! {
+                    biased;
+                    () = lost => {}
+                    _changed = own.wait_for(|own| *own != facts) => {}
+                }
+                continue;
+            }
+            Err(ClaimError::Refused(error)) if !is_logged => {
+                is_logged = true;
+                tracing::warn!(%error, "cannot announce this node's ports or machine; it keeps trying");
+            }
+            Ok(None) | Err(_) => {}
+        }
+        held = None;
+        beat::next(RETRY_INTERVAL).await;
+    }
+}
