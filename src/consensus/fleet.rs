@@ -27,6 +27,16 @@ impl Consensus {
         self.shared.replica.links.peers.update_traits(traits, |node| members.contains_key(&node));
     }
 
+    /// Records the machines of the nodes that gossip does not reach.
+    pub(crate) fn set_claimed_machines(&self, machines: BTreeMap<NodeId, u64>) {
+        self.shared.replica.links.peers.set_claimed_machines(machines);
+    }
+
+    /// Describes a machine or zone with a majority of the votes, if they could be spread.
+    pub(crate) fn vote_concentration(&self) -> Option<String> {
+        (!self.is_light() && self.has_leader()).then(|| self.shared.voters.vote_concentration())?
+    }
+
     /// Returns the median round-trip time to the nodes with a session.
     pub(crate) fn distance(&self) -> Duration {
         let (sessions, peers) = (self.replicas(), &self.shared.replica.links.peers);

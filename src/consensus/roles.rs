@@ -115,6 +115,16 @@ impl Consensus {
         roles.values().any(|role| *role == SessionRole::Light)
     }
 
+    /// Returns `true` if this node is light, and among the first choices for a copy.
+    pub(crate) fn is_promotable(&self) -> bool {
+        self.shared.replica.role().is_some_and(|(_, role)| role == SessionRole::Light)
+    }
+
+    /// Returns the size of the state in the last snapshot received, and how long that took.
+    pub(crate) fn last_transfer(&self) -> Option<(u64, Duration)> {
+        self.shared.observers.upstream.last_transfer()
+    }
+
     /// Returns the formation whose state this node has begun to receive, until it has a session.
     pub(crate) fn fetched_formation(&self) -> Option<FormationId> {
         let has_begun = self.shared.observers.upstream.chunks() > 0 || self.applied_index() > 0;

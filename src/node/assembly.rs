@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 use super::bind::Patterns;
 use super::dumps::{Dumps, dump_path};
-use super::fleet::{BootstrapMode, Fleet, Machine, initial_facts};
+use super::fleet::{BootstrapMode, Fleet, Machine, fnv1a, initial_facts};
 use super::lifecycle::Phase;
 use super::meter::Meter;
 use super::overview::History;
@@ -80,12 +80,11 @@ impl Node {
 
     /// Starts a node on the real system. A fleet node passes its bound socket and its machine.
     pub(crate) async fn start_on_system(
-        mut config: Config,
+        config: Config,
         fleet_parts: Option<(Socket, Arc<dyn Machine>)>,
         copy: CopyMode,
     ) -> Result<Self, StartError> {
         config.check()?;
-        config.node.host = config.node.host.or_else(machine_name);
         let open = || config.node.data_dir.as_deref().map(RealDisk::open).transpose();
         let disk = retry_while_held(storage::Error::is_in_use, open).await?;
         let disk = disk.map(|disk| -> Arc<dyn Disk> { Arc::new(disk) });
@@ -121,7 +120,7 @@ impl Node {
     }
 
     pub(crate) async fn from_parts(
-        config: Config,
+        mut config: Config,
         Parts { socket, clock, rng_seed, locks, disk, witness }: Parts,
         machine: Option<Arc<dyn Machine>>,
         copy: CopyMode,
@@ -139,7 +138,7 @@ impl Node {
         let is_simulated = matches!(socket, Socket::Simulated(_));
         let offer =
             features::local_offer(&config, is_simulated, check_copy(&config, is_durable, copy)?);
-        let (fleet, others) = init_fleet(&config, &locks, machine, (is_durable, is_simulated));
+        let (fleet, others) = init_fleet(&mut config, &locks, machine, (is_durable, is_simulated));
         let parts = crate::transport::Parts { socket, rng_seed: next_seed() };
         let (transport, incoming) =
             Transport::start(config.transport.clone(), credentials, identity, parts).await?;
@@ -254,22 +253,26 @@ async fn start_gossip(
     .await?)
 }
 
+/// Also sets the default of `node.host`.
 fn init_fleet(
-    config: &Config,
+    config: &mut Config,
     locks: &Place,
     machine: Option<Arc<dyn Machine>>,
     (is_durable, is_simulated): (bool, bool),
 ) -> (Fleet, BTreeMap<String, String>) {
     let stored_index = (BootstrapMode::from_config(config) == BootstrapMode::Any).then_some(0);
-    let mut facts = initial_facts(config, is_durable, locks.boot_id(), stored_index);
+    let boot = locks.boot_id();
+    let kernel = boot.as_deref().filter(|_| config.node.host.is_none()).map(fnv1a);
+    let mut facts = initial_facts(config, is_durable, boot.as_deref(), kernel, stored_index);
     if !is_simulated {
+        config.node.host = config.node.host.take().or_else(machine_name);
         facts.extend(overview::process_facts());
     }
     let folder = match locks {
         Place::Folder(folder) => Some(folder.clone()),
         Place::Memory(_) | Place::Nowhere => (!is_simulated).then(std::env::temp_dir),
     };
-    (Fleet::new(machine, folder), facts)
+    (Fleet::new(machine, folder, kernel), facts)
 }
 
 fn identity(config: &Config, node: NodeId, name: &str) -> Identity {
@@ -303,6 +306,7 @@ fn spawn_tasks(node: &Node, incoming: Incoming, backup: Option<Backup>) {
     tokio::spawn(super::users::run(node.clone()));
     tokio::spawn(super::idle_time::run(node.clone()));
     tokio::spawn(super::ports::run(node.clone()));
+    tokio::spawn(super::fleet::capacity::run(node.clone()));
     tokio::spawn(super::cache::run(node.clone()));
     super::operator::start(node);
 }

@@ -256,8 +256,8 @@ struct SourceStream<'a> {
     partial_len: usize,
     intake: Intake<'a>,
     is_accepted: bool,
-    /// When the snapshot that is now arriving on this stream began.
-    snapshot_started: Option<Instant>,
+    /// When the snapshot that is now arriving on this stream began, and at which chunk.
+    snapshot_started: Option<(Instant, u64)>,
 }
 
 impl SourceStream<'_> {
@@ -345,23 +345,30 @@ impl SourceStream<'_> {
                 self.intake.append(request).await
             }
             RelayFrame::Snapshot { vote, meta, from } => {
-                self.snapshot_started = Some(Instant::now());
+                self.snapshot_started = Some((Instant::now(), from));
                 self.intake.begin_snapshot(vote, meta, from)
             }
             RelayFrame::Chunk(chunk) => {
                 self.shared.upstream.count_chunk();
                 self.intake.add_chunk(&chunk)
             }
-            RelayFrame::SnapshotEnd => {
-                self.snapshot_started = None;
-                self.intake.install().await
-            }
+            RelayFrame::SnapshotEnd => self.install_snapshot().await,
             RelayFrame::Refused { reason, others } => {
                 let has_new_sources = self.shared.upstream.add_known(others);
                 return Err(FollowEnd::Refused { has_new_sources, reason });
             }
         };
         result.map_err(FollowEnd::Closed)
+    }
+
+    async fn install_snapshot(&mut self) -> Result<(), String> {
+        let started = self.snapshot_started.take();
+        self.intake.install().await?;
+        if let Some((started, 0)) = started {
+            let bytes = self.shared.replica.state.with(|keyspace| keyspace.usage().used);
+            self.shared.upstream.record_transfer(bytes, started.elapsed());
+        }
+        Ok(())
     }
 
     fn handle_status(&mut self, alive: SourceStatus) {

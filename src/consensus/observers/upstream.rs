@@ -34,6 +34,8 @@ struct Inner {
     lag: LagTracker,
     /// Total number of snapshot chunks received.
     chunks: u64,
+    /// The size of the state in the last whole snapshot, and how long that took to arrive.
+    last_transfer: Option<(u64, Duration)>,
     /// The highest commit index that any source has reported, and its formation.
     max_commit: (FormationId, u64),
     /// Nodes of this formation reported by gossip or a source, with the time of the report.
@@ -124,6 +126,14 @@ impl Upstream {
 
     pub(crate) fn chunks(&self) -> u64 {
         self.0.lock().chunks
+    }
+
+    pub(crate) fn record_transfer(&self, bytes: u64, time: Duration) {
+        self.0.lock().last_transfer = Some((bytes, time));
+    }
+
+    pub(crate) fn last_transfer(&self) -> Option<(u64, Duration)> {
+        self.0.lock().last_transfer
     }
 
     pub(crate) fn lag(&self, applied: u64) -> Lag {

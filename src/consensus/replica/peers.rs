@@ -29,6 +29,8 @@ pub(crate) struct NodeTraits {
     pub(crate) may_vote: bool,
     /// The boot id of the node's machine.
     pub(crate) boot: Option<u64>,
+    /// The same as `boot`, but `None` if the operator has named the node's host.
+    pub(crate) machine: Option<u64>,
     /// The node's median round-trip time to the fleet.
     pub(crate) distance: Duration,
 }
@@ -54,6 +56,8 @@ pub(crate) fn with_hysteresis(known: Duration, measured: Duration) -> Duration {
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
     traits: Mutex<BTreeMap<NodeId, NodeTraits>>,
+    /// The [`NodeTraits::machine`] of nodes outside gossip.
+    claimed_machines: Mutex<BTreeMap<NodeId, u64>>,
     fleet_size: AtomicUsize,
     paths: Mutex<BTreeMap<NodeId, PeerPath>>,
 }
@@ -72,6 +76,24 @@ impl Peers {
 
     pub(crate) fn traits(&self, node: NodeId) -> Option<NodeTraits> {
         self.traits.lock().get(&node).copied()
+    }
+
+    pub(crate) fn set_claimed_machines(&self, machines: BTreeMap<NodeId, u64>) {
+        *self.claimed_machines.lock() = machines;
+    }
+
+    /// Returns the [`NodeTraits::machine`] of any node, light or not.
+    pub(crate) fn machine(&self, node: NodeId) -> Option<u64> {
+        let gossiped = self.traits(node).and_then(|traits| traits.machine);
+        gossiped.or_else(|| self.claimed_machines.lock().get(&node).copied())
+    }
+
+    /// Returns `true` if [`Self::machine`] differs between some two nodes.
+    pub(crate) fn has_several_machines(&self) -> bool {
+        let traits = self.traits.lock();
+        let claimed = self.claimed_machines.lock();
+        let mut all = traits.values().filter_map(|it| it.machine).chain(claimed.values().copied());
+        all.next().is_some_and(|first| all.any(|other| other != first))
     }
 
     /// Returns the number of nodes that gossip shows alive.

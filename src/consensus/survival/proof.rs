@@ -43,8 +43,13 @@ impl Proofs {
         witnesses: impl Iterator<Item = &'a Peer> + Clone,
     ) -> BTreeSet<NodeId> {
         // A promoted node may die before it gossips. Its role shows that it has no data folder.
-        let in_memory =
-            NodeTraits { is_durable: false, may_vote: true, boot: None, distance: Duration::ZERO };
+        let in_memory = NodeTraits {
+            is_durable: false,
+            may_vote: true,
+            boot: None,
+            machine: None,
+            distance: Duration::ZERO,
+        };
         let mut unpinned = replica.state.roster.unpinned_replicas();
         if replica.state.is_light() {
             // Its roles date from the time when it had a copy.
@@ -132,7 +137,13 @@ mod tests {
                 Placement { host: host.to_owned(), ..Placement::new("", address.parse().unwrap()) };
             (
                 placement,
-                Some(NodeTraits { is_durable, may_vote: true, boot, distance: Duration::ZERO }),
+                Some(NodeTraits {
+                    is_durable,
+                    may_vote: true,
+                    boot,
+                    machine: None,
+                    distance: Duration::ZERO,
+                }),
             )
         };
         let voter = node("a", "10.0.0.1:1", Some(1), false);

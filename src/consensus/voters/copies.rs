@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
+use super::machines::{Machines, can_spread};
 use super::shared::Voters;
 use crate::command::Action;
 use crate::command::entry::SessionRole;
 use crate::consensus::replica::copy::CopyMode;
-use crate::ids::SessionId;
+use crate::ids::{Placement, SessionId};
 use crate::time::beat;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -23,9 +24,14 @@ const SPARES: usize = 2;
 const ZONES_WANTED: usize = 3;
 /// A small fleet may grow by this many nodes, as in a deploy, before any loses its copy.
 const SURGE: usize = 2;
-/// How long a demotion must have been due.
-const DEMOTION_DELAY: Duration = Duration::from_secs(3);
-/// After this long, a promoted node that still has no copy stops counting as a replica.
+/// How long a demotion, or a copy for the newest node, must have been due.
+const CHANGE_DELAY: Duration = Duration::from_secs(3);
+/// How long a node must have been the oldest to get a copy. In a rolling update, each node is the
+/// oldest for a moment before it leaves.
+const OLDEST_DELAY: Duration = Duration::from_secs(30);
+/// How long a new light node may take to announce its machine. Then its host name counts.
+const MACHINE_TIMEOUT: Duration = Duration::from_secs(5);
+/// After this long, another node is promoted beside one that still has no copy. Both go on.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +49,8 @@ struct Holder<'a> {
     session: SessionId,
     role: SessionRole,
     zone: &'a str,
-    host: &'a str,
+    /// The node's machine, or `None` while it may still announce one.
+    host: Option<&'a str>,
     health: Health,
     is_in_group: bool,
     may_vote: bool,
@@ -51,6 +58,7 @@ struct Holder<'a> {
 
 #[derive(Clone, Copy, Debug)]
 struct Goal {
+    voters: usize,
     replicas: usize,
     /// Up to this many nodes, all get a copy.
     small_fleet: usize,
@@ -58,17 +66,39 @@ struct Goal {
     surge: usize,
 }
 
-/// Returns the next node whose role should change, and its new role.
-fn plan(nodes: &[Holder<'_>], goal: Goal) -> Option<(SessionId, SessionRole)> {
+/// A new role for one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Change {
+    session: SessionId,
+    role: SessionRole,
+    /// How long the change must have been due.
+    delay: Duration,
+}
+
+impl Change {
+    const fn promotion(session: SessionId, delay: Duration) -> Self {
+        Self { session, role: SessionRole::Replica, delay }
+    }
+}
+
+/// Returns the next change of a role. `nodes` are ordered from the oldest to the newest.
+fn plan(nodes: &[Holder<'_>], goal: Goal) -> Option<Change> {
     if let Some(session) = promotion(nodes.iter().copied(), goal) {
-        return Some((session, SessionRole::Replica));
+        return Some(Change::promotion(session, Duration::ZERO));
     }
     let is_unsettled = |it: &Holder<'_>| {
         it.health == Health::CatchingUp || it.is_in_group && it.health == Health::Lost
     };
-    if nodes.len() <= goal.surge || nodes.iter().any(is_unsettled) {
+    if nodes.iter().any(is_unsettled) {
         return None;
     }
+    let [newest, oldest] = ends(nodes, goal);
+    let is_last_at_end = |spare: &Holder<'_>| {
+        let is_last = |end: &Vec<Holder<'_>>| {
+            end.iter().filter(|it| it.role.has_copy()).map(|it| it.session).eq([spare.session])
+        };
+        is_last(&newest) || is_last(&oldest)
+    };
     let is_spare = |it: &&Holder<'_>| {
         it.role == SessionRole::Replica && !it.is_in_group && it.health == Health::Good
     };
@@ -79,10 +109,36 @@ fn plan(nodes: &[Holder<'_>], goal: Goal) -> Option<(SessionId, SessionRole)> {
         let after = nodes
             .iter()
             .map(|it| if it.session == spare.session { Holder { role, ..*it } } else { *it });
-        promotion(after, goal).is_none()
+        nodes.len() > goal.surge && !is_last_at_end(spare) && promotion(after, goal).is_none()
     };
     // The oldest goes first, because a deploy replaces it first.
-    nodes.iter().filter(is_spare).find(is_surplus).map(|it| (it.session, light_role(it)))
+    if let Some(spare) = nodes.iter().filter(is_spare).find(is_surplus) {
+        return Some(Change {
+            session: spare.session,
+            role: light_role(spare),
+            delay: CHANGE_DELAY,
+        });
+    }
+    let fill = |end: &[Holder<'_>], delay| {
+        let last = end.last().filter(|_| end.iter().all(|it| !it.role.has_copy()))?;
+        Some(Change::promotion(last.session, delay))
+    };
+    fill(&newest, CHANGE_DELAY).or_else(|| fill(&oldest, OLDEST_DELAY))
+}
+
+/// Returns the newest quarter of the nodes that can take over, and the oldest of them.
+///
+/// Each of the two needs a replica. A deploy keeps the newest nodes and a scale-down the oldest, so
+/// either finds a copy in place. Otherwise the state would have to move within the grace period.
+fn ends<'a>(nodes: &[Holder<'a>], goal: Goal) -> [Vec<Holder<'a>>; 2] {
+    let can_take_over = |it: &&Holder<'a>| {
+        let is_willing = it.role.has_copy() || it.role == SessionRole::Light;
+        is_willing && it.may_vote && it.health == Health::Good
+    };
+    let has_spares = goal.replicas >= goal.voters + SPARES;
+    let all: Vec<_> = nodes.iter().filter(|_| has_spares).filter(can_take_over).copied().collect();
+    let newest = all.iter().skip(all.len().saturating_sub((all.len() / 4).max(1)));
+    [newest.copied().collect(), Vec::from_iter(all.first().copied())]
 }
 
 fn promotion<'a>(
@@ -92,12 +148,24 @@ fn promotion<'a>(
     let replicas: Vec<_> = nodes.clone().filter(|it| it.role.has_copy() && it.may_vote).collect();
     let up_to = |health| replicas.iter().filter(move |it| it.health <= health);
     let zones: BTreeSet<_> = up_to(Health::CatchingUp).map(|it| it.zone).collect();
-    let hosts: BTreeSet<_> = up_to(Health::CatchingUp).map(|it| it.host).collect();
+    let hosts: BTreeSet<_> = up_to(Health::CatchingUp).filter_map(|it| it.host).collect();
+    // Five votes in three zones need a second replica in two of them.
+    let willing = nodes.clone().filter(|it| it.role == SessionRole::Light || it.role.has_copy());
+    let lacks_zones = !can_spread(up_to(Health::CatchingUp).map(|it| it.zone), goal.voters)
+        && can_spread(willing.filter(|it| it.may_vote).map(|it| it.zone), goal.voters);
+    let needs_replica = |zone: &str| {
+        let count = up_to(Health::CatchingUp).filter(|it| it.zone == zone).count();
+        count == 0 && zones.len() < ZONES_WANTED || lacks_zones && count < goal.voters / 2
+    };
     let best = |role| {
         let candidates = nodes.clone().filter(|it| it.role == role && it.health == Health::Good);
-        candidates.map(|it| (!zones.contains(it.zone), !hosts.contains(it.host), it.session)).max()
+        let rank = |it: Holder<'a>| {
+            let is_new_host = it.host.is_some_and(|host| !hosts.contains(host));
+            (needs_replica(it.zone), is_new_host, !zones.contains(it.zone), it.session)
+        };
+        candidates.map(rank).max()
     };
-    let Some((is_new_zone, is_new_host, session)) = best(SessionRole::Light) else {
+    let Some((is_needed_zone, is_new_host, _, session)) = best(SessionRole::Light) else {
         let is_short = up_to(Health::Draining).count() < goal.replicas;
         return best(SessionRole::Reserve).filter(|_| is_short).map(|(.., session)| session);
     };
@@ -105,7 +173,7 @@ fn promotion<'a>(
     let promoted = replicas.iter().filter(|it| it.role == SessionRole::Replica);
     let is_wanted = up_to(Health::CatchingUp).count() < goal.replicas
         || is_new_host && hosts.len() < goal.replicas
-        || is_new_zone && zones.len() < ZONES_WANTED;
+        || is_needed_zone;
     let is_overloaded =
         promoted.filter(|it| it.health == Health::Lost).count() >= goal.replicas * 3;
     let is_due = nodes.len() <= goal.small_fleet || is_wanted && !is_overloaded;
@@ -115,7 +183,25 @@ fn promotion<'a>(
 #[derive(Default)]
 struct Timers {
     catching_up_since: BTreeMap<SessionId, Instant>,
-    demotion_since: Option<Instant>,
+    first_seen: BTreeMap<SessionId, Instant>,
+    /// The change that is due, and since when.
+    due: Option<(Change, Instant)>,
+}
+
+impl Timers {
+    /// Returns `change` once it has been due for its delay. A run of demotions waits only once.
+    fn after_delay(&mut self, change: Option<Change>) -> Option<Change> {
+        let earlier = self.due.take();
+        let change = change?;
+        let is_same = |(before, _): &(Change, Instant)| {
+            before.role.has_copy() == change.role.has_copy()
+                && before.delay == change.delay
+                && (before.session == change.session || change.delay != OLDEST_DELAY)
+        };
+        let since = earlier.filter(is_same).map_or_else(Instant::now, |(_, since)| since);
+        self.due = Some((change, since));
+        (since.elapsed() >= change.delay).then_some(change)
+    }
 }
 
 /// Changes roles while this node leads.
@@ -158,6 +244,8 @@ fn next_change(
         replica.timing().session_timeout * 3 / 4 * replica.links.transport.load().grace_factor();
     let before = std::mem::take(&mut timers.catching_up_since);
     let sessions = roster.all.borrow();
+    let machines = Machines::new(&replica.links.peers, &sessions);
+    timers.first_seen.retain(|session, _| roles.contains_key(session));
     let mut nodes = Vec::with_capacity(sessions.len());
     for (session, role, peer) in
         roles.iter().filter_map(|(id, it)| Some((*id, *it, sessions.get(id)?)))
@@ -175,7 +263,10 @@ fn next_change(
             () if is_catching_up => Health::CatchingUp,
             () => Health::Good,
         };
-        let (zone, host) = (peer.placement.zone.as_str(), peer.placement.host.as_str());
+        let Placement { zone, host, .. } = &peer.placement;
+        let age = timers.first_seen.entry(session).or_insert_with(Instant::now).elapsed();
+        let may_announce = machines.lacks(peer.node, host) && age < MACHINE_TIMEOUT;
+        let host = (role.has_copy() || !may_announce).then(|| machines.label(peer.node, host));
         let is_in_group = group.get_node(&peer.node).is_some();
         let may_vote = !role.has_copy() || replica.links.peers.may_vote(peer.node);
         nodes.push(Holder { session, role, zone, host, health, is_in_group, may_vote });
@@ -183,24 +274,20 @@ fn next_change(
     let (small_fleet, voters) =
         (mode.small_fleet(), group.voter_ids().count().min(5).max(replica.voting().target));
     let goal = match mode {
-        CopyMode::Count(replicas) => Goal { replicas, small_fleet, surge: small_fleet },
+        CopyMode::Count(replicas) => Goal { voters, replicas, small_fleet, surge: small_fleet },
         CopyMode::Always | CopyMode::Auto | CopyMode::Never => {
-            Goal { replicas: voters + SPARES, small_fleet, surge: small_fleet + SURGE }
+            Goal { voters, replicas: voters + SPARES, small_fleet, surge: small_fleet + SURGE }
         }
     };
-    let change = plan(&nodes, goal);
-    let is_demotion = change.is_some_and(|(_, to)| !to.has_copy());
-    timers.demotion_since = is_demotion.then(|| timers.demotion_since.unwrap_or_else(Instant::now));
-    let (session, to) =
-        change.filter(|_| timers.demotion_since.is_none_or(|at| at.elapsed() >= DEMOTION_DELAY))?;
-    Some((session, *roles.get(&session)?, to))
+    let Change { session, role, .. } = timers.after_delay(plan(&nodes, goal))?;
+    Some((session, *roles.get(&session)?, role))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const GOAL: Goal = Goal { replicas: 5, small_fleet: 8, surge: 10 };
+    const GOAL: Goal = Goal { voters: 3, replicas: 5, small_fleet: 8, surge: 10 };
 
     /// One node for each letter, which names its host. The first three vote.
     fn fleet(hosts: &str, replicas: usize) -> Vec<Holder<'_>> {
@@ -208,7 +295,7 @@ mod tests {
             session: SessionId(at as u64),
             role: if at < replicas { SessionRole::Replica } else { SessionRole::Light },
             zone: "",
-            host: &hosts[at..=at],
+            host: Some(&hosts[at..=at]),
             health: Health::Good,
             is_in_group: at < 3,
             may_vote: true,
@@ -216,17 +303,44 @@ mod tests {
         (0..hosts.len()).map(node).collect()
     }
 
-    /// Follows the plan until it rests, and returns the hosts of the healthy replicas.
-    fn settle(mut nodes: Vec<Holder<'_>>) -> String {
+    /// Follows the plan until it rests, and returns the healthy replicas.
+    fn rest(mut nodes: Vec<Holder<'_>>, goal: Goal) -> Vec<Holder<'_>> {
         for _ in 0..nodes.len() * 2 {
-            let Some((session, role)) = plan(&nodes, GOAL) else {
-                let replicas =
-                    nodes.iter().filter(|it| it.role.has_copy() && it.health == Health::Good);
-                return replicas.map(|it| it.host).collect();
+            let Some(Change { session, role, .. }) = plan(&nodes, goal) else {
+                nodes.retain(|it| it.role.has_copy() && it.health == Health::Good);
+                return nodes;
             };
             nodes.iter_mut().find(|it| it.session == session).unwrap().role = role;
         }
         panic!("the plan does not rest: {nodes:?}");
+    }
+
+    /// Returns the hosts of the healthy replicas once the plan rests.
+    fn settle(nodes: Vec<Holder<'_>>) -> String {
+        rest(nodes, GOAL).iter().filter_map(|it| it.host).collect()
+    }
+
+    #[test]
+    fn the_spares_are_the_oldest_node_and_one_of_the_newest() {
+        for size in [12, 24, 100] {
+            let hosts = "a".repeat(size);
+            let mut nodes = fleet(&hosts, 0);
+            for (at, node) in nodes.iter_mut().enumerate() {
+                node.is_in_group = (2..5).contains(&at);
+                node.role = if (2..7).contains(&at) { SessionRole::Replica } else { node.role };
+            }
+            let replicas: Vec<_> = rest(nodes, GOAL).iter().map(|it| it.session.0).collect();
+            assert_eq!(replicas, [0, 2, 3, 4, size as u64 - 1]);
+        }
+    }
+
+    #[test]
+    fn five_votes_in_three_zones_get_the_replicas_to_spread() {
+        let zones = "aaaaaaabbbccc";
+        let mut nodes = fleet("abcdefghijklm", 7);
+        nodes.iter_mut().enumerate().for_each(|(at, it)| it.zone = &zones[at..=at]);
+        let replicas = rest(nodes, Goal { voters: 5, replicas: 7, ..GOAL });
+        assert!(can_spread(replicas.iter().map(|it| it.zone), 5), "{replicas:?}");
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 pub(super) mod copies;
 pub(super) mod leave;
+mod machines;
 pub(super) mod manager;
 pub(super) mod observation;
 pub(super) mod plan;

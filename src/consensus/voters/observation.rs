@@ -9,6 +9,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics};
 use tokio::time::Instant;
 
+use super::machines::Machines;
 use super::plan::{Decision, NodeView, View, plan};
 use super::shared::Voters;
 use super::tracker::Inner;
@@ -111,7 +112,7 @@ fn build_view(
     }
     timers.lagging_since.retain(|id, _| nodes.contains_key(id));
     timers.sessionless_since.retain(|id, _| nodes.contains_key(id));
-    apply_peer_traits(shared, &mut nodes, membership);
+    apply_peer_traits(shared, &mut nodes, membership, sessions);
     let mut view = View {
         leader: replica.node,
         configs: membership.get_joint_config().clone(),
@@ -155,13 +156,15 @@ fn with_limits(shared: &Voters, mut view: View) -> View {
     view
 }
 
-/// Marks the nodes that are distant, unproven or not allowed to vote.
+/// Sets the nodes' machines, and marks those that are distant, unproven or not allowed to vote.
 fn apply_peer_traits(
     shared: &Voters,
     nodes: &mut BTreeMap<NodeId, NodeView>,
     membership: &Membership,
+    sessions: &SessionPeers,
 ) {
     let peers = &shared.replica.links.peers;
+    let machines = Machines::new(peers, sessions);
     // A node that has just joined has measured nothing yet.
     let distance = |id: &NodeId, node: &NodeView| {
         let reported =
@@ -176,6 +179,7 @@ fn apply_peer_traits(
             && !node.is_settled
             && *id != shared.replica.node
             && shared.replica.links.host.evidence(*id) == Evidence::Unknown;
+        node.host = machines.label(*id, &node.host).to_owned();
         node.is_far = peers.is_far(*id);
         // A promoted node accepts no Raft message until it serves from its copy.
         node.is_slow |=

@@ -219,7 +219,8 @@ pub struct NodeConfig {
     /// The name shown in status and logs. Default: the node's id.
     pub name: Option<Label>,
     /// This node's host, at most 255 bytes. Voters are spread over hosts, since a host's nodes fail
-    /// together. Default: the machine's host name.
+    /// together. Default: the machine's host name; containers that share a kernel then count as one
+    /// host for that spread.
     pub host: Option<String>,
     /// The host's zone, at most 255 bytes. Voters are spread over zones first. Default: empty
     /// (unknown).

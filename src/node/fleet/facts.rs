@@ -14,6 +14,8 @@ use crate::time::beat;
 const DISK: &str = "disk";
 const VOTE: &str = "vote";
 const BOOT: &str = "boot";
+/// See [`NodeTraits::machine`].
+const MACHINE: &str = "machine";
 /// In milliseconds; see [`NodeTraits::distance`].
 const DISTANCE: &str = "distance";
 /// The last log index stored on a node's machine. Every node that may bootstrap sets this, to zero
@@ -31,20 +33,22 @@ const DISTANCE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(in crate::node) fn initial_facts(
     config: &Config,
     is_durable: bool,
-    boot: Option<String>,
+    boot: Option<&str>,
+    machine: Option<u64>,
     stored_index: Option<u64>,
 ) -> BTreeMap<String, String> {
     let facts = [
         (DISK, Some(is_durable.to_string())),
         (VOTE, Some(config.node.vote.to_string())),
-        (BOOT, boot.map(|boot| fnv1a(&boot).to_string())),
+        (BOOT, boot.map(|boot| fnv1a(boot).to_string())),
+        (MACHINE, machine.map(|machine| machine.to_string())),
         (STORED_INDEX, stored_index.map(|index| index.to_string())),
         (SEEDLESS, stored_index.filter(|_| config.node.seeds.is_empty()).map(|_| true.to_string())),
     ];
     facts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))).collect()
 }
 
-fn fnv1a(text: &str) -> u64 {
+pub(in crate::node) fn fnv1a(text: &str) -> u64 {
     let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
 }
@@ -63,6 +67,7 @@ fn traits(facts: &Facts) -> Option<NodeTraits> {
         is_durable: read(facts, DISK)?,
         may_vote: read(facts, VOTE).unwrap_or(true) || crate::node::drain::is_draining(facts),
         boot: read(facts, BOOT),
+        machine: read(facts, MACHINE),
         distance: Duration::from_millis(read(facts, DISTANCE).unwrap_or(0)),
     })
 }

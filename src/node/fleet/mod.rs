@@ -4,6 +4,7 @@
 //! `consensus` decides which side of a split yields. Invariant: nothing here changes the voters.
 
 mod bootstrap;
+pub(super) mod capacity;
 mod facts;
 mod lookup;
 mod merge;
@@ -21,10 +22,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub(super) use self::bootstrap::BootstrapMode;
-pub(super) use self::facts::{initial_facts, is_in_memory};
+use self::capacity::Capacity;
+pub(super) use self::facts::{fnv1a, initial_facts, is_in_memory};
 use self::problems::Problems;
 use self::seeds::Contacts;
 use super::{Node, StartError};
@@ -64,13 +67,26 @@ pub(super) struct Fleet {
     pub(super) machine: Option<Arc<dyn Machine>>,
     /// The folder for merge conflicts. `None` in a simulation, which has no files or threads.
     pub(super) folder: Option<PathBuf>,
+    capacity: watch::Sender<Capacity>,
     contacts: Contacts,
     problems: Problems,
 }
 
 impl Fleet {
-    pub(super) fn new(machine: Option<Arc<dyn Machine>>, folder: Option<PathBuf>) -> Self {
-        Self { machine, folder, contacts: Contacts::default(), problems: Problems::default() }
+    /// `kernel` identifies the real machine, unless the operator has named the host.
+    pub(super) fn new(
+        machine: Option<Arc<dyn Machine>>,
+        folder: Option<PathBuf>,
+        kernel: Option<u64>,
+    ) -> Self {
+        let capacity = watch::Sender::new(Capacity { machine: kernel, copy_rate: None });
+        Self {
+            machine,
+            folder,
+            capacity,
+            contacts: Contacts::default(),
+            problems: Problems::default(),
+        }
     }
 }
 

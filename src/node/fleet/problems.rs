@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::bootstrap::has_seed;
+use super::capacity;
 use super::seeds::{Contact, DialOutcome, Origin};
 use crate::ids::NodeId;
 use crate::node::Node;
@@ -178,10 +179,19 @@ fn disk_problem(node: &Node) -> Option<(String, String)> {
     is_mixed.then(|| ("data folders".to_owned(), text.to_owned()))
 }
 
+/// Reports a lasting majority in one place. The leader usually spreads the votes within seconds.
+fn spread_problem(node: &Node, since: &mut Option<Instant>) -> Option<(String, String)> {
+    let text = node.0.consensus.vote_concentration();
+    *since = text.as_ref().map(|_| since.unwrap_or_else(Instant::now));
+    let persists = since.is_some_and(|since| since.elapsed() >= GRACE_PERIOD * 2);
+    text.filter(|_| persists).map(|text| ("the spread of votes".to_owned(), text))
+}
+
 /// Checks for problems and logs new ones, until the node leaves.
 pub(super) async fn run(node: &Node) {
     let (mut ticks, mut down_since) = (beat::every(POLL_INTERVAL), BTreeMap::new());
     let (mut last_wait, mut late_polls) = (None, 0);
+    let mut concentrated_since = None;
     while node.phase() < Phase::Leaving {
         ticks.tick().await;
         let splits = node.0.consensus.lasting_splits().into_iter();
@@ -198,6 +208,8 @@ pub(super) async fn run(node: &Node) {
             .chain(wait)
             .chain(load_problem(node, &mut late_polls))
             .chain(disk_problem(node))
+            .chain(spread_problem(node, &mut concentrated_since))
+            .chain(capacity::review(node).map(|text| ("a hand-over".to_owned(), text)))
             .chain(link_problems(node, &mut down_since))
             .chain(seed_problems(node));
         let is_starting = node.phase() < Phase::Ready;

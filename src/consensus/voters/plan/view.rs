@@ -16,7 +16,7 @@ pub(crate) type Nodes = BTreeSet<NodeId>;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeView {
-    /// The node's host, or empty if unknown.
+    /// The node's machine, or empty if unknown; see `voters/machines.rs`.
     pub(crate) host: String,
     /// The zone of the host; empty if unknown.
     pub(crate) zone: String,
