@@ -157,6 +157,9 @@ pub struct Status {
 pub struct Recover {
     #[command(flatten)]
     pub(super) choice: NodeSelector,
+    /// Only say which state the cluster would continue from, and how old it is
+    #[arg(long)]
+    pub(super) dry_run: bool,
 }
 
 /// The arguments of `backup`.

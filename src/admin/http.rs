@@ -72,6 +72,9 @@ pub(super) fn request(
     let (path, header, timeout) = match request {
         Request::Status => ("status", None, Some(STATUS_TIMEOUT)),
         Request::Recover => ("recover", Some(("quorate-recover", "yes")), Some(TIMEOUT)),
+        Request::RecoverDryRun => {
+            ("recover/dry-run", Some(("quorate-recover", "yes")), Some(TIMEOUT))
+        }
         Request::Backup => ("backup", None, None),
         Request::Rdb => ("backup?format=rdb", None, None),
     };

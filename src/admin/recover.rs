@@ -10,11 +10,23 @@ use super::{Failure, plain};
 use crate::node::operator::Request;
 
 pub(super) fn recover(arguments: &Recover) -> Result<String, Failure> {
-    execute(&Connection::open(&arguments.choice, NodePreference::Newest, &Environment::read())?)
+    let request = if arguments.dry_run { Request::RecoverDryRun } else { Request::Recover };
+    let environment = Environment::read();
+    execute(&Connection::open(&arguments.choice, NodePreference::Newest, &environment)?, request)
 }
 
-pub(super) fn execute(connection: &Connection) -> Result<String, Failure> {
-    Ok(format_report(&connection.json(Request::Recover)?, &connection.to_string()))
+pub(super) fn execute(connection: &Connection, request: Request) -> Result<String, Failure> {
+    let asked = match connection {
+        Connection::Fleet(fleet) => Some(fleet.node.address.to_string()),
+        Connection::Http(..) => None,
+    };
+    let response = connection.json(request)?;
+    // The node may have passed the request on to one with a newer copy.
+    let node = match response["address"].as_str().filter(|it| Some(*it) != asked.as_deref()) {
+        Some(address) => format!("the node at {}", plain(address)),
+        None => connection.to_string(),
+    };
+    Ok(format_report(&response, &node))
 }
 
 fn format_report(response: &Value, node: &str) -> String {
@@ -23,15 +35,53 @@ fn format_report(response: &Value, node: &str) -> String {
         Some(other) => plain(&other.to_string()),
         None => "-".to_owned(),
     };
+    let is_dry_run = response["dry_run"] == true;
+    // A node of an earlier release shows an empty start only by these numbers.
+    if response["empty"] == true || response["last"] == 0 && response["voters"] == 0 {
+        let outcome = match is_dry_run {
+            true => {
+                format!("Nothing was changed. A recovery would LOSE EVERY KEY: {node} would begin")
+            }
+            false => format!("EVERY KEY IS LOST: {node} has begun"),
+        };
+        return format!(
+            "{outcome} an empty cluster, because no copy of the state is in reach.\n\
+             All keys, saved rooms and functions are lost, and so are the users and settings that commands made.\n\
+             The running nodes join that cluster, and restore their bound state.\n\
+             If the earlier replicas come back, their state prevails, and the newer keys are merged into it.\n"
+        );
+    }
+    let outcome = match is_dry_run {
+        true => "Nothing was changed. A recovery would continue".to_owned(),
+        false => format!("Recovered as epoch {},", field("epoch")),
+    };
+    let age = response["age_seconds"].as_u64().map_or_else(String::new, |seconds| {
+        let keys = field("keys");
+        format!("That state has {keys} keys. Its last change is {} old.\n", age(seconds))
+    });
+    let missing = match response["missing_entries"].as_u64() {
+        Some(count @ 1..) => {
+            format!("Lost: at least {count} later log entries, which other nodes have seen.\n")
+        }
+        Some(0) | None => String::new(),
+    };
     format!(
-        "Recovered as epoch {}, from the state of {node} up to log entry {}. It is the only voter for now ({} before).\n\
+        "{outcome} from the state of {node} up to log entry {}. It is the only voter at first ({} before).\n\
+         {age}{missing}\
          May be lost: writes that the other nodes had acknowledged and this node had not received.\n\
          When a node of the previous epoch comes back, it drops its state and follows this one. If it has a data folder,\n\
          it stops with an error instead.\n",
-        field("epoch"),
         field("last"),
         field("voters"),
     )
+}
+
+fn age(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min {} s", seconds / 60, seconds % 60),
+        _ => format!("{} h {} min", seconds / 3_600, seconds % 3_600 / 60),
+    }
 }
 
 #[cfg(test)]
@@ -46,5 +96,18 @@ mod tests {
         assert!(text.contains("May be lost"));
         assert!(format_report(&serde_json::json!([]), "").contains("epoch -"));
         assert_eq!(plain("a\u{1b}[2Jb"), "a?[2Jb");
+    }
+
+    #[test]
+    fn answer_gives_the_age_of_the_state_or_says_that_every_key_is_lost() {
+        let kept =
+            serde_json::json!({"last": 9, "keys": 4, "age_seconds": 125, "missing_entries": 2});
+        let text = format_report(&kept, "node a");
+        assert!(text.contains("4 keys") && text.contains("2 min 5 s old"), "{text}");
+        assert!(text.contains("at least 2 later"), "{text}");
+        let text = format_report(&serde_json::json!({"last": 0, "voters": 0}), "node a");
+        assert!(text.starts_with("EVERY KEY IS LOST"), "{text}");
+        let text = format_report(&serde_json::json!({"empty": true, "dry_run": true}), "node a");
+        assert!(text.starts_with("Nothing was changed") && text.contains("EVERY KEY"), "{text}");
     }
 }

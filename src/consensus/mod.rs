@@ -102,6 +102,7 @@ pub(crate) use self::session::tracking::{Inbox, Invalidations, Tracker, Trackers
 pub use self::status::{Role, Status};
 pub(crate) use self::survival::census::DiscoveryState;
 pub use self::survival::formation::{Candidate, Expect};
+pub(crate) use self::survival::manual_recovery::{KeptState, Recovery, RecoveryMode};
 pub use self::survival::manual_recovery::{Recovered, Refusal};
 use self::survival::shared::Survival;
 pub(crate) use self::survival::split::DivergedState;
@@ -456,13 +457,21 @@ impl Consensus {
     /// # Errors
     /// [`Refusal::Led`] if this node or a reachable peer has a leader with a quorum.
     pub async fn recover(&self) -> Result<Recovered, Refusal> {
+        self.recover_with(RecoveryMode::Execute).await.map(Recovered::from)
+    }
+
+    /// Like [`Self::recover`], and describes the state that the cluster continues from.
+    pub(crate) async fn recover_with(&self, mode: RecoveryMode) -> Result<Recovery, Refusal> {
         if let Some(leader) = self.shared.replica.light_leader() {
             return Err(Refusal::Led { leader: format!("node {leader}") });
         }
         if self.is_light() {
             light::roles::prepare_recovery(&self.light).await.map_err(Error::Fatal)?;
         }
-        manual_recovery::recover(&self.shared, true).await
+        // Spawned, so that a caller that gives up cannot cancel the recovery halfway.
+        let shared = Arc::clone(&self.shared);
+        let task = tokio::spawn(async move { manual_recovery::recover(&shared, mode, true).await });
+        task.await.map_err(|error| Error::Fatal(error.to_string()))?
     }
 
     /// Waits until consensus fails and returns the cause. The node must then stop.

@@ -22,6 +22,7 @@ use crate::consensus::replica::raft::Types;
 use crate::consensus::replica::wire::{Answer, COMMIT_NEXT, Call, SnapshotDone, SnapshotHeader};
 use crate::consensus::requests::{clearance, propose, read_index};
 use crate::consensus::survival::formation::may_enter;
+use crate::consensus::survival::manual_recovery::RecoveryMode;
 use crate::consensus::survival::shared::Survival;
 use crate::consensus::survival::{manual_recovery, reform, resume, split, survey};
 use crate::consensus::users;
@@ -127,10 +128,10 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         Call::Describe { support } => shared.requests.describe(support),
         Call::Probe { about, call_back } => shared.answer_probe(&about, call_back).await,
         Call::Resume { founder, from, next } => resume::answer(shared, founder, from, next).await,
-        Call::Recover => {
-            // Spawned, so that a closed stream cannot cancel the recovery halfway.
-            let done = tokio::spawn(manual_recovery::answer(Arc::clone(shared))).await;
-            done.unwrap_or_else(|error| Answer::Refused { reason: error.to_string() })
+        Call::Recover => recover(shared, None).await,
+        Call::RecoverWithReport { is_dry_run } => {
+            let mode = if is_dry_run { RecoveryMode::DryRun } else { RecoveryMode::Execute };
+            recover(shared, Some(mode)).await
         }
         Call::Withdraw { formation } => {
             shared.bootstrap_promise.withdraw(&shared.replica, formation)
@@ -170,6 +171,12 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         | Call::Raise { .. }
         | Call::KillScript => leader::answer(light, call).await,
     }
+}
+
+async fn recover(shared: &Arc<Survival>, mode: Option<RecoveryMode>) -> Answer {
+    // Spawned, so that a closed stream cannot cancel the recovery halfway.
+    let done = tokio::spawn(manual_recovery::answer(Arc::clone(shared), mode)).await;
+    done.unwrap_or_else(|error| Answer::Refused { reason: error.to_string() })
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "`answer` passes only the calls of Raft")]

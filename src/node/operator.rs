@@ -19,7 +19,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::Node;
-use crate::consensus::Recovered;
+use crate::consensus::{KeptState, Recovery, RecoveryMode};
 use crate::tunnel::{ByteStream, Listener};
 
 /// The byte-stream service that every node listens on.
@@ -37,6 +37,8 @@ const RELAYED_CHUNK_BYTES: usize = 64 * 1024;
 const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// How long either side may take to send or read more.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a recovery may take, which may have to read a large journal.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
@@ -44,6 +46,8 @@ pub(crate) enum Request {
     Status,
     /// A recovery; the answer is JSON.
     Recover,
+    /// The answer that a recovery would give, without its effect.
+    RecoverDryRun,
     /// The bytes of a backup.
     Backup,
     /// The bytes of an RDB file.
@@ -56,13 +60,14 @@ impl Request {
         match self {
             Self::Status => b"status\n",
             Self::Recover => b"recover\n",
+            Self::RecoverDryRun => b"recover dry-run\n",
             Self::Backup => b"backup\n",
             Self::Rdb => b"backup rdb\n",
         }
     }
 
     fn parse(line: &[u8]) -> Option<Self> {
-        let all = [Self::Status, Self::Recover, Self::Backup, Self::Rdb];
+        let all = [Self::Status, Self::Recover, Self::RecoverDryRun, Self::Backup, Self::Rdb];
         all.into_iter().find(|request| request.line() == line)
     }
 }
@@ -76,15 +81,32 @@ enum Body {
 }
 
 /// Returns the JSON reply to a recovery, for `POST /recover` and the cluster port.
-pub(crate) fn recovery_json(recovered: &Recovered) -> Value {
-    let Recovered { before, formation, last, voters } = recovered;
+///
+/// `keys` is null if a node of an earlier release has recovered. A dry run has no `epoch`.
+pub(crate) fn recovery_json(recovery: &Recovery) -> Value {
+    let Recovery { before, formation, last, voters, address, state } = recovery;
+    let (keys, age, missing) = match *state {
+        KeptState::Copy { keys, age, missing } => (Some(keys), Some(age.as_secs()), Some(missing)),
+        KeptState::Nothing => (Some(0), None, None),
+        KeptState::Unknown => (None, None, None),
+    };
+    let is_empty = *state == KeptState::Nothing;
     json!({
-        "epoch": formation.epoch,
-        "formation": formation.to_string(),
+        "dry_run": formation.is_none(),
+        "epoch": formation.map(|it| it.epoch),
+        "formation": formation.map(|it| it.to_string()),
         "before": before.to_string(),
         "last": last,
         "voters": voters,
-        "lost": "writes that the other voters had acknowledged and this node had not received",
+        "address": address,
+        "empty": is_empty,
+        "keys": keys,
+        "age_seconds": age,
+        "missing_entries": missing,
+        "lost": match is_empty {
+            true => "every key: no copy of the state is left",
+            false => "writes that the other voters had acknowledged and this node had not received",
+        },
     })
 }
 
@@ -131,10 +153,8 @@ async fn serve(node: &Node, mut stream: ByteStream) -> io::Result<()> {
 async fn execute(node: &Node, request: Option<Request>) -> Result<Body, String> {
     match request {
         Some(Request::Status) => Ok(Body::Text(node.status_json(true))),
-        Some(Request::Recover) => {
-            let recovered = node.recover().await.map_err(|refusal| refusal.to_string())?;
-            Ok(Body::Text(recovery_json(&recovered).to_string()))
-        }
+        Some(Request::Recover) => recover(node, RecoveryMode::Execute).await,
+        Some(Request::RecoverDryRun) => recover(node, RecoveryMode::DryRun).await,
         Some(format @ (Request::Backup | Request::Rdb)) => {
             backup(node, format).await.map(Body::Chunks)
         }
@@ -143,6 +163,11 @@ async fn execute(node: &Node, request: Option<Request>) -> Result<Body, String> 
             Err(format!("this node runs quorate {release}, which does not have that command"))
         }
     }
+}
+
+async fn recover(node: &Node, mode: RecoveryMode) -> Result<Body, String> {
+    let recovery = node.consensus().recover_with(mode).await.map_err(|it| it.to_string())?;
+    Ok(Body::Text(recovery_json(&recovery).to_string()))
 }
 
 /// Starts a backup, or an RDB file for [`Request::Rdb`]. A light node relays its gateway's, so that
@@ -216,11 +241,13 @@ pub(crate) async fn exchange(
         (&mut stream).take(REASON_BYTES_MAX).read_to_end(&mut reason).await?;
         io::Result::Ok(Some(reason))
     };
-    match timeout(IDLE_TIMEOUT, refusal).await {
+    let is_recovery = matches!(request, Request::Recover | Request::RecoverDryRun);
+    let limit = if is_recovery { RECOVERY_TIMEOUT } else { IDLE_TIMEOUT };
+    match timeout(limit, refusal).await {
         Ok(Ok(None)) => Ok(stream),
         Ok(Ok(Some(reason))) => Err(String::from_utf8_lossy(&reason).into_owned()),
         Ok(Err(error)) => Err(format!("node {name} did not answer: {error}")),
-        Err(_) => Err(format!("node {name} did not answer within {IDLE_TIMEOUT:?}")),
+        Err(_) => Err(format!("node {name} did not answer within {limit:?}")),
     }
 }
 

@@ -116,9 +116,9 @@ impl Server {
         access: Access,
     ) -> BoxFuture<'_, Result<Self, Error>> {
         let (source, recover_node) = (Arc::new(node.clone()), node.clone());
-        let recover: RecoverFn = Arc::new(move || {
+        let recover: RecoverFn = Arc::new(move |mode| {
             let node = recover_node.clone();
-            Box::pin(async move { node.recover().await })
+            Box::pin(async move { node.consensus().recover_with(mode).await })
         });
         Box::pin(async move {
             let bind_error = |source| Error::Bind { address: config.listen, source };

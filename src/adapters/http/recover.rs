@@ -1,5 +1,8 @@
 //! `POST /recover`: lets an operator re-form the cluster from this node.
 //!
+//! `POST /recover/dry-run` only reports what would happen. It is a path of its own, because an
+//! earlier release would ignore a parameter, and recover.
+//!
 //! Local callers only. Requires a custom header, which web pages cannot send cross-origin.
 //! Invariant: the response reports what may have been lost.
 
@@ -15,22 +18,25 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 
 use super::caller::Caller;
-use crate::consensus::{Recovered, Refusal};
+use crate::consensus::{Recovery, RecoveryMode, Refusal};
 use crate::node::operator;
 
-type RecoverFuture = Pin<Box<dyn Future<Output = Result<Recovered, Refusal>> + Send>>;
+type RecoverFuture = Pin<Box<dyn Future<Output = Result<Recovery, Refusal>> + Send>>;
 
-pub(super) type RecoverFn = Arc<dyn Fn() -> RecoverFuture + Send + Sync>;
+pub(super) type RecoverFn = Arc<dyn Fn(RecoveryMode) -> RecoverFuture + Send + Sync>;
 
 /// Required header that guards against accidental and cross-site requests.
 pub(super) const HEADER: &str = "quorate-recover";
 
 pub(super) fn router(recover: RecoverFn) -> Router {
-    Router::new().route("/recover", post(handle)).with_state(recover)
+    let route = |mode| post(handle).with_state((Arc::clone(&recover), mode));
+    Router::new()
+        .route("/recover", route(RecoveryMode::Execute))
+        .route("/recover/dry-run", route(RecoveryMode::DryRun))
 }
 
 async fn handle(
-    State(recover): State<RecoverFn>,
+    State((recover, mode)): State<(RecoverFn, RecoveryMode)>,
     ConnectInfo(caller): ConnectInfo<Caller>,
     headers: HeaderMap,
 ) -> Response {
@@ -42,8 +48,8 @@ async fn handle(
     if !headers.contains_key(HEADER) {
         return refused(StatusCode::FORBIDDEN, &format!("the header '{HEADER}' is missing"));
     }
-    match recover().await {
-        Ok(recovered) => Json(operator::recovery_json(&recovered)).into_response(),
+    match recover(mode).await {
+        Ok(recovery) => Json(operator::recovery_json(&recovery)).into_response(),
         Err(refusal) => refused(StatusCode::CONFLICT, &refusal.to_string()),
     }
 }

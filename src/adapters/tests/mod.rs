@@ -28,7 +28,7 @@ enum Class {
 }
 
 /// Each route, with its status for a caller who is admitted.
-const ROUTES: [(&str, Class, u16); 17] = [
+const ROUTES: [(&str, Class, u16); 18] = [
     ("GET /healthz", Class::Health, 200),
     ("GET /readyz", Class::Health, 200),
     ("GET /status", Class::Health, 200),
@@ -44,6 +44,7 @@ const ROUTES: [(&str, Class, u16); 17] = [
     ("HEAD /backup", Class::Operator, 200),
     ("GET /backup?format=rdb", Class::Operator, 200),
     ("POST /recover", Class::Operator, 409),
+    ("POST /recover/dry-run", Class::Operator, 409),
     ("GET /follow", Class::Operator, 404),
     ("POST /follow", Class::Operator, 404),
 ];

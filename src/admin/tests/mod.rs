@@ -199,15 +199,18 @@ fn halted_fleet_shows_its_status_and_is_recovered() {
     here.wait_until(|| survivor.status().voters.len() == 3);
     here.run(&survivor, &["SET", "k", "v"]);
     let flags = format!("--url quorate://{}@{}", secret.to_text(), survivor.address());
-    let refused =
-        recover::execute(&here.connect(&flags, NodePreference::Newest).unwrap()).unwrap_err();
+    let recover =
+        |request| recover::execute(&here.connect(&flags, NodePreference::Newest).unwrap(), request);
+    let refused = recover(Request::Recover).unwrap_err();
     assert!(refused.text().contains("nothing is to be recovered"), "{refused:?}");
 
     // Drops the runtimes of the lost machines, which kills their nodes.
     let folders = lost.map(|machine| machine.folder);
     here.wait_until(|| survivor.status().node.state == State::Halted);
+    let text = recover(Request::RecoverDryRun).unwrap();
+    assert!(text.contains("would continue") && text.contains("has 1 keys"), "{text}");
     assert_eq!(here.status(&flags)["node"]["state"], "halted");
-    let text = recover::execute(&here.connect(&flags, NodePreference::Newest).unwrap()).unwrap();
+    let text = recover(Request::Recover).unwrap();
     assert!(text.contains("epoch 2") && text.contains("node a at"), "{text}");
     here.wait_until(|| survivor.status().node.state == State::Ready);
     assert_eq!(here.run(&survivor, &["GET", "k"]), Reply::Bulk("v".into()));

@@ -214,10 +214,11 @@ impl Light {
         let waited = self.replica.leader_overdue();
         let long_delay = self.replica.local.policy.continue_after.unwrap_or(YIELD_DELAY_LONG);
         let is_related = ours.formation.lineage == theirs.formation.lineage;
+        let has_moved = left.iter().any(|it| it.lineage == ours.formation.lineage);
         ours.formation == theirs.formation
             || theirs.replaces(ours)
             || left.contains(&ours.formation)
-            || waited >= YIELD_DELAY && (is_related || theirs.outranks(ours))
+            || waited >= YIELD_DELAY && (is_related || has_moved || theirs.outranks(ours))
             || waited >= long_delay.clamp(YIELD_DELAY, YIELD_DELAY_LONG)
                 && !theirs.is_provisional()
                 && self.copy_obstacle().is_some()

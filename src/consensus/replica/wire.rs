@@ -153,6 +153,10 @@ pub(crate) enum Call {
     Lookup(Lookup),
     /// Requires feature level 4.
     Light(LightCall),
+    /// Like `Recover`, but answered with a `RecoveryReport`.
+    RecoverWithReport {
+        is_dry_run: bool,
+    },
 }
 
 /// A call to the leader about light nodes.
@@ -294,6 +298,10 @@ pub(crate) enum Answer {
         voters: usize,
     },
     Directed(Box<Directions>),
+    /// See `survival/manual_recovery.rs`.
+    RecoveryReport {
+        json: String,
+    },
 }
 
 /// A batch of writes sent to the leader.

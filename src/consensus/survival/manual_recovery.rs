@@ -1,13 +1,17 @@
 //! `quorate recover`: continues without the missing machines, at an operator's command.
 //!
 //! The new formation stays on the same branch, so it replaces any state that the missing machines
-//! bring back.
+//! bring back. Only if no copy is left, it begins a new lineage, which yields to one that returns.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::arbiter::SurveyAnswer;
 use super::decision::{Plan, Verdict, View, Wait, decide};
+use super::rebase::Basis;
 use super::reform::finish_reform;
 use super::shared::Survival;
 use super::survey::ask_all;
@@ -16,11 +20,13 @@ use crate::consensus::error::Error;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
+use crate::keyspace::Keyspace;
 
 /// Epochs that a recovery skips if machines store copies. This outranks a missing machine that has
 /// restarted alone, advancing its epoch each time. It also shows the recovery to a data folder.
 const SKIPPED_EPOCHS: u64 = 1_000;
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(25);
+/// Long, because the other node may have to read a large journal. Its death ends the call at once.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(540);
 const ORIGIN: &str = "an operator had it formed anew from this node";
 
 /// The result of a manual recovery.
@@ -53,11 +59,77 @@ pub enum Refusal {
     Failed(#[from] Error),
 }
 
+/// Whether a recovery takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RecoveryMode {
+    Execute,
+    /// Only finds out which state the cluster would continue from.
+    DryRun,
+}
+
+/// A [`Recovered`] with what an operator must know about the state. Sent as JSON.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Recovery {
+    pub(crate) before: FormationId,
+    /// `None` after a dry run.
+    pub(crate) formation: Option<FormationId>,
+    pub(crate) last: u64,
+    pub(crate) voters: usize,
+    /// The node that continues.
+    pub(crate) address: SocketAddr,
+    pub(crate) state: KeptState,
+}
+
+/// The state from which a recovery continues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum KeptState {
+    Copy {
+        keys: usize,
+        /// The time since its last entry was written.
+        age: Duration,
+        /// How many later entries other nodes have seen. The true number may be higher.
+        missing: u64,
+    },
+    /// No copy is in reach, so the cluster begins empty.
+    Nothing,
+    /// A node of an earlier release has recovered, and does not say.
+    Unknown,
+}
+
+impl KeptState {
+    fn of(shared: &Survival, basis: &Basis, missing: u64) -> Self {
+        let describe = |keyspace: &Keyspace| {
+            let written = keyspace.offset().unwrap_or_default().to_unix(keyspace.now());
+            let keys = keyspace.sizes().iter().map(|size| size.keys).sum();
+            Self::Copy { keys, age: shared.replica.clock.now().since(written), missing }
+        };
+        match basis {
+            Basis::Local => shared.replica.state.with(describe),
+            Basis::Loaded(loaded) => describe(&loaded.1),
+        }
+    }
+}
+
+impl From<Recovery> for Recovered {
+    fn from(Recovery { before, formation, last, voters, .. }: Recovery) -> Self {
+        Self { before, formation: formation.unwrap_or(before), last, voters }
+    }
+}
+
+/// Returns how many entries after `last` the records in `view` show in the history of `formation`.
+fn missing_entries(view: &View, formation: FormationId, last: u64) -> u64 {
+    let related = view.records().filter(|it| it.formation().branch() == formation.branch());
+    // An unreadable copy claims the highest index.
+    let indexes = related.map(|it| it.position.index).filter(|index| *index < u64::MAX);
+    indexes.max().unwrap_or(0).saturating_sub(last)
+}
+
 /// Recovers from this node's state, or forwards to a node with a newer stored copy.
 pub(crate) async fn recover(
     shared: &Arc<Survival>,
+    mode: RecoveryMode,
     may_forward: bool,
-) -> Result<Recovered, Refusal> {
+) -> Result<Recovery, Refusal> {
     let living = if shared.has_leader() { Vec::new() } else { shared.living.lock().clone() };
     let view = View { is_forced: true, ..census::gather(shared, &living).await };
     let is_formed = shared.replica.has_entries();
@@ -65,24 +137,35 @@ pub(crate) async fn recover(
         Verdict::Wait(Wait::Owner { node, placement, is_stored })
             if may_forward && (is_stored || !is_formed) =>
         {
-            forward(shared, node, &placement).await
+            forward(shared, mode, node, &placement).await
         }
         Verdict::Resume(plan) if plan.copy.is_stored() || !is_formed => {
-            recover_copy(shared, view, &plan).await
+            recover_copy(shared, mode, view, &plan).await
         }
-        _ if is_formed => recover_member(shared, &view).await,
+        _ if is_formed => recover_member(shared, mode, &view).await,
         // The reachable machines have records of a cluster, but none has a copy of its state.
-        Verdict::Bootstrap if view.records().next().is_some() => {
-            formation::form_alone(shared).await?;
-            let formation = shared.replica.links.formation();
-            Ok(Recovered { before: FormationId::NONE, formation, last: 0, voters: 0 })
-        }
+        Verdict::Bootstrap if view.records().next().is_some() => begin_empty(shared, mode).await,
         Verdict::Serve
         | Verdict::Wait(_)
         | Verdict::Join(_)
         | Verdict::Resume(_)
         | Verdict::Bootstrap => Err(Refusal::NotFormed),
     }
+}
+
+/// Starts an empty cluster. The other light nodes follow, because this one has left theirs for it.
+async fn begin_empty(shared: &Survival, mode: RecoveryMode) -> Result<Recovery, Refusal> {
+    let mut formation = None;
+    if mode == RecoveryMode::Execute {
+        tracing::warn!("no copy of the state is left; beginning an empty cluster, as told");
+        formation::form_alone(shared).await?;
+        formation = Some(shared.replica.links.formation());
+        let text = "`quorate recover` found no copy of the state, and began an empty cluster: every earlier key is lost";
+        *shared.census.warning.lock() = Some(text.to_owned());
+    }
+    let address = shared.replica.placement.address;
+    let state = KeptState::Nothing;
+    Ok(Recovery { before: FormationId::NONE, formation, last: 0, voters: 0, address, state })
 }
 
 pub(super) fn skipped_epochs(shared: &Survival) -> u64 {
@@ -96,25 +179,36 @@ fn fleet_changed() -> Refusal {
 
 async fn recover_copy(
     shared: &Arc<Survival>,
+    mode: RecoveryMode,
     view: View,
     plan: &Plan,
-) -> Result<Recovered, Refusal> {
-    let (before, position) = (plan.copy.formation(), &plan.copy.position);
-    let epoch = plan.epoch.saturating_add(skipped_epochs(shared));
-    let next = FormationId { epoch, ..before }.recovered(shared.replica.random_u64());
-    if !resume::resume(shared, view, plan, next, ORIGIN).await? {
-        return Err(fleet_changed());
-    }
-    let voters = position.voters.last().map_or(0, |voters| voters.len());
-    Ok(Recovered {
-        before,
-        formation: shared.replica.links.formation(),
-        last: position.index,
-        voters,
-    })
+) -> Result<Recovery, Refusal> {
+    let before = plan.copy.formation();
+    let last = plan.copy.position.index;
+    let voters = plan.copy.position.voters.last().map_or(0, |voters| voters.len());
+    let missing = missing_entries(&view, before, last);
+    let mut state = KeptState::Unknown;
+    let mut describe = |basis: &Basis| state = KeptState::of(shared, basis, missing);
+    let formation = if mode == RecoveryMode::DryRun {
+        describe(&resume::load_basis(shared, &view, &plan.copy).await?);
+        None
+    } else {
+        let epoch = plan.epoch.saturating_add(skipped_epochs(shared));
+        let next = FormationId { epoch, ..before }.recovered(shared.replica.random_u64());
+        if !resume::resume(shared, view, plan, next, ORIGIN, describe).await? {
+            return Err(fleet_changed());
+        }
+        Some(shared.replica.links.formation())
+    };
+    let address = shared.replica.placement.address;
+    Ok(Recovery { before, formation, last, voters, address, state })
 }
 
-async fn recover_member(shared: &Arc<Survival>, census: &View) -> Result<Recovered, Refusal> {
+async fn recover_member(
+    shared: &Arc<Survival>,
+    mode: RecoveryMode,
+    census: &View,
+) -> Result<Recovery, Refusal> {
     let view = shared.view();
     if view.has_quorum() && view.is_led {
         let leader =
@@ -135,6 +229,21 @@ async fn recover_member(shared: &Arc<Survival>, census: &View) -> Result<Recover
         return Err(Refusal::Led { leader: format!("node {}, which went on alone", claim.by) });
     }
     let (basis, epoch) = recovery::newest_local_copy(shared).await?;
+    let last = match &basis {
+        Basis::Local => shared.replica.log.last_index().max(shared.replica.state.applied_index()),
+        Basis::Loaded(loaded) => loaded.0.position.index,
+    };
+    let recovery = Recovery {
+        before,
+        formation: None,
+        last,
+        voters: view.voters().len(),
+        address: shared.replica.placement.address,
+        state: KeptState::of(shared, &basis, missing_entries(census, before, last)),
+    };
+    if mode == RecoveryMode::DryRun {
+        return Ok(recovery);
+    }
     let known = census.records().map(|it| it.formation()).filter(|it| it.follows(before));
     let epoch =
         known.map(|it| it.epoch).fold(epoch, u64::max).saturating_add(skipped_epochs(shared));
@@ -147,34 +256,55 @@ async fn recover_member(shared: &Arc<Survival>, census: &View) -> Result<Recover
     }
     let last = shared.replica.state.applied_index();
     finish_reform(shared, formation, ORIGIN.to_owned());
-    Ok(Recovered { before, formation, last, voters: view.voters().len() })
+    Ok(Recovery { formation: Some(formation), last, ..recovery })
 }
 
 async fn forward(
     shared: &Survival,
+    mode: RecoveryMode,
     node: NodeId,
     placement: &Placement,
-) -> Result<Recovered, Refusal> {
-    let (links, address) = (&shared.replica.links, placement.address);
-    let answer =
-        links.call_unformed(&links.peer(node, placement), &Call::Recover, FORWARD_TIMEOUT).await;
+) -> Result<Recovery, Refusal> {
+    let links = &shared.replica.links;
+    let peer = links.peer(node, placement);
+    let address = placement.address;
+    let call = Call::RecoverWithReport { is_dry_run: mode == RecoveryMode::DryRun };
+    let mut answer = links.call_unformed(&peer, &call, FORWARD_TIMEOUT).await;
+    // An earlier release declines that call.
+    if matches!(answer, Err(crate::transport::Error::NoAnswer)) && mode == RecoveryMode::Execute {
+        answer = links.call_unformed(&peer, &Call::Recover, FORWARD_TIMEOUT).await;
+    }
     let cause = match answer {
+        Ok(Answer::RecoveryReport { json }) => match serde_json::from_str(&json) {
+            Ok(recovery) => return Ok(recovery),
+            Err(error) => error.to_string(),
+        },
         Ok(Answer::Recovered { before, formation, last, voters }) => {
-            return Ok(Recovered { before, formation, last, voters });
+            let formation = Some(formation);
+            let state = KeptState::Unknown;
+            return Ok(Recovery { before, formation, last, voters, address, state });
         }
         Ok(Answer::Refused { reason }) => reason,
         Ok(_) | Err(_) => "no answer".to_owned(),
     };
-    let advice = format!("run `quorate recover --node {node}`");
+    let flag = if mode == RecoveryMode::DryRun { " --dry-run" } else { "" };
+    let advice = format!("run `quorate recover{flag} --node {node}`");
     Err(Error::Fatal(format!("the node at {address} has the newest state ({cause}); {advice}"))
         .into())
 }
 
-pub(crate) async fn answer(shared: Arc<Survival>) -> Answer {
-    match recover(&shared, false).await {
-        Ok(Recovered { before, formation, last, voters }) => {
-            Answer::Recovered { before, formation, last, voters }
-        }
-        Err(refusal) => Answer::Refused { reason: refusal.to_string() },
+/// Answers a forwarded recovery. `mode` is `None` for a caller that cannot read a report.
+pub(crate) async fn answer(shared: Arc<Survival>, mode: Option<RecoveryMode>) -> Answer {
+    let recovery = match recover(&shared, mode.unwrap_or(RecoveryMode::Execute), false).await {
+        Ok(recovery) => recovery,
+        Err(refusal) => return Answer::Refused { reason: refusal.to_string() },
+    };
+    if mode.is_none() {
+        let Recovered { before, formation, last, voters } = recovery.into();
+        return Answer::Recovered { before, formation, last, voters };
+    }
+    match serde_json::to_string(&recovery) {
+        Ok(json) => Answer::RecoveryReport { json },
+        Err(error) => Answer::Refused { reason: error.to_string() },
     }
 }

@@ -154,7 +154,7 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
         )
     };
     let may_be_old = plan.is_branch && plan.copy.is_stored() && !view.is_forced;
-    match resume(shared, view, plan, next, origin).await {
+    match resume(shared, view, plan, next, origin, |_| {}).await {
         Ok(true) => {
             let text = "the fleet continues with the newest copy in reach; a machine that has lost its folder or stays away may have had later writes";
             let is_known = plan.copy.position.leader.is_some();
@@ -171,12 +171,14 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
 }
 
 /// Gathers promises and starts `next`. Returns `false` if the replies invalidate the plan.
+/// `inspect` gets the state before it is installed.
 pub(super) async fn resume(
     shared: &Arc<Survival>,
     mut view: View,
     plan: &Plan,
     mut next: FormationId,
     origin: &str,
+    inspect: impl FnOnce(&Basis) + Send,
 ) -> Result<bool, Error> {
     let (replica, from) = (&shared.replica, plan.copy.formation());
     let _guard = shared.promises.founder_lock.lock().await;
@@ -191,6 +193,7 @@ pub(super) async fn resume(
     }
     let (before, founder) = (replica.links.formation(), (replica.node, replica.placement.clone()));
     let basis = load_basis(shared, &view, &plan.copy).await?;
+    inspect(&basis);
     if !promise(shared, founder.clone(), from, next) {
         return Ok(false);
     }
@@ -225,7 +228,11 @@ pub(super) async fn resume(
     Ok(is_done)
 }
 
-async fn load_basis(shared: &Survival, view: &View, copy: &Record) -> Result<Basis, Error> {
+pub(super) async fn load_basis(
+    shared: &Survival,
+    view: &View,
+    copy: &Record,
+) -> Result<Basis, Error> {
     if copy.kind == Kind::Log {
         return Ok(Basis::Local);
     }

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 
 use super::recover::RecoverFn;
 use super::{Access, Config, Error, Server, StatusSource, metrics};
-use crate::consensus::{Recovered, Refusal};
+use crate::consensus::{KeptState, Recovery, Refusal};
 use crate::ids::{FormationId, NodeId};
 use crate::node::status::{
     ClusterStatus, Counts, ExtendedStatus, FollowStatus, MemberStatus, MessagesStatus, NodeStatus,
@@ -146,14 +146,17 @@ async fn open(config: &Config, state: State, reason: Option<&'static str>) -> Se
 /// A mock recovery that succeeds once, then refuses because there is a leader.
 fn recover() -> RecoverFn {
     let has_leader = AtomicBool::new(false);
-    Arc::new(move || {
+    Arc::new(move |_| {
         let had_leader = has_leader.swap(true, Ordering::SeqCst);
         Box::pin(async move {
             if had_leader {
                 return Err(Refusal::Led { leader: "node 1".to_owned() });
             }
             let before = FormationId::first(7);
-            Ok(Recovered { before, formation: before.next(8), last: 17, voters: 3 })
+            let formation = Some(before.next(8));
+            let address = ([10, 0, 0, 1], 7370).into();
+            let state = KeptState::Unknown;
+            Ok(Recovery { before, formation, last: 17, voters: 3, address, state })
         })
     })
 }

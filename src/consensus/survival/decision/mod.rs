@@ -88,6 +88,9 @@ pub(crate) fn decide(view: &View) -> Verdict {
         }
         let copies = view.peers().filter(|it| it.report.leader.is_none()).flat_map(Peer::copies);
         let copy = newest(copies.filter(|it| it.formation().lineage == lineage && is_wanted(it)));
+        if copy.is_none() && serving.is_some_and(|cluster| view.has_moved_to(cluster, top)) {
+            continue;
+        }
         if let Some(verdict) = decide_for_lineage(view, &related, top, copy) {
             return verdict;
         }
@@ -256,6 +259,17 @@ impl View {
         let is_related = copy.formation().lineage == history.formation.lineage;
         copy.history.replaces(&history)
             || may_yield && !is_related && copy.history.outranks(&history)
+    }
+
+    /// Returns `true` if a member of `cluster` has come from the lineage of `record`.
+    ///
+    /// That happens when an operator recovers without any copy. The other nodes must then stop
+    /// waiting for the dead replicas too. If one of those returns, `cluster` yields to it.
+    fn has_moved_to(&self, cluster: &Report, record: &Record) -> bool {
+        let lineage = record.formation().lineage;
+        let members = self.others.iter().filter(|it| it.report.formation == cluster.formation);
+        cluster.history().formation.lineage != lineage
+            && members.flat_map(|it| &it.report.left).any(|left| left.lineage == lineage)
     }
 
     /// Returns `true` if enough voters of the formation of `copy` are running to elect a leader.
