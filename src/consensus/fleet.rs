@@ -37,6 +37,12 @@ impl Consensus {
         (!self.is_light() && self.has_leader()).then(|| self.shared.voters.vote_concentration())?
     }
 
+    #[cfg(test)]
+    pub(crate) fn pause_voter_changes(&self, is_paused: bool) {
+        let tracker = &self.shared.voters.tracker;
+        if is_paused { tracker.pause() } else { tracker.resume() }
+    }
+
     /// Returns the median round-trip time to the nodes with a session.
     pub(crate) fn distance(&self) -> Duration {
         let (sessions, peers) = (self.replicas(), &self.shared.replica.links.peers);

@@ -1,6 +1,7 @@
 //! Fleets on an in-memory network under a paused clock: bootstrap, splits, proofs, distance,
 //! problems.
 
+mod hand_overs;
 mod merges;
 mod votes;
 
@@ -38,6 +39,7 @@ struct World {
     config: Config,
     copy: CopyMode,
     is_durable: bool,
+    has_host_names: bool,
 }
 
 impl World {
@@ -45,13 +47,22 @@ impl World {
         let (network, config) = (MemoryNetwork::new(1), config(1, seeds, 0));
         let machines = (0..16).map(MemoryHost::booted).collect();
         let (started, copy) = (Instant::now(), CopyMode::Always);
-        Self { network, started, machines, starts: 0, config, copy, is_durable: false }
+        Self {
+            network,
+            started,
+            machines,
+            starts: 0,
+            config,
+            copy,
+            is_durable: false,
+            has_host_names: true,
+        }
     }
 
     async fn start(&mut self, location: MachinePort) -> Node {
         let mut config = self.config.clone();
         (config.node.listen, config.node.name) = (address(location), None);
-        config.node.host = Some(format!("machine-{}", location.0));
+        config.node.host = self.has_host_names.then(|| format!("machine-{}", location.0));
         self.starts += 1;
         let now = Timestamp::from_millis(1_000_000).saturating_add(self.started.elapsed());
         let parts = Parts {
