@@ -71,6 +71,8 @@ pub struct Group {
     uses_rendezvous: bool,
     /// The `QUORATE_URL` of all nodes, if they have one instead of seeds.
     url: Option<String>,
+    /// How long a start or a leave may take, if not the default.
+    patience: Option<Duration>,
 }
 
 impl Group {
@@ -90,6 +92,7 @@ impl Group {
         Ok(Self {
             uses_rendezvous: false,
             url: None,
+            patience: None,
             plan,
             program,
             folder,
@@ -239,7 +242,7 @@ impl Group {
         }
         for (slot, process) in processes {
             let node = Node::ready(process, FORM_DEADLINE).await?;
-            wait_for("/readyz", FORM_DEADLINE, || async {
+            wait_for("/readyz", self.patience.unwrap_or(FORM_DEADLINE), || async {
                 let (code, body) = http_get(node.http, "/readyz").await?;
                 if code == 200 { Ok(()) } else { Err(Failure::new(body)) }
             })
@@ -267,6 +270,11 @@ impl Group {
         let secret = std::fs::read_to_string(&self.secret_file)?;
         self.url = Some(format!("quorate://{}@{}?voters=3", secret.trim(), seeds.join(",")));
         Ok(())
+    }
+
+    /// Sets how long a node may take to become ready, and to leave.
+    pub const fn set_patience(&mut self, patience: Duration) {
+        self.patience = Some(patience);
     }
 
     /// Sets the configuration file of the nodes that start from now on.
@@ -468,7 +476,7 @@ impl Group {
         }
         let mut times = Vec::new();
         for (slot, node) in &mut leaving {
-            let status = node.process.wait(LEAVE_DEADLINE).await?;
+            let status = node.process.wait(self.patience.unwrap_or(LEAVE_DEADLINE)).await?;
             self.events.record(*slot, ProcessEvent::Left);
             if status.code() != Some(0) {
                 let text = format!("a leave ended with {status}; {}", node.process.log_tail());

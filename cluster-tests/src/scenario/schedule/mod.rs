@@ -3,6 +3,7 @@
 //! A round passes only if every surviving node accepts writes again and has all acknowledged ones.
 //! Each scenario adds its own checks.
 
+mod deploys;
 pub mod failover;
 pub mod fleet;
 mod gap_stats;

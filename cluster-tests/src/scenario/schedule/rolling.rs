@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{SETTLE_TIMEOUT, Timing, on_cluster, run_round};
+use super::{SETTLE_TIMEOUT, Timing, deploys, on_cluster, run_round};
 use crate::harness::failure::Outcome;
 use crate::harness::figures::{self, text};
 use crate::harness::load::{Style, Writers};
@@ -26,6 +26,10 @@ pub struct RollingArgs {
     /// Keep the state on disk, so that each node restarts with the same identity
     #[arg(long)]
     disk: bool,
+    /// Fill a fleet of containers with this much state, and also deploy blue/green and scale to
+    /// three nodes and back
+    #[arg(long, conflicts_with = "disk")]
+    megabytes: Option<usize>,
     /// Seed of the random number generator
     #[arg(long)]
     rng_seed: Option<u64>,
@@ -41,6 +45,13 @@ pub struct RollingArgs {
 pub async fn run(args: &RollingArgs) -> Outcome {
     let (mut rng, voters) = (Rng::new(args.rng_seed), args.nodes.min(3));
     figures::note(format!("seed {}", rng.rng_seed()));
+    if let Some(megabytes) = args.megabytes {
+        let round = deploys::run(args.nodes, megabytes, args.writers, &mut rng).await?;
+        figures::figure(format!("deploys with {megabytes} MB: {round}"));
+        figures::spread("write delay in the deploys", round.waits());
+        round.check_no_errors()?;
+        return round.check_max_wait(Duration::from_millis(args.delay_max));
+    }
     let mut group = Group::new(Plan { durable: args.disk, ..Plan::default() })?;
     on_cluster(&mut group, [args.nodes, voters], async |group| {
         let writers = Writers::moving(Style::Planned, args.writers, &group.endpoints(), &mut rng);
