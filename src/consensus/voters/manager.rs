@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, Precondition, RaftMetrics};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::observation::Observation;
 use super::plan::{Decision, Step, plan};
@@ -22,6 +22,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long one attempt to hand over waits for the successor's log, before it is planned again.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A successor that is silent for this long ends the attempt sooner.
+const SUCCESSOR_SILENCE_MAX: Duration = Duration::from_secs(1);
 
 const fn step_name(step: &Step) -> &'static str {
     match step {
@@ -97,6 +101,9 @@ async fn run_step(shared: &Voters) -> Duration {
 }
 
 /// Waits for `successor` to catch up, then transfers leadership to it.
+///
+/// A transfer to a node that lags fails, and another voter wins the election. That one starts the
+/// successor's replication over, so on a slow link the votes would go round without an end.
 pub(crate) async fn hand_over(shared: &Voters, successor: NodeId) {
     super::leave::pass_on_leavers(shared, successor).await;
     let raft = shared.replica.raft();
@@ -106,15 +113,16 @@ pub(crate) async fn hand_over(shared: &Voters, successor: NodeId) {
         let matched = metrics.replication.as_ref().and_then(|all| *all.get(&successor)?);
         matched.map(|id| id.index()) >= last || metrics.replication.is_none()
     };
-    let catch_up = async {
-        while !is_up_to_date(&metrics.borrow_watched()) {
-            if metrics.changed().await.is_err() {
-                return;
-            }
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+    while !is_up_to_date(&metrics.borrow_watched()) {
+        let has_stopped = matches!(timeout(POLL_INTERVAL, metrics.changed()).await, Ok(Err(_)));
+        if has_stopped
+            || Instant::now() >= deadline
+            || !shared.replica.is_alive(successor, SUCCESSOR_SILENCE_MAX)
+        {
+            return;
         }
-    };
-    // Transfer even after a timeout: the successor waits for the rest of the log itself.
-    let _timed_out = timeout(shared.replica.timing().election_max, catch_up).await.is_err();
+    }
     if !shared.replica.transfer_to(successor).await {
         return;
     }
