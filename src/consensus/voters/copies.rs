@@ -24,8 +24,10 @@ const SPARES: usize = 2;
 const ZONES_WANTED: usize = 3;
 /// A small fleet may grow by this many nodes, as in a deploy, before any loses its copy.
 const SURGE: usize = 2;
-/// How long a demotion, or a copy for the newest node, must have been due.
-const CHANGE_DELAY: Duration = Duration::from_secs(3);
+/// How long a copy for the newest node must have been due. More nodes may be about to start.
+const NEWEST_DELAY: Duration = Duration::from_secs(1);
+/// How long a demotion must have been due.
+const DEMOTION_DELAY: Duration = Duration::from_secs(3);
 /// How long a node must have been the oldest to get a copy. In a rolling update, each node is the
 /// oldest for a moment before it leaves.
 const OLDEST_DELAY: Duration = Duration::from_secs(30);
@@ -93,6 +95,13 @@ fn plan(nodes: &[Holder<'_>], goal: Goal) -> Option<Change> {
         return None;
     }
     let [newest, oldest] = ends(nodes, goal);
+    let fill = |end: &[Holder<'_>], delay| {
+        let last = end.last().filter(|_| end.iter().all(|it| !it.role.has_copy()))?;
+        Some(Change::promotion(last.session, delay))
+    };
+    if let Some(change) = fill(&newest, NEWEST_DELAY) {
+        return Some(change);
+    }
     let is_last_at_end = |spare: &Holder<'_>| {
         let is_last = |end: &Vec<Holder<'_>>| {
             end.iter().filter(|it| it.role.has_copy()).map(|it| it.session).eq([spare.session])
@@ -116,14 +125,10 @@ fn plan(nodes: &[Holder<'_>], goal: Goal) -> Option<Change> {
         return Some(Change {
             session: spare.session,
             role: light_role(spare),
-            delay: CHANGE_DELAY,
+            delay: DEMOTION_DELAY,
         });
     }
-    let fill = |end: &[Holder<'_>], delay| {
-        let last = end.last().filter(|_| end.iter().all(|it| !it.role.has_copy()))?;
-        Some(Change::promotion(last.session, delay))
-    };
-    fill(&newest, CHANGE_DELAY).or_else(|| fill(&oldest, OLDEST_DELAY))
+    fill(&oldest, OLDEST_DELAY)
 }
 
 /// Returns the newest quarter of the nodes that can take over, and the oldest of them.
