@@ -103,6 +103,7 @@ pub(crate) use self::session::tracking::{Inbox, Invalidations, Tracker, Trackers
 pub use self::status::{Role, Status};
 pub(crate) use self::survival::census::DiscoveryState;
 pub use self::survival::formation::{Candidate, Expect};
+pub(crate) use self::survival::manual_recovery::{KeptState, Recovery, RecoveryMode};
 pub use self::survival::manual_recovery::{Recovered, Refusal};
 use self::survival::shared::Survival;
 pub(crate) use self::survival::split::DivergedState;
@@ -111,6 +112,7 @@ use self::tasks::Inboxes;
 use self::voters::leave;
 use self::voters::shared::Voters;
 pub use self::voters::tracker::LastDecision;
+pub(crate) use self::voters::tracker::Turnover;
 use crate::command::Level;
 use crate::command::cluster::Capacity;
 use crate::host::Host;
@@ -406,7 +408,8 @@ impl Consensus {
 
     /// Transfers this node's leadership and vote to other nodes, while it keeps serving.
     ///
-    /// Returns when done, or after 1.5 s plus 25 round trips to the farthest node.
+    /// Waits without a limit while a node that stays can take over. Without a leader or such a
+    /// node, it returns after 1.5 s plus 25 round trips to the farthest node.
     ///
     /// # Cancel safety
     /// Cancel safe. A transfer that has started continues.
@@ -414,9 +417,24 @@ impl Consensus {
         leave::hand_over(&self.shared.voters).await;
     }
 
+    /// The first part of [`Self::hand_over`]: waits until this node's vote and copy are not needed.
+    pub(crate) async fn resign(&self) {
+        leave::resign(&self.shared.voters).await;
+    }
+
+    /// Returns `true` once [`Self::resign`] has been called.
+    pub(crate) fn is_departing(&self) -> bool {
+        self.shared.voters.is_departing()
+    }
+
     /// Sets the draining nodes, which are chosen as voters only as a last resort.
     pub(crate) fn set_draining(&self, nodes: &[NodeId]) {
         self.shared.voters.tracker.set_draining(nodes);
+    }
+
+    /// Sets the nodes that a leaving node waits for, and those that it need not wait for.
+    pub(crate) fn set_turnover(&self, turnover: Turnover) {
+        self.shared.voters.tracker.lock().gossip = turnover;
     }
 
     /// Waits until the other nodes on this host have exited, or until `timeout` elapses.
@@ -427,7 +445,7 @@ impl Consensus {
         leave::wait_until_last(&self.shared.voters, timeout).await;
     }
 
-    /// Hands over if needed, then ends the session. Returns even if no other node replies.
+    /// Calls [`Self::hand_over`], then ends the session.
     pub async fn leave(&self) {
         leave::leave(&self.shared.voters).await;
     }
@@ -440,13 +458,21 @@ impl Consensus {
     /// # Errors
     /// [`Refusal::Led`] if this node or a reachable peer has a leader with a quorum.
     pub async fn recover(&self) -> Result<Recovered, Refusal> {
+        self.recover_with(RecoveryMode::Execute).await.map(Recovered::from)
+    }
+
+    /// Like [`Self::recover`], and describes the state that the cluster continues from.
+    pub(crate) async fn recover_with(&self, mode: RecoveryMode) -> Result<Recovery, Refusal> {
         if let Some(leader) = self.shared.replica.light_leader() {
             return Err(Refusal::Led { leader: format!("node {leader}") });
         }
         if self.is_light() {
             light::roles::prepare_recovery(&self.light).await.map_err(Error::Fatal)?;
         }
-        manual_recovery::recover(&self.shared, true).await
+        // Spawned, so that a caller that gives up cannot cancel the recovery halfway.
+        let shared = Arc::clone(&self.shared);
+        let task = tokio::spawn(async move { manual_recovery::recover(&shared, mode, true).await });
+        task.await.map_err(|error| Error::Fatal(error.to_string()))?
     }
 
     /// Waits until consensus fails and returns the cause. The node must then stop.

@@ -154,6 +154,10 @@ pub(crate) enum Call {
     Lookup(Lookup),
     /// Requires feature level 4.
     Light(LightCall),
+    /// Like `Recover`, but answered with a `RecoveryReport`.
+    RecoverWithReport {
+        is_dry_run: bool,
+    },
     /// Asks what a session owned at its end; see `endings.rs`.
     Ending(EndingId),
     /// Asks for the next page of all that the peer remembers of ended sessions.
@@ -301,6 +305,10 @@ pub(crate) enum Answer {
         voters: usize,
     },
     Directed(Box<Directions>),
+    /// See `survival/manual_recovery.rs`.
+    RecoveryReport {
+        json: String,
+    },
     Endings(Vec<Ending>),
 }
 

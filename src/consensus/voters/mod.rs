@@ -5,8 +5,10 @@
 
 pub(super) mod copies;
 pub(super) mod leave;
+mod machines;
 pub(super) mod manager;
 pub(super) mod observation;
 pub(super) mod plan;
 pub(super) mod shared;
+mod stay;
 pub(super) mod tracker;

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::consensus::{NodeTraits, with_hysteresis};
-use crate::membership::{Facts, SEEDLESS, View};
+use crate::consensus::{NodeTraits, Turnover, with_hysteresis};
+use crate::membership::{Facts, Member, SEEDLESS, State, View};
 use crate::node::lifecycle::Phase;
 use crate::node::{Config, Node};
 use crate::time::beat;
@@ -14,6 +14,8 @@ use crate::time::beat;
 const DISK: &str = "disk";
 const VOTE: &str = "vote";
 const BOOT: &str = "boot";
+/// See [`NodeTraits::machine`].
+const MACHINE: &str = "machine";
 /// In milliseconds; see [`NodeTraits::distance`].
 const DISTANCE: &str = "distance";
 /// The last log index stored on a node's machine. Every node that may bootstrap sets this, to zero
@@ -21,6 +23,8 @@ const DISTANCE: &str = "distance";
 pub(super) const STORED_INDEX: &str = "founds";
 /// The log index of a cluster's initial state, set by the node that bootstrapped it.
 pub(super) const START_INDEX: &str = "began";
+/// The formation whose state a new node is receiving. Replicas that leave wait for such a node.
+const FETCHES: &str = "fetches";
 /// See `merge.rs`.
 pub(super) const MERGE_PROGRESS: &str = "brought";
 
@@ -29,20 +33,22 @@ const DISTANCE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(in crate::node) fn initial_facts(
     config: &Config,
     is_durable: bool,
-    boot: Option<String>,
+    boot: Option<&str>,
+    machine: Option<u64>,
     stored_index: Option<u64>,
 ) -> BTreeMap<String, String> {
     let facts = [
         (DISK, Some(is_durable.to_string())),
         (VOTE, Some(config.node.vote.to_string())),
-        (BOOT, boot.map(|boot| fnv1a(&boot).to_string())),
+        (BOOT, boot.map(|boot| fnv1a(boot).to_string())),
+        (MACHINE, machine.map(|machine| machine.to_string())),
         (STORED_INDEX, stored_index.map(|index| index.to_string())),
         (SEEDLESS, stored_index.filter(|_| config.node.seeds.is_empty()).map(|_| true.to_string())),
     ];
     facts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))).collect()
 }
 
-fn fnv1a(text: &str) -> u64 {
+pub(in crate::node) fn fnv1a(text: &str) -> u64 {
     let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
 }
@@ -61,6 +67,7 @@ fn traits(facts: &Facts) -> Option<NodeTraits> {
         is_durable: read(facts, DISK)?,
         may_vote: read(facts, VOTE).unwrap_or(true) || crate::node::drain::is_draining(facts),
         boot: read(facts, BOOT),
+        machine: read(facts, MACHINE),
         distance: Duration::from_millis(read(facts, DISTANCE).unwrap_or(0)),
     })
 }
@@ -69,12 +76,28 @@ pub(super) fn forward_traits(node: &Node, view: &View) {
     let all = view.values().filter_map(|it| Some((it.id, traits(&it.facts)?)));
     node.0.consensus.set_fleet_size(view.values().filter(|it| it.alive).count());
     node.0.consensus.set_traits(all.collect());
+    node.0.consensus.set_turnover(turnover(node, view));
+}
+
+fn turnover(node: &Node, view: &View) -> Turnover {
+    let formation = node.0.consensus.formation().map(|it| it.to_string());
+    let is_leaving = |it: &&Member| it.facts.state == State::Leaving;
+    let is_fetching = |it: &&Member| {
+        it.alive
+            && !matches!(it.facts.state, State::Ready | State::Leaving)
+            && it.facts.others.get(FETCHES).is_some_and(|it| Some(it) == formation.as_ref())
+    };
+    Turnover {
+        fetching: view.values().filter(is_fetching).map(|it| it.id).collect(),
+        leaving: view.values().filter(is_leaving).map(|it| it.id).collect(),
+    }
 }
 
 /// Forwards traits to consensus and gossips this node's distance, until the node leaves.
 pub(super) async fn run(node: &Node) {
     let (mut views, mut ticks) = (node.0.membership.changes(), beat::every(DISTANCE_POLL_INTERVAL));
     let mut gossiped = Duration::ZERO;
+    let mut fetched = None;
     views.mark_changed();
     while node.phase() < Phase::Leaving {
         tokio::select! {
@@ -86,6 +109,11 @@ pub(super) async fn run(node: &Node) {
                 forward_traits(node, &view);
             }
             _ = ticks.tick() => {
+                if let Some(formation) = node.0.consensus.fetched_formation()
+                    && fetched.replace(formation) != Some(formation)
+                {
+                    node.0.membership.put(FETCHES, &formation.to_string()).await;
+                }
                 let distance = with_hysteresis(gossiped, node.0.consensus.distance());
                 if std::mem::replace(&mut gossiped, distance) != distance {
                     node.0.membership.put(DISTANCE, &distance.as_millis().to_string()).await;
