@@ -158,8 +158,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         Call::ReadIndex { node, vote } | Call::Lease { node, vote } => {
             read_index::answer(&shared.requests, node, vote).await
         }
-        Call::Ending(id) => Answer::Endings(Vec::from_iter(shared.replica.state.endings.get(id))),
-        Call::Endings { after } => Answer::Endings(shared.replica.state.endings.page(after)),
+        Call::Endings(query) => Answer::Endings(shared.replica.state.endings.answer(query)),
         Call::GivenVote => shared.requests.report_vote().await,
         Call::Clock => Answer::Clock { unix: shared.replica.clock.now() },
         Call::Ready { index, .. } => clearance::answer(&shared.requests, index).await,

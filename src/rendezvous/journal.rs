@@ -530,7 +530,7 @@ impl Journal {
     }
 
     /// Keeps the Redis port closed if the cluster is open to all, and this machine has a diverged
-    /// copy that is not. Call it before the node serves, because the merge of that copy comes later.
+    /// copy that is not. Call it before the node serves, because that copy is merged only later.
     pub(super) async fn withhold_open_users(&self, node: &Node) {
         let consensus = node.consensus();
         let history = consensus.history();

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use crate::ids::{NodeId, SessionId};
 
@@ -23,6 +24,13 @@ pub(crate) type EndingId = (SessionId, NodeId);
 
 /// An ended session, and the fingerprints of the values that its end has removed.
 pub(crate) type Ending = (EndingId, Vec<u64>);
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum EndingQuery {
+    Of(EndingId),
+    /// The next page of all endings. An empty page is the last.
+    After(Option<EndingId>),
+}
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -49,12 +57,16 @@ impl Endings {
         }
     }
 
-    pub(crate) fn get(&self, id: EndingId) -> Option<Ending> {
-        Some((id, self.0.lock().owned.get(&id)?.clone()))
+    pub(crate) fn answer(&self, query: EndingQuery) -> Vec<Ending> {
+        match query {
+            EndingQuery::Of(id) => {
+                Vec::from_iter(self.0.lock().owned.get(&id).map(|owned| (id, owned.clone())))
+            }
+            EndingQuery::After(id) => self.page(id),
+        }
     }
 
-    /// Returns the next endings behind `after`, or none at the end.
-    pub(crate) fn page(&self, after: Option<EndingId>) -> Vec<Ending> {
+    fn page(&self, after: Option<EndingId>) -> Vec<Ending> {
         let inner = self.0.lock();
         let mut page = Vec::new();
         let mut cost = 0;
@@ -90,6 +102,6 @@ mod tests {
             listed.push(*id);
         }
         assert_eq!(listed, [3, 4, 5].map(id));
-        assert_eq!(endings.get(id(2)), None);
+        assert!(endings.answer(EndingQuery::Of(id(2))).is_empty());
     }
 }

@@ -15,7 +15,7 @@ use openraft::raft::{
 use serde::{Deserialize, Serialize};
 
 use super::budget::Demand;
-use super::endings::{Ending, EndingId};
+use super::endings::{Ending, EndingQuery};
 use super::history::History;
 use super::raft::{LogId, SnapshotMeta, Types, Vote};
 use super::settings::AdoptedSettings;
@@ -158,12 +158,8 @@ pub(crate) enum Call {
     RecoverWithReport {
         is_dry_run: bool,
     },
-    /// Asks what a session owned at its end; see `endings.rs`.
-    Ending(EndingId),
-    /// Asks for the next page of all that the peer remembers of ended sessions.
-    Endings {
-        after: Option<EndingId>,
-    },
+    /// Asks what ended sessions owned; see `endings.rs`.
+    Endings(EndingQuery),
 }
 
 /// A call to the leader about light nodes.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::shared::Requests;
+use crate::consensus::replica::endings::{Ending, EndingQuery};
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::transport::Peer;
 
@@ -12,15 +13,20 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a call is made. Releases up to 0.4.0 never answer it.
 const ATTEMPTS: usize = 3;
 
-async fn ask(shared: &Requests, peer: &Peer, call: &Call) -> Option<Answer> {
-    let timeout = if matches!(call, Call::Ending(_)) { RECALL_TIMEOUT } else { PAGE_TIMEOUT };
-    let timeout = shared.replica.stretched(timeout);
+/// Returns the answer of `peer`, or nothing if it gives none.
+async fn ask(shared: &Requests, peer: &Peer, query: EndingQuery, timeout: Duration) -> Vec<Ending> {
+    let replica = &shared.replica;
+    if peer.id == Some(replica.node) {
+        return Vec::new();
+    }
     for _ in 0..ATTEMPTS {
-        if let Ok(answer) = shared.replica.links.call(peer, call, timeout).await {
-            return Some(answer);
+        let answer =
+            replica.links.call(peer, &Call::Endings(query), replica.stretched(timeout)).await;
+        if let Ok(Answer::Endings(endings)) = answer {
+            return endings;
         }
     }
-    None
+    Vec::new()
 }
 
 /// Asks `peer` what this node's lost sessions owned at their end. Call it before opening the next
@@ -28,15 +34,12 @@ async fn ask(shared: &Requests, peer: &Peer, call: &Call) -> Option<Answer> {
 pub(super) async fn recall_own(shared: &Requests, peer: &Peer) {
     let replica = &shared.replica;
     for session in replica.state.pending.unproven_sessions() {
-        let id = (session, replica.node);
-        let mut ending = replica.state.endings.get(id);
-        if ending.is_none()
-            && peer.id != Some(replica.node)
-            && let Some(Answer::Endings(mut found)) = ask(shared, peer, &Call::Ending(id)).await
-        {
-            ending = found.pop();
+        let query = EndingQuery::Of((session, replica.node));
+        let mut found = replica.state.endings.answer(query);
+        if found.is_empty() {
+            found = ask(shared, peer, query, RECALL_TIMEOUT).await;
         }
-        if let Some((_, owned)) = ending {
+        if let Some((_, owned)) = found.pop() {
             replica.state.pending.prove_owned(session, owned);
         }
     }
@@ -56,11 +59,13 @@ pub(super) async fn fetch_after_snapshots(shared: &Requests) {
         };
         let peer = replica.links.peer(leader, &placement);
         let mut after = None;
-        while leader != replica.node
-            && let Some(Answer::Endings(page)) = ask(shared, &peer, &Call::Endings { after }).await
-            && let Some(last) = page.last().map(|(id, _)| *id).filter(|id| Some(*id) > after)
-        {
-            after = Some(last);
+        loop {
+            let page = ask(shared, &peer, EndingQuery::After(after), PAGE_TIMEOUT).await;
+            let last = page.last().map(|(id, _)| *id);
+            if last <= after {
+                break;
+            }
+            after = last;
             page.into_iter().for_each(|ending| replica.state.endings.remember(ending));
         }
     }

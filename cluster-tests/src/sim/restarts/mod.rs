@@ -1,9 +1,9 @@
 //! Restarts the machines of a fleet, and checks from the clients' side that the newest state wins.
 //!
-//! `named`, `orders` and `random` make a `plan`, and `steps` performs it on the `machines`. `light`,
-//! `pods` and `disks` add their own plans and steps. The `clients` report to the `checker`, which
-//! accepts only the `excuses`. Invariant: nothing here knows how nodes decide to bootstrap, wait or
-//! yield.
+//! `named`, `orders` and `random` make a `plan`, and `steps` performs it on the `machines`.
+//! `light`, `pods` and `disks` add their own plans and steps. The `clients` report to the
+//! `checker`, which accepts only the `excuses`. Invariant: nothing here knows how nodes decide to
+//! bootstrap, wait or yield.
 
 mod checker;
 mod clients;
