@@ -72,7 +72,7 @@ pub struct SimArgs {
     /// Start no new seed after this many real seconds
     #[arg(long, value_name = "SECONDS")]
     budget: Option<u64>,
-    /// Run each seed twice and compare; the second run's real clocks are 100,000 times faster
+    /// Run each seed twice and compare; a plain seed gets 100,000 times faster real clocks then
     #[arg(long)]
     twice: bool,
     /// How many processes keep the processor busy meanwhile
@@ -176,7 +176,9 @@ pub async fn run(args: &SimArgs) -> Outcome<ExitCode> {
         total = files.len() as u64;
         jobs = Box::new(files.into_iter().map(Job::Scenario));
     }
-    let clock = args.twice.then(fast_clock_env);
+    // Under a fast clock, the timed waits of the threads that write journals never end.
+    let has_threads = args.restarts || args.scenarios;
+    let clock = args.twice.then(|| if has_threads { Vec::new() } else { fast_clock_env() });
     let hogs: Vec<Child> = (0..args.hogs).map(|_| spawn_cpu_hog()).collect::<Outcome<_>>()?;
     let start = Instant::now();
     let (mut tasks, mut tally, mut last_progress) = (JoinSet::new(), Tally::default(), start);
