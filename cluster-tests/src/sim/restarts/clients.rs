@@ -85,9 +85,12 @@ impl Client {
 
     async fn round(&self, work: Work) -> Option<()> {
         if let Work::Ballast(megabytes) = work {
-            let value = "x".repeat(10 * BYTES_PER_MEGABYTE);
-            let set = |number| request(["SET", &format!("ballast-{number}"), &value]);
-            return self.execute((0..megabytes / 10).map(set).collect()).await.map(drop);
+            let value = "x".repeat(5 * BYTES_PER_MEGABYTE);
+            for number in 0..megabytes / 5 {
+                let set = request(["SET", &format!("ballast-{number}"), &value]);
+                self.execute(vec![set]).await?;
+            }
+            return Some(());
         }
         let mut round = self.checker.lock().begin(self.process, self.holder);
         let mut seen = self.read_keys().await?;

@@ -21,6 +21,7 @@ use super::checker::{Holder, SharedChecker};
 use super::excuses::{self, Excuse};
 use super::light::RoleLog;
 use super::plan::Plan;
+use super::pods::LOG_BYTES;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::rng::Rng;
 use crate::sim::host::{EPOCH, Host};
@@ -149,6 +150,9 @@ impl Fleet {
         (config.node.listen, config.node.advertise) = (host.address, Some(host.address));
         // Pods have only their boot id to show which of them share a machine.
         config.node.host = self.plan.kernels.is_none().then(|| format!("machine-{machine}"));
+        if self.plan.kernels.is_some() {
+            config.consensus.snapshot_log_bytes.0 = LOG_BYTES;
+        }
         config.node.data_dir = host.disk().map(|_| folder.join(format!("data-{process}")));
         fs::create_dir_all(config.node.data_dir.as_ref().unwrap_or(&folder))?;
         let (locks, rng_seed) = (&self.locks[machine], self.rng.bytes());

@@ -1,7 +1,7 @@
 //! Fleets of pods: a large state, a supervisor with a grace period, and folders that vanish.
 //!
-//! A large state is a small one on slow links. Both are a hundredth of the real thing, so a copy
-//! takes as long as it would at 10 MB/s, and costs the simulator little.
+//! A large state is a small one on slow links. The state, the links and the limit of the log all
+//! have the same scale, so a copy takes as long as it would at 10 MB/s, and costs little.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -16,8 +16,12 @@ use crate::harness::failure::{Outcome, ensure};
 use crate::harness::rng::Rng;
 use crate::sim::setup::{odds, weighted};
 
-/// The bytes that stand for one megabyte of state.
-pub(super) const BYTES_PER_MEGABYTE: usize = 10_000;
+/// The bytes that stand for one megabyte. 1 GB must stay below 8 MiB: from there on, nodes measure
+/// their links with a backup, whose thread waits for a task, which `threads.rs` does not allow.
+pub(super) const BYTES_PER_MEGABYTE: usize = 8_000;
+/// The default of `consensus.snapshot_log_bytes` at that scale. With the real one, a new leader
+/// would send the whole state to the other voters again, as the end of its log.
+pub(super) const LOG_BYTES: u64 = 64 * BYTES_PER_MEGABYTE as u64;
 const MEGABYTES_PER_SECOND: u32 = 10;
 /// The grace period that a small state needs.
 const GRACE_MIN: Duration = Duration::from_secs(30);
@@ -150,6 +154,8 @@ impl Fleet {
         // A read returns once its replica has all of the ballast.
         let served = self.run_clients(Work::Read, Work::Read)?;
         ensure(served == self.running().count(), || format!("no growth: {}", self.describe()))?;
+        // The nodes trim their logs meanwhile.
+        self.wait(Duration::from_secs(1))?;
         let bytes_per_second =
             u32::try_from(BYTES_PER_MEGABYTE).unwrap_or(0) * MEGABYTES_PER_SECOND;
         let rate = NonZeroU32::new(bytes_per_second);
