@@ -156,8 +156,8 @@ async fn a_journal_is_marked_while_a_write_fails_and_resumes_by_itself() {
     let node = join(&folder).await;
     let dir = cluster_dir(&folder);
     until(|| dir.mark_of(node.id()) == Some(Mark::Current)).await;
-    let journals = dir.journals();
-    let obstacle = dir.path().join(journals.first().unwrap().file("branch.json.new"));
+    let journal = dir.usable_journals(DEFAULT_KEEP_STATE)[0];
+    let obstacle = dir.path().join(journal.file("branch.json.new"));
     until(|| fs::create_dir(&obstacle).is_ok()).await;
     // A second voter changes the record, and later entries wait behind that.
     let second = join(&folder).await;
@@ -167,8 +167,11 @@ async fn a_journal_is_marked_while_a_write_fails_and_resumes_by_itself() {
     fs::remove_dir(obstacle).unwrap();
     until(|| node.unsaved().is_none()).await;
     assert_eq!(dir.mark_of(node.id()), Some(Mark::Current));
-    let entries = fs::read(dir.path().join(journals.first().unwrap().entries())).unwrap();
-    assert!(entries.windows(4).any(|bytes| bytes == b"late"), "the same journal goes on");
+    // The files have another name if the feature level has risen meanwhile.
+    let mut journals = dir.usable_journals(DEFAULT_KEEP_STATE).into_iter();
+    let journal = journals.find(|it| it.is_same(journal)).expect("the same journal goes on");
+    let entries = fs::read(dir.path().join(journal.entries())).unwrap();
+    assert!(entries.windows(4).any(|bytes| bytes == b"late"));
     tokio::join!(node.leave(), second.leave());
 }
 

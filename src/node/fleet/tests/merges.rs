@@ -171,9 +171,11 @@ async fn a_merge_names_the_deletions_that_it_undoes_even_if_they_are_forgotten()
     let winner = side(&["SET changed 2", "SET new 1"]);
     let undone = side(&["DEL same changed"]).difference(&winner, scope).undone;
     assert_eq!(undone, keys(&[("same", true), ("changed", true)]));
-    let undone = side(&["FLUSHALL", "SET kept 1"]).difference(&winner, scope).undone;
+    // A flush of more keys than a state remembers makes it forget all deletions.
+    let fill = (0..=16_384).fold("MSET".to_owned(), |words, key| words + &format!(" f{key} 1"));
+    let undone = side(&[fill.as_str(), "FLUSHALL", "SET kept 1"]).difference(&winner, scope).undone;
     assert_eq!(undone, keys(&[("same", true), ("changed", false), ("new", false)]));
-    let revived = side(&["SET changed 2"]).difference(&side(&["FLUSHALL"]), scope);
+    let revived = side(&["SET changed 2"]).difference(&side(&[fill.as_str(), "FLUSHALL"]), scope);
     assert_eq!((revived.safe.len(), revived.undone), (1, keys(&[("changed", false)])));
     let key = Item::Key(2, "k".into());
     assert_eq!(key.deletion_line(true), "SELECT 2\nDEL \"k\"\nSELECT 0");
