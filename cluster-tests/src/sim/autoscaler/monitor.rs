@@ -168,17 +168,23 @@ impl World {
         }
     }
 
-    /// Returns until when host `number` was cut off from all earlier members of `node`'s cluster.
-    /// That is at most the time when `node` joined, and zero if one of them was never cut off.
+    /// Returns until when cuts have hidden the earlier members of `node`'s cluster from host
+    /// `number`, or zero without a cut. That ends with the first cut that ends, when a member that
+    /// was never cut off has joined, and at the latest when `node` has.
     fn hidden_until(&self, number: usize, node: NodeId) -> Duration {
         let monitor = &self.fleet.monitor;
         let Some(member) = monitor.processes.get(&node) else { return Duration::ZERO };
-        let visible_since = self.hosts.iter().filter_map(|host| {
+        let earlier = self.hosts.iter().filter_map(|host| {
             let info = monitor.processes.get(&host.node()?.id())?;
             let is_earlier = info.history == member.history && info.joined < member.joined;
             let pair = (number.min(host.number), number.max(host.number));
-            is_earlier.then(|| monitor.last_cut.get(&pair).copied().unwrap_or_default())
+            is_earlier.then_some((monitor.last_cut.get(&pair).copied(), info.joined))
         });
+        let earlier: Vec<(Option<Duration>, Option<Duration>)> = earlier.collect();
+        if earlier.iter().all(|(cut, _)| cut.is_none()) {
+            return Duration::ZERO;
+        }
+        let visible_since = earlier.into_iter().filter_map(|(cut, joined)| cut.or(joined));
         visible_since.min().min(member.joined).unwrap_or_default()
     }
 
