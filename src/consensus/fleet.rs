@@ -27,6 +27,22 @@ impl Consensus {
         self.shared.replica.links.peers.update_traits(traits, |node| members.contains_key(&node));
     }
 
+    /// Records the machines of the nodes that gossip does not reach.
+    pub(crate) fn set_claimed_machines(&self, machines: BTreeMap<NodeId, u64>) {
+        self.shared.replica.links.peers.set_claimed_machines(machines);
+    }
+
+    /// Describes a machine or zone with a majority of the votes, if they could be spread.
+    pub(crate) fn vote_concentration(&self) -> Option<String> {
+        (!self.is_light() && self.has_leader()).then(|| self.shared.voters.vote_concentration())?
+    }
+
+    #[cfg(test)]
+    pub(crate) fn pause_voter_changes(&self, is_paused: bool) {
+        let tracker = &self.shared.voters.tracker;
+        if is_paused { tracker.pause() } else { tracker.resume() }
+    }
+
     /// Returns the median round-trip time to the nodes with a session.
     pub(crate) fn distance(&self) -> Duration {
         let (sessions, peers) = (self.replicas(), &self.shared.replica.links.peers);
@@ -139,6 +155,20 @@ impl Consensus {
         let keyspace = resume::load(&self.shared, copy).await?;
         self.shared.splits.queue_merge(copy, keyspace, &self.history());
         Ok(())
+    }
+
+    /// Keeps the users of a stored copy in effect on this node, if they are not open to all.
+    pub(crate) async fn withhold_open_users(&self, copy: &Record) {
+        // The merge reports a copy that cannot be read.
+        if let Ok(keyspace) = resume::load(&self.shared, copy).await {
+            self.users().send_modify(|known| known.keep_closed(keyspace.users()));
+            self.shared.replica.state.drop_in_background(keyspace);
+        }
+    }
+
+    /// Returns `true` if most voters of `record` confirm that their disks have the state.
+    pub(crate) async fn do_voters_keep_state(&self, record: &Record) -> bool {
+        self.shared.do_voters_keep_state(record).await
     }
 
     /// Returns `true` if this node holds a diverged state that is not merged yet.

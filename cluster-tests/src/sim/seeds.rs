@@ -48,7 +48,7 @@ pub struct SimArgs {
     #[arg(long)]
     fleet: bool,
     /// Fleets whose machines restart with their folders; with --scenarios, the named plans
-    #[arg(long, conflicts_with_all = ["fleet", "twice", "seconds"])]
+    #[arg(long, conflicts_with_all = ["fleet", "seconds"])]
     restarts: bool,
     /// With --restarts: every order of stops and starts, or the sample that --seeds selects
     #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "from", "count"])]
@@ -56,6 +56,10 @@ pub struct SimArgs {
     /// With --restarts: fleets that lack processor time, and are cut, stalled or starved
     #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "orders"])]
     overloads: bool,
+    /// With --restarts: only these plans
+    #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "orders", "overloads"])]
+    #[arg(value_delimiter = ',', value_name = "NAMES")]
+    plans: Vec<String>,
     /// Light nodes in every seed; with --restarts --scenarios, the named plans that have them
     #[arg(long)]
     light: bool,
@@ -68,7 +72,7 @@ pub struct SimArgs {
     /// Start no new seed after this many real seconds
     #[arg(long, value_name = "SECONDS")]
     budget: Option<u64>,
-    /// Run each seed twice and compare; the second run's real clocks are 100,000 times faster
+    /// Run each seed twice and compare; a plain seed gets 100,000 times faster real clocks then
     #[arg(long)]
     twice: bool,
     /// How many processes keep the processor busy meanwhile
@@ -152,7 +156,9 @@ pub async fn run(args: &SimArgs) -> Outcome<ExitCode> {
     let mut jobs: Box<dyn Iterator<Item = Job>> =
         Box::new(seeds.clone().map(move |seed| Job::Seed { seed, seconds, is_fleet, is_light }));
     if args.restarts {
-        let names = if args.scenarios {
+        let names = if !args.plans.is_empty() {
+            args.plans.clone()
+        } else if args.scenarios {
             restarts::named_plans(is_light)
         } else if args.overloads {
             restarts::overload_plans(seeds)
@@ -170,7 +176,9 @@ pub async fn run(args: &SimArgs) -> Outcome<ExitCode> {
         total = files.len() as u64;
         jobs = Box::new(files.into_iter().map(Job::Scenario));
     }
-    let clock = args.twice.then(fast_clock_env);
+    // Under a fast clock, the timed waits of the threads that write journals never end.
+    let has_threads = args.restarts || args.scenarios;
+    let clock = args.twice.then(|| if has_threads { Vec::new() } else { fast_clock_env() });
     let hogs: Vec<Child> = (0..args.hogs).map(|_| spawn_cpu_hog()).collect::<Outcome<_>>()?;
     let start = Instant::now();
     let (mut tasks, mut tally, mut last_progress) = (JoinSet::new(), Tally::default(), start);

@@ -14,8 +14,10 @@ use tokio::sync::watch;
 
 use super::background_drop::BackgroundDrop;
 use super::cluster_time::ClusterTime;
+use super::endings::Endings;
 use super::feed_wire::Down;
-use super::feeds::{FeedEffects, Feeds, excerpt_before};
+use super::feeds::{FeedEffects, Feeds, ended_session, excerpt_before};
+use super::known_users::KnownUsers;
 use super::long_entry::{Clearance, LONG_EFFORT};
 use super::mirror::Mirror;
 use super::raft::{LogId, SnapshotMeta, StoredMembership};
@@ -34,7 +36,7 @@ use crate::consensus::session::tracking::Trackers;
 use crate::ids::{NodeId, SessionId};
 use crate::keyspace::{
     Answer, Changes, Event, Excerpt, Flags, Grown, KeyStats, Keyspace, Limits, LoggedMessage,
-    Outcome, Removed, Seen, Snapshot, Users,
+    Outcome, Removed, Seen, Snapshot,
 };
 use crate::time::{Timestamp, UnixOffset};
 
@@ -44,13 +46,6 @@ pub(crate) struct Vacancies {
     /// Number of snapshots installed. Each one restarts the sequence.
     pub(crate) generation: u64,
     pub(crate) last: u64,
-}
-
-#[derive(Clone, Debug, Default)]
-pub(crate) struct KnownUsers {
-    pub(crate) users: Arc<Users>,
-    /// Whether the copy is recent enough to serve clients.
-    pub(crate) is_current: bool,
 }
 
 #[derive(Debug, Default)]
@@ -105,6 +100,9 @@ pub(crate) struct State {
     pub(crate) light: watch::Sender<bool>,
     pub(crate) mirror: Mutex<Mirror>,
     pub(crate) feeds: Feeds,
+    pub(crate) endings: Endings,
+    /// Signals that this node has skipped entries, in which sessions may have ended.
+    pub(crate) endings_missed: watch::Sender<()>,
     pub(crate) vacancies: watch::Sender<Vacancies>,
     pub(crate) users: watch::Sender<KnownUsers>,
     pub(crate) pending: PendingWrites,
@@ -147,6 +145,8 @@ impl State {
             light: watch::Sender::new(false),
             mirror: Mutex::default(),
             feeds: Feeds::default(),
+            endings: Endings::default(),
+            endings_missed: watch::Sender::default(),
             vacancies: watch::Sender::default(),
             users: watch::Sender::default(),
             next_rng_seed: AtomicU64::new(pending.node().as_u64()),
@@ -203,11 +203,9 @@ impl State {
         self.settings.send_if_modified(|current| std::mem::replace(current, settings) != settings);
     }
 
-    fn publish_users(&self) {
+    fn publish_users(&self, has_skipped: bool) {
         let users = self.with(|keyspace| Arc::clone(keyspace.users()));
-        self.users.send_if_modified(|current| {
-            !Arc::ptr_eq(&std::mem::replace(&mut current.users, Arc::clone(&users)), &users)
-        });
+        self.users.send_if_modified(|known| known.update(users, has_skipped));
     }
 
     /// Publishes the keyspace's level and settings. Settings are published only once this node has
@@ -337,7 +335,7 @@ impl State {
             return deed;
         }
         if effects.is_reconfigured {
-            self.publish_users();
+            self.publish_users(false);
             self.publish_config();
             self.feeds.push_to_all(&Down::Config(Box::new(self.cluster_config())));
         }
@@ -366,6 +364,9 @@ impl State {
         let changes_sessions =
             matches!(outcome.event, Event::Opened { .. } | Event::Expired { .. })
                 || effects.for_feeds.role_of.is_some();
+        if let Some(id) = ended_session(&outcome.event) {
+            self.endings.remember((id, outcome.fingerprints(id.0)));
+        }
         let shared = self.feeds.select(&outcome, &effects.for_feeds);
         self.pending.settle(id.index(), outcome);
         // After `settle`, which tells this node which session is its own.
@@ -437,9 +438,10 @@ impl State {
     /// Resets the applied position. The keyspace stays readable until a snapshot replaces it.
     pub(crate) fn forget_position(&self) {
         self.feeds.reset();
+        self.endings.clear();
         *self.position.lock() = Position::default();
         if !self.is_light() {
-            self.pending.written.set(0);
+            self.pending.leave_formation();
         }
         self.clearance.cleared.send_replace(0);
         self.clearance.read_floor.store(0, Ordering::SeqCst);
@@ -489,7 +491,8 @@ impl State {
     /// Brings callers from `before` to the current state, without the entries in between.
     pub(super) fn resynchronize(&self, index: u64, before: &Excerpt) {
         self.time.set_offset(self.with(Keyspace::offset));
-        self.publish_users();
+        self.publish_users(true);
+        self.endings_missed.send_replace(());
         self.wake_readers();
         let node = self.pending.node();
         self.pending.settle_snapshot(index, before, &self.with(|it| it.excerpt(node)));

@@ -15,6 +15,7 @@ use openraft::raft::{
 use serde::{Deserialize, Serialize};
 
 use super::budget::Demand;
+use super::endings::{Ending, EndingQuery};
 use super::history::History;
 use super::raft::{LogId, SnapshotMeta, Types, Vote};
 use super::settings::AdoptedSettings;
@@ -153,6 +154,12 @@ pub(crate) enum Call {
     Lookup(Lookup),
     /// Requires feature level 4.
     Light(LightCall),
+    /// Like `Recover`, but answered with a `RecoveryReport`.
+    RecoverWithReport {
+        is_dry_run: bool,
+    },
+    /// Asks what ended sessions owned; see `endings.rs`.
+    Endings(EndingQuery),
 }
 
 /// A call to the leader about light nodes.
@@ -294,6 +301,11 @@ pub(crate) enum Answer {
         voters: usize,
     },
     Directed(Box<Directions>),
+    /// See `survival/manual_recovery.rs`.
+    RecoveryReport {
+        json: String,
+    },
+    Endings(Vec<Ending>),
 }
 
 /// A batch of writes sent to the leader.

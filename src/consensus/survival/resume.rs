@@ -154,11 +154,13 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
         )
     };
     let may_be_old = plan.is_branch && plan.copy.is_stored() && !view.is_forced;
-    match resume(shared, view, plan, next, origin).await {
+    let is_reported = plan.copy.possible_loss(&view.records().collect::<Vec<_>>()).is_some();
+    match resume(shared, view, plan, next, origin, |_| {}).await {
         Ok(true) => {
             let text = "the fleet continues with the newest copy in reach; a machine that has lost its folder or stays away may have had later writes";
-            let is_known = plan.copy.position.leader.is_some();
-            *shared.census.warning.lock() = (may_be_old && is_known).then(|| text.to_owned());
+            if may_be_old && plan.copy.position.leader.is_some() && !is_reported {
+                shared.report_rollback(text);
+            }
         }
         // Random backoff, so that competing founders do not collide again.
         Ok(false) => tokio::time::sleep(Duration::from_millis(replica.random_u64() % 1_000)).await,
@@ -171,12 +173,14 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
 }
 
 /// Gathers promises and starts `next`. Returns `false` if the replies invalidate the plan.
+/// `inspect` gets the state before it is installed.
 pub(super) async fn resume(
     shared: &Arc<Survival>,
     mut view: View,
     plan: &Plan,
     mut next: FormationId,
     origin: &str,
+    inspect: impl FnOnce(&Basis) + Send,
 ) -> Result<bool, Error> {
     let (replica, from) = (&shared.replica, plan.copy.formation());
     let _guard = shared.promises.founder_lock.lock().await;
@@ -191,6 +195,7 @@ pub(super) async fn resume(
     }
     let (before, founder) = (replica.links.formation(), (replica.node, replica.placement.clone()));
     let basis = load_basis(shared, &view, &plan.copy).await?;
+    inspect(&basis);
     if !promise(shared, founder.clone(), from, next) {
         return Ok(false);
     }
@@ -220,12 +225,17 @@ pub(super) async fn resume(
     }
     let is_done = shared.rebase(before, basis, next).await?;
     if is_done {
+        shared.check_completeness(&plan.copy, view.records());
         finish_reform(shared, next, origin.to_owned());
     }
     Ok(is_done)
 }
 
-async fn load_basis(shared: &Survival, view: &View, copy: &Record) -> Result<Basis, Error> {
+pub(super) async fn load_basis(
+    shared: &Survival,
+    view: &View,
+    copy: &Record,
+) -> Result<Basis, Error> {
     if copy.kind == Kind::Log {
         return Ok(Basis::Local);
     }

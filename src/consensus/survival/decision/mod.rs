@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 pub(crate) use self::wait::Wait;
 use super::probe::{Report, is_same_machine};
 use crate::consensus::replica::history::{History, Origin};
-use crate::consensus::replica::record::{Kind, Record, newest};
+use crate::consensus::replica::record::{Completeness, Kind, Record, newest};
 use crate::ids::{NodeId, Placement};
 
 #[derive(Clone, Debug)]
@@ -88,6 +88,9 @@ pub(crate) fn decide(view: &View) -> Verdict {
         }
         let copies = view.peers().filter(|it| it.report.leader.is_none()).flat_map(Peer::copies);
         let copy = newest(copies.filter(|it| it.formation().lineage == lineage && is_wanted(it)));
+        if copy.is_none() && serving.is_some_and(|cluster| view.has_moved_to(cluster, top)) {
+            continue;
+        }
         if let Some(verdict) = decide_for_lineage(view, &related, top, copy) {
             return verdict;
         }
@@ -117,8 +120,8 @@ fn prevails(one: &Report, other: &Report) -> bool {
     let is_replaced = first.replaces(&second) || second.replaces(&first);
     if one.formation == other.formation {
         false
-    } else if !is_replaced && (one.is_pinned || other.is_pinned) {
-        !other.is_pinned
+    } else if !is_replaced && (one.resists(&second) || other.resists(&first)) {
+        !other.resists(&first)
     } else {
         first.outranks(&second)
     }
@@ -190,20 +193,33 @@ fn decide_for_lineage(
     })
 }
 
-/// Returns `true` if at least half the voters of a `frontier` record have left no record. The votes
-/// may then have moved without a trace.
+/// Returns `true` if at least half the voters of a `frontier` record have left no record, or could
+/// not write their last ones. The votes may then have moved without a trace.
 fn has_lost_records(frontier: &[&Record], records: &[&Record]) -> bool {
     let is_lost = |record: &Record, voters: &BTreeSet<NodeId>| {
         let counts = |it: &Record| {
             record.kind == Kind::Promise
                 || it.has_position() && it.formation().branch() == record.formation().branch()
         };
-        let is_known = |node: &&NodeId| records.iter().any(|it| it.node == **node && counts(it));
+        let is_last = |it: &Record| counts(it) && it.completeness != Completeness::Behind;
+        let is_known = |node: &&NodeId| records.iter().any(|it| it.node == **node && is_last(it));
         voters.iter().filter(is_known).count() <= voters.len() / 2
     };
     // Release 0.3.0 lists no voters in journals or in the last node's saved state.
     frontier.iter().all(|it| it.position.voters.is_empty() && it.formation().is_some())
         || frontier.iter().any(|record| record.position.voters.iter().any(|it| is_lost(record, it)))
+}
+
+impl Report {
+    /// Returns `true` if this node's cluster does not yield to `other`, whatever their ranks.
+    ///
+    /// A new cluster may have begun empty only because the machines with the state were down. So
+    /// it yields to an earlier lineage even if it is pinned, or that state would become conflicts.
+    fn resists(&self, other: &History) -> bool {
+        let ours = self.history();
+        let is_earlier = other.formation.lineage != ours.formation.lineage && other.outranks(&ours);
+        self.is_pinned && !(self.is_new && is_earlier)
+    }
 }
 
 impl Peer {
@@ -241,7 +257,8 @@ impl View {
     /// Returns a member's report of the highest-ranked cluster that has a leader.
     fn serving(&self) -> Option<&Report> {
         let reports = self.others.iter().map(|it| &it.report);
-        let serving = reports.filter(|it| it.leader.is_some() && self.may_enter(&it.history()));
+        let may_join = |it: &History| self.may_enter(it) || !self.local.report.resists(it);
+        let serving = reports.filter(|it| it.leader.is_some() && may_join(&it.history()));
         serving.reduce(|best, it| if prevails(it, best) { it } else { best })
     }
 
@@ -250,12 +267,23 @@ impl View {
         let history = cluster.history();
         let may_yield = match history.origin {
             Origin::Provisional => true,
-            Origin::Established => !cluster.is_pinned && !self.is_expired,
+            Origin::Established => !cluster.resists(&copy.history) && !self.is_expired,
             Origin::Unknown => false,
         };
         let is_related = copy.formation().lineage == history.formation.lineage;
         copy.history.replaces(&history)
             || may_yield && !is_related && copy.history.outranks(&history)
+    }
+
+    /// Returns `true` if a member of `cluster` has come from the lineage of `record`.
+    ///
+    /// That happens when an operator recovers without any copy. The other nodes must then stop
+    /// waiting for the dead replicas too. If one of those returns, `cluster` yields to it.
+    fn has_moved_to(&self, cluster: &Report, record: &Record) -> bool {
+        let lineage = record.formation().lineage;
+        let members = self.others.iter().filter(|it| it.report.formation == cluster.formation);
+        cluster.history().formation.lineage != lineage
+            && members.flat_map(|it| &it.report.left).any(|left| left.lineage == lineage)
     }
 
     /// Returns `true` if enough voters of the formation of `copy` are running to elect a leader.
