@@ -142,7 +142,8 @@ class ClusterDriver {
   async cleanup(processId) {
     await this.handle.driverCleanup(processId);
     // Colyseus 0.15 and 0.16 exit without awaiting `shutdown`. This is the last call that they await, so the hand-over ends here.
-    if (!this.booted) await this.handle.shared?.drain?.ended;
+    const { shared } = this.handle;
+    if (!this.booted && shared && shared.endingProcessId === processId) await shared.handOverBeforeExit();
   }
 
   async clear() {

@@ -188,7 +188,7 @@ class ClusterPresence extends Leaderboard {
 
   async hdel(key, field) {
     // Colyseus begins its shutdown by removing the count of its own process.
-    if (key === ROOM_COUNTS && this.subscriptions.listenerCount(PROCESS_TOPICS + field) > 0) this.handle.shared.beginDrain();
+    if (key === ROOM_COUNTS && this.subscriptions.listenerCount(PROCESS_TOPICS + field) > 0) this.handle.shared.beginDrain(field);
     const written = this.handle.command(["HDEL", key, field]).then((count) => count > 0);
     return key === ROOM_COUNTS ? this.handle.books.keep(`count ${field}`, written, false, () => this.hdel(key, field)) : written;
   }

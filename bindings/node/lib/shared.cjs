@@ -78,20 +78,28 @@ class Shared {
     /** The call queue that collects saves now. See `Handle.batchWithSaves`. */
     this.batchQueue = undefined;
     this.left = undefined;
-    /** The drain that a shutdown has begun: the number of its call, a promise of its end, and what resolves that. */
+    /** The drain that a shutdown has begun: the number of its call, and what to call at its end. */
     this.drain = undefined;
+    /** The id that Colyseus has for this process, once it has begun to shut down. */
+    this.endingProcessId = undefined;
     this.isGone = false;
     this.hold = setInterval(() => {}, FOREVER_MS).unref();
     shutdown.add(this);
   }
 
   /** Begins to give the lead and the vote away. Nothing waits for the answer, so this does not keep the event loop alive. */
-  beginDrain() {
+  beginDrain(processId) {
+    this.endingProcessId = processId ?? this.endingProcessId;
     if (this.left || this.drain) return;
-    let end;
-    const ended = new Promise((resolve) => (end = resolve)).then(shutdown.beginHandOver());
-    this.drain = { number: this.next(), ended, end };
+    this.drain = { number: this.next(), end: shutdown.beginHandOver() };
     this.native.drain(this.drain.number);
+  }
+
+  /** After a signal, waits until the process can exit without a leave and lose nothing. The node keeps serving. */
+  async handOverBeforeExit() {
+    if (!shutdown.hasSignal || this.left) return;
+    const end = shutdown.beginHandOver();
+    await this.ask((call) => this.native.handOver(call)).then(end, end);
   }
 
   /** Starts another node for the same handles, after this shared one has left. */

@@ -46,6 +46,11 @@ class Shutdown {
     return performance.now() - this.#crashedAt < CRASH_MS;
   }
 
+  /** Whether a signal has begun the shutdown. @returns {boolean} */
+  get hasSignal() {
+    return this.#hasSignal;
+  }
+
   /** Takes back the exception that is being handled now, because it ends only one room. */
   noteContained() {
     this.#crashedAt = this.#crashedBefore;

@@ -222,6 +222,18 @@ impl NativeNode {
         })
     }
 
+    /// Waits until this node's vote and copy are not needed, as a leave does, but keeps serving.
+    ///
+    /// # Errors
+    /// Fails if the runtime cannot be started.
+    #[napi]
+    pub fn hand_over(&self, call: u32) -> Result<()> {
+        self.with_node(call, async |node| {
+            node.hand_over().await;
+            Value::Null
+        })
+    }
+
     /// Resolves to the status as JSON.
     ///
     /// # Errors
