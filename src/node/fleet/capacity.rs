@@ -79,7 +79,11 @@ async fn measure(node: &Node) {
 /// Returns `true` for the oldest few light nodes, if they may get a copy.
 fn is_sampled(node: &Node) -> bool {
     let consensus = node.consensus();
-    consensus.is_promotable() && consensus.meeting_points().1.contains(&node.address())
+    // A backup is encoded on a thread, which a simulation does not have.
+    let is_simulated = node.0.fleet.folder.is_none();
+    !is_simulated
+        && consensus.is_promotable()
+        && consensus.meeting_points().1.contains(&node.address())
 }
 
 /// Fetches the beginning of a backup from the gateway, and returns its bytes per second.

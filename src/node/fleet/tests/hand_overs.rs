@@ -126,9 +126,9 @@ async fn a_drain_moves_the_copies_and_ends_with_the_votes() {
 async fn a_state_that_cannot_move_in_time_is_reported_with_the_time_to_allow() {
     let mut world = World::new(&[1]);
     let (replicas, light) = filled_fleet(&mut world, 1, 0).await;
-    throttle(&world, &[4], 200_000);
-    exec(&replicas[0], "SETRANGE large 12000000 x").await;
-    let is_reported = |node| has_problem(node, "between the signal and the kill");
+    light[0].0.fleet.capacity.send_modify(|own| own.copy_rate = Some(10_000));
+    exec(&replicas[0], "SETRANGE large 600000 x").await;
+    let is_reported = |node| has_problem(node, "s between the signal and the kill");
     wait_until("the report", || is_reported(&replicas[1]) && is_reported(&light[0])).await;
     exec(&replicas[0], "DEL large").await;
     wait_until("its end", || !is_reported(&replicas[1]) && !is_reported(&light[0])).await;
