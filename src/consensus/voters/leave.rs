@@ -171,10 +171,17 @@ pub(crate) async fn wait_until_last(shared: &Voters, max_wait: Duration) {
 pub(crate) async fn leave(shared: &Arc<Voters>) {
     shared.replica.state.pending.retire();
     hand_over(shared).await;
+    let replica = &shared.replica;
+    let is_promoted =
+        replica.state.is_light() && replica.role().is_some_and(|(_, role)| role.has_copy());
     end_session(shared).await;
-    // A leader that heard of the leave late may have given this node a vote meanwhile.
-    if shared.replica.votes() && !shared.is_leave_confirmed.load(Ordering::SeqCst) {
+    let is_confirmed = shared.is_leave_confirmed.load(Ordering::SeqCst);
+    if replica.votes() && !is_confirmed {
+        // A leader that heard of the leave late may have given this node a vote meanwhile.
         resign(shared).await;
+    } else if is_promoted || !is_confirmed {
+        // Voters that leave too would otherwise await this node as their successor for ever.
+        notify_members(shared, &shared.leave_call(false), END_SESSION_TIMEOUT).await;
     }
 }
 
@@ -196,7 +203,7 @@ async fn end_session(shared: &Voters) {
         let _ended = timeout(end_timeout / 4, expire).await.is_ok();
         if !shared.has_successor() {
             // The other voters may not know that the light nodes have left too.
-            notify_members(shared, &shared.leave_call(true)).await;
+            notify_members(shared, &shared.leave_call(true), ANNOUNCE_TIMEOUT).await;
         }
         return;
     }
@@ -218,20 +225,26 @@ async fn announce_if_due(shared: &Voters) {
         departure.announced.get_or_insert_with(Instant::now);
         is_due
     });
-    if is_due {
+    // A light node tells only the leader, through its gateway.
+    if is_due && !shared.replica.state.is_light() {
         shared.tracker.record_leaver(shared.replica.node, ANY_SESSION);
-        notify_members(shared, &shared.leave_call(false)).await;
+        notify_members(shared, &shared.leave_call(false), ANNOUNCE_TIMEOUT).await;
     }
 }
 
-async fn notify_members(shared: &Voters, call: &Call) {
-    let membership = shared.replica.membership();
-    let max_wait = ANNOUNCE_TIMEOUT.duration(shared);
-    let notify = |(node, placement): (&NodeId, &Placement)| {
-        let peer = shared.replica.links.peer(*node, placement);
-        async move { shared.replica.links.call(&peer, call, max_wait).await.is_ok() }
+/// Sends `call` to the other Raft members, as far as this node knows them in either role.
+async fn notify_members(shared: &Voters, call: &Call, max_wait: ScaledTimeout) {
+    let replica = &shared.replica;
+    let members = match replica.light_trace() {
+        Some(trace) => trace.position.holders,
+        None => replica.membership().nodes().map(|(node, it)| (*node, it.clone())).collect(),
     };
-    let others = membership.nodes().filter(|(node, _)| **node != shared.replica.node);
+    let max_wait = max_wait.duration(shared);
+    let notify = |(node, placement): &(NodeId, Placement)| {
+        let peer = replica.links.peer(*node, placement);
+        async move { replica.links.call(&peer, call, max_wait).await.is_ok() }
+    };
+    let others = members.iter().filter(|(node, _)| *node != replica.node);
     futures_util::future::join_all(others.map(notify)).await;
 }
 
