@@ -49,7 +49,10 @@ pub(crate) async fn hand_over(shared: &Arc<Voters>) {
     }
     let feeds = &shared.replica.state.feeds;
     let deadline = Instant::now() + MOVE_TIMEOUT;
-    let can_move = || shared.has_other_gateway(true) && shared.observers.has_live_leader();
+    let can_move = || {
+        shared.observers.has_live_leader()
+            && (shared.has_other_gateway(true) || shared.has_successor())
+    };
     while !feeds.is_empty() && Instant::now() < deadline && can_move() {
         sleep(POLL_INTERVAL).await;
     }
