@@ -67,6 +67,9 @@ pub(crate) struct Report {
     /// earlier one may still turn up.
     #[serde(default)]
     pub(crate) is_new: bool,
+    /// Whether the node's release knows that a new cluster yields even if it is pinned.
+    #[serde(default)]
+    pub(crate) knows_new_clusters: bool,
 }
 
 impl Report {
@@ -129,6 +132,7 @@ impl Survival {
         let report = Report {
             is_light,
             is_journal_behind: recorder.is_some_and(|it| it.is_behind()),
+            knows_new_clusters: true,
             is_new: began_empty && Duration::from_millis(age) < keep_state,
             formation: is_member.then_some(current),
             entering: (!is_member && !is_light && current.is_some()).then_some(current),

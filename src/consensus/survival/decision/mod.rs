@@ -120,8 +120,8 @@ fn prevails(one: &Report, other: &Report) -> bool {
     let is_replaced = first.replaces(&second) || second.replaces(&first);
     if one.formation == other.formation {
         false
-    } else if !is_replaced && (one.resists(&second) || other.resists(&first)) {
-        !other.resists(&first)
+    } else if !is_replaced && (one.resists_cluster(other) || other.resists_cluster(one)) {
+        !other.resists_cluster(one)
     } else {
         first.outranks(&second)
     }
@@ -220,6 +220,14 @@ impl Report {
         let is_earlier = other.formation.lineage != ours.formation.lineage && other.outranks(&ours);
         self.is_pinned && !(self.is_new && is_earlier)
     }
+
+    /// As [`Self::resists`], for a running cluster.
+    ///
+    /// Nodes of release 0.4.0 join any pinned cluster. If that one joined theirs at the same time,
+    /// both could lose their majority.
+    fn resists_cluster(&self, other: &Self) -> bool {
+        self.is_pinned && (!other.knows_new_clusters || self.resists(&other.history()))
+    }
 }
 
 impl Peer {
@@ -257,8 +265,9 @@ impl View {
     /// Returns a member's report of the highest-ranked cluster that has a leader.
     fn serving(&self) -> Option<&Report> {
         let reports = self.others.iter().map(|it| &it.report);
-        let may_join = |it: &History| self.may_enter(it) || !self.local.report.resists(it);
-        let serving = reports.filter(|it| it.leader.is_some() && may_join(&it.history()));
+        let ours = &self.local.report;
+        let may_join = |it: &Report| self.may_enter(&it.history()) || !ours.resists_cluster(it);
+        let serving = reports.filter(|it| it.leader.is_some() && may_join(it));
         serving.reduce(|best, it| if prevails(it, best) { it } else { best })
     }
 
