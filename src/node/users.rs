@@ -217,9 +217,13 @@ impl PortGuard {
         }
         if since.elapsed() >= CLOSE_DELAY {
             self.withheld_since = None;
-            let replies = consensus.submit(known.users.requests_to_close(open)).await;
+            // A cluster that goes on from this node's own history may have deleted those users.
+            let is_related = consensus.formation().is_some_and(|now| {
+                now.is_restored() || self.confirmed_in.is_some_and(|it| it.lineage == now.lineage)
+            });
+            let replies = consensus.submit(known.users.requests_to_close(open, !is_related)).await;
             if replies.is_ok_and(|replies| replies.last() == Some(&Reply::Ok)) {
-                let text = "this node has entered a cluster that was open to all, and has given it the users that it had before; check them with ACL LIST";
+                let text = "this node has entered a cluster that was open to all, and has closed it as its own was; check the users with ACL LIST";
                 tracing::warn!("{text}");
                 node.record_trouble("users restored", text.to_owned());
             }

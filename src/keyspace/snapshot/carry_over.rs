@@ -48,11 +48,12 @@ fn quoted(bytes: &[u8]) -> String {
 }
 
 impl Users {
-    /// Returns the requests that give the cluster with the users `open` this `default`, and the
-    /// users with a password that it lacks. They have no effect once its `default` has changed.
-    pub(crate) fn requests_to_close(&self, open: &Self) -> Vec<Request> {
+    /// Returns the requests that give the cluster with the users `open` this `default`, and if
+    /// `with_others` is set, the users with a password that it lacks. They have no effect once its
+    /// `default` has changed.
+    pub(crate) fn requests_to_close(&self, open: &Self, with_others: bool) -> Vec<Request> {
         let is_lacking = |(name, user): &(&Bytes, &Arc<User>)| {
-            open.get(name).is_none() && !user.accepts(None, None)
+            with_others && open.get(name).is_none() && !user.accepts(None, None)
         };
         let default = DEFAULT;
         let users = self.stored.iter().filter(is_lacking).chain([(&default, self.default_user())]);
