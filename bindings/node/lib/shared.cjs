@@ -20,6 +20,7 @@ const [ANSWER, FAILURE, MESSAGE, LOST, EVENT, REQUEST, STREAM] = [0, 1, 2, 3, 4,
 const FLUSH_MAX_MS = 5_000;
 /** How long a leave waits for a node that is still starting. A node that runs gets all the time that its hand-over needs. */
 const START_MAX_MS = 5_000;
+const LATE_ANSWER_MS = 1_000;
 /**
  * The most calls of a node that wait for their answers. The addon limits only those that it has not begun. Answers come between turns of
  * the event loop, so one long turn could make any number of calls, each of which holds its promises.
@@ -239,6 +240,8 @@ class Shared {
         () => {},
       );
       await within(START_MAX_MS, started);
+      // After a blocked event loop, the timer fires before the answer is read.
+      if (!hasStarted) await within(LATE_ANSWER_MS, started);
       if (hasStarted) await left;
       endHandOver();
       this.isGone = true;

@@ -128,6 +128,15 @@ impl Voters {
         nodes
     }
 
+    /// Returns the nodes that have refused a copy, for example because it does not fit their memory.
+    fn unwilling(&self) -> BTreeSet<NodeId> {
+        let roster = &self.replica.state.roster;
+        let roles = roster.roles.lock().clone();
+        let all = roster.all.borrow();
+        let refusing = all.iter().filter(|(id, _)| roles.get(id) == Some(&SessionRole::Never));
+        refusing.map(|(_, peer)| peer.node).collect()
+    }
+
     /// Returns this node, and those that have announced a leave by a call or by gossip.
     fn leaving(&self) -> BTreeSet<NodeId> {
         let mut leaving = self.leavers();
@@ -179,12 +188,16 @@ impl Voters {
         let candidates = self.candidates();
         let leaving = self.leaving();
         let links = self.replica.links.transport.links();
+        let fetching = self.tracker.lock().gossip.fetching.clone();
+        let is_successor =
+            |node: &NodeId| candidates.get(node).is_some_and(|it| *it || fetching.contains(node));
+        let unwilling = self.unwilling();
         let mut departure = self.departure.lock();
         let departure = departure.as_mut()?;
         if is_led {
             departure.last_led = Some(Instant::now());
         }
-        for link in links.iter().filter(|it| candidates.get(&it.remote.id) == Some(&true)) {
+        for link in links.iter().filter(|it| is_successor(&it.remote.id)) {
             let first = departure.first_received.entry(link.remote.id);
             if *first.or_insert(link.received_bytes) != link.received_bytes {
                 departure.awaited.insert(link.remote.id);
@@ -192,6 +205,7 @@ impl Voters {
         }
         departure.awaited.retain(|node| {
             !leaving.contains(node)
+                && !unwilling.contains(node)
                 && self.replica.links.peers.may_vote(*node)
                 && !self.has_exited(*node)
         });
