@@ -28,8 +28,17 @@ impl Consensus {
     }
 
     /// Records the machines of the nodes that gossip does not reach.
-    pub(crate) fn set_claimed_machines(&self, machines: BTreeMap<NodeId, u64>) {
-        self.shared.replica.links.peers.set_claimed_machines(machines);
+    pub(crate) fn set_claimed_machines(&self, mut machines: BTreeMap<NodeId, u64>) {
+        let replica = &self.shared.replica;
+        // A full state refuses claims. If a demoted node's machine were forgotten then, the node
+        // would count as a machine of its own, and be promoted again.
+        let nodes: Vec<_> = replica.state.roster.all.borrow().values().map(|it| it.node).collect();
+        for node in nodes {
+            if let Some(known) = replica.links.peers.machine(node) {
+                machines.entry(node).or_insert(known);
+            }
+        }
+        replica.links.peers.set_claimed_machines(machines);
     }
 
     /// Describes a machine or zone with a majority of the votes, if they could be spread.
