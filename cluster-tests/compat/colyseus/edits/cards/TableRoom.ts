@@ -1,3 +1,4 @@
+// The room of the card game, with listeners, timers and captured variables.
 import { EventEmitter } from "node:events";
 import { type Client, Room } from "@colyseus/core";
 import { Dice } from "dice";

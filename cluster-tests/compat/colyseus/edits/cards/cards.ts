@@ -1,3 +1,4 @@
+// The constant lists of the card game.
 export interface Card {
   id: string;
   worth: number;

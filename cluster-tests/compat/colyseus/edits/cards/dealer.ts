@@ -1,3 +1,4 @@
+// A class of the card game with a private field.
 export class Dealer {
   #tips = 0;
   dealt = 0;

@@ -1,3 +1,4 @@
+// The functions and the shared emitter of the card game.
 import { EventEmitter } from "node:events";
 
 export const HOUR = 3_600_000;

@@ -1,3 +1,4 @@
+// The schema of the card game.
 import { ArraySchema, Schema, type } from "@colyseus/schema";
 
 export class TableState extends Schema {

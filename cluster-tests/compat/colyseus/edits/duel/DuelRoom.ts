@@ -1,3 +1,4 @@
+// The room of the duel, a game that is small enough to move when it is minified.
 import { Room } from "@colyseus/core";
 import { BOW, Knight, SLING, Thief } from "./gear.js";
 

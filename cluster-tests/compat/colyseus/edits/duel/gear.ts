@@ -1,3 +1,4 @@
+// The constants and classes of the duel.
 export const BOW = { reach: 30 };
 export const SLING = { reach: 12 };
 

@@ -1,3 +1,4 @@
+// The room of the dungeon, with records, class instances, enums and timers.
 import { type Client, Room } from "@colyseus/core";
 import { BALANCE, HOUR, REWARD } from "./config.js";
 import { Backpack, DAGGER, POTIONS, SWORD } from "./items.js";

@@ -1,3 +1,4 @@
+// The items of the dungeon.
 export interface Weapon {
   name: string;
   damage: number;

@@ -1,3 +1,4 @@
+// The enums of the dungeon.
 export enum Element {
   Fire,
   Ice,

@@ -1,3 +1,4 @@
+// The schema of the dungeon.
 import { MapSchema, Schema, type } from "@colyseus/schema";
 
 export class Hero extends Schema {

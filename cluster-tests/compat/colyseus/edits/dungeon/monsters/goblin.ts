@@ -1,3 +1,4 @@
+// The goblin of the dungeon.
 import { Monster } from "./monster.js";
 
 const stats = { kind: "goblin", bite: 3 };

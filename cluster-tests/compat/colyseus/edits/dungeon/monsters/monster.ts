@@ -1,3 +1,4 @@
+// The parent class of all monsters.
 import { Stance } from "../kinds.js";
 
 export interface Stats {

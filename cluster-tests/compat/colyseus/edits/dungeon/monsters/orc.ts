@@ -1,3 +1,4 @@
+// The orc of the dungeon.
 import { Monster } from "./monster.js";
 
 const stats = { kind: "orc", bite: 8 };
