@@ -23,8 +23,8 @@ class Saver {
   static #isPolling = false;
   /** How many processes in a row have failed with this room. */
   failures = 0;
-  /** How many saves in a row have taken longer than a frame. */
-  slowSaves = 0;
+  /** By how much the last saves in a row have exceeded a frame. @type {number | undefined} */
+  overrunMs;
   /** Why the last save failed. @type {unknown} */
   error;
   /** @type {Promise<boolean> | undefined} */

@@ -17,7 +17,8 @@ const SHORT_MS = 1_000;
 const LONG_MS = 5_000;
 const HOOK_PAUSED_MS = 50;
 const FRAME_MS = 1_000 / 60;
-const SLOW_SAVES = 3;
+/** Slow saves in a row are warned of when they have exceeded their frames by this much in total. */
+const OVERRUN_MAX_MS = 100;
 const SETTINGS = /** @type {const} */ (["patchRate", "seatReservationTimeout", "maxMessagesPerSecond"]);
 const SPLIT = "Split that code into methods, and call them with after() or every()";
 
@@ -45,9 +46,11 @@ function workOf({ activity, seats, hasHooks }) {
 
 /** Warns of a type of room whose saves block the event loop for more than a frame. @param {Match} match @param {number} ms @param {import("./graph/writer.cjs").Writer} writer */
 function noteDuration({ room, saver }, ms, writer) {
-  // One slow save may be due to a garbage collection, or to code that is not compiled yet.
-  saver.slowSaves = ms > FRAME_MS ? saver.slowSaves + 1 : 0;
-  if (saver.slowSaves !== SLOW_SAVES) return;
+  // The first save runs code that is not compiled yet, and a later one may meet a garbage collection.
+  const overrunMs = Math.min(ms - FRAME_MS, OVERRUN_MAX_MS / 2);
+  saver.overrunMs = saver.overrunMs !== undefined && overrunMs > 0 ? saver.overrunMs + overrunMs : 0;
+  if (saver.overrunMs < OVERRUN_MAX_MS) return;
+  saver.overrunMs = -Infinity;
   const [field, count] = writer.largestField();
   warnOnce(
     `a save of the room '${room.roomName}' blocks the event loop for ${Math.round(ms)} ms. Its largest field is ${field}, with ${count} objects. Name what onCreate makes anew in 'leaveOut', or save less with onCacheRoom and onRestoreRoom`,
