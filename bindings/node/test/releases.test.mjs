@@ -253,6 +253,11 @@ const misfits = {
 for (const [title, source] of Object.entries(misfits)) stays(title, /this release/, ...source);
 
 const fitting = {
+  "a tuned fraction": [``, `play() { this.balls ??= [{ bounce: «0.6|0.8» }, { bounce: 0.1 }]; } ask() { return 1; }`],
+  "a new class whose fields an edited method sets": [
+    `«|class Note {}»`,
+    `«|notes = [];» play() { «|const note = new Note(); note.text = "a"; this.notes.push(note);» } ask() { return «1|this.notes.at(-1).text»; }`,
+  ],
   "shorthand method of module object": [
     `const rules = { damage(foe) { return foe.hp - 1; } }`,
     `foe = { hp: 3 }; play() { this.foe.hp = rules.damage(this.foe); } ask() { return this.foe.hp; }`,

@@ -39,7 +39,9 @@ function constantOf(home, expression) {
   if (node.type === "Literal") {
     // TypeScript and esbuild leave the name of the member behind it.
     const label = /^\S+ \/\* ([\w$.]+) \*\//.exec(home.syntax.textOf(node, node.end + 100))?.[1] ?? "";
-    return ["number", "string"].includes(typeof node.value) ? { code: codeOf(node.value), label } : undefined;
+    return Number.isInteger(node.value) || typeof node.value === "string"
+      ? { code: codeOf(node.value), label }
+      : undefined;
   }
   const { value, name = "" } = home.resolve(node) ?? {};
   if (typeof value !== "string" && !Number.isInteger(value)) return undefined;
@@ -171,8 +173,8 @@ function changedCodes(before, after) {
   const codes = new Set(before.filter(isCode).map(([, code]) => code));
   for (const code of refuted) if (!codes.has(code)) refuted.delete(code);
   const isSameOrder = String([...old]) === String([...kept]);
-  return (/** @type {unknown} */ code) => {
-    if (typeof code !== "number" || refuted.has(code) || confirmed.has(code)) return refuted.has(code);
+  return (/** @type {any} */ code) => {
+    if (!Number.isInteger(code) || refuted.has(code) || confirmed.has(code)) return refuted.has(code);
     return old.has(code)
       ? codes.has(code) && codes.size > 1 && !isSameOrder && after.length > 0
       : refuted.size > 0 && old.size > 1;

@@ -216,11 +216,13 @@ function checkNewFields(fit) {
       !(isOwn ? fit.before.written.includes(`this.${name}`) : oldWritten.has(name))
     ) {
       const targets = targetsOf(fit, write);
-      if (
-        !(targets.length > 0
+      // If the code names the class, and the room has no instance of it, then nothing lacks the field.
+      const isOfClass = isOwn || valueOf(write.home.syntax, write.object).type === "NewExpression";
+      const hasValue =
+        targets.length > 0
           ? targets.some((one) => one[name] !== undefined)
-          : isOwn || holdings.valuesOf(name).some(({ value }) => value !== undefined))
-      )
+          : isOfClass || holdings.valuesOf(name).some(({ value }) => value !== undefined);
+      if (!hasValue)
         fit.report("missing", name, targets, () => `the new field '${name}' has no value, because ${place} sets it`);
     }
   }
