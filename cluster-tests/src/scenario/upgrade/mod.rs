@@ -165,7 +165,10 @@ impl Fleet {
 
     /// Raises the level, after which most nodes must become light. Then restarts each once more.
     async fn raise_level(&mut self) -> Outcome {
-        self.expect_status("/node/copy", &true.into()).await?;
+        // A fleet of release 0.4.0 has its light nodes already.
+        if self.released_level < 4 {
+            self.expect_status("/node/copy", &true.into()).await?;
+        }
         wait_for("level 4", STEP_TIMEOUT, || async {
             let reply = self.call(1, "QUORATE.UPGRADE").await?;
             ensure(self.level().await? >= 4, || reply.clone())
