@@ -11,8 +11,9 @@ use crate::sim::setup::odds;
 
 /// How long a journal may lag after its disk has room again.
 const RESUME_TIME: Duration = Duration::from_secs(3);
-/// The words by which a node reports that the fleet may have gone back to an older state.
-const ROLLBACK_REPORT: &str = "later writes";
+/// The words by which a node reports that missing journals have set the fleet back. The report of
+/// a lost folder does not count, because it says nothing about a full disk.
+const ROLLBACK_REPORTS: [&str; 2] = ["incomplete copy", "has begun empty"];
 
 /// Returns the plans with their names.
 pub(super) fn named() -> [(&'static str, Plan); 4] {
@@ -87,8 +88,8 @@ impl Fleet {
         checker.is_any_disk_full = self.full_disks.keys().any(|it| self.may_lack_journal(*it));
         let mut problems =
             self.hosts.values().filter_map(|it| it.status()).flat_map(|it| it.problems);
-        checker.is_rollback_reported =
-            checker.is_rollback_reported || problems.any(|it| it.contains(ROLLBACK_REPORT));
+        checker.is_rollback_reported = checker.is_rollback_reported
+            || problems.any(|it| ROLLBACK_REPORTS.iter().any(|words| it.contains(words)));
     }
 
     /// Passes the files in which merges have saved their conflicts to the checker.
