@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout};
 use super::append_stream::{AppendResult, AppendStream, unreachable};
 use super::links::Links;
 use super::outbox::Outbox;
-use super::raft::{Types, Vote};
+use super::raft::{LogId, Types, Vote};
 use super::snapshots::SnapshotData;
 use super::state::State;
 use super::wire::{Answer, Call, SnapshotDone, SnapshotHeader};
@@ -32,6 +32,8 @@ use crate::transport::{Class, Peer};
 
 /// How late a heartbeat may be acknowledged, in heartbeat intervals.
 const LATE_HEARTBEATS_MAX: u32 = 10;
+/// Entries up to this size fit into QUIC's first flight, so asking first would save no time.
+const BLIND_SEND_BYTES_MAX: usize = 8 * 1024;
 
 type RpcError = RPCError<Types>;
 
@@ -90,6 +92,28 @@ impl Client {
     async fn call(&self, call: &Call, deadline: Duration) -> Result<Answer, RpcError> {
         let answer = self.links.call(&self.peer(), call, deadline).await;
         answer.map_err(|error| unreachable(&error))
+    }
+
+    /// Returns the last log id of a large `request`, if the follower has that entry already.
+    ///
+    /// A new leader finds the end of each follower's log by a binary search, and the engine puts
+    /// megabytes of entries into every step. Nothing commits until the search ends, which would take
+    /// many seconds on a slow link. An empty request that follows the last entry asks the same
+    /// question: by Raft's log matching, a follower that accepts it has all earlier entries too.
+    async fn already_replicated(
+        &self,
+        request: &AppendEntriesRequest<Types>,
+        heartbeat: Duration,
+    ) -> Option<LogId> {
+        let last = request.entries.last()?.log_id;
+        if codec::size_of(&request.entries) <= BLIND_SEND_BYTES_MAX {
+            return None;
+        }
+        let probe =
+            AppendEntriesRequest { prev_log_id: Some(last), entries: Vec::new(), ..*request };
+        self.links.record_sent_commit(&probe);
+        let answer = self.call(&Call::Append(probe), heartbeat * LATE_HEARTBEATS_MAX).await;
+        matches!(answer, Ok(Answer::Append(AppendEntriesResponse::Success))).then_some(last)
     }
 
     /// Sends a heartbeat. If the reply is slow, a recent late acknowledgement stands in for it.
@@ -153,6 +177,9 @@ impl RaftNetworkV2<Types> for Client {
             let Some(first) = input.next().await else {
                 return Ok(futures_util::stream::empty().boxed());
             };
+            if let Some(last) = self.already_replicated(&first, option.hard_ttl()).await {
+                return Ok(futures_util::stream::iter([Ok(Ok(Some(last)))]).boxed());
+            }
             let (peer, purpose) = (self.peer(), self.links.purpose(Class::Append));
             let opened = self.links.transport.open(&peer, purpose).await;
             let (sender, receiver, _) = opened.map_err(|error| unreachable(&error))?;

@@ -103,3 +103,24 @@ async fn a_follower_answers_its_write_before_the_leader_knows_and_every_read_see
         assert_eq!(read(reader, "f").await, bulk(&number.to_string()));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_does_not_resend_entries_that_its_follower_has() {
+    let network = MemoryNetwork::new(1);
+    let nodes = group(&network).await;
+    let leader = nodes.iter().find(leads).unwrap();
+    for number in 0..40 {
+        write(leader, &number.to_string(), &"v".repeat(100_000)).await.unwrap();
+    }
+    for node in &nodes {
+        read(node, "f").await;
+    }
+    let followers = Vec::from_iter(nodes.iter().filter(|node| !leads(node)));
+    network.isolate(address_of(leader));
+    let before = network.trace().sent;
+    until("a new leader", || followers.iter().any(leads)).await;
+    write(followers[0], "f", "v").await.unwrap();
+    let sent = network.trace().sent - before;
+    // Half of the log would take more than 1,300 datagrams.
+    assert!(sent < 600, "{sent} datagrams");
+}
