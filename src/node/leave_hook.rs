@@ -5,21 +5,20 @@
 use std::fmt;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 
 use super::Node;
 
 /// Preserves the state when a node leaves. Every method must complete in bounded time.
-#[async_trait]
 pub(crate) trait LeaveHook: fmt::Debug + Send + Sync {
     /// Called while the node still serves and accepts joins. Runs twice if [`Node::hand_over`]
     /// precedes [`Node::leave`]. Returns `true` if this is the last node.
-    async fn before_leave(&self, node: &Node) -> bool;
+    fn before_leave<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, bool>;
 
     /// Called after the hand-over. `is_relieved` is `true` if other nodes have taken over.
-    async fn before_stop(&self, is_relieved: bool);
+    fn before_stop(&self, is_relieved: bool) -> BoxFuture<'_, ()>;
 
-    async fn after_stop(&self, node: &Node);
+    fn after_stop<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, ()>;
 }
 
 impl Node {

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
+use super::async_impl::async_impl;
 use super::budget::RetryBudget;
 use super::colyseus::Calls;
 use super::listeners::{Listeners, Upstream};
@@ -206,7 +206,7 @@ const fn had_no_effect(reply: &Result<Reply, node::Error>) -> bool {
     matches!(reply, Err(node::Error::TryAgain | node::Error::ClusterDown { .. }))
 }
 
-#[async_trait]
+async_impl!(
 impl Presence for ClusterPresence {
     async fn execute(&self, calls: Vec<Asked>) -> Vec<Result<Reply, Error>> {
         self.execute_after(Duration::ZERO, calls).await
@@ -281,3 +281,4 @@ impl Presence for ClusterPresence {
         self.inner.listeners.close();
     }
 }
+);

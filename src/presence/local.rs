@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
+use super::async_impl::async_impl;
 use super::listeners::{Listeners, LocalUpstream};
 use super::local_state::{BlockingOutcome, State};
 use super::request::{ParsedRequest, parse};
@@ -87,7 +87,7 @@ impl Default for LocalPresence {
     }
 }
 
-#[async_trait]
+async_impl!(
 impl Presence for LocalPresence {
     async fn execute(&self, calls: Vec<Asked>) -> Vec<Result<Reply, Error>> {
         calls.iter().map(|call| self.execute_one(call)).collect()
@@ -152,3 +152,4 @@ impl Presence for LocalPresence {
         self.0.listeners.close();
     }
 }
+);

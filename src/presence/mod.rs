@@ -4,6 +4,7 @@
 //! implementations: in-process, on a [`Node`](crate::node::Node), and against a Redis server. All
 //! reply as Redis does, so switching takes one line.
 
+mod async_impl;
 mod budget;
 mod cluster;
 pub mod colyseus;

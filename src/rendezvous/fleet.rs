@@ -12,7 +12,6 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures_util::future::{BoxFuture, OptionFuture};
 
 use super::cluster_dir::ClusterDir;
@@ -169,7 +168,6 @@ impl FleetMachine {
     }
 }
 
-#[async_trait]
 impl Machine for FleetMachine {
     fn attach(&self, node: &Node) {
         if let Err(error) = self.copies.dir.write_address(node.id(), node.address()) {
@@ -203,16 +201,18 @@ impl Machine for FleetMachine {
         self.bootstrap_wait
     }
 
-    async fn admit(&self, node: &Node) {
-        let Some(journal) = self.journal.get() else { return };
-        if !node.consensus().is_durable()
-            && let Err(error) =
-                Registration::register(&self.copies, node, None, Some(Arc::clone(journal)))
-        {
-            tracing::warn!(%error, "this node will not sync its journal when it leaves");
-        }
-        journal.update(node).await;
-        journal.withhold_open_users(node).await;
-        Arc::clone(journal).spawn(node.clone());
+    fn admit<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(journal) = self.journal.get() else { return };
+            if !node.consensus().is_durable()
+                && let Err(error) =
+                    Registration::register(&self.copies, node, None, Some(Arc::clone(journal)))
+            {
+                tracing::warn!(%error, "this node will not sync its journal when it leaves");
+            }
+            journal.update(node).await;
+            journal.withhold_open_users(node).await;
+            Arc::clone(journal).spawn(node.clone());
+        })
     }
 }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use async_trait::async_trait;
 use bytesize::ByteSize;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
@@ -113,7 +113,6 @@ fn is_diverged(copy: &Record, history: &History) -> bool {
     copy.is_stored() && copy.formation() != history.formation && !history.replaces(&copy.history)
 }
 
-#[async_trait]
 impl Recorder for Journal {
     fn record_entry(&self, index: u64, entry: &Entry) {
         let mut inner = self.inner.lock();
@@ -168,32 +167,42 @@ impl Recorder for Journal {
         self.copies.records().into_iter().filter(|it| it.node != self.node).collect()
     }
 
-    async fn scan(&self) -> Vec<Record> {
-        self.copies.scan().await.into_iter().filter(|it| it.node != self.node).collect()
+    fn scan(&self) -> BoxFuture<'_, Vec<Record>> {
+        Box::pin(async move {
+            self.copies.scan().await.into_iter().filter(|it| it.node != self.node).collect()
+        })
     }
 
-    async fn load(&self, copy: &Record, limits: Limits) -> Result<Keyspace, String> {
-        let loaded = self.copies.load(copy, limits).await;
-        loaded.map(|state| state.into_parts().1).map_err(|error| error.to_string())
+    fn load<'a>(
+        &'a self,
+        copy: &'a Record,
+        limits: Limits,
+    ) -> BoxFuture<'a, Result<Keyspace, String>> {
+        Box::pin(async move {
+            let loaded = self.copies.load(copy, limits).await;
+            loaded.map(|state| state.into_parts().1).map_err(|error| error.to_string())
+        })
     }
 
-    async fn adopt(&self, copy: &Record, keyspace: Keyspace) {
-        let (_guard, state) =
-            (self.io_lock.lock().await, Backup::new(copy.position.index, keyspace));
-        let write = async {
-            let mut writer = self.create_writer(&mut self.inner.lock(), copy, state.level())?;
-            let size = self.dir.write_state(writer.name().base(), state.to_chunks()).await?;
-            writer.has_base = true;
-            let mut inner = self.inner.lock();
-            (inner.bytes_max, inner.adopted) = (size.max(ROTATE_SIZE).as_u64(), Some(writer));
-            io::Result::Ok(())
-        };
-        if !self.is_durable
-            && let Err(error) = write.await
-        {
-            // The write is retried once the state is installed.
-            tracing::warn!(%error, "cannot write the journal of the state that this node continues with");
-        }
+    fn adopt<'a>(&'a self, copy: &'a Record, keyspace: Keyspace) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let (_guard, state) =
+                (self.io_lock.lock().await, Backup::new(copy.position.index, keyspace));
+            let write = async {
+                let mut writer = self.create_writer(&mut self.inner.lock(), copy, state.level())?;
+                let size = self.dir.write_state(writer.name().base(), state.to_chunks()).await?;
+                writer.has_base = true;
+                let mut inner = self.inner.lock();
+                (inner.bytes_max, inner.adopted) = (size.max(ROTATE_SIZE).as_u64(), Some(writer));
+                io::Result::Ok(())
+            };
+            if !self.is_durable
+                && let Err(error) = write.await
+            {
+                // The write is retried once the state is installed.
+                tracing::warn!(%error, "cannot write the journal of the state that this node continues with");
+            }
+        })
     }
 }
 

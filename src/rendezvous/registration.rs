@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
@@ -238,63 +238,69 @@ fn has_other_machines(node: &Node) -> bool {
     is_in_fleet(node) && node.consensus().has_other_machines()
 }
 
-#[async_trait]
 impl LeaveHook for Registration {
-    async fn before_leave(&self, node: &Node) -> bool {
-        let mut stage = self.0.stage.lock().await;
-        if !matches!(*stage, Stage::Member) {
-            return matches!(*stage, Stage::Last { startup_lock: Some(_), .. })
-                && !has_other_machines(node);
-        }
-        *stage = self.begin_leave().await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "leaving without checking which processes stay");
-            Stage::Leaving
-        });
-        let is_last = matches!(*stage, Stage::Last { startup_lock: Some(_), .. })
-            && !has_other_machines(node);
-        if is_last {
-            node.wait_until_last(LEAVERS_TIMEOUT).await;
-        }
-        is_last
-    }
-
-    async fn before_stop(&self, is_relieved: bool) {
-        let mut stage = self.0.stage.lock().await;
-        if !matches!(*stage, Stage::Leaving) {
-            return;
-        }
-        *stage = if is_relieved {
-            self.deregister();
-            Stage::Gone
-        } else {
-            self.recheck_last().await.unwrap_or_else(|error| {
-                tracing::warn!(%error, "leaving without checking again which processes stay");
-                Stage::Gone
-            })
-        };
-    }
-
-    async fn after_stop(&self, node: &Node) {
-        let mut stage = self.0.stage.lock().await;
-        let is_relieved = node.consensus().is_relieved();
-        if !matches!(*stage, Stage::Last { .. }) {
-            // The members that stay may all be light, so keep every entry if no replica took over.
-            if let Some(journal) = self
-                .0
-                .journal
-                .as_ref()
-                .filter(|_| !is_relieved && node.has_copy() && has_light_nodes(node))
-                && let Err(error) = journal.close(node).await
-            {
-                node.set_unsaved(Some(format!("the journal is incomplete: {error}")));
+    fn before_leave<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let mut stage = self.0.stage.lock().await;
+            if !matches!(*stage, Stage::Member) {
+                return matches!(*stage, Stage::Last { startup_lock: Some(_), .. })
+                    && !has_other_machines(node);
             }
-            return node.set_unsaved(node.unsaved().filter(|_| !is_relieved));
-        }
-        let folder = self.0.dir.path().display();
-        let failure = self.save(node).await.err();
-        let failure = failure.map(|error| format!("the state is not saved in {folder}: {error}"));
-        failure.iter().for_each(|text| tracing::error!("{text}"));
-        node.set_unsaved(failure.filter(|_| !(is_relieved && has_other_machines(node))));
-        *stage = Stage::Gone;
+            *stage = self.begin_leave().await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "leaving without checking which processes stay");
+                Stage::Leaving
+            });
+            let is_last = matches!(*stage, Stage::Last { startup_lock: Some(_), .. })
+                && !has_other_machines(node);
+            if is_last {
+                node.wait_until_last(LEAVERS_TIMEOUT).await;
+            }
+            is_last
+        })
+    }
+
+    fn before_stop(&self, is_relieved: bool) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut stage = self.0.stage.lock().await;
+            if !matches!(*stage, Stage::Leaving) {
+                return;
+            }
+            *stage = if is_relieved {
+                self.deregister();
+                Stage::Gone
+            } else {
+                self.recheck_last().await.unwrap_or_else(|error| {
+                    tracing::warn!(%error, "leaving without checking again which processes stay");
+                    Stage::Gone
+                })
+            };
+        })
+    }
+
+    fn after_stop<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let mut stage = self.0.stage.lock().await;
+            let is_relieved = node.consensus().is_relieved();
+            if !matches!(*stage, Stage::Last { .. }) {
+                // The members that stay may all be light, so keep every entry if no replica took over.
+                if let Some(journal) = self
+                    .0
+                    .journal
+                    .as_ref()
+                    .filter(|_| !is_relieved && node.has_copy() && has_light_nodes(node))
+                    && let Err(error) = journal.close(node).await
+                {
+                    node.set_unsaved(Some(format!("the journal is incomplete: {error}")));
+                }
+                return node.set_unsaved(node.unsaved().filter(|_| !is_relieved));
+            }
+            let folder = self.0.dir.path().display();
+            let failure = self.save(node).await.err();
+            let failure =
+                failure.map(|error| format!("the state is not saved in {folder}: {error}"));
+            failure.iter().for_each(|text| tracing::error!("{text}"));
+            node.set_unsaved(failure.filter(|_| !(is_relieved && has_other_machines(node))));
+            *stage = Stage::Gone;
+        })
     }
 }

@@ -3,7 +3,6 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -45,10 +44,9 @@ pub(super) struct HeldCopy {
 }
 
 /// The methods of [`Node`] that the port needs.
-#[async_trait]
 pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
     /// Waits until this node can receive messages from every other node.
-    async fn ready(&self);
+    fn ready(&self) -> BoxFuture<'_, ()>;
 
     fn key_max(&self) -> usize;
 
@@ -67,17 +65,21 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
     /// Registers a port to answer queries from the cluster's other ports.
     fn register_port(&self, _port: Weak<dyn ClientQueryHandler>) {}
 
-    async fn query_other_ports(
-        &self,
-        _asker: &dyn ClientQueryHandler,
-        _words: &[Bytes],
+    fn query_other_ports<'a>(
+        &'a self,
+        _asker: &'a dyn ClientQueryHandler,
+        _words: &'a [Bytes],
         _bytes_max: usize,
-    ) -> Vec<u8> {
-        Vec::new()
+    ) -> BoxFuture<'a, Vec<u8>> {
+        Box::pin(async move { Vec::new() })
     }
 
-    async fn await_copies(&self, _wanted: usize, _stop: BoxFuture<'_, ()>) -> usize {
-        0
+    fn await_copies<'a>(
+        &'a self,
+        _wanted: usize,
+        _stop: BoxFuture<'a, ()>,
+    ) -> BoxFuture<'a, usize> {
+        Box::pin(async move { 0 })
     }
 
     /// Hits, misses and expired keys since the node's start.
@@ -94,25 +96,35 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
 
     fn set_notify_flags(&self, flags: Flags);
 
-    async fn execute(&self, requests: Vec<Request>) -> Vec<Result<Reply, node::Error>>;
+    fn execute(&self, requests: Vec<Request>) -> BoxFuture<'_, Vec<Result<Reply, node::Error>>>;
 
     /// Rewrites `reply` as a success if the same library change was just made through another node.
-    async fn acknowledge_function(&self, _command: &FunctionCommand, _reply: &mut Reply) {}
+    fn acknowledge_function<'a>(
+        &'a self,
+        _command: &'a FunctionCommand,
+        _reply: &'a mut Reply,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {})
+    }
 
     /// Returns the seconds since any node last accessed each `(database, key)`.
-    async fn idle_times(&self, _keys: &[(u8, Bytes)]) -> Vec<Option<i64>> {
-        Vec::new()
+    fn idle_times<'a>(&'a self, _keys: &'a [(u8, Bytes)]) -> BoxFuture<'a, Vec<Option<i64>>> {
+        Box::pin(async move { Vec::new() })
     }
 
     /// Kills the running Lua script. Returns `false` if there is none.
-    async fn kill_script(&self) -> bool {
-        false
+    fn kill_script(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move { false })
     }
 
-    async fn watch(&self, database: u8, keys: &[Bytes]) -> Result<u64, node::Error>;
+    fn watch<'a>(
+        &'a self,
+        database: u8,
+        keys: &'a [Bytes],
+    ) -> BoxFuture<'a, Result<u64, node::Error>>;
 
     /// Returns the Unix time against which absolute deadlines are measured.
-    async fn unix_time(&self) -> Timestamp;
+    fn unix_time(&self) -> BoxFuture<'_, Timestamp>;
 
     fn publish(
         &self,
@@ -121,12 +133,12 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
         payload: Bytes,
     ) -> Result<BoxFuture<'static, u64>, pubsub::Error>;
 
-    async fn request(
+    fn request(
         &self,
         channel: Bytes,
         payload: Bytes,
         timeout: Duration,
-    ) -> Result<Bytes, RequestError>;
+    ) -> BoxFuture<'_, Result<Bytes, RequestError>>;
 
     /// Batched [`Backend::publish`]. Returns receiver counts for each run of accepted messages, and
     /// an error for each refused message.
@@ -143,8 +155,8 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
     }
 
     /// How many subscriptions each message would reach.
-    async fn receivers(&self, _drafts: &[Draft]) -> Vec<u64> {
-        Vec::new()
+    fn receivers<'a>(&'a self, _drafts: &'a [Draft]) -> BoxFuture<'a, Vec<u64>> {
+        Box::pin(async move { Vec::new() })
     }
 
     fn subscriber(&self, limits: QueueLimits) -> Subscriber;
@@ -152,11 +164,11 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
     /// Returns the queue sizes and losses of this node's subscribers.
     fn subscribers(&self) -> SubscribersReport;
 
-    async fn channels(&self, kind: Kind, pattern: Option<Bytes>) -> Vec<Bytes>;
+    fn channels(&self, kind: Kind, pattern: Option<Bytes>) -> BoxFuture<'_, Vec<Bytes>>;
 
-    async fn subscriber_counts(&self, kind: Kind, channels: Vec<Bytes>) -> Vec<u64>;
+    fn subscriber_counts(&self, kind: Kind, channels: Vec<Bytes>) -> BoxFuture<'_, Vec<u64>>;
 
-    async fn pattern_count(&self) -> u64;
+    fn pattern_count(&self) -> BoxFuture<'_, u64>;
 
     fn node_info(&self) -> NodeInfo;
 
@@ -168,8 +180,8 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
     }
 
     /// Like [`Backend::hold_copy`], but a light node takes a copy. Fails with a client's error text.
-    async fn require_copy(&self) -> Result<HeldCopy, String> {
-        Ok(HeldCopy::default())
+    fn require_copy(&self) -> BoxFuture<'_, Result<HeldCopy, String>> {
+        Box::pin(async move { Ok(HeldCopy::default()) })
     }
 
     /// The state as this node has applied it. The caller must hold the copy.
@@ -181,7 +193,8 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
     fn dumps(&self) -> Arc<Dumps>;
 
     /// Streams an RDB file with the function libraries and, if `has_keys`, the keys.
-    async fn rdb_file(&self, has_keys: bool) -> Result<mpsc::Receiver<Bytes>, node::Error>;
+    fn rdb_file(&self, has_keys: bool)
+    -> BoxFuture<'_, Result<mpsc::Receiver<Bytes>, node::Error>>;
 
     fn usage(&self) -> Usage;
 
@@ -199,10 +212,9 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
     fn trackers(&self) -> &Trackers;
 }
 
-#[async_trait]
 impl Backend for Node {
-    async fn ready(&self) {
-        self.ready().await;
+    fn ready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.ready())
     }
 
     fn key_max(&self) -> usize {
@@ -225,17 +237,17 @@ impl Backend for Node {
         self.add_query_handler(port);
     }
 
-    async fn query_other_ports(
-        &self,
-        asker: &dyn ClientQueryHandler,
-        words: &[Bytes],
+    fn query_other_ports<'a>(
+        &'a self,
+        asker: &'a dyn ClientQueryHandler,
+        words: &'a [Bytes],
         bytes_max: usize,
-    ) -> Vec<u8> {
-        self.query_other_ports(asker, words, bytes_max).await
+    ) -> BoxFuture<'a, Vec<u8>> {
+        Box::pin(self.query_other_ports(asker, words, bytes_max))
     }
 
-    async fn await_copies(&self, wanted: usize, stop: BoxFuture<'_, ()>) -> usize {
-        self.wait_for_replicas(wanted, stop).await
+    fn await_copies<'a>(&'a self, wanted: usize, stop: BoxFuture<'a, ()>) -> BoxFuture<'a, usize> {
+        Box::pin(self.wait_for_replicas(wanted, stop))
     }
 
     fn key_stats(&self) -> KeyStats {
@@ -254,28 +266,36 @@ impl Backend for Node {
         self.set_notify_flags(flags);
     }
 
-    async fn execute(&self, requests: Vec<Request>) -> Vec<Result<Reply, node::Error>> {
-        self.execute_as_bound(requests).await
+    fn execute(&self, requests: Vec<Request>) -> BoxFuture<'_, Vec<Result<Reply, node::Error>>> {
+        Box::pin(self.execute_as_bound(requests))
     }
 
-    async fn acknowledge_function(&self, command: &FunctionCommand, reply: &mut Reply) {
-        self.acknowledge_function(command, reply).await;
+    fn acknowledge_function<'a>(
+        &'a self,
+        command: &'a FunctionCommand,
+        reply: &'a mut Reply,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(self.acknowledge_function(command, reply))
     }
 
-    async fn idle_times(&self, keys: &[(u8, Bytes)]) -> Vec<Option<i64>> {
-        self.idle_times(keys).await
+    fn idle_times<'a>(&'a self, keys: &'a [(u8, Bytes)]) -> BoxFuture<'a, Vec<Option<i64>>> {
+        Box::pin(self.idle_times(keys))
     }
 
-    async fn kill_script(&self) -> bool {
-        self.kill_script().await
+    fn kill_script(&self) -> BoxFuture<'_, bool> {
+        Box::pin(self.kill_script())
     }
 
-    async fn watch(&self, database: u8, keys: &[Bytes]) -> Result<u64, node::Error> {
-        self.watch(database, keys).await
+    fn watch<'a>(
+        &'a self,
+        database: u8,
+        keys: &'a [Bytes],
+    ) -> BoxFuture<'a, Result<u64, node::Error>> {
+        Box::pin(self.watch(database, keys))
     }
 
-    async fn unix_time(&self) -> Timestamp {
-        self.unix_time().await
+    fn unix_time(&self) -> BoxFuture<'_, Timestamp> {
+        Box::pin(self.unix_time())
     }
 
     fn publish(
@@ -291,13 +311,13 @@ impl Backend for Node {
         self.pubsub().publish_runs(drafts)
     }
 
-    async fn request(
+    fn request(
         &self,
         channel: Bytes,
         payload: Bytes,
         timeout: Duration,
-    ) -> Result<Bytes, RequestError> {
-        self.request(&channel, payload, timeout).await
+    ) -> BoxFuture<'_, Result<Bytes, RequestError>> {
+        Box::pin(async move { self.request(&channel, payload, timeout).await })
     }
 
     fn logs_messages(&self) -> bool {
@@ -308,8 +328,8 @@ impl Backend for Node {
         self.pubsub().check(draft)
     }
 
-    async fn receivers(&self, drafts: &[Draft]) -> Vec<u64> {
-        self.pubsub().receivers(drafts).await
+    fn receivers<'a>(&'a self, drafts: &'a [Draft]) -> BoxFuture<'a, Vec<u64>> {
+        Box::pin(self.pubsub().receivers(drafts))
     }
 
     fn subscriber(&self, limits: QueueLimits) -> Subscriber {
@@ -320,16 +340,16 @@ impl Backend for Node {
         self.pubsub().subscribers_report()
     }
 
-    async fn channels(&self, kind: Kind, pattern: Option<Bytes>) -> Vec<Bytes> {
-        self.channels(kind, pattern).await
+    fn channels(&self, kind: Kind, pattern: Option<Bytes>) -> BoxFuture<'_, Vec<Bytes>> {
+        Box::pin(self.channels(kind, pattern))
     }
 
-    async fn subscriber_counts(&self, kind: Kind, channels: Vec<Bytes>) -> Vec<u64> {
-        self.subscriber_counts(kind, channels).await
+    fn subscriber_counts(&self, kind: Kind, channels: Vec<Bytes>) -> BoxFuture<'_, Vec<u64>> {
+        Box::pin(self.subscriber_counts(kind, channels))
     }
 
-    async fn pattern_count(&self) -> u64 {
-        self.pattern_count().await
+    fn pattern_count(&self) -> BoxFuture<'_, u64> {
+        Box::pin(self.pattern_count())
     }
 
     fn sizes(&self) -> Vec<Size> {
@@ -340,11 +360,13 @@ impl Backend for Node {
         self.consensus().hold_copy().map(|guard| HeldCopy { _guard: Some(guard) })
     }
 
-    async fn require_copy(&self) -> Result<HeldCopy, String> {
-        match self.consensus().require_copy().await {
-            Ok(guard) => Ok(HeldCopy { _guard: Some(guard) }),
-            Err(reason) => Err(format!("ERR this command needs a copy of the state: {reason}")),
-        }
+    fn require_copy(&self) -> BoxFuture<'_, Result<HeldCopy, String>> {
+        Box::pin(async move {
+            match self.consensus().require_copy().await {
+                Ok(guard) => Ok(HeldCopy { _guard: Some(guard) }),
+                Err(reason) => Err(format!("ERR this command needs a copy of the state: {reason}")),
+            }
+        })
     }
 
     fn snapshot(&self) -> Snapshot {
@@ -359,8 +381,13 @@ impl Backend for Node {
         self.dumps()
     }
 
-    async fn rdb_file(&self, has_keys: bool) -> Result<mpsc::Receiver<Bytes>, node::Error> {
-        if has_keys { self.backup_for_redis().await } else { self.libraries_for_redis().await }
+    fn rdb_file(
+        &self,
+        has_keys: bool,
+    ) -> BoxFuture<'_, Result<mpsc::Receiver<Bytes>, node::Error>> {
+        Box::pin(async move {
+            if has_keys { self.backup_for_redis().await } else { self.libraries_for_redis().await }
+        })
     }
 
     fn usage(&self) -> Usage {

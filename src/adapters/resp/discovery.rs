@@ -8,8 +8,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
@@ -28,7 +28,6 @@ const NAME_BYTES_MAX: usize = 256;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The methods of [`Node`] that discovery needs.
-#[async_trait]
 pub(super) trait Discovery: Sync {
     /// Returns the IP address at which other nodes reach this one.
     fn cluster_ip(&self) -> IpAddr;
@@ -36,23 +35,31 @@ pub(super) trait Discovery: Sync {
     /// Returns how long a node may be silent before it is considered dead.
     fn session_timeout(&self) -> Duration;
 
-    async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>);
+    fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) -> BoxFuture<'_, ()>;
 
-    async fn advertise_redis_access(&self, _host: Option<&str>, _needs_tls: bool) {}
+    fn advertise_redis_access<'a>(
+        &'a self,
+        _host: Option<&'a str>,
+        _needs_tls: bool,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {})
+    }
 
     fn redis_host(&self, _node: NodeId) -> Option<String> {
         None
     }
 
-    async fn all_redis_endpoints(&self) -> Vec<RedisEndpoint>;
+    fn all_redis_endpoints(&self) -> BoxFuture<'_, Vec<RedisEndpoint>>;
 
-    async fn redis_endpoints_other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint>;
+    fn redis_endpoints_other_than<'a>(
+        &'a self,
+        known: &'a [RedisEndpoint],
+    ) -> BoxFuture<'a, Vec<RedisEndpoint>>;
 
     /// Publishes a message to local subscribers only.
     fn announce(&self, channel: &[u8], payload: Bytes);
 }
 
-#[async_trait]
 impl Discovery for Node {
     fn cluster_ip(&self) -> IpAddr {
         self.address().ip()
@@ -62,24 +69,31 @@ impl Discovery for Node {
         self.settings().duration(crate::command::settings::Setting::SessionTimeout)
     }
 
-    async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) {
-        self.advertise_redis_endpoint(address).await;
+    fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) -> BoxFuture<'_, ()> {
+        Box::pin(self.advertise_redis_endpoint(address))
     }
 
-    async fn advertise_redis_access(&self, host: Option<&str>, needs_tls: bool) {
-        self.advertise_redis_access(host, needs_tls).await;
+    fn advertise_redis_access<'a>(
+        &'a self,
+        host: Option<&'a str>,
+        needs_tls: bool,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(self.advertise_redis_access(host, needs_tls))
     }
 
     fn redis_host(&self, node: NodeId) -> Option<String> {
         self.redis_host(node)
     }
 
-    async fn all_redis_endpoints(&self) -> Vec<RedisEndpoint> {
-        self.all_redis_endpoints().await
+    fn all_redis_endpoints(&self) -> BoxFuture<'_, Vec<RedisEndpoint>> {
+        Box::pin(self.all_redis_endpoints())
     }
 
-    async fn redis_endpoints_other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint> {
-        self.redis_endpoints_other_than(known).await
+    fn redis_endpoints_other_than<'a>(
+        &'a self,
+        known: &'a [RedisEndpoint],
+    ) -> BoxFuture<'a, Vec<RedisEndpoint>> {
+        Box::pin(self.redis_endpoints_other_than(known))
     }
 
     fn announce(&self, channel: &[u8], payload: Bytes) {

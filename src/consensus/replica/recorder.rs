@@ -4,14 +4,13 @@
 
 use std::fmt;
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 
 use super::record::{Position, Record};
 use crate::command::Entry;
 use crate::keyspace::{Keyspace, Limits};
 
 /// Persists the state. The apply task calls the first three methods, so they must be fast.
-#[async_trait]
 pub(crate) trait Recorder: fmt::Debug + Send + Sync {
     /// Records an applied entry. Called with the state locked.
     fn record_entry(&self, index: u64, entry: &Entry);
@@ -31,11 +30,15 @@ pub(crate) trait Recorder: fmt::Debug + Send + Sync {
     fn records(&self) -> Vec<Record>;
 
     /// Like [`Self::records`], but reads each stored copy to its end.
-    async fn scan(&self) -> Vec<Record>;
+    fn scan(&self) -> BoxFuture<'_, Vec<Record>>;
 
     /// Reads a stored copy, with its sessions. An error names the file and the remedy.
-    async fn load(&self, copy: &Record, limits: Limits) -> Result<Keyspace, String>;
+    fn load<'a>(
+        &'a self,
+        copy: &'a Record,
+        limits: Limits,
+    ) -> BoxFuture<'a, Result<Keyspace, String>>;
 
     /// Writes the journal of a copy that is about to be installed.
-    async fn adopt(&self, copy: &Record, keyspace: Keyspace);
+    fn adopt<'a>(&'a self, copy: &'a Record, keyspace: Keyspace) -> BoxFuture<'a, ()>;
 }

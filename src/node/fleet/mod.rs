@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -41,7 +41,6 @@ use crate::transport::{self, Socket};
 const REJOIN_STAY: Duration = Duration::from_secs(2);
 
 /// A fleet node's interface to the other processes and stored state of its machine.
-#[async_trait]
 pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Called before the node's tasks start.
     fn attach(&self, node: &Node);
@@ -59,7 +58,7 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     fn bootstrap_wait(&self) -> Option<Duration>;
 
     /// Called once the node is in sync, before it serves.
-    async fn admit(&self, node: &Node);
+    fn admit<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, ()>;
 }
 
 #[derive(Debug)]

@@ -8,7 +8,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use serde_json::{Map, Value};
 use tokio::time::Instant;
@@ -21,6 +20,7 @@ use crate::command::{
     self, BoundCommand, Command, HashCommand, KeyCommand, Operation, Reply, Request,
 };
 use crate::node::{self, Node};
+use crate::presence::async_impl::async_impl;
 use crate::presence::budget::RetryBudget;
 use crate::presence::{self, Config};
 use crate::pubsub::Kind;
@@ -288,7 +288,7 @@ impl ClusterDriver {
     }
 }
 
-#[async_trait]
+async_impl!(
 impl Driver for ClusterDriver {
     async fn has(&self, room_id: &str) -> Result<bool, Error> {
         let budget = &mut self.new_budget();
@@ -421,6 +421,7 @@ impl Driver for ClusterDriver {
         self.order.settled().await;
     }
 }
+);
 
 const fn key() -> Bytes {
     Bytes::from_static(ROOMS_KEY.as_bytes())

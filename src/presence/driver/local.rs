@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use indexmap::IndexMap;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
 use super::{Conditions, Driver, Error, Row, Sort};
+use crate::presence::async_impl::async_impl;
 
 /// An in-memory driver for a single process. Clones are cheap and share the table.
 #[derive(Clone, Debug, Default)]
@@ -18,7 +18,7 @@ pub struct LocalDriver {
     rows: Arc<Mutex<IndexMap<String, Row>>>,
 }
 
-#[async_trait]
+async_impl!(
 impl Driver for LocalDriver {
     async fn has(&self, room_id: &str) -> Result<bool, Error> {
         Ok(self.rows.lock().contains_key(room_id))
@@ -96,3 +96,4 @@ impl Driver for LocalDriver {
 
     async fn shutdown(&self) {}
 }
+);

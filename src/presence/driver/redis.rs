@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
 use super::{Conditions, Driver, Error, ROOMS_KEY, Row, Sort};
 use crate::command::Reply;
+use crate::presence::async_impl::async_impl;
 use crate::presence::{self, Presence};
 
 /// Maximum number of rooms per HMGET or HDEL.
@@ -68,7 +68,7 @@ impl RedisDriver {
     }
 }
 
-#[async_trait]
+async_impl!(
 impl Driver for RedisDriver {
     async fn has(&self, room_id: &str) -> Result<bool, Error> {
         Ok(self.count("HEXISTS", [word(room_id)].into_iter()).await? > 0)
@@ -165,6 +165,7 @@ impl Driver for RedisDriver {
         self.presence.shutdown().await;
     }
 }
+);
 
 fn word(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())

@@ -12,13 +12,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 
 pub use self::config::RedisConfig;
 use self::link::Link;
 use self::pubsub_link::PubSubLink;
 use self::value::Outcome;
+use super::async_impl::async_impl;
 use super::budget::RetryBudget;
 use super::listeners::Listeners;
 use super::request::is_idempotent;
@@ -133,7 +133,7 @@ impl RedisPresence {
     }
 }
 
-#[async_trait]
+async_impl!(
 impl Presence for RedisPresence {
     async fn execute(&self, calls: Vec<Asked>) -> Vec<Result<Reply, Error>> {
         self.execute_after(Duration::ZERO, calls).await
@@ -208,3 +208,4 @@ impl Presence for RedisPresence {
         self.0.listeners.close();
     }
 }
+);

@@ -21,7 +21,6 @@ pub(super) struct FakeFleet {
     observed: Mutex<Vec<Serving>>,
 }
 
-#[async_trait]
 impl Discovery for FakeNode {
     fn cluster_ip(&self) -> IpAddr {
         IpAddr::from([127, 0, 0, 1])
@@ -31,20 +30,27 @@ impl Discovery for FakeNode {
         Duration::from_secs(2)
     }
 
-    async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) {
-        self.discovery.advertised.send_replace(address);
+    fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.discovery.advertised.send_replace(address);
+        })
     }
 
-    async fn all_redis_endpoints(&self) -> Vec<Serving> {
-        self.discovery.endpoints.borrow().clone()
+    fn all_redis_endpoints(&self) -> BoxFuture<'_, Vec<Serving>> {
+        Box::pin(async move { self.discovery.endpoints.borrow().clone() })
     }
 
-    async fn redis_endpoints_other_than(&self, known: &[Serving]) -> Vec<Serving> {
-        *self.discovery.observed.lock() = known.to_vec();
-        let mut endpoints = self.discovery.endpoints.subscribe();
-        // The sender lives in the node.
-        let changed = endpoints.wait_for(|endpoints| endpoints != known).await;
-        changed.map(|endpoints| endpoints.clone()).unwrap_or_default()
+    fn redis_endpoints_other_than<'a>(
+        &'a self,
+        known: &'a [Serving],
+    ) -> BoxFuture<'a, Vec<Serving>> {
+        Box::pin(async move {
+            *self.discovery.observed.lock() = known.to_vec();
+            let mut endpoints = self.discovery.endpoints.subscribe();
+            // The sender lives in the node.
+            let changed = endpoints.wait_for(|endpoints| endpoints != known).await;
+            changed.map(|endpoints| endpoints.clone()).unwrap_or_default()
+        })
     }
 
     fn announce(&self, channel: &[u8], payload: Bytes) {

@@ -25,7 +25,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -101,9 +100,10 @@ impl FakeNode {
     }
 }
 
-#[async_trait]
 impl Backend for FakeNode {
-    async fn ready(&self) {}
+    fn ready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {})
+    }
 
     fn key_max(&self) -> usize {
         64 * 1024
@@ -125,25 +125,31 @@ impl Backend for FakeNode {
         *self.flags.lock() = flags;
     }
 
-    async fn execute(&self, requests: Vec<Request>) -> Vec<Result<Reply, node::Error>> {
-        let bindings = requests.iter().flat_map(|request| match request {
-            Request::One(operation) => vec![operation.binding],
-            Request::Transaction { operations, .. } => {
-                operations.iter().map(|operation| operation.binding).collect()
+    fn execute(&self, requests: Vec<Request>) -> BoxFuture<'_, Vec<Result<Reply, node::Error>>> {
+        Box::pin(async move {
+            let bindings = requests.iter().flat_map(|request| match request {
+                Request::One(operation) => vec![operation.binding],
+                Request::Transaction { operations, .. } => {
+                    operations.iter().map(|operation| operation.binding).collect()
+                }
+            });
+            self.bindings.lock().extend(bindings);
+            self.batches.lock().push(requests.len());
+            if let Some(error) = self.refusal.lock().clone() {
+                return vec![Err(error); requests.len()];
             }
-        });
-        self.bindings.lock().extend(bindings);
-        self.batches.lock().push(requests.len());
-        if let Some(error) = self.refusal.lock().clone() {
-            return vec![Err(error); requests.len()];
-        }
-        let replies = requests.iter().map(|request| Ok(self.apply(request))).collect();
-        self.changed.notify_waiters();
-        replies
+            let replies = requests.iter().map(|request| Ok(self.apply(request))).collect();
+            self.changed.notify_waiters();
+            replies
+        })
     }
 
-    async fn watch(&self, _database: u8, _keys: &[Bytes]) -> Result<u64, node::Error> {
-        Ok(self.keyspace.lock().revision())
+    fn watch<'a>(
+        &'a self,
+        _database: u8,
+        _keys: &'a [Bytes],
+    ) -> BoxFuture<'a, Result<u64, node::Error>> {
+        Box::pin(async move { Ok(self.keyspace.lock().revision()) })
     }
 
     fn track(&self) -> Tracker {
@@ -158,8 +164,8 @@ impl Backend for FakeNode {
         self.keyspace.lock().usage()
     }
 
-    async fn unix_time(&self) -> Timestamp {
-        Clock::system().now()
+    fn unix_time(&self) -> BoxFuture<'_, Timestamp> {
+        Box::pin(async move { Clock::system().now() })
     }
 
     fn publish(
@@ -175,13 +181,13 @@ impl Backend for FakeNode {
         self.pubsub.publish_runs(drafts)
     }
 
-    async fn request(
+    fn request(
         &self,
         channel: Bytes,
         payload: Bytes,
         timeout: Duration,
-    ) -> Result<Bytes, RequestError> {
-        self.pubsub.request(&channel, payload, timeout).await
+    ) -> BoxFuture<'_, Result<Bytes, RequestError>> {
+        Box::pin(async move { self.pubsub.request(&channel, payload, timeout).await })
     }
 
     fn subscriber(&self, limits: QueueLimits) -> Subscriber {
@@ -192,16 +198,16 @@ impl Backend for FakeNode {
         self.pubsub.subscribers_report()
     }
 
-    async fn channels(&self, kind: Kind, pattern: Option<Bytes>) -> Vec<Bytes> {
-        self.pubsub.channels(kind, pattern).await
+    fn channels(&self, kind: Kind, pattern: Option<Bytes>) -> BoxFuture<'_, Vec<Bytes>> {
+        Box::pin(self.pubsub.channels(kind, pattern))
     }
 
-    async fn subscriber_counts(&self, kind: Kind, channels: Vec<Bytes>) -> Vec<u64> {
-        self.pubsub.subscriber_counts(kind, channels).await
+    fn subscriber_counts(&self, kind: Kind, channels: Vec<Bytes>) -> BoxFuture<'_, Vec<u64>> {
+        Box::pin(self.pubsub.subscriber_counts(kind, channels))
     }
 
-    async fn pattern_count(&self) -> u64 {
-        self.pubsub.pattern_count().await
+    fn pattern_count(&self) -> BoxFuture<'_, u64> {
+        Box::pin(self.pubsub.pattern_count())
     }
 
     fn sizes(&self) -> Vec<Size> {
@@ -220,12 +226,17 @@ impl Backend for FakeNode {
         Arc::clone(&self.dumps.lock())
     }
 
-    async fn rdb_file(&self, _: bool) -> Result<tokio::sync::mpsc::Receiver<Bytes>, node::Error> {
-        let (snapshot, (outbox, chunks)) = (self.snapshot(), tokio::sync::mpsc::channel(1));
-        tokio::task::spawn_blocking(move || {
-            snapshot.redis_file().all(|it| outbox.blocking_send(it).is_ok())
-        });
-        Ok(chunks)
+    fn rdb_file(
+        &self,
+        _: bool,
+    ) -> BoxFuture<'_, Result<tokio::sync::mpsc::Receiver<Bytes>, node::Error>> {
+        Box::pin(async move {
+            let (snapshot, (outbox, chunks)) = (self.snapshot(), tokio::sync::mpsc::channel(1));
+            tokio::task::spawn_blocking(move || {
+                snapshot.redis_file().all(|it| outbox.blocking_send(it).is_ok())
+            });
+            Ok(chunks)
+        })
     }
 
     fn node_info(&self) -> NodeInfo {
@@ -239,70 +250,73 @@ impl Backend for FakeNode {
 }
 
 /// Has only the `default` user; `users.rs` tests ACLs with real nodes.
-#[async_trait]
 impl Accounts for FakeNode {
     fn users(&self) -> watch::Receiver<KnownUsers> {
         watch::channel(KnownUsers { is_current: true, ..KnownUsers::default() }).1
     }
 
-    async fn await_users(&self) -> Result<(), node::Error> {
-        Ok(())
+    fn await_users(&self) -> BoxFuture<'_, Result<(), node::Error>> {
+        Box::pin(async move { Ok(()) })
     }
 
-    async fn confirm_users(&self) -> Result<(), node::Error> {
-        Ok(())
+    fn confirm_users(&self) -> BoxFuture<'_, Result<(), node::Error>> {
+        Box::pin(async move { Ok(()) })
     }
 
-    async fn spread_users(&self) {}
-
-    async fn reread_users(&self) -> Result<Option<UsersFile>, String> {
-        Ok(None)
+    fn spread_users(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {})
     }
 
-    async fn execute_for(
+    fn reread_users(&self) -> BoxFuture<'_, Result<Option<UsersFile>, String>> {
+        Box::pin(async move { Ok(None) })
+    }
+
+    fn execute_for(
         &self,
         _caller: Option<Caller>,
         requests: Vec<Request>,
-    ) -> Vec<Result<Reply, node::Error>> {
-        self.execute(requests).await
+    ) -> BoxFuture<'_, Vec<Result<Reply, node::Error>>> {
+        Box::pin(self.execute(requests))
     }
 
-    async fn wait_for(
+    fn wait_for(
         &self,
         _caller: Option<Caller>,
         operation: Operation,
         mut interrupt: BoxFuture<'static, Interrupt>,
-    ) -> Result<(Reply, Option<Receipt>), node::Error> {
-        struct WaitGuard<'a>(&'a AtomicUsize);
-        impl Drop for WaitGuard<'_> {
-            fn drop(&mut self) {
-                self.0.fetch_sub(1, Ordering::SeqCst);
-            }
-        }
-        self.waits.fetch_add(1, Ordering::SeqCst);
-        let _guard = WaitGuard(&self.waits);
-        let request = Request::One(operation);
-        loop {
-            let changed = self.changed.notified();
-            let reply = self.apply(&request);
-            if !matches!(reply, Reply::Nil | Reply::NilArray) {
-                self.changed.notify_waiters();
-                let wait = WaitId { session: SessionId(1), number: 1 };
-                let receipt = self.receipts.receipt(wait).for_reply(&reply);
-                return Ok((reply, receipt));
-            }
-            tokio::select! {
-                () = changed => {}
-                how = &mut interrupt => {
-                    let unblocked = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
-                    let reply = match how {
-                        Interrupt::Timeout => Reply::NilArray,
-                        Interrupt::Error => CommandError::text(unblocked).into(),
-                    };
-                    return Ok((reply, None));
+    ) -> BoxFuture<'_, Result<(Reply, Option<Receipt>), node::Error>> {
+        Box::pin(async move {
+            struct WaitGuard<'a>(&'a AtomicUsize);
+            impl Drop for WaitGuard<'_> {
+                fn drop(&mut self) {
+                    self.0.fetch_sub(1, Ordering::SeqCst);
                 }
             }
-        }
+            self.waits.fetch_add(1, Ordering::SeqCst);
+            let _guard = WaitGuard(&self.waits);
+            let request = Request::One(operation);
+            loop {
+                let changed = self.changed.notified();
+                let reply = self.apply(&request);
+                if !matches!(reply, Reply::Nil | Reply::NilArray) {
+                    self.changed.notify_waiters();
+                    let wait = WaitId { session: SessionId(1), number: 1 };
+                    let receipt = self.receipts.receipt(wait).for_reply(&reply);
+                    return Ok((reply, receipt));
+                }
+                tokio::select! {
+                    () = changed => {}
+                    how = &mut interrupt => {
+                        let unblocked = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+                        let reply = match how {
+                            Interrupt::Timeout => Reply::NilArray,
+                            Interrupt::Error => CommandError::text(unblocked).into(),
+                        };
+                        return Ok((reply, None));
+                    }
+                }
+            }
+        })
     }
 }
 
