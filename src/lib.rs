@@ -68,6 +68,7 @@ mod rooms;
 pub mod scripts;
 #[doc(hidden)]
 pub mod storage;
+mod task;
 #[cfg(test)]
 mod tidy;
 #[cfg(test)]

@@ -16,6 +16,7 @@ use crate::codec;
 use crate::command::Reply;
 use crate::consensus::Receipt;
 use crate::node::Node;
+use crate::task;
 
 /// Limit on the total size of calls that await a reply.
 const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -233,7 +234,7 @@ async fn run_worker(node: Node, mut queue: mpsc::Receiver<QueuedCall>) {
             }
             run_batch(&node, std::mem::take(&mut batch)).await;
             if queued.job.is_blocking() {
-                tokio::spawn(run_one(node.clone(), queued));
+                task::spawn(run_one(node.clone(), queued));
             } else {
                 run_one(node.clone(), queued).await;
             }

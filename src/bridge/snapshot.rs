@@ -17,6 +17,7 @@ use crate::codec;
 use crate::command::{KeyCommand, Operation};
 use crate::keyspace::Snapshot;
 use crate::rdb::{FileReader, LeftOut};
+use crate::task;
 
 /// The operations of one step, or the reason for skipping some data.
 type Batch = Result<Vec<Operation>, String>;
@@ -48,7 +49,7 @@ pub(super) async fn load(
     let (pieces, incoming) = mpsc::channel(4);
     let (outbox, mut batches) = mpsc::channel(2);
     let incoming = ChannelReader { pieces: incoming, piece: Bytes::new() };
-    let decoder = tokio::task::spawn_blocking(move || decode(incoming, before, &outbox));
+    let decoder = task::spawn_blocking(move || decode(incoming, before, &outbox));
     let write = async move {
         while let Some(batch) = batches.recv().await {
             match batch {

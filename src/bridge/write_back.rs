@@ -20,6 +20,7 @@ use super::shared::{Activity, Shared};
 use crate::command::entry::DATABASES;
 use crate::keyspace::{Change, Keyspace, Snapshot};
 use crate::resp::Value;
+use crate::task;
 use crate::{node, rdb};
 
 /// Bytes to pipeline before reading the replies. A larger key is sent on its own.
@@ -121,7 +122,7 @@ impl WriteBack {
         }
         let (outbox, mut batches) = mpsc::channel(2);
         let (state, retries) = (Arc::clone(&current), self.refusals.due(is_urgent));
-        let encoder = tokio::task::spawn_blocking(move || {
+        let encoder = task::spawn_blocking(move || {
             let retries = retries.into_iter().map(|(database, key)| state.change_of(database, key));
             encode(state.changes(before.as_deref()).chain(retries), server, &outbox);
         });

@@ -24,6 +24,7 @@ use crate::ids::NodeId;
 use crate::keyspace::{self, Keyspace, Limits, Restore, Snapshot};
 use crate::rdb::{self, FileReader, LeftOut};
 use crate::storage::{self, BackupFile, Encoder};
+use crate::task;
 use crate::time::{Timestamp, UnixOffset};
 
 const BUFFERED_CHUNKS: usize = 2;
@@ -220,7 +221,7 @@ impl Consensus {
         self.confirm_read().await?;
         let mut keyspace = self.shared.replica.state.with(Keyspace::fork);
         let (outbox, chunks) = mpsc::channel(BUFFERED_CHUNKS);
-        let _writing = tokio::task::spawn_blocking(move || {
+        let _writing = task::spawn_blocking(move || {
             keyspace.end_all_sessions();
             let snapshot = keyspace.snapshot();
             drop(keyspace);
@@ -336,7 +337,7 @@ impl Consensus {
 
 fn encode(meta: SnapshotMeta, snapshot: Snapshot) -> mpsc::Receiver<Bytes> {
     let (outbox, chunks) = mpsc::channel(BUFFERED_CHUNKS);
-    let _writing = tokio::task::spawn_blocking(move || {
+    let _writing = task::spawn_blocking(move || {
         let (mut encoder, begin) = Encoder::begin(&codec::encode(&meta));
         let mut sent = outbox.blocking_send(begin);
         for chunk in snapshot.chunks() {

@@ -118,6 +118,7 @@ use crate::command::cluster::Capacity;
 use crate::host::Host;
 use crate::ids::{FormationId, NodeId, Placement, SessionId};
 use crate::keyspace::Limits;
+use crate::task;
 use crate::time::{Clock, Timestamp};
 use crate::transport::{Inbound, Transport};
 
@@ -471,7 +472,7 @@ impl Consensus {
         }
         // Spawned, so that a caller that gives up cannot cancel the recovery halfway.
         let shared = Arc::clone(&self.shared);
-        let task = tokio::spawn(async move { manual_recovery::recover(&shared, mode, true).await });
+        let task = task::spawn(async move { manual_recovery::recover(&shared, mode, true).await });
         task.await.map_err(|error| Error::Fatal(error.to_string()))?
     }
 

@@ -27,6 +27,7 @@ use crate::consensus::survival::shared::Survival;
 use crate::consensus::survival::{manual_recovery, reform, resume, split, survey};
 use crate::consensus::users;
 use crate::ids::FormationId;
+use crate::task;
 use crate::transport::{Class, Inbound, serve_calls};
 
 /// Maximum number of concurrent calls from one peer.
@@ -176,7 +177,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
 
 async fn recover(shared: &Arc<Survival>, mode: Option<RecoveryMode>) -> Answer {
     // Spawned, so that a closed stream cannot cancel the recovery halfway.
-    let done = tokio::spawn(manual_recovery::answer(Arc::clone(shared), mode)).await;
+    let done = task::spawn(manual_recovery::answer(Arc::clone(shared), mode)).await;
     done.unwrap_or_else(|error| Answer::Refused { reason: error.to_string() })
 }
 

@@ -43,6 +43,7 @@ use crate::keyspace::Limits;
 use crate::membership::{Facts, Membership, Own};
 use crate::pubsub::PubSub;
 use crate::storage::{self, Disk, RealDisk};
+use crate::task;
 use crate::time::Clock;
 use crate::transport::{Class, Identity, Inbound, Incoming, Socket, Transport};
 
@@ -294,22 +295,22 @@ fn spawn_tasks(node: &Node, incoming: Incoming, backup: Option<Backup>) {
         machine.attach(node);
     }
     super::queries::serve(node);
-    let accept_task = tokio::spawn(accept(node.clone(), incoming));
-    let lifecycle_task = tokio::spawn(lifecycle::run(node.clone(), backup));
-    let event_task = tokio::spawn(events::run(node.clone(), node.consensus().notices()));
-    let tasks = (accept_task, lifecycle_task, event_task, tokio::spawn(notify::run(node.clone())));
-    tokio::spawn(lifecycle::watch_failures(node.clone(), tasks));
-    tokio::spawn(gossip::report_links(node.clone()));
-    tokio::spawn(super::local_claims::run(node.clone()));
-    tokio::spawn(super::drain::run(node.clone()));
-    tokio::spawn(super::tunnels::run(node.clone()));
-    tokio::spawn(overview::serve(node.clone()));
-    tokio::spawn(super::memory::watch(node.clone()));
-    tokio::spawn(super::users::run(node.clone()));
-    tokio::spawn(super::idle_time::run(node.clone()));
-    tokio::spawn(super::ports::run(node.clone()));
-    tokio::spawn(super::fleet::capacity::run(node.clone()));
-    tokio::spawn(super::cache::run(node.clone()));
+    let accept_task = task::spawn(accept(node.clone(), incoming));
+    let lifecycle_task = task::spawn(lifecycle::run(node.clone(), backup));
+    let event_task = task::spawn(events::run(node.clone(), node.consensus().notices()));
+    let tasks = (accept_task, lifecycle_task, event_task, task::spawn(notify::run(node.clone())));
+    task::spawn(lifecycle::watch_failures(node.clone(), tasks));
+    task::spawn(gossip::report_links(node.clone()));
+    task::spawn(super::local_claims::run(node.clone()));
+    task::spawn(super::drain::run(node.clone()));
+    task::spawn(super::tunnels::run(node.clone()));
+    task::spawn(overview::serve(node.clone()));
+    task::spawn(super::memory::watch(node.clone()));
+    task::spawn(super::users::run(node.clone()));
+    task::spawn(super::idle_time::run(node.clone()));
+    task::spawn(super::ports::run(node.clone()));
+    task::spawn(super::fleet::capacity::run(node.clone()));
+    task::spawn(super::cache::run(node.clone()));
     super::operator::start(node);
 }
 
@@ -371,7 +372,7 @@ async fn read_backup(config: &Config) -> Result<Option<Backup>, StartError> {
         return Ok(None);
     };
     let limits = limits(config);
-    let read = tokio::task::spawn_blocking(move || Backup::read(&path, limits)).await;
+    let read = task::spawn_blocking(move || Backup::read(&path, limits)).await;
     Ok(Some(read.map_err(|_| StartError::Consensus(consensus::Error::Stopped))??))
 }
 
@@ -386,7 +387,7 @@ async fn open_store(disk: Option<Arc<dyn Disk>>, new_id: NodeId) -> Result<Store
     if !disk.is_blocking() {
         return Ok(Store::open(disk, new_id)?);
     }
-    let opened = tokio::task::spawn_blocking(move || Store::open(disk, new_id)).await;
+    let opened = task::spawn_blocking(move || Store::open(disk, new_id)).await;
     Ok(opened.map_err(|_| storage::Error::Ended)??)
 }
 
@@ -432,7 +433,7 @@ fn submission_max(config: &Config) -> usize {
 
 async fn accept(node: Node, mut incoming: Incoming) {
     while let Some(inbound) = incoming.accept().await {
-        tokio::spawn(serve(node.clone(), inbound));
+        task::spawn(serve(node.clone(), inbound));
     }
 }
 

@@ -11,6 +11,7 @@ use super::Node;
 use super::lifecycle::Phase;
 use crate::command::{ClusterCommand, Command, Operation, Request};
 use crate::consensus::Tracker;
+use crate::task;
 use crate::time::beat;
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
@@ -25,7 +26,7 @@ impl Node {
     pub(crate) fn track(&self) -> Tracker {
         let (tracker, is_first) = self.consensus().trackers().open();
         if is_first {
-            tokio::spawn(watch_staleness(self.clone()));
+            task::spawn(watch_staleness(self.clone()));
         }
         tracker
     }

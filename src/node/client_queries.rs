@@ -26,6 +26,7 @@ use super::ports::NodesWithClients;
 use crate::codec;
 use crate::consensus::SessionPeers;
 use crate::ids::NodeId;
+use crate::task;
 use crate::tunnel::{self, ByteStream, Listener};
 
 const SERVICE: &[u8] = b"quorate.clients";
@@ -57,7 +58,7 @@ impl Node {
         let mut ports = self.0.ports.query_handlers.0.lock();
         let ports = ports.get_or_insert_with(|| {
             match self.listen(SERVICE) {
-                Ok(listener) => drop(tokio::spawn(accept(self.clone(), listener))),
+                Ok(listener) => drop(task::spawn(accept(self.clone(), listener))),
                 Err(error) => tracing::warn!(%error, "other nodes cannot list this node's clients"),
             }
             Vec::new()
@@ -172,7 +173,7 @@ async fn accept(node: Node, mut listener: Listener) {
         && let Some(stream) = listener.accept().await
     {
         let node = node.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             // Outlast the caller's timeout, so that a truncated reply never looks complete.
             let result = timeout(QUERY_TIMEOUT * 2, serve_query(&node, stream)).await;
             if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {

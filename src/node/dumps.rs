@@ -18,6 +18,7 @@ use super::{Config, Error, Node};
 use crate::ids::NodeId;
 use crate::keyspace::Keyspace;
 use crate::rdb::FileWriter;
+use crate::task;
 use crate::time::{Clock, Timestamp};
 
 #[derive(Debug)]
@@ -167,7 +168,7 @@ impl Node {
         self.confirm(self.consensus().deadline()).await?;
         let snapshot = self.consensus().with_state(Keyspace::snapshot);
         let (sender, chunks) = mpsc::channel(1);
-        let _task = tokio::task::spawn_blocking(move || {
+        let _task = task::spawn_blocking(move || {
             // An error means that the receiver was dropped.
             let _ignored =
                 snapshot.libraries_file().try_for_each(|chunk| sender.blocking_send(chunk));

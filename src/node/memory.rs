@@ -12,6 +12,7 @@ use super::Node;
 use super::lifecycle::Phase;
 use crate::command::settings::Setting;
 use crate::keyspace::{KeySize, Usage};
+use crate::task;
 use crate::time::beat;
 
 /// The warning starts at this share of the limit, and ends below [`CLEAR_PERCENT`].
@@ -46,7 +47,7 @@ impl Node {
 
     async fn warn_of_size(&self, used: u64, limit: u64) {
         let keys = self.consensus().all_keys();
-        let largest = tokio::task::spawn_blocking(move || keys.largest(LOGGED_KEYS_MAX)).await;
+        let largest = task::spawn_blocking(move || keys.largest(LOGGED_KEYS_MAX)).await;
         let percent = used.saturating_mul(100) / limit.max(1);
         let text = format!("the state has {} of {} ({percent} %)", ByteSize(used), ByteSize(limit));
         tracing::warn!(

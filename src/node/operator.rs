@@ -20,6 +20,7 @@ use tokio::time::timeout;
 
 use super::Node;
 use crate::consensus::{KeptState, Recovery, RecoveryMode};
+use crate::task;
 use crate::tunnel::{ByteStream, Listener};
 
 /// The byte-stream service that every node listens on.
@@ -112,7 +113,7 @@ pub(crate) fn recovery_json(recovery: &Recovery) -> Value {
 
 pub(super) fn start(node: &Node) {
     let listener = node.listen(SERVICE).expect("a new node has no services");
-    tokio::spawn(accept(node.clone(), listener));
+    task::spawn(accept(node.clone(), listener));
 }
 
 async fn accept(node: Node, mut listener: Listener) {
@@ -121,7 +122,7 @@ async fn accept(node: Node, mut listener: Listener) {
         && let Some(stream) = listener.accept().await
     {
         let node = node.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             if let Err(error) = serve(&node, stream).await {
                 tracing::debug!(%error, "an operator's command did not get its whole answer");
             }
@@ -196,7 +197,7 @@ pub(super) async fn relay_backup(
 ) -> Result<mpsc::Receiver<Bytes>, String> {
     let mut chunks = backup_at_gateway(node, format).await?;
     let (sender, receiver) = mpsc::channel(1);
-    tokio::spawn(async move {
+    task::spawn(async move {
         while let Ok(permit) = sender.reserve().await
             && let Some(chunk) = chunks.next().await
         {

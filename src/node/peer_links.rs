@@ -17,6 +17,7 @@ use crate::consensus::SessionPeer;
 use crate::ids::SessionId;
 use crate::membership::State;
 use crate::pubsub::Roster;
+use crate::task;
 
 /// Reports this host's dead processes to pub/sub, so it need not wait for their sessions to end.
 pub(super) async fn report_deaths(node: &Node) {
@@ -62,7 +63,7 @@ pub(super) async fn maintain_links(node: Node) {
         {
             is_attaching = true;
             // Spawned, so that this loop keeps unlinking peers whose sessions end meanwhile.
-            tokio::spawn(become_ready(node.clone(), session));
+            task::spawn(become_ready(node.clone(), session));
         }
         if node.phase() == Phase::Leaving && session.is_none() {
             return;
@@ -78,7 +79,7 @@ pub(super) async fn maintain_links(node: Node) {
             // Comes last, so that the roster is current.
             Some(done) = hand_overs.recv() => {
                 let pubsub = node.0.pubsub.clone();
-                tokio::spawn(async move { pubsub.hand_over().map(|()| drop(done)).await });
+                task::spawn(async move { pubsub.hand_over().map(|()| drop(done)).await });
                 Ok(())
             }
         };

@@ -19,6 +19,7 @@ use crate::command::{Command, ListCommand, Operation, Reply, Request};
 use crate::consensus::{self, Consensus, Receipt};
 use crate::ids::WaitId;
 use crate::keyspace::Size;
+use crate::task;
 use crate::time::Timestamp;
 
 /// Maximum bytes of one call's requests per log entry. A larger request is sent alone.
@@ -225,7 +226,7 @@ impl Node {
         let (interrupt_tx, interrupt_rx) = oneshot::channel();
         let consensus = self.consensus().clone();
         // Spawn, so that the replicated wait is ended even if the caller drops this future.
-        let mut task = tokio::spawn(wait(consensus, caller, operation, interrupt_rx));
+        let mut task = task::spawn(wait(consensus, caller, operation, interrupt_rx));
         let mut interrupt = pin!(interrupt);
         let outcome = tokio::select! {
             outcome = &mut task => outcome,

@@ -20,6 +20,7 @@ use crate::command::{Level, Reply};
 use crate::consensus::{self, KnownUsers};
 use crate::ids::FormationId;
 use crate::keyspace::Users;
+use crate::task;
 use crate::time::beat;
 
 /// How often the local copy is confirmed while users are defined.
@@ -113,7 +114,7 @@ impl Node {
 
     pub(crate) async fn reread_users(&self) -> Result<Option<UsersFile>, String> {
         let cluster = self.config().cluster.clone();
-        let read = tokio::task::spawn_blocking(move || cluster.load_users()).await;
+        let read = task::spawn_blocking(move || cluster.load_users()).await;
         let file = read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         *self.0.users_file.lock() = file.clone().map(Arc::new);
         Ok(file)

@@ -20,6 +20,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::ids::NodeId;
 use crate::node::bind::{Bind, BindTo};
 use crate::pubsub::{Error, Kind, PubSub};
+use crate::task;
 
 /// The error that Colyseus itself raises for an unanswered call, so that its usual handling
 /// applies.
@@ -111,7 +112,7 @@ impl Calls {
         let target = Bytes::copy_from_slice(topic);
         let reach = self.pubsub.publish_call(topic, payload, reply.clone())?;
         let (calls, since) = (self.clone(), Instant::now());
-        tokio::spawn(async move {
+        task::spawn(async move {
             let (reach, receiver) = reach.await;
             if reach.is_nobody() {
                 calls.fail(&reply);
@@ -135,7 +136,7 @@ impl Calls {
         }
         state.pending.push_back(call);
         if !std::mem::replace(&mut state.is_watching, true) {
-            tokio::spawn(self.clone().watch());
+            task::spawn(self.clone().watch());
         }
     }
 

@@ -58,6 +58,7 @@ pub use self::subscribers::queue::{Counters, QueueReport};
 pub use self::subscribers::subscriber::{Meter, Subscriber, Subscription};
 pub use self::traffic::Traffic;
 use crate::ids::NodeId;
+use crate::task;
 use crate::transport::{Inbound, Transport};
 
 /// How long [`PubSub::stop`] waits for the peer streams to flush.
@@ -103,8 +104,8 @@ impl PubSub {
         let links = Links { transport, node, generation };
         let inbox = links.transport.datagrams();
         let hub = Arc::new(Hub::new(config, Some(links), positions));
-        tokio::spawn(Arc::clone(&hub).receive(inbox));
-        tokio::spawn(light::switch::run(Arc::clone(&hub)));
+        task::spawn(Arc::clone(&hub).receive(inbox));
+        task::spawn(light::switch::run(Arc::clone(&hub)));
         Self(Arc::new(Handle(hub)))
     }
 
@@ -272,9 +273,9 @@ impl PubSub {
     pub fn handle(&self, inbound: Inbound) {
         let hub = Arc::clone(self.hub());
         if inbound.purpose == light::wire::PURPOSE {
-            tokio::spawn(light::serve::serve(hub, inbound));
+            task::spawn(light::serve::serve(hub, inbound));
         } else {
-            tokio::spawn(peers::server::serve(hub, inbound));
+            task::spawn(peers::server::serve(hub, inbound));
         }
     }
 

@@ -23,6 +23,7 @@ use crate::host::Place;
 use crate::ids::{FormationId, NodeId};
 use crate::keyspace::Limits;
 use crate::storage::{self, BackupFile};
+use crate::task;
 
 /// The index assumed for an unreadable copy. It may be the newest, so it must not be skipped.
 const UNREADABLE_INDEX: u64 = u64::MAX;
@@ -141,7 +142,7 @@ impl StoredCopies {
             );
             let end = match cached {
                 Some(end) => Some(end),
-                None => tokio::task::spawn_blocking(move || copies.last_index(name, length))
+                None => task::spawn_blocking(move || copies.last_index(name, length))
                     .await
                     .ok()
                     .flatten(),
@@ -187,7 +188,7 @@ impl StoredCopies {
             }
             Ok(state)
         };
-        tokio::task::spawn_blocking(read).await.map_err(|error| self.dir.io_error(error.into()))?
+        task::spawn_blocking(read).await.map_err(|error| self.dir.io_error(error.into()))?
     }
 
     /// Calls `visit` for each entry of a journal. Returns the index of its base snapshot.

@@ -24,6 +24,7 @@ use crate::consensus::CopyMode;
 use crate::host::Place;
 use crate::node::config::{NodeConfig, Url};
 use crate::node::{Config, Machine, Node, Parts, copy_variable};
+use crate::task;
 use crate::transport::Socket;
 
 /// Interval between attempts to bind the URL's port.
@@ -65,7 +66,7 @@ pub(super) async fn start(
     folder.attach(&node);
     tracing::info!(fleet = %url, address = %node.address(), "seeking the fleet");
     if has_direct_ports && first.port() != 0 && first != listen {
-        tokio::spawn(take_over_seed_port(node.clone(), first));
+        task::spawn(take_over_seed_port(node.clone(), first));
     }
     Ok(node)
 }
@@ -176,7 +177,7 @@ impl Machine for FleetMachine {
         if !self.copies.keep_state.is_zero() {
             self.journal.get_or_init(|| Journal::new(self.copies.clone(), node));
             let task = persist_wait(node.clone(), self.copies.clone(), self.waited);
-            tokio::spawn(async move {
+            task::spawn(async move {
                 if let Err(error) = task.await {
                     tracing::warn!(%error, "cannot save how long this machine has waited");
                 }

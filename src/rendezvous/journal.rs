@@ -27,6 +27,7 @@ use crate::consensus::{Backup, History, Kind, Position, Record, Recorder, newest
 use crate::ids::NodeId;
 use crate::keyspace::{Keyspace, Limits};
 use crate::node::Node;
+use crate::task;
 
 /// A journal is rotated once its entries exceed both this size and that of its base.
 const ROTATE_SIZE: ByteSize = ByteSize::mib(16);
@@ -226,7 +227,7 @@ impl Journal {
 
     /// Maintains the journal until the node leaves. Entries are still written after that.
     pub(super) fn spawn(self: Arc<Self>, node: Node) {
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::select! {
                 biased;
                 () = node.ends() => {}
@@ -340,7 +341,7 @@ impl Journal {
             writers.iter().try_for_each(|writer| writer.sync(&dir))?;
             if writers.is_empty() { Ok(()) } else { mark.set(&dir, node, Mark::Synced) }
         };
-        tokio::task::spawn_blocking(sync).await?
+        task::spawn_blocking(sync).await?
     }
 
     /// Touches the journal's files, and schedules a rewrite if any was removed.

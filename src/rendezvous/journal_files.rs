@@ -30,6 +30,7 @@ use crate::command::{Entry, Level};
 use crate::consensus::Record;
 use crate::ids::{Branch, FormationId, NodeId};
 use crate::storage::Encoder;
+use crate::task;
 
 /// How many bytes of entries wait in memory for room on the disk.
 const BACKLOG_MAX: u64 = 64 * 1024 * 1024;
@@ -306,7 +307,7 @@ impl ClusterDir {
         for file in files {
             let path = self.path().join(file);
             // Another process may have removed the file. Otherwise the next cleanup retries.
-            let _removed = tokio::task::spawn_blocking(|| fs::remove_file(path)).await;
+            let _removed = task::spawn_blocking(|| fs::remove_file(path)).await;
         }
     }
 

@@ -21,6 +21,7 @@ use crate::host::{Place, Share, Turn};
 use crate::ids::NodeId;
 use crate::keyspace::Keyspace;
 use crate::node::{LeaveHook, Node};
+use crate::task;
 use crate::transport::Secret;
 
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -85,7 +86,7 @@ impl Registration {
         let inner = Inner { dir, locks, node: id, address, secret, journal, stage };
         let registration = Self(Arc::new(inner));
         node.set_leave_hook(registration.clone());
-        tokio::spawn(registration.maintain_files(node.clone()));
+        task::spawn(registration.maintain_files(node.clone()));
         Ok(())
     }
 

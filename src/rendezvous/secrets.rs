@@ -16,6 +16,7 @@ use super::{Error, JOIN_TIMEOUT};
 use crate::host::{Folder, Share, Turn};
 use crate::ids::Label;
 use crate::node::Node;
+use crate::task;
 use crate::transport::Secret;
 
 const LINK_PREFIX: &str = "tag.";
@@ -116,7 +117,7 @@ impl FleetFolder {
             return;
         }
         let node = node.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let mut has_ended = false;
             while !has_ended {
                 has_ended = tokio::time::timeout(REWRITE_INTERVAL, node.ends()).await.is_ok();

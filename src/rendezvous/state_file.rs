@@ -16,6 +16,7 @@ use super::Error;
 use super::cluster_dir::ClusterDir;
 use crate::command::Level;
 use crate::host;
+use crate::task;
 
 pub(super) const STATE_FILE: &str = "state";
 
@@ -40,7 +41,7 @@ impl ClusterDir {
         chunks: mpsc::Receiver<Bytes>,
     ) -> io::Result<ByteSize> {
         let path = self.path().join(name);
-        tokio::task::spawn_blocking(move || write_atomically(&path, chunks, SIZE_MAX)).await?
+        task::spawn_blocking(move || write_atomically(&path, chunks, SIZE_MAX)).await?
     }
 
     /// Returns the path of the saved state if it is younger than `age_max`. Removes an older one.

@@ -11,6 +11,7 @@ use super::tokens::{PathUse, Token, paths};
 const LAYERS: &[(&str, u8)] = &[
     ("ids", 0),
     ("time", 0),
+    ("task", 0),
     ("tier", 0),
     ("codec", 0),
     ("rdb", 0),

@@ -28,6 +28,7 @@ use super::notice::Kind;
 use super::stream::{self, StreamHeader};
 use super::{Class, Config, Error, Inbound, Remote, Shared, hello};
 use crate::ids::NodeId;
+use crate::task;
 
 /// How long duplicates of a dial's first packet are ignored.
 const REPEAT_WINDOW: Duration = Duration::from_millis(100);
@@ -214,7 +215,7 @@ pub(super) async fn run(
         let gate = if shared.links.contains(address) { &known } else { &unknown };
         match gate.try_acquire(address.ip(), &shared.config) {
             Some(slot) => {
-                tokio::spawn(handle_connection(Arc::clone(&shared), incoming, slot, inbox.clone()));
+                task::spawn(handle_connection(Arc::clone(&shared), incoming, slot, inbox.clone()));
                 // Start one handshake per scheduler turn, so a burst cannot delay heartbeats.
                 tokio::task::yield_now().await;
             }
@@ -343,7 +344,7 @@ async fn serve(
                     remote: remote.clone(),
                     inbox: inbox.clone(),
                 };
-                tokio::spawn(acceptor.run(stream, recv));
+                task::spawn(acceptor.run(stream, recv));
             }
             Err(error) => {
                 let address = connection.remote_address();

@@ -24,6 +24,7 @@ use super::frame::{FrameReceiver, FrameSender};
 use super::health::IdleTimer;
 use super::stream::StreamHeader;
 use super::{Error, Inbound, Peer, Purpose, Remote, Shared};
+use crate::task;
 
 /// Maximum framing overhead of a call, in bytes.
 pub(super) const HEADER_LEN: usize = 9;
@@ -135,7 +136,7 @@ fn caller(shared: &Arc<Shared>, key: Key) -> Arc<Caller> {
     });
     callers.insert(key, Arc::clone(&caller));
     drop(callers);
-    tokio::spawn(run(Arc::clone(shared), key, Arc::clone(&caller), inbox));
+    task::spawn(run(Arc::clone(shared), key, Arc::clone(&caller), inbox));
     caller
 }
 

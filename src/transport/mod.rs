@@ -85,6 +85,7 @@ pub use self::send_queues::SendQueues;
 pub use self::send_queues::SendQueues as Lanes;
 use self::stream::StreamHeader;
 use crate::ids::NodeId;
+use crate::task;
 use crate::time::{Clock, Timestamp};
 
 /// Maximum number of streams queued for [`Incoming::accept`] before backpressure applies.
@@ -225,15 +226,11 @@ impl Transport {
             warnings: notice::WarningLimiter::default(),
             certificates: renewal::Certificates::new(credentials, configs, expiry, fingerprint),
         });
-        tokio::spawn(accept::run(Arc::clone(&shared), shared.endpoint.clone(), inbox_tx));
+        task::spawn(accept::run(Arc::clone(&shared), shared.endpoint.clone(), inbox_tx));
         let interval = liveness::check_interval(&shared.config);
-        tokio::spawn(watchdog::watch(
-            Arc::downgrade(&shared),
-            interval,
-            shared.in_mesh.subscribe(),
-        ));
+        task::spawn(watchdog::watch(Arc::downgrade(&shared), interval, shared.in_mesh.subscribe()));
         if shared.certificates.is_reloadable() {
-            tokio::spawn(renewal::watch(Arc::downgrade(&shared), Clock::system()));
+            task::spawn(renewal::watch(Arc::downgrade(&shared), Clock::system()));
         }
         Ok((Self(Arc::new(Handle(shared))), Incoming(inbox)))
     }

@@ -23,6 +23,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::tls_client::{certified_key, explain, parse_pem};
+use crate::task;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -199,7 +200,7 @@ impl TlsServer {
             sleep(POLL_INTERVAL).await;
             let server = Arc::clone(&self);
             // The disk may be slow, so keep the read off the runtime.
-            let read = tokio::task::spawn_blocking(move || PemFiles::read(&server.tls));
+            let read = task::spawn_blocking(move || PemFiles::read(&server.tls));
             let Ok(read) = read.await else { return };
             let latest = read.as_ref().map(PemFiles::digest).map_err(ToString::to_string);
             // Certificate and key are replaced separately, so wait until two reads agree.

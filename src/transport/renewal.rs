@@ -13,6 +13,7 @@ use ring::digest;
 use super::endpoint::QuicConfigs;
 use super::tls::{self, Tls};
 use super::{Credentials, Error, Shared};
+use crate::task;
 use crate::time::{Clock, Timestamp};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -134,9 +135,8 @@ pub(super) async fn watch(shared: Weak<Shared>, clock: Clock) {
         let Some(shared) = shared.upgrade() else { return };
         let state = Arc::clone(&shared);
         // The disk may be slow, so keep the read off the runtime.
-        let latest = tokio::task::spawn_blocking(move || {
-            state.certificates.files.as_ref().and_then(hash_files)
-        });
+        let latest =
+            task::spawn_blocking(move || state.certificates.files.as_ref().and_then(hash_files));
         let latest = latest.await.unwrap_or_default();
         if latest == shared.certificates.current.lock().fingerprint {
             changed = None;

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::{Credentials, Error, Inbound, Parts, Transport, accept, close, endpoint, tls};
+use crate::task;
 
 #[derive(Debug)]
 pub(super) struct SecondPort {
@@ -48,7 +49,7 @@ impl Transport {
         let (endpoint, ..) = endpoint::build(&shared.config, tls, parts, Some(address))?;
         shared.second_port.close("another port");
         *shared.second_port.listener.lock() = Some((endpoint.clone(), address));
-        tokio::spawn(accept::run(Arc::clone(shared), endpoint, inbox));
+        task::spawn(accept::run(Arc::clone(shared), endpoint, inbox));
         Ok(())
     }
 }

@@ -20,6 +20,7 @@ use tokio::sync::mpsc;
 use super::frame::FrameSender;
 use super::stream::StreamHeader;
 use super::{Error, Peer, Purpose, Shared};
+use crate::task;
 
 const QUEUE_MAX: usize = 64;
 const QUEUES_MAX: usize = 4_096;
@@ -63,7 +64,7 @@ impl SendQueues {
         let (queue, queue_rx) = mpsc::channel(QUEUE_MAX);
         let is_queued = queue.try_send(message).is_ok();
         queues.insert(to, queue);
-        tokio::spawn(run(Arc::clone(&self.shared), self.purpose, to, queue_rx));
+        task::spawn(run(Arc::clone(&self.shared), self.purpose, to, queue_rx));
         is_queued
     }
 }

@@ -24,6 +24,7 @@ use tokio::time::timeout;
 use self::link::Link;
 pub use self::stream::ByteStream;
 use crate::ids::{FormationId, GroupId, NodeId};
+use crate::task;
 use crate::transport::{self, Class, Inbound, Peer, Purpose, Transport};
 
 const SERVICE_LEN_MAX: usize = 255;
@@ -145,7 +146,7 @@ impl Tunnels {
         }
         let link = if node == self.transport.identity().node {
             let (near, far) = (self.new_link(node), self.new_link(node));
-            tokio::spawn(link::run_loopback(Arc::clone(&near), far, Arc::clone(&self.services)));
+            task::spawn(link::run_loopback(Arc::clone(&near), far, Arc::clone(&self.services)));
             near
         } else {
             let (group, formation) = (GroupId::default(), FormationId::NONE);
@@ -160,7 +161,7 @@ impl Tunnels {
                 }
             })?;
             let link = self.new_link(node);
-            tokio::spawn(Arc::clone(&link).run(sender, receiver, None));
+            task::spawn(Arc::clone(&link).run(sender, receiver, None));
             link
         };
         *outbound = Arc::downgrade(&link);

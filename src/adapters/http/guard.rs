@@ -15,6 +15,7 @@ use super::page::admission::{WRONG_PASSWORD_DELAY, basic_credentials, challenge}
 use super::token::{self, Token};
 use crate::node::Node;
 use crate::node::config::Password;
+use crate::task;
 
 const NEEDS_PASSWORD: &str = "This needs the password of the HTTP port or the Redis port, or the name and password of a user with all \
     rights. Run quorate as the user who runs the node, or give it --password-file.\n";
@@ -40,7 +41,7 @@ impl Guard {
 
     async fn refusal(self: Arc<Self>) -> Response {
         let mut response = challenge(NEEDS_PASSWORD);
-        let paths = tokio::task::spawn_blocking(move || self.token.publish()).await;
+        let paths = task::spawn_blocking(move || self.token.publish()).await;
         for path in paths.unwrap_or_default() {
             if let Ok(path) = HeaderValue::from_bytes(path.as_bytes()) {
                 response.headers_mut().append(token::HEADER, path);

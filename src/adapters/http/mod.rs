@@ -46,6 +46,7 @@ use self::token::Token;
 use crate::bridge::Bridge;
 use crate::node::Node;
 use crate::node::status::{self, ExtendedStatus, NodeStatus};
+use crate::task;
 use crate::transport::Tls;
 
 /// The status of a node, or of a mock in tests. No method blocks.
@@ -158,7 +159,7 @@ impl Server {
         let recover = recover::router(recover);
         let routes = complete(router(source).merge(recover), address).map_err(bind_error)?;
         let serving = axum::serve(bounded, routes.into_make_service_with_connect_info::<Caller>());
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             tokio::select! {
                 served = serving.into_future() => served,
                 Some(()) = OptionFuture::from(tls_watcher) => Ok(()),

@@ -34,6 +34,7 @@ use crate::consensus::KnownUsers;
 use crate::node;
 use crate::pubsub::{Draft, Error as ListenError, Kind};
 use crate::resp::ProtocolError;
+use crate::task;
 
 /// Pending output above which the client's requests are no longer read.
 pub(super) const OUTPUT_HIGH_WATER: usize = 1024 * 1024;
@@ -564,6 +565,6 @@ async fn parse_owned(
     if words.len() < OFFLOAD_WORDS_MIN {
         return (spec.parse_request(&words), words);
     }
-    let parsed = tokio::task::spawn_blocking(move || (spec.parse_request(&words), words)).await;
+    let parsed = task::spawn_blocking(move || (spec.parse_request(&words), words)).await;
     parsed.unwrap_or_else(|_| (Err(Error::text("ERR the server is stopping")), Vec::new()))
 }

@@ -43,6 +43,7 @@ use crate::consensus::Client;
 use crate::node::bind::Patterns;
 use crate::node::{ClientQueryHandler, Node};
 use crate::resp::Limits;
+use crate::task;
 use crate::time::Clock;
 use crate::time::beat;
 
@@ -266,7 +267,7 @@ impl Server {
         let handler: Arc<dyn ClientQueryHandler> = Arc::<Shared>::clone(&shared);
         shared.backend.register_port(Arc::downgrade(&handler));
         let (stop, stopped) = oneshot::channel();
-        let task = tokio::spawn(serve(listeners, shared, is_announced, stopped));
+        let task = task::spawn(serve(listeners, shared, is_announced, stopped));
         Ok(Self { address, stop: Some(stop), task })
     }
 

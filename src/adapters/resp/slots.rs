@@ -14,6 +14,7 @@ use super::server::Shared;
 use super::time_slice::TimeSlice;
 use crate::command::{Command, DatabaseCommand, Operation, Reply, Request};
 use crate::node::{self, RedisEndpoint};
+use crate::task;
 
 pub(super) const SLOTS: usize = 16_384;
 
@@ -220,8 +221,7 @@ impl Connection {
                 let count = move || state.keys(database).filter(|key| share.contains(key)).count();
                 let stopping =
                     |_| Reply::Error(crate::command::Error::text("ERR the server is stopping"));
-                *reply =
-                    tokio::task::spawn_blocking(count).await.map_or_else(stopping, Reply::count);
+                *reply = task::spawn_blocking(count).await.map_or_else(stopping, Reply::count);
             }
             _ => {}
         }

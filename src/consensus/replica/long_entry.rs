@@ -10,6 +10,8 @@ use std::sync::atomic::AtomicU64;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::task;
+
 /// An entry with this many elements is long: it takes a few milliseconds to apply.
 pub(crate) const LONG_EFFORT: usize = 8192;
 
@@ -43,5 +45,5 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return Ok(work());
     }
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
+    task::spawn_blocking(work).await.map_err(io::Error::other)
 }

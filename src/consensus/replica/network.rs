@@ -28,6 +28,7 @@ use super::state::State;
 use super::wire::{Answer, Call, SnapshotDone, SnapshotHeader};
 use crate::codec;
 use crate::ids::{NodeId, Placement};
+use crate::task;
 use crate::transport::{Class, Peer};
 
 /// How late a heartbeat may be acknowledged, in heartbeat intervals.
@@ -123,7 +124,7 @@ impl Client {
     async fn heartbeat(&self, call: Call, interval: Duration) -> Result<Answer, RpcError> {
         let (links, late_ack) = (Arc::clone(&self.links), Arc::clone(&self.late_ack));
         let (peer, (reply_tx, mut reply)) = (self.peer(), oneshot::channel());
-        tokio::spawn(async move {
+        task::spawn(async move {
             let answer = links.call(&peer, &call, interval * LATE_HEARTBEATS_MAX).await;
             let unread = reply_tx.send(answer);
             let is_late = matches!(unread, Err(Ok(Answer::Append(AppendEntriesResponse::Success))));

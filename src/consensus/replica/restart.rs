@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::engine::Raft;
+use crate::task;
 
 /// Maximum duration of a voter's promise to elect no other leader. Independent of the settings,
 /// which may change while a promise holds.
@@ -58,7 +59,7 @@ impl VoteGate {
         }
         raft.runtime_config().elect(false);
         let until = self.0.lock().closed_until;
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::time::sleep_until(until).await;
             raft.runtime_config().elect(true);
         });

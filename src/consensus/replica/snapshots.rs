@@ -14,6 +14,7 @@ use crate::codec;
 use crate::ids::FormationId;
 use crate::keyspace::{Keyspace, Snapshot};
 use crate::storage::{Disk, Error, SnapshotFile, SnapshotWriter};
+use crate::task;
 
 #[derive(Clone, Debug)]
 pub(crate) enum SnapshotData {
@@ -195,7 +196,7 @@ impl PendingFile {
         if !is_blocking {
             return job();
         }
-        tokio::task::spawn_blocking(job).await.map_err(|_| Error::Ended)?
+        task::spawn_blocking(job).await.map_err(|_| Error::Ended)?
     }
 
     fn finish(self) -> Result<(), Error> {

@@ -14,6 +14,7 @@ use crate::consensus::replica::engine::Phase;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
+use crate::task;
 
 /// Resets the recovery state after this node has started `next`, and notifies the other nodes.
 pub(crate) fn finish_reform(shared: &Arc<Survival>, next: FormationId, origin: String) {
@@ -34,7 +35,7 @@ fn announce(shared: &Arc<Survival>, next: FormationId) {
         let shared = Arc::clone(shared);
         let (node, placement) = (shared.replica.node, shared.replica.placement.clone());
         let call = Call::Reformed { formation: next, node, placement };
-        tokio::spawn(async move {
+        task::spawn(async move {
             let peer = shared.replica.links.peer(other, &target);
             // A node that misses the call learns the formation by gossip.
             let _answer = shared.replica.links.call(&peer, &call, shared.call_timeout()).await;
@@ -57,7 +58,7 @@ pub(crate) fn handle_announcement(
         return Answer::Refused { reason: format!("in formation {current}") };
     }
     let shared = Arc::clone(shared);
-    tokio::spawn(async move {
+    task::spawn(async move {
         follow(&shared, formation).await;
         let member = Candidate { node, placement, formation: Some(formation), is_forming: false };
         formation::step(&shared, &[member], None).await;

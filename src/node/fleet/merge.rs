@@ -24,6 +24,7 @@ use crate::keyspace::Keyspace;
 use crate::keyspace::merge::{Carry, Difference, Item, Scope};
 use crate::membership::Member;
 use crate::node::{Claim, ClaimError, Node};
+use crate::task;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait for the other nodes of the losing cluster to yield.
@@ -43,7 +44,7 @@ pub(super) async fn start(node: &Node, branch: DivergedState) {
     let position = format!("{} {}", branch.formation, branch.applied);
     node.0.membership.put(MERGE_PROGRESS, &format!("{position} open")).await;
     let node = node.clone();
-    tokio::spawn(async move {
+    task::spawn(async move {
         let work = async {
             if wait_for_turn(&node, &branch).await {
                 merge(&node, &branch).await;
@@ -98,7 +99,7 @@ async fn run_blocking<T: Send + 'static>(
     if node.0.fleet.folder.is_none() {
         return Some(work());
     }
-    tokio::task::spawn_blocking(work).await.ok()
+    task::spawn_blocking(work).await.ok()
 }
 
 struct MergeInputs {

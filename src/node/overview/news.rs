@@ -21,6 +21,7 @@ use crate::ids::NodeId;
 use crate::membership::State;
 use crate::node::Node;
 use crate::node::lifecycle::Phase;
+use crate::task;
 
 /// The pause after each delivery, which batches a burst of events.
 const SEND_INTERVAL: Duration = Duration::from_millis(250);
@@ -108,7 +109,7 @@ impl Node {
             && let Ok(json) = serde_json::to_vec(&profile)
         {
             let (node, query) = (self.clone(), Bytes::from([PROFILE_PREFIX, &json].concat()));
-            tokio::spawn(async move {
+            task::spawn(async move {
                 join_all(node.replica_nodes().iter().map(|id| node.query_one(*id, &query))).await;
             });
         }

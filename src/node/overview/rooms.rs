@@ -17,6 +17,7 @@ use super::remote;
 use crate::command::{HashCommand, Operation, Reply, Request};
 use crate::ids::NodeId;
 use crate::node::{Error, Node};
+use crate::task;
 
 const ROOMS_KEY: &[u8] = b"roomcaches";
 /// The hash with one field per Colyseus process, even if the process has no rooms.
@@ -156,7 +157,7 @@ pub(super) async fn search(node: &Node, from: usize, query: String) -> Result<Ro
         rooms.obstacles = obstacles(&hashes.next().unwrap_or_default());
         rooms
     };
-    tokio::task::spawn_blocking(list).await.map_err(|_| Error::Stopped)
+    task::spawn_blocking(list).await.map_err(|_| Error::Stopped)
 }
 
 /// Returns the most frequent reasons. `texts` alternates room ids and reasons.

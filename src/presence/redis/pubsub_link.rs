@@ -21,6 +21,7 @@ use super::super::budget::RetryBudget;
 use super::super::listeners::Upstream;
 use super::config::RedisConfig;
 use crate::pubsub::{PubSub, Subscription as Local};
+use crate::task;
 
 /// The initial and maximum delay between connection attempts.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
@@ -54,7 +55,7 @@ impl PubSubLink {
             connect_timeout: config.connect_timeout,
             reply_timeout: config.reply_timeout,
         };
-        tokio::spawn(task.run());
+        task::spawn(task.run());
         Ok(Self { topics, retry_timeout: config.patience })
     }
 }

@@ -23,6 +23,7 @@ use crate::pubsub::peers::outbox::Outbox;
 use crate::pubsub::peers::peer_stream::FINISH_TIMEOUT;
 use crate::pubsub::peers::wire::{Control, Frame, Question};
 use crate::pubsub::subscribers::table::SubscriberId;
+use crate::task;
 use crate::transport::{FrameReceiver, FrameSender, Inbound};
 
 /// An acknowledgement waits this long for another frame with which it can share a packet.
@@ -250,7 +251,7 @@ impl Server {
             return Ok(());
         }
         let outbox = Arc::clone(&self.outbox);
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::select! {
                 biased;
                 outcome = outcome => finish(&outbox, id, outcome),

@@ -16,6 +16,7 @@ use crate::pubsub::peers::outbox::Outbox;
 use crate::pubsub::peers::peer_stream::FINISH_TIMEOUT;
 use crate::pubsub::peers::server::{BATCH_MAX, return_path_capacity};
 use crate::pubsub::peers::wire::{Control, Frame};
+use crate::task;
 use crate::transport::{FrameReceiver, FrameSender, Peer};
 
 struct Stream {
@@ -46,7 +47,7 @@ impl Hub {
         };
         state.uplink.links.insert(number, link);
         drop(state);
-        tokio::spawn(async move {
+        task::spawn(async move {
             let result = tokio::select! {
                 biased;
                 () = stream.outbox.discarded() => Err(StreamError::Abandoned),

@@ -22,6 +22,7 @@ use super::uplink::{Link, Stage};
 use super::wire::{self, Attachment, Call, Loss, Up};
 use crate::pubsub::STOP_TIMEOUT;
 use crate::pubsub::hub::{Hub, State};
+use crate::task;
 use crate::transport::Peer;
 
 const DRAIN_TIMEOUT: Duration = BARRIER_TIMEOUT.saturating_mul(2);
@@ -147,7 +148,7 @@ impl Hub {
         drop(state);
         for (id, counts) in waits {
             let hub = Arc::clone(self);
-            tokio::spawn(async move {
+            task::spawn(async move {
                 let outcome = counts.outcome().await;
                 hub.state().uplink.finish(id, outcome);
             });

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::super::backend::HeldCopy;
@@ -21,6 +20,7 @@ use crate::command::function::error_quoting;
 use crate::command::script::ScriptName;
 use crate::node::{self, dumps::Permit};
 use crate::rdb::FileWriter;
+use crate::task;
 
 pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::later("save", UNQUEUED, |connection, _| Box::pin(save(connection))),
@@ -123,10 +123,10 @@ async fn begin_dump(
     Some((copy, permit, chunks))
 }
 
-async fn begin_saving(connection: &mut Connection) -> Option<JoinHandle<std::io::Result<()>>> {
+async fn begin_saving(connection: &mut Connection) -> Option<task::Blocking<std::io::Result<()>>> {
     let (_copy, permit, chunks) = begin_dump(connection, true).await?;
     let revision = connection.shared.backend.revision();
-    Some(tokio::task::spawn_blocking(move || permit.save(chunks, revision)))
+    Some(task::spawn_blocking(move || permit.save(chunks, revision)))
 }
 
 async fn save(connection: &mut Connection) {

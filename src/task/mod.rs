@@ -1,0 +1,45 @@
+//! Spawns tasks without compiling the runtime's machinery again for each one.
+//!
+//! Tokio generates about fifty functions for each type of future and each scheduler. These wrappers
+//! erase the type first, at the price of one allocation.
+
+use std::any::Any;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures_util::future::BoxFuture;
+use tokio::task::{JoinError, JoinHandle};
+
+type AnyOutput = Box<dyn Any + Send>;
+
+/// Runs `work` as a new task, like `tokio::spawn`.
+pub(crate) fn spawn<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> JoinHandle<T> {
+    tokio::spawn::<BoxFuture<'static, T>>(Box::pin(work))
+}
+
+/// Runs `work` on a thread that may block, like `tokio::task::spawn_blocking`.
+pub(crate) fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Blocking<T> {
+    let work: Box<dyn FnOnce() -> AnyOutput + Send> = Box::new(|| Box::new(work()));
+    Blocking { handle: tokio::task::spawn_blocking(work), output: PhantomData }
+}
+
+/// The result of [`spawn_blocking`]. The work goes on if this is dropped.
+#[derive(Debug)]
+pub(crate) struct Blocking<T> {
+    handle: JoinHandle<AnyOutput>,
+    output: PhantomData<fn() -> T>,
+}
+
+impl<T: 'static> Future for Blocking<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let result = Pin::new(&mut self.handle).poll(context);
+        result.map_ok(|output| *output.downcast().expect("`spawn_blocking` has boxed a `T`"))
+    }
+}
