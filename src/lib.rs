@@ -56,6 +56,7 @@ pub mod keyspace;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod membership;
 pub mod node;
+mod ordered;
 pub mod presence;
 pub mod pubsub;
 #[doc(hidden)]

@@ -3,7 +3,6 @@
 //! `node/operator.rs` is the server side. The client opens no session and does not gossip, so it
 //! never becomes a voter. A 0.2.0 node sees only a handshake: no byte stream is opened to it.
 
-use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,6 +18,7 @@ use super::target::Target;
 use super::{Failure, plain};
 use crate::membership::resolve_all;
 use crate::node::operator::{OPERATOR_NAME, Request, SERVICE, exchange};
+use crate::ordered::OrdSet;
 use crate::rendezvous::{guest_transport, lookup};
 use crate::transport::{Incoming, Remote, Transport};
 use crate::tunnel::{ByteStream, Tunnels};
@@ -116,7 +116,7 @@ impl Client {
         seeds: Vec<SocketAddr>,
         preference: NodePreference<'_>,
     ) -> Result<Remote, String> {
-        let mut dialled: BTreeSet<_> = seeds.into_iter().collect();
+        let mut dialled: OrdSet<_> = seeds.into_iter().collect();
         let mut in_flight: FuturesUnordered<_> =
             dialled.iter().map(|it| self.status(*it)).collect();
         let (mut answers, mut failures, mut deadline) = (Vec::new(), Vec::new(), None);
@@ -155,7 +155,7 @@ impl Client {
         if let NodePreference::Named(name) = preference
             && !answers.is_empty()
         {
-            let names: BTreeSet<_> = answers.iter().map(|(_, node)| node.name.as_str()).collect();
+            let names: OrdSet<_> = answers.iter().map(|(_, node)| node.name.as_str()).collect();
             let others =
                 if has_light { "; `quorate status --all` lists the light nodes" } else { "" };
             return Err(format!(

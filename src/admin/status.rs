@@ -3,7 +3,6 @@
 //! Depends only on the node's JSON, so it works across versions: a missing field shows as `-`. The
 //! response is bounded in time and size, and terminal control characters are replaced.
 
-use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
@@ -15,6 +14,7 @@ use super::fleet::{NodePreference, is_light};
 use super::target::Environment;
 use super::{Failure, answer, plain};
 use crate::node::operator::Request;
+use crate::ordered::OrdMap;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Above this many light nodes, the table has a row for each host. It is also the most such rows.
@@ -120,15 +120,15 @@ fn format_members(response: &Value, lists_all: bool) -> String {
 }
 
 fn format_hosts(light: &[&Value]) -> String {
-    let mut hosts = BTreeMap::<_, usize>::new();
+    let mut hosts = OrdMap::<_, usize>::new();
     for member in light {
         let text = |key| format_value(member.get(key).filter(|value| *value != ""));
         *hosts.entry(["host", "zone"].map(text)).or_default() += 1;
     }
-    let mut hosts = hosts.into_iter();
+    let mut hosts = hosts.iter();
     let mut rows = vec![["HOST", "ZONE", "LIGHT NODES"].map(str::to_owned)];
     let first = hosts.by_ref().take(LIGHT_ROWS_MAX);
-    rows.extend(first.map(|([host, zone], count)| [host, zone, count.to_string()]));
+    rows.extend(first.map(|([host, zone], count)| [host.clone(), zone.clone(), count.to_string()]));
     if let more @ 1.. = hosts.len() {
         let count: usize = hosts.map(|(_, count)| count).sum();
         rows.push([format!("{more} more"), String::new(), count.to_string()]);

@@ -3,8 +3,6 @@
 //! Handles the initial snapshot and write-back; later `FUNCTION` commands arrive in the replication
 //! stream. Invariant: only libraries that the cluster has deleted are deleted from Redis.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 
 use super::error::Error;
@@ -13,6 +11,7 @@ use super::write_back::refusal;
 use crate::command::Operation;
 use crate::command::function::{FunctionCommand, Library, Policy};
 use crate::keyspace::Libraries;
+use crate::ordered::OrdSet;
 use crate::rdb;
 
 /// Returns operations that replace all libraries with `codes`. Each load fails independently.
@@ -25,7 +24,7 @@ pub(super) fn operations(had_any: bool, codes: Vec<Bytes>) -> impl Iterator<Item
 
 /// The names of the cluster's libraries that Redis may have.
 #[derive(Default)]
-pub(super) struct SentLibraries(BTreeSet<Bytes>);
+pub(super) struct SentLibraries(OrdSet<Bytes>);
 
 impl SentLibraries {
     pub(super) fn of(libraries: &Libraries) -> Self {
@@ -51,7 +50,7 @@ impl SentLibraries {
             match reason.filter(|reason| {
                 !reason.contains("not found") && !reason.contains("unknown command")
             }) {
-                None => drop(self.0.take(&name)),
+                None => drop(self.0.remove(&name)),
                 reason => rejection = reason,
             }
         }

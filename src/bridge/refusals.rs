@@ -2,11 +2,12 @@
 //!
 //! Invariant: `report` returns `Some` whenever Redis may differ from the last state sent to it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
+
+use crate::ordered::OrdMap;
 
 /// Maximum number of rejected keys to track. Beyond it, a full copy is needed.
 pub(super) const KEYS_MAX: usize = 10_000;
@@ -23,7 +24,7 @@ pub(super) type DatabaseKey = (u8, Bytes);
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     /// The rejected keys, with Redis' error replies.
-    keys: BTreeMap<DatabaseKey, String>,
+    keys: OrdMap<DatabaseKey, String>,
     /// The time of the last retry, or of the first rejection.
     last_attempt: Option<Instant>,
     /// The time and cause of a divergence that only a full copy can repair.

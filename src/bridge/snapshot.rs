@@ -3,7 +3,6 @@
 //! A separate thread decodes the file. Invariants: only a few chunks and one value are in memory at
 //! a time; keys missing from the snapshot are deleted only after it was read completely.
 
-use std::collections::BTreeSet;
 use std::io::{self, Read};
 
 use bytes::{Buf, Bytes};
@@ -16,6 +15,7 @@ use super::{key_import, libraries};
 use crate::codec;
 use crate::command::{KeyCommand, Operation};
 use crate::keyspace::Snapshot;
+use crate::ordered::OrdSet;
 use crate::rdb::{FileReader, LeftOut};
 use crate::task;
 
@@ -104,7 +104,7 @@ fn decode(
     to: &mpsc::Sender<Batch>,
 ) -> Result<(), Error> {
     let copy = |(database, key)| (database, Bytes::copy_from_slice(key));
-    let mut stale: BTreeSet<(u8, Bytes)> = before.stored_keys().map(copy).collect();
+    let mut stale: OrdSet<(u8, Bytes)> = before.stored_keys().map(copy).collect();
     let had_libraries = before.libraries.iter().next().is_some();
     // The snapshot would keep every overwritten value alive.
     drop(before);

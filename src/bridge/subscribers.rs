@@ -5,7 +5,6 @@
 //! they receive. Invariant: the n-th connection subscribes to each channel with at least n
 //! subscribers in the cluster.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::error::Error;
 use super::link::{Link, Pipeline, RETRY_DELAY};
 use super::shared::Shared;
+use crate::ordered::OrdSet;
 use crate::pubsub::Kind;
 
 /// Minimum interval between updates. Slow updates lengthen it, up to tenfold.
@@ -37,18 +37,18 @@ pub(super) async fn mirror(shared: Arc<Shared>) -> Infallible {
     }
 }
 
-async fn update(shared: &Shared, links: &mut Vec<(Link, BTreeSet<Bytes>)>) -> Result<(), Error> {
+async fn update(shared: &Shared, links: &mut Vec<(Link, OrdSet<Bytes>)>) -> Result<(), Error> {
     let channels = shared.node.channels(Kind::Channel, None).await;
     let counts = shared.node.subscriber_counts(Kind::Channel, channels.clone()).await;
     let needed = counts.iter().copied().max().unwrap_or(0).min(LINKS_MAX);
     let needed = usize::try_from(needed).unwrap_or(0);
     links.truncate(needed);
     while links.len() < needed {
-        links.push((shared.connect().await?, BTreeSet::new()));
+        links.push((shared.connect().await?, OrdSet::new()));
     }
     for (number, (link, subscribed)) in (1..).zip(links) {
         let wanted = channels.iter().zip(&counts).filter(|(_, count)| **count >= number);
-        let wanted: BTreeSet<_> = wanted.map(|(channel, _)| channel.clone()).collect();
+        let wanted: OrdSet<_> = wanted.map(|(channel, _)| channel.clone()).collect();
         let mut pipeline = Pipeline::default();
         wanted.difference(subscribed).for_each(|channel| pipeline.push(&[b"SUBSCRIBE", channel]));
         subscribed

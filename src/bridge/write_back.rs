@@ -5,7 +5,6 @@
 //! those that the cluster lacks. Invariants: Redis is never flushed; a refused key affects no other
 //! key.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -19,6 +18,7 @@ use super::refusals::{DatabaseKey, KEYS_MAX, Refusals};
 use super::shared::{Activity, Shared};
 use crate::command::entry::DATABASES;
 use crate::keyspace::{Change, Keyspace, Snapshot};
+use crate::ordered::OrdSet;
 use crate::resp::Value;
 use crate::task;
 use crate::{node, rdb};
@@ -57,7 +57,7 @@ enum ProtectedKeys {
     None,
     /// All keys that are in Redis but not in this snapshot; not listed yet.
     NotIn(Arc<Snapshot>),
-    Keys(BTreeSet<DatabaseKey>),
+    Keys(OrdSet<DatabaseKey>),
     /// Too many to list.
     All,
 }
@@ -152,7 +152,7 @@ impl WriteBack {
     async fn list_protected(&mut self, link: &mut Link) -> Result<(), Error> {
         let ProtectedKeys::NotIn(state) = &self.protected else { return Ok(()) };
         let list = async {
-            let mut keys = BTreeSet::new();
+            let mut keys = OrdSet::new();
             for database in nonempty_databases(link).await? {
                 select(link, database).await?;
                 let mut cursor = Some(Bytes::from_static(b"0"));

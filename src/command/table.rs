@@ -4,7 +4,6 @@
 //! arguments. Each row is defined beside its command; the rows of the Redis port's own commands are
 //! in `port.rs`. A row named `config|get` is a subcommand. Invariant: each name occurs once.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{LazyLock, OnceLock};
 
@@ -16,6 +15,7 @@ use super::{
     stream_group, string, unknown_command,
 };
 use super::{conditional, geo, hyperloglog, removal};
+use crate::ordered::{OrdMap, OrdSet};
 use bytes::Bytes;
 
 /// A parser from a command's arguments to a [`Command`].
@@ -161,11 +161,11 @@ const GROUPS: &[&[Spec]] = &[
 /// A row, and whether it has subcommands.
 type Row = (&'static Spec, bool);
 
-fn rows() -> &'static BTreeMap<&'static str, Row> {
-    static ROWS: OnceLock<BTreeMap<&'static str, Row>> = OnceLock::new();
+fn rows() -> &'static OrdMap<&'static str, Row> {
+    static ROWS: OnceLock<OrdMap<&'static str, Row>> = OnceLock::new();
     ROWS.get_or_init(|| {
         let all = || GROUPS.iter().copied().flatten();
-        let containers: BTreeSet<_> =
+        let containers: OrdSet<_> =
             all().filter_map(|spec| spec.name.split_once('|')).map(|(name, _)| name).collect();
         all().map(|spec| (spec.name, (spec, containers.contains(spec.name)))).collect()
     })

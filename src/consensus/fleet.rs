@@ -2,7 +2,6 @@
 //!
 //! Delegates the work to `survival`. Invariant: only bootstrap and probes wait.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,17 +17,18 @@ use super::{
 use crate::codec;
 use crate::host::Evidence;
 use crate::ids::{FormationId, GroupId, NodeId};
+use crate::ordered::{ColdSort, OrdMap};
 use crate::transport::{Class, Peer, Purpose, Transport};
 
 impl Consensus {
     /// Records the traits that each node advertises, including this one.
-    pub(crate) fn set_traits(&self, traits: BTreeMap<NodeId, NodeTraits>) {
+    pub(crate) fn set_traits(&self, traits: OrdMap<NodeId, NodeTraits>) {
         let members = self.shared.requests.members();
         self.shared.replica.links.peers.update_traits(traits, |node| members.contains_key(&node));
     }
 
     /// Records the machines of the nodes that gossip does not reach.
-    pub(crate) fn set_claimed_machines(&self, mut machines: BTreeMap<NodeId, u64>) {
+    pub(crate) fn set_claimed_machines(&self, mut machines: OrdMap<NodeId, u64>) {
         let replica = &self.shared.replica;
         // A full state refuses claims. If a demoted node's machine were forgotten then, the node
         // would count as a machine of its own, and be promoted again.
@@ -57,7 +57,7 @@ impl Consensus {
         let (sessions, peers) = (self.replicas(), &self.shared.replica.links.peers);
         let mut all: Vec<_> =
             sessions.borrow().values().map(|it| peers.distance(it.node)).collect();
-        all.sort_unstable();
+        all.cold_sort();
         all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 

@@ -2,13 +2,13 @@
 //!
 //! Behaves like a lock folder. A node is dead after [`MemoryHost::kill`], a release or a drop.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use super::{Claim, Error, Evidence};
 use crate::ids::{FormationId, NodeId};
+use crate::ordered::OrdMap;
 
 #[derive(Clone, Copy, Debug)]
 struct Process {
@@ -20,11 +20,11 @@ struct Process {
 
 #[derive(Debug, Default)]
 struct Inner {
-    processes: BTreeMap<NodeId, Process>,
+    processes: OrdMap<NodeId, Process>,
     boot: Option<u64>,
     last_generation: u64,
     /// Keyed by the claimed formation.
-    claims: BTreeMap<FormationId, Claim>,
+    claims: OrdMap<FormationId, Claim>,
 }
 
 /// A host that exists in memory only. All clones are the same host.

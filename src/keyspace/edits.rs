@@ -4,7 +4,7 @@
 //! side of a split has created from what the other has deleted. Invariant: the record is local to a
 //! node. It is not in snapshots, and never affects what an entry does.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::records::shards::hash_of;
 use super::{Keyspace, Libraries, Users};
 use crate::command::settings::Setting;
+use crate::ordered::OrdMap;
 
 /// Maximum number of deletions that are remembered for claims, and again for the other items.
 const TOMBSTONES_MAX: usize = 1024;
@@ -60,7 +61,7 @@ pub(super) struct Tombstone {
 pub(super) struct Edits {
     /// The revision of the snapshot that this state was restored from.
     pub(super) known_from: u64,
-    stamps: Arc<BTreeMap<Item, Stamp>>,
+    stamps: Arc<OrdMap<Item, Stamp>>,
     deleted: Arc<VecDeque<Tombstone>>,
     /// Finished claims. Stored separately, as they are frequent and would evict other tombstones.
     finished: Arc<VecDeque<Tombstone>>,

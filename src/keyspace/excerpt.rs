@@ -3,8 +3,6 @@
 //! `bound/stakes.rs` records which bound values an entry touches. Invariant: an excerpt with the
 //! changes of all later entries has the same claims and bound values as a new excerpt.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -13,18 +11,19 @@ use super::records::shards::hash_of;
 use super::{Keyspace, Left, Outcome, Owner, Session, Taken, TakenWhat};
 use crate::codec;
 use crate::ids::{NodeId, SessionId, WaitId};
+use crate::ordered::{OrdMap, OrdSet};
 
 /// The state of one session. Changes do not update `session` and `waits`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Excerpt {
     pub(crate) session: Option<(SessionId, Session)>,
-    pub(crate) waits: BTreeSet<WaitId>,
+    pub(crate) waits: OrdSet<WaitId>,
     /// The epoch of each owned name, and whether its owner is on probation.
-    pub(crate) claims: BTreeMap<Bytes, (u64, bool)>,
+    pub(crate) claims: OrdMap<Bytes, (u64, bool)>,
     /// A lower bound that all future epochs exceed.
     pub(crate) last_epoch: u64,
     /// Includes expired values until the sweep removes them.
-    values: BTreeMap<(Owner, ValuePath), TakenWhat>,
+    values: OrdMap<(Owner, ValuePath), TakenWhat>,
 }
 
 /// The new contents of a part of an [`Excerpt`]. `None` removes the part.
@@ -35,12 +34,12 @@ pub(crate) enum ExcerptChange {
     LastEpoch(u64),
 }
 
-pub(super) type ExcerptChanges = BTreeMap<SessionId, Vec<ExcerptChange>>;
+pub(super) type ExcerptChanges = OrdMap<SessionId, Vec<ExcerptChange>>;
 
 impl Excerpt {
     /// Returns the bound values, in the form of [`Keyspace::bound_by`].
     pub(crate) fn bound(&self) -> Vec<(Owner, Vec<Taken>)> {
-        let mut owners = BTreeMap::<_, Vec<_>>::new();
+        let mut owners = OrdMap::<_, Vec<_>>::new();
         for ((owner, path), what) in &self.values {
             let (database, key, what) = (path.database, path.key.clone(), what.clone());
             owners.entry(*owner).or_default().push(Taken { database, key, what, left: Left::All });
@@ -92,7 +91,7 @@ impl Outcome {
     }
 }
 
-fn update<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
+fn update<K: Ord, V>(map: &mut OrdMap<K, V>, key: K, value: Option<V>) {
     match value {
         Some(value) => map.insert(key, value),
         None => map.remove(&key),
@@ -124,8 +123,8 @@ impl Keyspace {
 
     /// Sets whether the next entry records its changes to excerpts.
     pub(crate) fn track_excerpts(&mut self, is_enabled: bool) {
-        self.bound.touched = is_enabled.then(BTreeSet::new);
-        self.excerpt_changes = is_enabled.then(BTreeMap::new);
+        self.bound.touched = is_enabled.then(OrdSet::new);
+        self.excerpt_changes = is_enabled.then(OrdMap::new);
     }
 
     /// Takes the last entry's changes to the excerpts of open sessions, and ends the tracking.

@@ -5,7 +5,6 @@
 //! recorded when no flag is set. Source:
 //! <https://redis.io/docs/latest/develop/use/keyspace-notifications/>, Redis 7.2.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -14,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{KeyStats, Left, LoggedMessage, Taken, TakenWhat};
 use crate::command::reply::Message;
+use crate::ordered::OrdSet;
 
 /// The enabled events and channels, written as in Redis' `notify-keyspace-events`.
 ///
@@ -345,7 +345,7 @@ impl Notifications {
         if self.flags.0 == 0 {
             return;
         }
-        let mut seen = BTreeSet::new();
+        let mut seen = OrdSet::new();
         for Taken { database, key, what, left } in taken {
             let part = match what {
                 TakenWhat::Key { .. } => What::Delete,
@@ -384,6 +384,8 @@ impl Notifications {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]

@@ -5,7 +5,6 @@
 //! effect only if the user still has that version; a guarded script runs with that user's
 //! permissions.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
@@ -16,6 +15,7 @@ use super::{Effects, Keyspace};
 use crate::command::table::Spec;
 use crate::command::users::{self, Caller, DEFAULT, USERS_MAX, User, UsersChange, UsersFile};
 use crate::command::{ClusterCommand, Command, Error, Operation, Reply, Request};
+use crate::ordered::OrdMap;
 
 /// Maximum length of [`Users::files`].
 const FILES_MAX: usize = 1024;
@@ -25,7 +25,7 @@ static UNCHANGED_DEFAULT: LazyLock<Arc<User>> = LazyLock::new(|| Arc::new(User::
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Users {
     /// Contains `default` only after it has been modified.
-    pub(super) stored: BTreeMap<Bytes, Arc<User>>,
+    pub(super) stored: OrdMap<Bytes, Arc<User>>,
     /// Digests of the users files applied so far, oldest first.
     pub(crate) files: Vec<u64>,
 }
@@ -41,7 +41,7 @@ impl Users {
     }
 
     /// Returns all users, including `default`.
-    pub(crate) fn all(&self) -> BTreeMap<Bytes, Arc<User>> {
+    pub(crate) fn all(&self) -> OrdMap<Bytes, Arc<User>> {
         let mut all = self.stored.clone();
         all.insert(DEFAULT, Arc::clone(self.default_user()));
         all

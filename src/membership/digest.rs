@@ -15,9 +15,10 @@
 //! 0.11.2, `lib.rs`.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
+
+use crate::ordered::OrdSet;
 
 const KIND_OFFSET: usize = 3;
 const DIGEST_OFFSET: usize = 4;
@@ -92,7 +93,7 @@ pub(super) fn is_empty_ack(message: &[u8]) -> bool {
 
 /// Returns the encoded size of the union of two digests, or `None` if either is malformed.
 fn union_len(local: &[u8], other: &[u8]) -> Option<usize> {
-    let known: BTreeSet<&[u8]> = ids(local)?.into_iter().collect();
+    let known: OrdSet<&[u8]> = ids(local)?.into_iter().collect();
     let new = ids(other)?.into_iter().filter(|id| !known.contains(id));
     Some(new.fold(local.len(), |length, id| {
         length.saturating_add(id.len()).saturating_add(VERSIONS_LEN)

@@ -18,7 +18,7 @@ mod seeds;
 mod tests;
 mod view;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -43,6 +43,7 @@ use self::seeds::Seeds;
 pub(crate) use self::seeds::{resolve, resolve_all};
 use self::view::Roster;
 use crate::ids::{FormationId, Label, NodeId};
+use crate::ordered::OrdSet;
 
 /// Maximum length of a fact's key in bytes.
 const KEY_MAX: usize = 64;
@@ -228,9 +229,9 @@ impl Membership {
             }
         }
         // Catch up on what came just too early.
-        let deferred = self.deferred.lock().addresses();
-        let senders = self.recent_senders();
-        deferred.union(&senders).take(view::SMALL_FLEET).for_each(|address| self.contact(*address));
+        let mut early = self.deferred.lock().addresses();
+        early.extend(self.recent_senders());
+        early.iter().take(view::SMALL_FLEET).for_each(|address| self.contact(*address));
         Ok(())
     }
 
@@ -301,12 +302,12 @@ impl Membership {
     }
 
     /// Sets the addresses of the light nodes. A dead member at one of them is not dialled.
-    pub(crate) fn set_light(&self, addresses: BTreeSet<SocketAddr>) {
+    pub(crate) fn set_light(&self, addresses: OrdSet<SocketAddr>) {
         self.signals.filter.lock().light = addresses;
     }
 
     /// Returns the advertised addresses that gossip has come from lately, even while inactive.
-    pub(crate) fn recent_senders(&self) -> BTreeSet<SocketAddr> {
+    pub(crate) fn recent_senders(&self) -> OrdSet<SocketAddr> {
         self.senders.lock().addresses()
     }
 
@@ -405,7 +406,7 @@ impl Membership {
 }
 
 fn view_alone(id: NodeId, facts: Facts) -> Arc<View> {
-    Arc::new(BTreeMap::from([(id, Member { id, facts, alive: true })]))
+    Arc::new(View::from([(id, Member { id, facts, alive: true })]))
 }
 
 async fn report_termination(engine: Engine, stop_reason: watch::Sender<Option<String>>) {
@@ -451,7 +452,7 @@ async fn contact_seeds(
     loop {
         let mut resolved = seeds.resolve().await;
         resolved.remove(&local);
-        let alive: BTreeSet<_> = {
+        let alive: OrdSet<_> = {
             let view = view.borrow();
             view.values().filter(|member| member.alive).map(|member| member.facts.address).collect()
         };

@@ -1,22 +1,23 @@
 //! A bounded set of addresses that expire without a timer.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+use crate::ordered::{OrdMap, OrdSet};
 
 const ADDRESSES_MAX: usize = 1_024;
 
 #[derive(Debug)]
 pub(super) struct Recent {
     lifetime: Duration,
-    last_seen: BTreeMap<SocketAddr, Instant>,
+    last_seen: OrdMap<SocketAddr, Instant>,
 }
 
 impl Recent {
     pub(super) const fn new(lifetime: Duration) -> Self {
-        Self { lifetime, last_seen: BTreeMap::new() }
+        Self { lifetime, last_seen: OrdMap::new() }
     }
 
     /// Adds or refreshes `address`. A full set drops another one.
@@ -35,7 +36,7 @@ impl Recent {
         self.last_seen.clear();
     }
 
-    pub(super) fn addresses(&mut self) -> BTreeSet<SocketAddr> {
+    pub(super) fn addresses(&mut self) -> OrdSet<SocketAddr> {
         let now = Instant::now();
         self.last_seen.retain(|_, at| now - *at < self.lifetime);
         self.last_seen.keys().copied().collect()

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::view::{Candidates, Roster, SMALL_FLEET};
 use super::{Config, Engine, SLOW_ROUNDS, View};
 use crate::ids::NodeId;
+use crate::ordered::OrdSet;
 use crate::time::beat;
 
 /// Number of live partners in a quick round.
@@ -47,7 +48,7 @@ impl PartnerSelector {
         Self { config, seeds, rng, round: 0, changed_at: 0, settled_at: 0 }
     }
 
-    fn partners(&mut self, peers: &Candidates, has_local_change: bool) -> BTreeSet<SocketAddr> {
+    fn partners(&mut self, peers: &Candidates, has_local_change: bool) -> OrdSet<SocketAddr> {
         self.round += 1;
         if peers.unlinked == 0 {
             self.settled_at = self.round;
@@ -79,7 +80,7 @@ impl PartnerSelector {
 
     /// Picks dead addresses to contact. The node may be merely partitioned, or a new process there
     /// may need to learn of this cluster before it bootstraps its own.
-    fn dead_partners(&mut self, peers: &Candidates) -> BTreeSet<SocketAddr> {
+    fn dead_partners(&mut self, peers: &Candidates) -> OrdSet<SocketAddr> {
         // The live nodes divide the most recent deaths among themselves by rank.
         let assigned = peers.rank.checked_rem(peers.dead.len()).and_then(|at| peers.dead.get(at));
         let recent = self.config.gossip_interval.saturating_mul(RECENT_ROUNDS);
@@ -112,12 +113,12 @@ pub(super) struct Signals {
 /// partners of its own rounds, so this applies when a message is sent.
 #[derive(Debug, Default)]
 pub(super) struct ContactFilter {
-    pub(super) light: BTreeSet<SocketAddr>,
+    pub(super) light: OrdSet<SocketAddr>,
     withdrawn: Vec<SocketAddr>,
     /// The seeds, and the nodes that seem to gossip.
     allowed: Vec<SocketAddr>,
     /// Addresses that may be contacted once despite the filter.
-    pub(super) requested: BTreeSet<SocketAddr>,
+    pub(super) requested: OrdSet<SocketAddr>,
 }
 
 impl Signals {

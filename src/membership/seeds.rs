@@ -2,7 +2,6 @@
 //!
 //! Invariant: with IP addresses only, as in a simulation, the system's resolver is never called.
 
-use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::Error;
+use crate::ordered::OrdSet;
 
 /// Timeout for resolving one name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,7 +84,7 @@ pub(crate) async fn resolve_all(seeds: &[String]) -> (Vec<SocketAddr>, Vec<Strin
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Seeds {
-    pub(super) addresses: BTreeSet<SocketAddr>,
+    pub(super) addresses: OrdSet<SocketAddr>,
     /// Host names in the form `host:port`.
     pub(super) names: Vec<String>,
 }
@@ -110,8 +110,8 @@ impl Seeds {
         Ok(parsed)
     }
 
-    pub(super) async fn resolve(&self) -> BTreeSet<SocketAddr> {
-        let mut resolved = BTreeSet::new();
+    pub(super) async fn resolve(&self) -> OrdSet<SocketAddr> {
+        let mut resolved = OrdSet::new();
         for name in &self.names {
             match resolve(name, None).await {
                 Ok(addresses) => resolved.extend(addresses),

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::{Config, Facts, Member, SEEDLESS, View};
 use crate::ids::NodeId;
+use crate::ordered::{ColdSort, OrdMap};
 
 /// Above this many nodes the fanout is reduced, because each message lists all nodes and each new
 /// partner costs two handshakes.
@@ -144,13 +145,13 @@ pub(super) struct Roster {
     /// The factor by which `timeout` is stretched.
     pub(super) slowdown: u32,
     dead_grace: Duration,
-    instances: BTreeMap<ChitchatId, Instance>,
+    instances: OrdMap<ChitchatId, Instance>,
 }
 
 impl Roster {
     pub(super) fn new(config: &Config, local: ChitchatId, id: NodeId) -> Self {
         let (timeout, dead_grace) = (config.heartbeat_timeout(), config.dead_grace);
-        Self { local, id, timeout, slowdown: 1, dead_grace, instances: BTreeMap::new() }
+        Self { local, id, timeout, slowdown: 1, dead_grace, instances: OrdMap::new() }
     }
 
     /// Removes a node that has switched its gossip off from the view, until it is heard again.
@@ -182,7 +183,7 @@ impl Roster {
         let mut newer = None;
         // Heartbeats take longer to spread in a large fleet.
         let timeout = self.timeout * self.slowdown * if states.len() > SMALL_FLEET { 2 } else { 1 };
-        for (name, instance) in self.instances.iter_mut().rev() {
+        for (name, instance) in Vec::from_iter(&mut self.instances).into_iter().rev() {
             let is_newest = newer.replace(instance.id) != Some(instance.id);
             if *name == self.local {
                 instance.status = Status::Alive;
@@ -257,7 +258,7 @@ impl Roster {
         if !peers.dead.is_empty() {
             let mut seen: BTreeSet<_> = peers.alive.iter().copied().collect();
             seen.insert(self.local.gossip_advertise_addr);
-            peers.dead.sort_unstable();
+            peers.dead.cold_sort();
             peers.dead.retain(|(_, address)| seen.insert(*address));
         }
         peers

@@ -4,7 +4,6 @@
 //! request had an unknown outcome. Invariant: this process runs one operation per name at a time,
 //! so a delayed release cannot end a later claim.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -15,6 +14,7 @@ use tokio::time::{sleep, timeout, timeout_at};
 
 use super::{ClaimError, Error, Event, Node};
 use crate::command::{ClaimCommand, Command, Operation, Request};
+use crate::ordered::{OrdMap, OrdSet};
 
 const RELEASE_BATCH_MAX: usize = 256;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -25,9 +25,9 @@ const MOVE_BATCH_WINDOW: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 struct ClaimTable {
     /// Each claim's epoch, and a sender that signals the claim's end when dropped.
-    held: BTreeMap<Bytes, (u64, watch::Sender<()>)>,
-    pending: BTreeSet<Bytes>,
-    to_release: BTreeSet<Bytes>,
+    held: OrdMap<Bytes, (u64, watch::Sender<()>)>,
+    pending: OrdSet<Bytes>,
+    to_release: OrdSet<Bytes>,
 }
 
 /// The names that this process holds, is acquiring or is releasing.
@@ -38,7 +38,7 @@ pub(super) struct LocalClaims {
     settled: Notify,
     release_queued: Notify,
     /// Takeovers not yet in the history: `(former owner, is_room)` to `(count, first name)`.
-    moves: Mutex<BTreeMap<(u64, bool), (usize, Bytes)>>,
+    moves: Mutex<OrdMap<(u64, bool), (usize, Bytes)>>,
     moved: Notify,
     /// The highest epoch granted to this node or carried over from another cluster.
     highest_epoch: AtomicU64,

@@ -10,6 +10,7 @@ use super::status::{Counts, MemberStatus, Role};
 use crate::consensus;
 use crate::ids::{NodeId, Placement, SessionId};
 use crate::membership::{Member, State};
+use crate::ordered::OrdMap;
 
 /// One member's data from gossip, the Raft group and the sessions.
 #[derive(Default)]
@@ -23,7 +24,7 @@ pub(super) struct Record<'a> {
     is_local: bool,
 }
 
-pub(super) type Roster<'a> = BTreeMap<NodeId, Record<'a>>;
+pub(super) type Roster<'a> = OrdMap<NodeId, Record<'a>>;
 
 impl Record<'_> {
     fn is_alive(&self) -> bool {

@@ -4,7 +4,6 @@
 //! Invariants: answers are gathered after the request arrives, and a count of zero is reported only
 //! if every node replied.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +16,7 @@ use crate::codec;
 use crate::command::script::{Run, ScriptName};
 use crate::command::subscribers::{BYTES_MAX, Question, SubscribersCommand, is_mentioned};
 use crate::command::{self, Command, Level, Operation, Reply, Request, ScriptCommand};
+use crate::ordered::OrdSet;
 use crate::pubsub::Kind;
 
 /// Maximum runs of one request. Each run can raise queries that depend on earlier answers.
@@ -41,7 +41,7 @@ fn source(run: &Run) -> Option<&Bytes> {
 /// Returns `true` if any of these stored scripts or functions is unknown or mentions `PUBSUB`.
 /// Each is given by the `name` and `body` of its [`Run`].
 #[derive(Serialize, Deserialize)]
-pub(super) struct MayCallPubSub(BTreeSet<(ScriptName, Option<Bytes>)>);
+pub(super) struct MayCallPubSub(OrdSet<(ScriptName, Option<Bytes>)>);
 
 impl Query for MayCallPubSub {
     type Answer = bool;
@@ -79,7 +79,7 @@ impl PubSubExchange {
         if requests.len() < 2 || !node.consensus().is_light() {
             return;
         }
-        let mut stored = BTreeSet::new();
+        let mut stored = OrdSet::new();
         for command in requests.iter().flat_map(scripts) {
             if let ScriptCommand::Run(run) = command
                 && source(run).is_none()

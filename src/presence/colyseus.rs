@@ -6,7 +6,7 @@
 //! is given only when every peer has reported no subscriber for the target, never for a slow or
 //! stalled process. Source: `@colyseus/core` 0.16 to 0.18, `IPC.ts`.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::ids::NodeId;
 use crate::node::bind::{Bind, BindTo};
+use crate::ordered::{OrdMap, OrdSet};
 use crate::pubsub::{Error, Kind, PubSub};
 use crate::task;
 
@@ -76,7 +77,7 @@ struct Call {
 }
 
 /// The targets of pending calls, by [`Call::receiver`].
-type Targets = BTreeMap<Option<NodeId>, BTreeSet<Bytes>>;
+type Targets = OrdMap<Option<NodeId>, OrdSet<Bytes>>;
 
 impl fmt::Debug for Calls {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -151,7 +152,7 @@ impl Calls {
             };
             let receivers: Vec<NodeId> = targets.keys().flatten().copied().collect();
             let polls = targets.into_iter().map(|(peer, targets)| self.missing_at(peer, targets));
-            let missing: BTreeSet<Bytes> = join_all(polls).await.into_iter().flatten().collect();
+            let missing: OrdSet<Bytes> = join_all(polls).await.into_iter().flatten().collect();
             let is_due =
                 self.state.lock().surveyed_at.is_none_or(|at| at.elapsed() >= SURVEY_INTERVAL);
             let has_left = receivers.iter().any(|peer| !self.pubsub.has_peer(*peer));
@@ -162,7 +163,7 @@ impl Calls {
     }
 
     /// Returns the targets for which `receiver` certainly has no subscriber.
-    async fn missing_at(&self, receiver: Option<NodeId>, targets: BTreeSet<Bytes>) -> Vec<Bytes> {
+    async fn missing_at(&self, receiver: Option<NodeId>, targets: OrdSet<Bytes>) -> Vec<Bytes> {
         let targets: Vec<Bytes> = targets.into_iter().take(TARGETS_PER_POLL).collect();
         let Some(peer) = receiver else { return targets };
         let reaches = self.pubsub.listeners_at(peer, targets.clone()).await;
@@ -171,7 +172,7 @@ impl Calls {
     }
 
     /// Queries all peers, since a room may have moved, and fails the calls that none can answer.
-    async fn survey(&self, targets: BTreeSet<Bytes>) {
+    async fn survey(&self, targets: OrdSet<Bytes>) {
         let reaches = self.pubsub.listeners(Kind::Channel, targets.iter().cloned().collect()).await;
         let lost = targets.iter().zip(reaches).filter(|(_, reach)| reach.is_nobody());
         for reply in self.take(&lost.map(|(target, _)| target.clone()).collect()) {
@@ -209,7 +210,7 @@ impl Calls {
     }
 
     /// Removes the calls to `targets` and returns their reply topics.
-    fn take(&self, targets: &BTreeSet<Bytes>) -> Vec<Bytes> {
+    fn take(&self, targets: &OrdSet<Bytes>) -> Vec<Bytes> {
         if targets.is_empty() {
             return Vec::new();
         }

@@ -3,7 +3,6 @@
 //! Each listener has its queue in `pubsub`. Invariant: the upstream is notified, in order, when a
 //! topic gains a listener and when it loses its last.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -14,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{Delivery, Error, Subscription};
+use crate::ordered::OrdMap;
 use crate::pubsub::{Kind, Policy, PubSub, QueueLimits, Subscriber, Subscription as Local};
 
 /// The source of a presence's messages.
@@ -52,8 +52,8 @@ pub(super) struct Listener {
 struct Table {
     next_id: u64,
     /// Invariant: no topic is without a listener.
-    topics: BTreeMap<Bytes, BTreeMap<u64, Weak<Listener>>>,
-    listeners: BTreeMap<u64, Weak<Listener>>,
+    topics: OrdMap<Bytes, OrdMap<u64, Weak<Listener>>>,
+    listeners: OrdMap<u64, Weak<Listener>>,
     /// Listeners per topic above which a warning is logged; 0 disables it.
     max_listeners: usize,
     is_closed: bool,

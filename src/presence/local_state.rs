@@ -3,7 +3,6 @@
 //! Applies each write as a log entry of a single session, so that replies match a cluster's. Also
 //! tracks the blocked callers.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -12,6 +11,7 @@ use tokio::sync::oneshot;
 use crate::command::{Action, Command, Entry, ListCommand, Operation, Reply, Request};
 use crate::ids::{NodeId, Placement, SessionId, WaitId};
 use crate::keyspace::{Event, Keyspace, Limits};
+use crate::ordered::OrdMap;
 use crate::time::{DRIFT_TOLERANCE, Reading, Timestamp, UnixOffset};
 
 /// The result of starting a blocking command.
@@ -28,7 +28,7 @@ pub(super) struct State {
     index: u64,
     session: SessionId,
     serial: u64,
-    blocked: BTreeMap<WaitId, oneshot::Sender<Reply>>,
+    blocked: OrdMap<WaitId, oneshot::Sender<Reply>>,
 }
 
 impl State {
@@ -36,7 +36,7 @@ impl State {
         let now = created_at.unix;
         let keyspace = Keyspace::new(limits);
         let session = SessionId(1);
-        let blocked = BTreeMap::new();
+        let blocked = OrdMap::new();
         let mut state = Self { keyspace, created_at, index: 0, session, serial: 0, blocked };
         let placement = Placement::new("local", SocketAddr::from(([127, 0, 0, 1], 0)));
         state.apply(now, Action::Open { nonce: 0, node: NodeId::from_random(1), placement });

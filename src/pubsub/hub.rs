@@ -3,7 +3,6 @@
 //! The lock is never held across an await. Messages are queued for local subscribers and peers
 //! under it, so messages, subscribes and unsubscribes have a single order on this node.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -30,6 +29,7 @@ use super::subscribers::table::{Limits, Table};
 use super::traffic::Traffic;
 use super::{Config, Policy, QueueLimits};
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 
 /// State shared by all pub/sub handles and tasks of a node.
 pub(super) struct Hub {
@@ -56,16 +56,16 @@ pub(super) struct State {
     pub(super) generation: u64,
     pub(super) table: Table<Listener>,
     pub(super) interest: Interest,
-    pub(super) peer_streams: BTreeMap<NodeId, PeerStream>,
+    pub(super) peer_streams: OrdMap<NodeId, PeerStream>,
     pub(super) arrivals: InboundStreams,
     /// The return path of each publisher's current incoming stream.
-    pub(super) return_paths: BTreeMap<NodeId, Arc<ReturnPath>>,
+    pub(super) return_paths: OrdMap<NodeId, Arc<ReturnPath>>,
     /// Subscribe calls that are waiting for their grafts to be acknowledged.
-    pub(super) graft_waiters: BTreeMap<Ticket, oneshot::Sender<()>>,
+    pub(super) graft_waiters: OrdMap<Ticket, oneshot::Sender<()>>,
     pub(super) counts: Collector<Tally>,
     pub(super) queries: Collector<Vec<Answer>>,
     /// Pending attach requests by id, each with the member that was asked.
-    pub(super) pending_attaches: BTreeMap<u64, (NodeId, oneshot::Sender<()>)>,
+    pub(super) pending_attaches: OrdMap<u64, (NodeId, oneshot::Sender<()>)>,
     pub(super) requests: Requests,
     pub(super) replies: ReplyRoutes,
     /// The last id assigned to a request, a peer stream or a QUIC stream.
@@ -93,13 +93,13 @@ impl Hub {
             generation,
             table: Table::new(Limits::of(&config)),
             interest: Interest::new(interest::Limits::of(&config)),
-            peer_streams: BTreeMap::new(),
+            peer_streams: OrdMap::new(),
             arrivals: InboundStreams::default(),
-            return_paths: BTreeMap::new(),
-            graft_waiters: BTreeMap::new(),
+            return_paths: OrdMap::new(),
+            graft_waiters: OrdMap::new(),
             counts: Collector::default(),
             queries: Collector::default(),
-            pending_attaches: BTreeMap::new(),
+            pending_attaches: OrdMap::new(),
             requests: Requests::new(&config),
             replies: ReplyRoutes::default(),
             last_number: 0,

@@ -3,11 +3,10 @@
 //! A caller announces its single-use reply channel before the call. The table is bounded: a reply
 //! on an evicted channel goes to all peers.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 
 const CHANNELS_MAX: usize = 8_192;
 const NAME_MAX: usize = 256;
@@ -15,9 +14,9 @@ const NAME_MAX: usize = 256;
 /// Maps a reply channel to the peer that awaits it, or to `None` if several do.
 #[derive(Debug, Default)]
 pub(super) struct ReplyRoutes {
-    newer: BTreeMap<Bytes, Option<NodeId>>,
+    newer: OrdMap<Bytes, Option<NodeId>>,
     /// Dropped as a whole when `newer` is full.
-    older: BTreeMap<Bytes, Option<NodeId>>,
+    older: OrdMap<Bytes, Option<NodeId>>,
 }
 
 impl ReplyRoutes {

@@ -12,6 +12,7 @@ use super::hub::{Hub, State};
 use super::subscribers::queue::{Queue, QueueReport};
 use super::{Kind, UnreliableReport};
 use crate::ids::NodeId;
+use crate::ordered::ColdSort;
 
 /// Statistics of the peer streams to and from one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,7 +100,7 @@ impl Hub {
         };
         let mut slow: Vec<_> =
             queues.into_iter().map(report).filter(|slow| rank(slow) > (0, 0)).collect();
-        slow.sort_by_key(|slow| Reverse(rank(slow)));
+        slow.cold_sort_by_key(|slow| Reverse(rank(slow)));
         slow.truncate(limit);
         slow
     }

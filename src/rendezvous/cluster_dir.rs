@@ -2,7 +2,6 @@
 //!
 //! Invariant: a member is listed only after it has joined, and only while its process is alive.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,6 +11,7 @@ use rand::TryRng;
 use super::Error;
 use crate::host::{Folder, Place, Share, Turn};
 use crate::ids::NodeId;
+use crate::ordered::{OrdMap, OrdSet};
 use crate::transport::Secret;
 
 const SECRET_FILE: &str = "secret";
@@ -36,7 +36,7 @@ pub(super) struct Member {
     pub(super) is_leaving: bool,
 }
 
-pub(super) type Members = BTreeMap<NodeId, Member>;
+pub(super) type Members = OrdMap<NodeId, Member>;
 
 impl ClusterDir {
     /// Opens the folder of the cluster `name` in `root`, creating both if necessary.
@@ -159,7 +159,7 @@ impl ClusterDir {
 
     /// Lists the addresses of the live processes, without removing stale files.
     pub(super) fn addresses(&self) -> Result<Vec<SocketAddr>, Error> {
-        let mut addresses = std::collections::BTreeSet::new();
+        let mut addresses = OrdSet::new();
         for name in self.0.names()? {
             let id = name.strip_suffix(MEMBER_SUFFIX).or_else(|| name.strip_suffix(ADDRESS_SUFFIX));
             if let Some(node) = id.and_then(|id| id.parse().ok())

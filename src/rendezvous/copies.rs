@@ -3,7 +3,7 @@
 //! `consensus` chooses among them. Invariant: unreadable data is an error, except for a torn last
 //! entry and for entries that a power cut left unsynced.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use crate::consensus::{Backup, Completeness, Kind, Record};
 use crate::host::Place;
 use crate::ids::{FormationId, NodeId};
 use crate::keyspace::Limits;
+use crate::ordered::OrdMap;
 use crate::storage::{self, BackupFile};
 use crate::task;
 
@@ -38,7 +39,7 @@ pub(super) struct StoredCopies {
     started: Instant,
     assumes_all_dead: bool,
     /// Caches each journal's last index, keyed by its name and file length.
-    last_indexes: Arc<Mutex<BTreeMap<(JournalName, u64), u64>>>,
+    last_indexes: Arc<Mutex<OrdMap<(JournalName, u64), u64>>>,
 }
 
 impl StoredCopies {

@@ -3,7 +3,6 @@
 //!
 //! Invariant: it joins nothing and changes nothing. It only dials the seeds, and is dialled back.
 
-use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use crate::ids::NodeId;
 use crate::membership::resolve;
 use crate::node::config::Url;
 use crate::node::{Config, random};
+use crate::ordered::OrdSet;
 use crate::transport::{self, Capabilities, Identity, LinkInfo, Parts, Peer, Socket, Transport};
 
 /// How long a seed may take to dial back and answer.
@@ -86,11 +86,11 @@ pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
         Verdict::Good,
         format!("{OWN_ADDRESS}: the next process here gets {}", transport.advertised()),
     ));
-    let addresses: BTreeSet<_> =
+    let addresses: OrdSet<_> =
         addresses.into_iter().filter(|it| it.is_ipv4() == first.is_ipv4()).collect();
     let results = join_all(addresses.into_iter().map(|it| check_seed(&transport, it))).await;
     transport.close("checked").await;
-    let formations: BTreeSet<_> =
+    let formations: OrdSet<_> =
         results.iter().filter_map(|(_, formation)| formation.clone()).collect();
     findings.extend(results.into_iter().flat_map(|(per_seed, _)| per_seed));
     if formations.len() > 1 {

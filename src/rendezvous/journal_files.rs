@@ -15,7 +15,7 @@
 //! The entries file is a snapshot file without an end marker. Generation 0 has only records: the
 //! node's position, and its promises. `journal_mark.rs` adds one file to it.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::time::Duration;
@@ -29,6 +29,7 @@ use crate::codec;
 use crate::command::{Entry, Level};
 use crate::consensus::Record;
 use crate::ids::{Branch, FormationId, NodeId};
+use crate::ordered::{ColdSort, OrdSet};
 use crate::storage::Encoder;
 use crate::task;
 
@@ -278,7 +279,7 @@ impl ClusterDir {
     }
 
     /// Lists all journals, including incomplete ones. Empty if the folder is unreadable.
-    pub(super) fn journals(&self) -> BTreeSet<JournalName> {
+    pub(super) fn journals(&self) -> OrdSet<JournalName> {
         let names = self.names().unwrap_or_default();
         names
             .iter()
@@ -301,7 +302,7 @@ impl ClusterDir {
         let mut files = self.names().unwrap_or_default();
         files.retain(|file| JournalName::from_file_name(file).is_some_and(&should_remove));
         // Remove the base first: without it, the other files are ignored.
-        files.sort_by_key(|file| {
+        files.cold_sort_by_key(|file| {
             JournalName::from_file_name(file).is_some_and(|it| it.base() != *file)
         });
         for file in files {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use super::cluster_dir::ClusterDir;
 use super::{Error, address};
 use crate::ids::Label;
+use crate::ordered::ColdSort;
 use crate::transport::Secret;
 
 /// A cluster with live processes of this user on this machine.
@@ -33,7 +34,7 @@ pub(crate) enum SecretInfo {
 pub(crate) fn running_clusters(folder: &Path) -> Vec<LocalCluster> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
-    paths.sort();
+    paths.cold_sort();
     let folders = paths.iter().filter(|path| path.is_dir());
     folders.filter_map(|path| read_cluster(folder, path.file_name()?.to_str()?)).collect()
 }

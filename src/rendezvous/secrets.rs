@@ -16,6 +16,7 @@ use super::{Error, JOIN_TIMEOUT};
 use crate::host::{Folder, Share, Turn};
 use crate::ids::Label;
 use crate::node::Node;
+use crate::ordered::ColdSort;
 use crate::task;
 use crate::transport::Secret;
 
@@ -71,7 +72,7 @@ impl FleetFolder {
             if tags.len() > 1 { Some(lock_cluster_name(&folder, cluster).await?) } else { None };
         let mut names = folder.names()?;
         names.retain(|name| name.starts_with(&prefix) && root.join(name).is_dir());
-        names.sort();
+        names.cold_sort();
         let mut others: Vec<_> =
             names.iter().filter_map(|name| ClusterDir::open(root, name).ok()).collect();
         let link = |tag: &String| format!("{LINK_PREFIX}{tag}");

@@ -4,7 +4,6 @@
 //! is rerun on a cache miss. While loading, a library has no access to data, a clock or randomness,
 //! so it always registers the same functions.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -21,6 +20,7 @@ use crate::command::function::{BYTES_MAX, FUNCTIONS_MAX, Function, Library, not_
 use crate::command::script::Run;
 use crate::command::{Error, Reply};
 use crate::keyspace::{Calls, Stopped};
+use crate::ordered::OrdMap;
 
 enum Failure {
     Refused(Error),
@@ -55,7 +55,7 @@ pub(super) struct LibraryCache {
     /// The callbacks, by lowercase function name.
     callbacks: Table,
     /// The library code and the flags of each function, by lowercase name.
-    functions: BTreeMap<String, (Bytes, Function)>,
+    functions: OrdMap<String, (Bytes, Function)>,
     /// Total size of all cached code, including libraries that were since replaced.
     bytes: usize,
 }
@@ -68,7 +68,7 @@ impl LibraryCache {
     fn new(limits: &Limits) -> mlua::Result<Self> {
         let sandbox = Sandbox::new(limits)?;
         let callbacks = sandbox.lua.create_table()?;
-        Ok(Self { sandbox, callbacks, functions: BTreeMap::new(), bytes: 0 })
+        Ok(Self { sandbox, callbacks, functions: OrdMap::new(), bytes: 0 })
     }
 
     fn to_failure(&self, error: &mlua::Error) -> Failure {
@@ -119,7 +119,7 @@ impl LibraryCache {
         // Deletions do not reach the cache, so clear it once it exceeds the keyspace's limits.
         if self.bytes.saturating_add(code.len()) > BYTES_MAX || self.functions.len() > FUNCTIONS_MAX
         {
-            (self.functions, self.bytes) = (BTreeMap::new(), 0);
+            (self.functions, self.bytes) = (OrdMap::new(), 0);
             self.callbacks.clear().map_err(|error| self.to_failure(&error))?;
         }
         let (library, callbacks) = self.run(code)?;

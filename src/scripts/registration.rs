@@ -3,8 +3,6 @@
 //! The error texts are those of Redis 7.2. Invariant: registered functions stay within the limits
 //! of `command/function.rs`.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use mlua::{MultiValue, Table, Value};
 
@@ -13,6 +11,7 @@ use crate::command::Error;
 use crate::command::function::{
     BYTES_MAX, FLAGS, FUNCTIONS_MAX, Function, NAME_MAX, error_quoting, too_many,
 };
+use crate::ordered::OrdSet;
 use crate::resp::split_words;
 
 const LINE_MAX: usize = 4 * NAME_MAX;
@@ -82,7 +81,7 @@ fn check_name(name: &[u8]) -> Result<(), Error> {
 pub(super) struct Registry {
     pub(super) functions: Vec<Function>,
     /// The lowercase function names, for detecting duplicates.
-    names: BTreeSet<Vec<u8>>,
+    names: OrdSet<Vec<u8>>,
     bytes: usize,
 }
 

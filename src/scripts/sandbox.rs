@@ -3,7 +3,6 @@
 //! Invariant: only compiled code and the local variables of libraries outlive a script.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -21,6 +20,7 @@ use super::{bits, message_pack, string_lib, struct_pack};
 use crate::command::script::{Run, ScriptName};
 use crate::command::{Error, Reply};
 use crate::keyspace::{Calls, Stopped};
+use crate::ordered::OrdMap;
 
 /// Instructions between limit checks; small, since one instruction can copy megabytes. Every call
 /// is checked too, because a C function counts as one instruction however long it runs.
@@ -35,7 +35,7 @@ pub(super) struct Sandbox {
     run: Function,
     /// The compiled scripts, at the indexes in `slots`.
     functions: Table,
-    slots: BTreeMap<ScriptName, i64>,
+    slots: OrdMap<ScriptName, i64>,
     pub(super) stop: StopFlag,
     /// Whether a script is running. The engine's own calls between scripts must not be stopped.
     is_running: Arc<AtomicBool>,
@@ -78,7 +78,7 @@ impl Sandbox {
             hook,
         )?;
         let memory_max = limits.memory_max;
-        let slots = BTreeMap::new();
+        let slots = OrdMap::new();
         Ok(Self {
             lua,
             run,

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use super::disk::{Disk, DiskFile};
 use super::error::Error;
 use super::positioned_io::{read_at, write_all_at};
+use crate::ordered::ColdSort;
 
 const LOCK_FILE: &str = "lock";
 
@@ -101,7 +102,7 @@ impl Disk for RealDisk {
                 names.push(name);
             }
         }
-        names.sort_unstable();
+        names.cold_sort();
         Ok(names)
     }
 

@@ -4,7 +4,6 @@
 //! Invariants: the same calls and seed give the same files after every power cut; synced data
 //! survives, unless a test flips a bit.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -13,6 +12,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::disk::{Disk, DiskFile};
+use crate::ordered::OrdMap;
 
 /// The unit of an atomic write, in bytes.
 const SECTOR: usize = 512;
@@ -43,9 +43,9 @@ struct Contents {
 
 #[derive(Debug, Default)]
 struct State {
-    files: BTreeMap<u64, Contents>,
-    names: BTreeMap<String, u64>,
-    names_synced: BTreeMap<String, u64>,
+    files: OrdMap<u64, Contents>,
+    names: OrdMap<String, u64>,
+    names_synced: OrdMap<String, u64>,
     last_file_id: u64,
     /// Incremented by each power cut, which invalidates older handles.
     generation: u64,

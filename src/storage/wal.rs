@@ -12,6 +12,7 @@ use super::disk::{Disk, DiskFile};
 use super::error::Error;
 use super::format::{self, Record, SECTOR};
 use super::scan::{Replay, Scan, Segment, Span};
+use crate::ordered::ColdSort;
 
 const FIRST_SEGMENT: u64 = 1;
 /// Segments are preallocated in steps of this many bytes, so a sync rarely updates the length.
@@ -110,7 +111,7 @@ fn parse_file_name(name: &str) -> Option<u64> {
 fn list_segments(disk: &dyn Disk) -> Result<(Vec<u64>, Option<u64>), Error> {
     let names = disk.list().map_err(Error::io(disk.place(""), "list the folder"))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| parse_file_name(name)).collect();
-    numbers.sort_unstable();
+    numbers.cold_sort();
     let mut from = numbers.len().saturating_sub(1);
     while let (Some(before), Some(number)) =
         (from.checked_sub(1).and_then(|before| numbers.get(before)), numbers.get(from))

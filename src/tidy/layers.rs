@@ -15,6 +15,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("tier", 0),
     ("codec", 0),
     ("rdb", 0),
+    ("ordered", 0),
     ("command", 1),
     ("resp", 1),
     ("keyspace", 2),

@@ -9,7 +9,7 @@
 //! Invariant: an unauthenticated connection holds one handshake slot, for no longer than the
 //! handshake timeout (which grows while this node is overloaded).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,7 @@ use super::notice::Kind;
 use super::stream::{self, StreamHeader};
 use super::{Class, Config, Error, Inbound, Remote, Shared, hello};
 use crate::ids::NodeId;
+use crate::ordered::{OrdMap, OrdSet};
 use crate::task;
 
 /// How long duplicates of a dial's first packet are ignored.
@@ -37,7 +38,7 @@ const RECENT_DIALS_MAX: usize = 4_096;
 /// The dials that were answered with a retry within [`REPEAT_WINDOW`].
 #[derive(Default)]
 struct RecentDials {
-    ids: BTreeSet<quinn::ConnectionId>,
+    ids: OrdSet<quinn::ConnectionId>,
     by_age: VecDeque<(quinn::ConnectionId, Instant)>,
 }
 
@@ -59,7 +60,7 @@ impl RecentDials {
 #[derive(Debug, Default)]
 struct HandshakeCounts {
     total: usize,
-    by_ip: BTreeMap<IpAddr, usize>,
+    by_ip: OrdMap<IpAddr, usize>,
 }
 
 #[derive(Debug, Default)]
@@ -113,7 +114,7 @@ impl InboundLink {
 
 /// The incoming connections of each peer, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct InboundConnections(Mutex<BTreeMap<NodeId, (Remote, Vec<InboundLink>)>>);
+pub(super) struct InboundConnections(Mutex<OrdMap<NodeId, (Remote, Vec<InboundLink>)>>);
 
 /// A connection's entry in [`InboundConnections`], removed on drop.
 struct Registration {

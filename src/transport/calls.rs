@@ -7,7 +7,6 @@
 //! A request number is used once per stream, and the table of pending calls is dropped with its
 //! stream, so a reply never reaches the wrong caller.
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -24,6 +23,7 @@ use super::frame::{FrameReceiver, FrameSender};
 use super::health::IdleTimer;
 use super::stream::StreamHeader;
 use super::{Error, Inbound, Peer, Purpose, Remote, Shared};
+use crate::ordered::OrdMap;
 use crate::task;
 
 /// Maximum framing overhead of a call, in bytes.
@@ -36,7 +36,7 @@ const BATCH_MAX: usize = 256;
 type Key = (Peer, Purpose);
 
 #[derive(Debug, Default)]
-pub(super) struct Callers(Mutex<BTreeMap<Key, Arc<Caller>>>);
+pub(super) struct Callers(Mutex<OrdMap<Key, Arc<Caller>>>);
 
 #[cfg(test)]
 impl Callers {
@@ -57,7 +57,7 @@ struct Caller {
 #[derive(Debug, Default)]
 struct State {
     next_number: u64,
-    pending: BTreeMap<u64, PendingCall>,
+    pending: OrdMap<u64, PendingCall>,
     /// Set when the stream fails. From then on, `pending` stays empty.
     error: Option<Error>,
 }

@@ -2,7 +2,6 @@
 //!
 //! `dial.rs` fills it. A dial to a dead node never delays one to another node at the same address.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +16,7 @@ use super::health::Health;
 use super::mesh::HelloStream;
 use super::{Capabilities, Error, Peer, Remote};
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 
 /// Once the table has this many addresses, adding another first prunes the unused ones.
 const SWEEP_THRESHOLD: usize = 64;
@@ -117,8 +117,8 @@ pub(super) type DialOutcome = Option<Result<Arc<Link>, Error>>;
 struct AddressState {
     link: Option<Arc<Link>>,
     /// Dials in progress, by expected node. `None` accepts any node at the address.
-    dials: BTreeMap<Option<NodeId>, watch::Receiver<DialOutcome>>,
-    backoffs: BTreeMap<Option<NodeId>, Backoff>,
+    dials: OrdMap<Option<NodeId>, watch::Receiver<DialOutcome>>,
+    backoffs: OrdMap<Option<NodeId>, Backoff>,
 }
 
 impl AddressState {
@@ -147,7 +147,7 @@ impl AddressState {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Links(Mutex<BTreeMap<SocketAddr, AddressState>>);
+pub(super) struct Links(Mutex<OrdMap<SocketAddr, AddressState>>);
 
 impl Links {
     pub(super) fn up_links(&self) -> Vec<Arc<Link>> {

@@ -13,7 +13,7 @@
 //! Connections on demand (`mesh.rs`) take no part in this. They are checked less often, and probed
 //! only while something that was sent has no answer.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +28,7 @@ use super::load::Load;
 use super::monitor::{Change, Dialler, Monitor, PROBE_TAG, Round};
 use super::{Config, DATAGRAM_MAX};
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 
 /// Number of successors by id that each node probes frequently.
 const MONITORED_PEERS: usize = 2;
@@ -58,8 +59,8 @@ pub(super) fn check_interval(config: &Config) -> Duration {
 #[derive(Debug, Default)]
 struct State {
     /// The mesh connections of each peer, outgoing ones first.
-    peers: BTreeMap<NodeId, Vec<Monitor>>,
-    on_demand: BTreeMap<NodeId, Vec<Monitor>>,
+    peers: OrdMap<NodeId, Vec<Monitor>>,
+    on_demand: OrdMap<NodeId, Vec<Monitor>>,
     last_on_demand_check: Option<Instant>,
     /// The last time that all peers were probed.
     last_sweep: Option<Instant>,

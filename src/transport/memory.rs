@@ -4,7 +4,6 @@
 //! lets the network span several runtimes. Delivery depends only on the seed, the configured faults
 //! and earlier sends.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
@@ -22,6 +21,7 @@ use rand::rngs::StdRng;
 use tokio::time::{Instant, Sleep};
 
 use super::link_faults::{Arrival, Link, RandomDraws};
+use crate::ordered::{OrdMap, OrdSet};
 
 /// Maximum number of datagrams queued per socket. Further ones are dropped, as in a kernel.
 const QUEUED_MAX: usize = 4_096;
@@ -56,13 +56,13 @@ pub struct MemoryNetwork(Arc<Mutex<NetworkState>>);
 struct NetworkState {
     rng: StdRng,
     time: TimeSource,
-    sockets: BTreeMap<SocketAddr, Weak<MemorySocket>>,
+    sockets: OrdMap<SocketAddr, Weak<MemorySocket>>,
     default: Link,
-    links: BTreeMap<(SocketAddr, SocketAddr), Link>,
+    links: OrdMap<(SocketAddr, SocketAddr), Link>,
     /// The time at which each rate-limited link finishes sending its queue.
-    busy_until: BTreeMap<(SocketAddr, SocketAddr), Duration>,
-    cuts: BTreeSet<(SocketAddr, SocketAddr)>,
-    isolated: BTreeSet<SocketAddr>,
+    busy_until: OrdMap<(SocketAddr, SocketAddr), Duration>,
+    cuts: OrdSet<(SocketAddr, SocketAddr)>,
+    isolated: OrdSet<SocketAddr>,
     sequence: u64,
     trace: Trace,
 }
@@ -85,12 +85,12 @@ impl MemoryNetwork {
         Self(Arc::new(Mutex::new(NetworkState {
             rng: StdRng::seed_from_u64(rng_seed),
             time,
-            sockets: BTreeMap::new(),
+            sockets: OrdMap::new(),
             default: Link::default(),
-            links: BTreeMap::new(),
-            busy_until: BTreeMap::new(),
-            cuts: BTreeSet::new(),
-            isolated: BTreeSet::new(),
+            links: OrdMap::new(),
+            busy_until: OrdMap::new(),
+            cuts: OrdSet::new(),
+            isolated: OrdSet::new(),
             sequence: 0,
             trace: Trace::default(),
         })))
@@ -102,7 +102,7 @@ impl MemoryNetwork {
         let socket = Arc::new(MemorySocket {
             network: self.clone(),
             address,
-            inbox: Mutex::new(Inbox { queue: BTreeMap::new(), timer: None, waker: None }),
+            inbox: Mutex::new(Inbox { queue: OrdMap::new(), timer: None, waker: None }),
         });
         self.0.lock().sockets.insert(address, Arc::downgrade(&socket));
         socket
@@ -274,7 +274,7 @@ struct Datagram {
 
 struct Inbox {
     /// Datagrams ordered by arrival time, then by send order.
-    queue: BTreeMap<(Duration, u64), Datagram>,
+    queue: OrdMap<(Duration, u64), Datagram>,
     timer: Option<Pin<Box<Sleep>>>,
     waker: Option<Waker>,
 }
@@ -342,11 +342,10 @@ impl AsyncUdpSocket for MemorySocket {
             let (now, origin) = self.network.now();
             let mut count = 0;
             for (buffer, meta) in bufs.iter_mut().zip(meta.iter_mut()) {
-                let Some(first) = inbox.queue.first_entry() else { break };
-                if first.key().0 > now {
+                if inbox.queue.first_key_value().is_some_and(|((due, _), _)| *due > now) {
                     break;
                 }
-                let datagram = first.remove();
+                let Some((_, datagram)) = inbox.queue.pop_first() else { break };
                 let length = datagram.bytes.len().min(buffer.len());
                 buffer[..length].copy_from_slice(&datagram.bytes[..length]);
                 *meta = RecvMeta {

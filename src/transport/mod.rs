@@ -85,6 +85,7 @@ pub use self::send_queues::SendQueues;
 pub use self::send_queues::SendQueues as Lanes;
 use self::stream::StreamHeader;
 use crate::ids::NodeId;
+use crate::ordered::OrdSet;
 use crate::task;
 use crate::time::{Clock, Timestamp};
 
@@ -329,7 +330,7 @@ impl Transport {
     /// Returns the callers that advertise one of `addresses`, each with its source address.
     pub(crate) fn callers_among(
         &self,
-        addresses: &BTreeSet<SocketAddr>,
+        addresses: &OrdSet<SocketAddr>,
     ) -> Vec<(Remote, SocketAddr)> {
         self.0.0.inbound.callers(|remote| addresses.contains(&remote.address))
     }

@@ -2,7 +2,6 @@
 //!
 //! Stores at most [`ENTRIES_MAX`] entries and logs at most that many lines per [`WARN_INTERVAL`].
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::hello;
+use crate::ordered::OrdMap;
 
 /// Minimum interval between warnings of one kind about one address.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ pub(super) enum Kind {
 
 #[derive(Debug, Default)]
 pub(super) struct WarningLimiter {
-    last_logged: Mutex<BTreeMap<(SocketAddr, Kind), Instant>>,
+    last_logged: Mutex<OrdMap<(SocketAddr, Kind), Instant>>,
     refusal: Mutex<Option<(Instant, String)>>,
 }
 

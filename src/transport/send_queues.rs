@@ -7,7 +7,6 @@
 //!
 //! Nothing is resent, and a push never waits, whatever the peer does.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,6 +19,7 @@ use tokio::sync::mpsc;
 use super::frame::FrameSender;
 use super::stream::StreamHeader;
 use super::{Error, Peer, Purpose, Shared};
+use crate::ordered::OrdMap;
 use crate::task;
 
 const QUEUE_MAX: usize = 64;
@@ -33,7 +33,7 @@ const REFUSED_BACKOFF: Duration = Duration::from_secs(5);
 pub struct SendQueues {
     shared: Arc<Shared>,
     purpose: Purpose,
-    queues: Mutex<BTreeMap<SocketAddr, mpsc::Sender<Bytes>>>,
+    queues: Mutex<OrdMap<SocketAddr, mpsc::Sender<Bytes>>>,
 }
 
 impl fmt::Debug for SendQueues {

@@ -3,7 +3,7 @@
 //! Invariants: receiving a frame never waits; a stream buffers at most one window in each
 //! direction; a peer that violates the protocol loses the link.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use super::frame::{DATA_MAX, Frame, Message, WINDOW};
 use super::{ByteStream, Error, SERVICE_LEN_MAX, Services};
 use crate::codec;
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 use crate::transport::{FrameReceiver, FrameSender};
 
 /// How many streams one node may have open to another.
@@ -105,7 +106,7 @@ impl StreamState {
 
 #[derive(Debug, Default)]
 struct StreamTable {
-    streams: BTreeMap<u64, StreamState>,
+    streams: OrdMap<u64, StreamState>,
     last_id: u64,
     /// `Open`, `Accept` and `Refuse` frames, sent ahead of all others.
     handshakes: Vec<Frame>,

@@ -12,7 +12,6 @@ mod frame;
 mod link;
 mod stream;
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -24,6 +23,7 @@ use tokio::time::timeout;
 use self::link::Link;
 pub use self::stream::ByteStream;
 use crate::ids::{FormationId, GroupId, NodeId};
+use crate::ordered::OrdMap;
 use crate::task;
 use crate::transport::{self, Class, Inbound, Peer, Purpose, Transport};
 
@@ -72,7 +72,7 @@ impl Drop for Listener {
 }
 
 #[derive(Debug, Default)]
-struct Services(Mutex<BTreeMap<Bytes, mpsc::Sender<ByteStream>>>);
+struct Services(Mutex<OrdMap<Bytes, mpsc::Sender<ByteStream>>>);
 
 impl Services {
     /// Reserves a slot in the backlog of `service`, or returns the reason for refusing.
@@ -92,7 +92,7 @@ type OutboundLink = Arc<tokio::sync::Mutex<Weak<Link>>>;
 pub(crate) struct Tunnels {
     transport: Transport,
     services: Arc<Services>,
-    outbound: Mutex<BTreeMap<NodeId, OutboundLink>>,
+    outbound: Mutex<OrdMap<NodeId, OutboundLink>>,
     /// Inbound and outbound links. Each lives as long as its task or one of its streams.
     links: Mutex<Vec<Weak<Link>>>,
 }

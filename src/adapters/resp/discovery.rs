@@ -3,7 +3,6 @@
 //! Advertises this port, picks the master for SENTINEL, and publishes `+switch-master`. Invariant:
 //! a reported node is either this one or has just answered a probe.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +19,7 @@ use super::config::Config;
 use super::server::Shared;
 use crate::ids::NodeId;
 use crate::node::{Node, RedisEndpoint};
+use crate::ordered::OrdSet;
 
 const DEFAULT_MASTER_NAME: &[u8] = b"mymaster";
 /// Limits on the number and length of remembered master names.
@@ -102,11 +102,11 @@ impl Discovery for Node {
 }
 
 /// The master names that this node's clients have queried.
-pub(super) struct MasterNames(Mutex<BTreeSet<Bytes>>);
+pub(super) struct MasterNames(Mutex<OrdSet<Bytes>>);
 
 impl Default for MasterNames {
     fn default() -> Self {
-        Self(Mutex::new(BTreeSet::from([Bytes::from_static(DEFAULT_MASTER_NAME)])))
+        Self(Mutex::new(OrdSet::from([Bytes::from_static(DEFAULT_MASTER_NAME)])))
     }
 }
 

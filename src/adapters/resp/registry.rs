@@ -3,7 +3,6 @@
 //! Enforces the client limit. Invariant: a client is listed exactly as long as its task holds the
 //! [`Registration`].
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -16,6 +15,7 @@ use super::socket::Address;
 use crate::command::users::DEFAULT;
 use crate::consensus::Inbox;
 use crate::node::Interrupt;
+use crate::ordered::OrdMap;
 use crate::pubsub::{Meter, QueueReport};
 use crate::resp::Version;
 
@@ -27,7 +27,7 @@ pub(super) struct Registry {
 
 #[derive(Debug, Default)]
 struct Inner {
-    clients: BTreeMap<u64, Arc<ClientHandle>>,
+    clients: OrdMap<u64, Arc<ClientHandle>>,
 }
 
 /// Lets other connections inspect, kill or unblock a client.

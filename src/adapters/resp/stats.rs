@@ -2,7 +2,6 @@
 //!
 //! Invariants: counters only grow until CONFIG RESETSTAT; their memory use is bounded.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use parking_lot::Mutex;
 
 use crate::command::table;
 use crate::keyspace::KeyStats;
+use crate::ordered::OrdMap;
 
 /// Limits on the number and length of tracked error codes, since scripts can invent any code.
 const CODES_MAX: usize = 128;
@@ -69,7 +69,7 @@ pub(super) struct Stats {
     pub(super) reads: Counter,
     pub(super) writes: Counter,
     pub(super) errors: Counter,
-    by_code: Mutex<BTreeMap<String, u64>>,
+    by_code: Mutex<OrdMap<String, u64>>,
     by_command: hashbrown::HashMap<&'static str, CommandStats>,
     /// The node's counts at the last reset.
     baseline: Mutex<KeyStats>,
@@ -130,7 +130,7 @@ impl Stats {
         *codes.entry(code.unwrap_or("ERR").to_owned()).or_default() += 1;
     }
 
-    pub(super) fn error_codes(&self) -> BTreeMap<String, u64> {
+    pub(super) fn error_codes(&self) -> OrdMap<String, u64> {
         self.by_code.lock().clone()
     }
 
@@ -176,6 +176,7 @@ impl Stats {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]
@@ -184,7 +185,7 @@ mod tests {
         for text in ["a\r\nb c", "x:1", "", &"X".repeat(33)] {
             stats.count_error("eval", text);
         }
-        assert_eq!(stats.error_codes(), BTreeMap::from([("ERR".to_owned(), 4)]));
+        assert_eq!(stats.error_codes(), OrdMap::from([("ERR".to_owned(), 4)]));
         (0..1_000).for_each(|number| stats.count_error("eval", &format!("E{number} text")));
         assert_eq!(stats.error_codes().len(), CODES_MAX);
         assert_eq!(stats.error_codes().values().sum::<u64>(), 1_004);

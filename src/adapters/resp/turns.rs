@@ -7,7 +7,6 @@
 //! Invariant: a connection gives its ticket up whenever it waits for anything but its turn, so a
 //! slow command or client never holds up the others.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,6 +17,7 @@ use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 
 use super::socket::Socket;
+use crate::ordered::OrdMap;
 
 /// The tickets of one port.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ pub(super) struct Turns(Mutex<Tickets>);
 struct Tickets {
     next: u64,
     /// The tickets in use, each with the waker of a task that waits for its turn.
-    held: BTreeMap<u64, Option<Waker>>,
+    held: OrdMap<u64, Option<Waker>>,
 }
 
 impl Turns {

@@ -3,8 +3,6 @@
 //! `node/users.rs` reads it from disk. Errors give the line number but never quote a rule, because
 //! a mistyped rule may contain a password.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -13,13 +11,14 @@ use super::rules::{PasswordHash, RuleError, Rules, check_name, printable};
 use super::user::User;
 use crate::codec;
 use crate::command::Error;
+use crate::ordered::OrdMap;
 
 /// The users that a file defines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsersFile {
     /// A hash of `users`, equal for equivalent files.
     pub(crate) digest: u64,
-    pub(crate) users: BTreeMap<Bytes, User>,
+    pub(crate) users: OrdMap<Bytes, User>,
 }
 
 impl UsersFile {
@@ -28,7 +27,7 @@ impl UsersFile {
     /// # Errors
     /// Returns the number of the first invalid line, and the reason.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let mut users = BTreeMap::new();
+        let mut users = OrdMap::new();
         // With a lone CR as the line end, a comment would otherwise swallow the whole file.
         let lines = text.lines().flat_map(|line| line.split('\r'));
         for (number, line) in (1_u64..).zip(lines) {
@@ -43,7 +42,7 @@ impl UsersFile {
     }
 }
 
-fn parse_line(line: &str, users: &mut BTreeMap<Bytes, User>) -> Result<(), String> {
+fn parse_line(line: &str, users: &mut OrdMap<Bytes, User>) -> Result<(), String> {
     let words: Vec<Bytes> = line.split_ascii_whitespace().map(|it| it.to_owned().into()).collect();
     let (name, rules) = match &words[..] {
         [first, name, rules @ ..] if **first == *b"user" => (name, rules),

@@ -3,7 +3,6 @@
 //! The node keeps reading while it searches. Invariant: it stops reading the old feed before it
 //! tells the next gateway how far it has come.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use crate::consensus::replica::peers::REGION_RTT_MAX;
 use crate::consensus::replica::uplink::{Attachment, Uplink};
 use crate::consensus::replica::wire::{Call, LightCall};
 use crate::ids::{FormationId, NodeId, Placement};
+use crate::ordered::OrdMap;
 use crate::time::beat;
 use crate::transport::{Class, Error, FrameSender, Peer, Purpose};
 
@@ -226,7 +226,7 @@ async fn find_nearer(shared: &Light, formation: FormationId, gateway: Peer) -> O
 /// Returns the replicas in the order in which this node tries them.
 fn candidates(shared: &Light) -> Vec<Peer> {
     let (replica, roster) = (&shared.replica, &shared.replica.state.roster);
-    let mut all: BTreeMap<NodeId, Placement> =
+    let mut all: OrdMap<NodeId, Placement> =
         replica.uplink.referrals.borrow().iter().cloned().collect();
     if replica.links.is_formation(replica.state.mirror.lock().history.formation) {
         all.extend(roster.replicas.borrow().values().map(|it| (it.node, it.placement.clone())));

@@ -3,7 +3,6 @@
 //! `replica/feeds.rs` queues the outcomes of entries. Invariant: an answer is queued behind the
 //! outcomes of all entries that it may reflect.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -27,6 +26,7 @@ use crate::consensus::replica::feed_wire::{
 use crate::consensus::replica::feeds::{Feed, Feeds};
 use crate::consensus::requests::reads;
 use crate::ids::{FormationId, NodeId};
+use crate::ordered::OrdMap;
 use crate::time::beat;
 use crate::transport::{Error, FrameSender, Inbound};
 
@@ -126,7 +126,7 @@ async fn send_all(shared: &Light, feed: &Feed, sender: &mut FrameSender) -> Resu
 
 async fn answer_all(shared: &Light, feed: &Feed, reader: &mut MessageReader) -> Result<(), Error> {
     let (replica, mut running) = (&shared.replica, FuturesUnordered::new());
-    let (mut handles, mut sent_figures) = (BTreeMap::<u64, AbortHandle>::new(), None);
+    let (mut handles, mut sent_figures) = (OrdMap::<u64, AbortHandle>::new(), None);
     loop {
         let message = tokio::select! {
             biased;

@@ -2,7 +2,6 @@
 //!
 //! This is the top layer of consensus, so it may use all the other layers.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
@@ -20,6 +19,7 @@ use crate::consensus::requests::reads::PendingRead;
 use crate::consensus::requests::shared::Requests;
 use crate::consensus::survival::shared::Survival;
 use crate::ids::{FormationId, NodeId};
+use crate::ordered::OrdMap;
 
 /// Above this many sessions, news of light nodes travel more slowly and timeouts are longer.
 pub(super) const CROWD: usize = 64;
@@ -39,7 +39,7 @@ pub(crate) struct Light {
     pub(super) status: Mutex<GatewayStatus>,
     pub(super) figures: Mutex<Option<Arc<Figures>>>,
     /// The nodes that this one has lately told to join gossip.
-    pub(super) admitted: Mutex<BTreeMap<NodeId, (Lookup, Instant)>>,
+    pub(super) admitted: Mutex<OrdMap<NodeId, (Lookup, Instant)>>,
     /// When this leader last promoted a node for a far region.
     pub(super) last_regional: Mutex<Option<Instant>>,
 }

@@ -3,7 +3,6 @@
 //! Holds their slots, the latest frames, and the snapshot from which a broken stream can resume.
 //! `relay.rs` does the sending. Invariant: a node has one slot, however often it connects.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -15,6 +14,7 @@ use super::ring::Ring;
 use crate::consensus::replica::raft::SnapshotMeta;
 use crate::consensus::replica::snapshots::SnapshotData;
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 
 /// How long an unused snapshot is cached, so that a follower can resume its transfer.
 pub(crate) const SNAPSHOT_TTL: Duration = Duration::from_secs(30);
@@ -40,7 +40,7 @@ pub(crate) struct Followers {
     /// Index of the last entry in the ring. Changes with each new frame.
     pub(crate) head: watch::Sender<u64>,
     /// The followers by slot number.
-    slots: Mutex<BTreeMap<u64, Follower>>,
+    slots: Mutex<OrdMap<u64, Follower>>,
     /// Never reused, so that a replaced stream cannot remove its successor's slot.
     next_slot: AtomicU64,
     pub(crate) count: watch::Sender<usize>,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::ordered::ColdSort;
 use crate::time::Timestamp;
 
 /// Maximum number of pending announcements. Further ones are merged into the last.
@@ -74,7 +75,7 @@ impl LagTracker {
 
     pub(crate) fn lag(&self, now: Instant, applied: u64) -> Lag {
         let mut delays: Vec<_> = self.delays.iter().copied().collect();
-        delays.sort_unstable();
+        delays.cold_sort();
         let percentile = |percent: usize| {
             let rank = delays.len().saturating_mul(percent) / 100;
             delays.get(rank).copied().unwrap_or_default()

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::consensus::replica::wire::Urgency;
 use crate::ids::NodeId;
+use crate::ordered::ColdSort;
 
 /// Maximum length of a chain of observers.
 pub(crate) const DEPTH_MAX: u8 = 8;
@@ -61,12 +62,14 @@ pub(crate) fn attempts(view: &Candidates) -> Vec<Attempt> {
     let leads = |id: &NodeId| view.leader == Some(*id) && !is_sole(id);
     let ranked = |ids: Vec<NodeId>| {
         let mut ids: Vec<_> = ids.into_iter().filter(|id| *id != view.me).collect();
-        ids.sort_by_key(|id| (view.lost == Some(*id), view.far.contains(id), rank(view.me, *id)));
+        ids.cold_sort_by_key(|id| {
+            (view.lost == Some(*id), view.far.contains(id), rank(view.me, *id))
+        });
         ids
     };
     let linked_first = |ids: Vec<NodeId>| {
         let mut ids = ranked(ids);
-        ids.sort_by_key(|id| (view.lost == Some(*id), !view.linked.contains(id)));
+        ids.cold_sort_by_key(|id| (view.lost == Some(*id), !view.linked.contains(id)));
         ids
     };
     let known: Vec<_> = view.voters.iter().copied().filter(|id| !leads(id)).collect();

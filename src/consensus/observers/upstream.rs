@@ -3,7 +3,6 @@
 //! Includes the lag behind the current source. Invariant: this state is bounded, whatever a source
 //! sends.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -13,6 +12,7 @@ use super::lag::{Lag, LagTracker};
 use crate::consensus::replica::raft::Vote;
 use crate::consensus::replica::wire::SourceStatus;
 use crate::ids::{FormationId, NodeId, Placement};
+use crate::ordered::OrdMap;
 use crate::time::Timestamp;
 
 /// Maximum number of possible sources remembered in addition to the voters.
@@ -39,7 +39,7 @@ struct Inner {
     /// The highest commit index that any source has reported, and its formation.
     max_commit: (FormationId, u64),
     /// Nodes of this formation reported by gossip or a source, with the time of the report.
-    known: BTreeMap<NodeId, (Placement, Instant)>,
+    known: OrdMap<NodeId, (Placement, Instant)>,
 }
 
 #[derive(Debug, Default)]

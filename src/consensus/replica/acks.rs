@@ -3,18 +3,17 @@
 //! A commit may be delegated only if the follower and the leader form a majority, which the caller
 //! checks. From then on, reads wait for that entry.
 
-use std::collections::BTreeMap;
-
 use parking_lot::Mutex;
 
 use super::log::LogStore;
 use super::raft::{LogId, Vote};
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 
 #[derive(Debug, Default)]
 struct Inner {
     /// The last entry that each voter has acknowledged.
-    matched: BTreeMap<NodeId, LogId>,
+    matched: OrdMap<NodeId, LogId>,
     /// The last entry whose commit was delegated to a follower.
     delegated: Option<LogId>,
 }

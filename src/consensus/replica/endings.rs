@@ -4,13 +4,14 @@
 //! values before that. It asks for this list, and restores only what is on it. The lists are not
 //! part of the state, so a node that has installed a snapshot fetches them from the leader.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Bound;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{NodeId, SessionId};
+use crate::ordered::OrdMap;
 
 /// How many fingerprints are remembered, at 8 bytes each.
 const FINGERPRINTS_MAX: usize = 2 * 1024 * 1024;
@@ -34,7 +35,7 @@ pub(crate) enum EndingQuery {
 
 #[derive(Debug, Default)]
 struct Inner {
-    owned: BTreeMap<EndingId, Vec<u64>>,
+    owned: OrdMap<EndingId, Vec<u64>>,
     /// The sessions in the order in which they are forgotten.
     order: VecDeque<EndingId>,
     cost: usize,

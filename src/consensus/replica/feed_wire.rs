@@ -7,7 +7,6 @@
 //!
 //! Invariant: variants are never reordered, because the wire format encodes their index.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +23,7 @@ use crate::command::entry::SessionRole;
 use crate::command::{Level, Reply};
 use crate::ids::{GroupId, NodeId, Placement, SessionId, WaitId};
 use crate::keyspace::{Event, Excerpt, ExcerptChange, Owner, Size, Taken, Usage, Users};
+use crate::ordered::OrdSet;
 use crate::time::{Timestamp, UnixOffset};
 use crate::transport::{Error, FrameReceiver};
 
@@ -105,7 +105,7 @@ pub(crate) struct Beginning {
     pub(crate) ended: Option<Excerpt>,
     pub(crate) excerpt: Excerpt,
     /// The open sessions up to the cursor's newest.
-    pub(crate) kept: BTreeSet<SessionId>,
+    pub(crate) kept: OrdSet<SessionId>,
     pub(crate) roster: RosterUpdate,
 }
 

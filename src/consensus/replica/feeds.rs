@@ -3,7 +3,7 @@
 //! `light/gateway.rs` sends them. Invariant: after its beginning, a feed has the outcome of every
 //! entry that concerns its node, in log order, or it is closed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,6 +19,7 @@ use crate::command::Action;
 use crate::command::entry::SessionRole;
 use crate::ids::{NodeId, SessionId};
 use crate::keyspace::{Event, Excerpt, ExcerptChange, Keyspace, Outcome};
+use crate::ordered::OrdMap;
 
 /// Once all queues together exceed this size, each one above [`BACKLOG_MIN`] is closed.
 const QUEUED_MAX: usize = 256 * 1024 * 1024;
@@ -113,7 +114,7 @@ impl Drop for Feed {
 /// The effects of an entry on light nodes, in addition to its [`Outcome`].
 #[derive(Debug, Default)]
 pub(super) struct FeedEffects {
-    pub(super) changes: BTreeMap<SessionId, Vec<ExcerptChange>>,
+    pub(super) changes: OrdMap<SessionId, Vec<ExcerptChange>>,
     /// The session whose role the entry may have changed.
     pub(super) role_of: Option<SessionId>,
     /// The last excerpt of a light session that the entry may have ended.
@@ -132,7 +133,7 @@ struct Remembered {
 
 #[derive(Debug, Default)]
 pub(crate) struct Feeds {
-    pub(crate) open: watch::Sender<BTreeMap<NodeId, Arc<Feed>>>,
+    pub(crate) open: watch::Sender<OrdMap<NodeId, Arc<Feed>>>,
     total: Arc<AtomicUsize>,
     /// Ended sessions that have not yet been reported to all light nodes.
     pub(crate) ended: Mutex<Vec<EndedSession>>,
@@ -173,7 +174,7 @@ impl Feeds {
     }
 
     pub(crate) fn close_all(&self) {
-        self.open.send_replace(BTreeMap::new()).values().for_each(|feed| feed.close());
+        self.open.send_replace(OrdMap::new()).values().for_each(|feed| feed.close());
         self.ended.lock().clear();
     }
 
@@ -252,7 +253,7 @@ impl Feeds {
             node.or_else(|| Some(roster.all.borrow().get(&session)?.node))
                 .filter(|it| open.contains_key(it))
         };
-        let mut parts: BTreeMap<NodeId, EntryOutcome> = BTreeMap::new();
+        let mut parts: OrdMap<NodeId, EntryOutcome> = OrdMap::new();
         if let Some(session) = session_of(&outcome.event).or(effects.role_of)
             && let Some(node) = node_of(session)
         {

@@ -3,13 +3,14 @@
 //! Invariant: round-trip times have hysteresis, so that load changes neither the voters nor the
 //! election timeouts.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 use crate::transport::RoundTrips;
 
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
@@ -55,18 +56,18 @@ pub(crate) fn with_hysteresis(known: Duration, measured: Duration) -> Duration {
 
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
-    traits: Mutex<BTreeMap<NodeId, NodeTraits>>,
+    traits: Mutex<OrdMap<NodeId, NodeTraits>>,
     /// The [`NodeTraits::machine`] of nodes outside gossip.
-    claimed_machines: Mutex<BTreeMap<NodeId, u64>>,
+    claimed_machines: Mutex<OrdMap<NodeId, u64>>,
     fleet_size: AtomicUsize,
-    paths: Mutex<BTreeMap<NodeId, PeerPath>>,
+    paths: Mutex<OrdMap<NodeId, PeerPath>>,
 }
 
 impl Peers {
     /// Updates the traits from gossip. Keeps those of `needed` nodes, as gossip drops dead ones.
     pub(crate) fn update_traits(
         &self,
-        gossiped: BTreeMap<NodeId, NodeTraits>,
+        gossiped: OrdMap<NodeId, NodeTraits>,
         needed: impl Fn(NodeId) -> bool,
     ) {
         let mut traits = self.traits.lock();
@@ -78,7 +79,7 @@ impl Peers {
         self.traits.lock().get(&node).copied()
     }
 
-    pub(crate) fn set_claimed_machines(&self, machines: BTreeMap<NodeId, u64>) {
+    pub(crate) fn set_claimed_machines(&self, machines: OrdMap<NodeId, u64>) {
         *self.claimed_machines.lock() = machines;
     }
 

@@ -4,7 +4,7 @@
 //! holders took part and has a later record.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +12,7 @@ use super::history::{History, Origin};
 use super::raft::{LogId, Membership};
 use super::roster::SessionPeers;
 use crate::ids::{FormationId, NodeId, Placement};
+use crate::ordered::OrdMap;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
@@ -189,7 +190,7 @@ impl Record {
 /// [`Record::compare`] is not transitive across branches. So the branches are reduced first, then
 /// the lineages, in an order that is the same on every node.
 pub(crate) fn newest<'a>(records: impl IntoIterator<Item = &'a Record>) -> Option<&'a Record> {
-    let mut lineages: BTreeMap<_, BTreeMap<_, Vec<_>>> = BTreeMap::new();
+    let mut lineages: OrdMap<_, OrdMap<_, Vec<_>>> = OrdMap::new();
     for record in records {
         let formation = record.formation();
         let branches = lineages.entry(formation.lineage).or_default();

@@ -11,6 +11,7 @@ use super::feed_wire::{EndedSession, RosterUpdate};
 use crate::command::entry::SessionRole;
 use crate::ids::{NodeId, Placement, SessionId};
 use crate::keyspace::Keyspace;
+use crate::ordered::{OrdMap, OrdSet};
 
 const ENDED_QUEUE_MAX: usize = 256;
 
@@ -32,7 +33,7 @@ pub(crate) struct Roster {
     /// The sessions whose role has a copy.
     pub(crate) replicas: watch::Sender<SessionPeers>,
     /// Not maintained on a light node.
-    pub(crate) roles: Mutex<BTreeMap<SessionId, SessionRole>>,
+    pub(crate) roles: Mutex<OrdMap<SessionId, SessionRole>>,
     /// On a light node, the sessions that have ended.
     pub(crate) ended: broadcast::Sender<EndedSession>,
 }
@@ -84,7 +85,7 @@ impl Roster {
     }
 
     /// Applies an update from the gateway. With `kept`, first removes all other sessions.
-    pub(super) fn apply(&self, kept: Option<&BTreeSet<SessionId>>, update: RosterUpdate) {
+    pub(super) fn apply(&self, kept: Option<&OrdSet<SessionId>>, update: RosterUpdate) {
         self.all.send_if_modified(|all| {
             let mut has_changed = kept.is_some() || !update.opened.is_empty();
             if let Some(kept) = kept {

@@ -4,7 +4,6 @@
 //! Invariant: `applied` moves after the keyspace has changed, so a task that sees an index also
 //! sees its effects.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -38,6 +37,7 @@ use crate::keyspace::{
     Answer, Changes, Event, Excerpt, Flags, Grown, KeyStats, Keyspace, Limits, LoggedMessage,
     Outcome, Removed, Seen, Snapshot,
 };
+use crate::ordered::OrdSet;
 use crate::time::{Timestamp, UnixOffset};
 
 /// A cursor into the sequence of vacated claims.
@@ -570,7 +570,7 @@ impl State {
     }
 
     /// Returns the open sessions. Does not lock the keyspace.
-    pub(crate) fn open_sessions(&self) -> BTreeSet<SessionId> {
+    pub(crate) fn open_sessions(&self) -> OrdSet<SessionId> {
         self.roster.all.borrow().keys().copied().collect()
     }
 

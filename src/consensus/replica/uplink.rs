@@ -3,7 +3,6 @@
 //! `light/attach.rs` runs the feed. Invariant: a question is asked again on each new feed until it
 //! is answered or cancelled.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +12,7 @@ use tokio::time::Instant;
 
 use super::feed_wire::{GatewayStatus, QUESTIONS_MAX, Question, Up, append_frames};
 use crate::ids::{FormationId, NodeId, Placement};
+use crate::ordered::OrdMap;
 use crate::transport::Peer;
 
 /// Identifies one feed.
@@ -28,7 +28,7 @@ struct Inner {
     attachment: Option<Attachment>,
     status: GatewayStatus,
     last_id: u64,
-    questions: BTreeMap<u64, (Question, oneshot::Sender<Bytes>)>,
+    questions: OrdMap<u64, (Question, oneshot::Sender<Bytes>)>,
     /// The last question that was sent on the current feed.
     last_sent: u64,
     cancelled: Vec<u64>,

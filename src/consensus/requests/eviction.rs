@@ -4,7 +4,7 @@
 //! and enforces the limit if the estimate was too low. A write never waits for an eviction to
 //! commit.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use crate::command::{Action, Request};
 use crate::consensus::replica::wire::Answer;
 use crate::ids::SessionId;
 use crate::keyspace::Keyspace;
+use crate::ordered::OrdSet;
 
 /// Eviction keeps 1/128 to 2/128 of the limit free, so that one eviction serves many writes.
 const SLACK_DIVISOR: u64 = 128;
@@ -47,7 +48,7 @@ struct PlannedBatch {
 pub(crate) struct Evictions {
     planned: VecDeque<PlannedBatch>,
     /// The keys of all planned victims, so that none is chosen twice.
-    chosen: BTreeSet<Bytes>,
+    chosen: OrdSet<Bytes>,
     rng_seed: u64,
 }
 

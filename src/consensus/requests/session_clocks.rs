@@ -3,7 +3,7 @@
 //! A new leader restarts these clocks. `sessions.rs` ends the sessions. Invariant: a leader that
 //! was stalled itself does not count that time as a session's silence.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::consensus::replica::shared::Replica;
 use crate::ids::{NodeId, SessionId};
+use crate::ordered::OrdMap;
 
 /// A longer gap between two checks means that the leader itself was stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(500);
@@ -30,11 +31,11 @@ const RUSH_LEN: usize = 16;
 struct Inner {
     /// Time of the last check. `None` unless this node leads.
     last_check: Option<Instant>,
-    last_seen: BTreeMap<SessionId, Instant>,
+    last_seen: OrdMap<SessionId, Instant>,
     /// The gateway that last renewed each session, or `None` if the renewal was marked as late.
-    gateway_of: BTreeMap<SessionId, Option<NodeId>>,
+    gateway_of: OrdMap<SessionId, Option<NodeId>>,
     /// The gateways that report without a break, with the times of their first and last report.
-    gateways: BTreeMap<NodeId, (Instant, Instant)>,
+    gateways: OrdMap<NodeId, (Instant, Instant)>,
     /// The effective timeout, and when it last matched the setting. A shorter setting takes effect
     /// only once the old timeout has elapsed, so that every live node learns of it first.
     timeout: Option<(Duration, Instant)>,

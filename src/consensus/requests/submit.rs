@@ -4,7 +4,7 @@
 //! have ended, and which have received the elements that they popped. Invariant: such a report is
 //! retried until it succeeds.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use crate::command::{BoundCommand, ClusterCommand, Command, Level, Operation, Re
 use crate::consensus::error::Error;
 use crate::consensus::session::batch::Submission;
 use crate::consensus::session::receipts::ReceiptReport;
+use crate::ordered::OrdMap;
 
 const RELEASE_BATCH_LEN: usize = 1024;
 /// Minimum interval between piggybacking receipts on a pop, so that they are batched.
@@ -40,7 +41,7 @@ pub(crate) async fn submit(
         return enqueue(shared, submissions, requests, deadline).await;
     }
     // A lower level may be available although a higher one is not.
-    let mut refusals = BTreeMap::new();
+    let mut refusals = OrdMap::new();
     let levels: BTreeSet<_> = requests.iter().map(Request::level).collect();
     for level in levels.into_iter().rev() {
         let Err(refusal) = shared.require_level(level, deadline).boxed().await? else { break };

@@ -3,7 +3,6 @@
 //! Client numbers are never reused within a process. A client with a bound write is released after
 //! it ends, for any reason. At most [`BOUND_MAX`] such clients are tracked.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::command::entry::Binding;
+use crate::ordered::OrdSet;
 
 /// Maximum number of unreleased clients with bound writes.
 pub const BOUND_MAX: usize = 1_048_576;
@@ -21,9 +21,9 @@ struct Inner {
     /// The last client number assigned. 0 stands for the node itself.
     last: u64,
     /// Live clients with bound writes.
-    bound: BTreeSet<u64>,
+    bound: OrdSet<u64>,
     /// Ended clients whose bound writes are not yet released.
-    ended: BTreeSet<u64>,
+    ended: OrdSet<u64>,
 }
 
 #[derive(Debug, Default)]

@@ -4,8 +4,6 @@
 //! is restored at most once, and only if nothing has replaced it. A counter's share is added again
 //! only if the end of a session removed it. An item that another client deleted stays deleted.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use crate::codec;
 use crate::command::entry::Binding;
 use crate::command::expire::Expiry;
@@ -17,6 +15,7 @@ use crate::command::{
 };
 use crate::ids::SessionId;
 use crate::keyspace::{Excerpt, Owner, Taken, TakenWhat, reserve_group};
+use crate::ordered::{OrdMap, OrdSet};
 
 /// An item of bound state and its client, or 0 for the node itself.
 pub(crate) type BoundItem = (u64, Taken);
@@ -33,13 +32,13 @@ pub(crate) struct Renewal {
 #[derive(Debug, Default)]
 pub(crate) struct LostBindings {
     /// Sessions of this process whose end has not been applied here.
-    sessions: BTreeSet<SessionId>,
+    sessions: OrdSet<SessionId>,
     first_lost: Option<SessionId>,
     to_restore: Vec<BoundItem>,
     /// What this node last knew of each session whose end it has skipped.
-    last_known: BTreeMap<SessionId, Vec<BoundItem>>,
+    last_known: OrdMap<SessionId, Vec<BoundItem>>,
     /// The fingerprints of what sessions still owned at their end, as a replica has reported them.
-    proofs: BTreeMap<SessionId, BTreeSet<u64>>,
+    proofs: OrdMap<SessionId, OrdSet<u64>>,
     /// Whether the next snapshot is of another formation. That may never have had the newest
     /// items, so its reports prove no deletion.
     pub(super) has_left_formation: bool,

@@ -4,7 +4,7 @@
 //! produced when this node applies the entry, so a later read sees the write. The pending serials
 //! are consecutive and end before `next_serial`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -21,6 +21,7 @@ use crate::command::{Reply, Request};
 use crate::consensus::error::Error;
 use crate::ids::{NodeId, SessionId, WaitId};
 use crate::keyspace::{Event, Excerpt, Outcome};
+use crate::ordered::OrdMap;
 
 #[derive(Debug)]
 struct Inner {
@@ -32,9 +33,9 @@ struct Inner {
     next_serial: u64,
     batches: VecDeque<PendingBatch>,
     /// Reply senders of the clients blocked on a list.
-    blocked: BTreeMap<WaitId, ReplySender>,
+    blocked: OrdMap<WaitId, ReplySender>,
     /// The matching receivers, until the callers take them.
-    receivers: BTreeMap<WaitId, ReplyReceiver>,
+    receivers: OrdMap<WaitId, ReplyReceiver>,
     /// The session has ended or was never known; a new one is needed.
     is_session_lost: bool,
     /// A batch was applied out of order, so all batches must be resent.
@@ -179,8 +180,8 @@ impl PendingWrites {
             nonce: 0,
             next_serial: 0,
             batches: VecDeque::new(),
-            blocked: BTreeMap::new(),
-            receivers: BTreeMap::new(),
+            blocked: OrdMap::new(),
+            receivers: OrdMap::new(),
             is_session_lost: false,
             is_resend_due: false,
             is_retired: false,

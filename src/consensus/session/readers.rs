@@ -3,7 +3,6 @@
 //! Waiting is local: a client reads again when this node applies an entry for one of its streams. A
 //! registered client never misses a wake-up, even while it is not polling.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,8 +10,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::keyspace::Grown;
+use crate::ordered::OrdMap;
 
-type ReadersByKey = BTreeMap<(u8, Bytes), BTreeMap<u64, Arc<Notify>>>;
+type ReadersByKey = OrdMap<(u8, Bytes), OrdMap<u64, Arc<Notify>>>;
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -55,15 +55,11 @@ impl Readers {
         }
         let inner = self.0.lock();
         if grown.is_any {
-            inner
-                .waiting
-                .values()
-                .flat_map(BTreeMap::values)
-                .for_each(|reader| reader.notify_one());
+            inner.waiting.values().flat_map(OrdMap::values).for_each(|reader| reader.notify_one());
             return;
         }
         for stream in grown.keys.iter().filter(|_| !inner.waiting.is_empty()) {
-            let waiting = inner.waiting.get(stream).into_iter().flat_map(BTreeMap::values);
+            let waiting = inner.waiting.get(stream).into_iter().flat_map(OrdMap::values);
             waiting.for_each(|reader| reader.notify_one());
         }
     }

@@ -5,7 +5,7 @@
 //! Invariants: a key leaves the table only with an invalidation; a full table invalidates keys
 //! early, and a full inbox invalidates the client's whole cache.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 
 use crate::command::Request;
 use crate::keyspace::Changes;
+use crate::ordered::{OrdMap, OrdSet};
 
 /// Size limits in bytes, and the estimated overhead per key and per reader.
 const TABLE_MAX: usize = 32 * 1024 * 1024;
@@ -26,7 +27,7 @@ const READER_COST: usize = 16;
 /// The keys that a client must drop from its cache.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Invalidations {
-    pub(crate) keys: BTreeSet<Bytes>,
+    pub(crate) keys: OrdSet<Bytes>,
     /// Whether to drop the whole cache. `keys` is then empty.
     pub(crate) is_all: bool,
     /// Whether the cause is that this node has lost the leader.
@@ -109,17 +110,17 @@ struct Table {
     last_id: u64,
     /// Whether a task is monitoring contact with the leader.
     is_watched: bool,
-    inboxes: BTreeMap<u64, Arc<Inbox>>,
+    inboxes: OrdMap<u64, Arc<Inbox>>,
     /// The sorted readers of each key. As in Redis, the database is ignored.
-    keys: BTreeMap<Bytes, Vec<u64>>,
+    keys: OrdMap<Bytes, Vec<u64>>,
     bytes: usize,
     /// The last key evicted from a full table. Eviction continues after it.
     last_evicted: Bytes,
-    prefixes: BTreeMap<Bytes, BTreeSet<u64>>,
+    prefixes: OrdMap<Bytes, OrdSet<u64>>,
     /// Writes in flight from clients that skip their own invalidations (`NOLOOP`).
-    writes: BTreeMap<u64, VecDeque<Request>>,
+    writes: OrdMap<u64, VecDeque<Request>>,
     /// The token that marks the scripts in flight of each such client.
-    script_tokens: BTreeMap<u64, u64>,
+    script_tokens: OrdMap<u64, u64>,
 }
 
 impl Table {
@@ -163,7 +164,7 @@ impl Table {
 
     fn invalidate_all(&mut self) {
         self.inboxes.values().for_each(|inbox| inbox.put_all());
-        (self.keys, self.bytes) = (BTreeMap::new(), 0);
+        (self.keys, self.bytes) = (OrdMap::new(), 0);
     }
 
     /// Returns the client that sent `request`. Confusing two identical requests is harmless,
@@ -234,7 +235,7 @@ impl Trackers {
             inbox.change(|pending| (pending.is_all, pending.is_cut_off) = (true, true));
             inbox.cut_off.notify_one();
         }
-        (table.keys, table.bytes) = (BTreeMap::new(), 0);
+        (table.keys, table.bytes) = (OrdMap::new(), 0);
     }
 }
 

@@ -3,7 +3,6 @@
 //! Invariant: no probes are sent while the fleet is a single cluster with a leader, or on its very
 //! first start.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,6 +18,7 @@ use super::shared::Survival;
 use super::{proof, resume, split};
 use crate::consensus::replica::record::{Kind, Record};
 use crate::ids::{FormationId, NodeId};
+use crate::ordered::OrdMap;
 use crate::time::beat;
 
 const MEMBER_INTERVAL: Duration = Duration::from_millis(500);
@@ -37,7 +37,7 @@ pub(crate) struct DiscoveryState {
     pub(crate) is_settled: bool,
     pub(crate) silent_seeds: Vec<SocketAddr>,
     /// Nodes without a cluster whose machines have a record of one, with the gossiped index.
-    pub(crate) stored: BTreeMap<NodeId, u64>,
+    pub(crate) stored: OrdMap<NodeId, u64>,
     pub(crate) keep_state: Duration,
     /// How long earlier processes of this machine have waited.
     pub(crate) waited: Duration,

@@ -6,7 +6,7 @@
 //! never restarts, so a free lock is proof. A durable node may restart on another host, so its lock
 //! must also have been seen held during that session or leadership.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::{self, Evidence};
 use crate::ids::{NodeId, SessionId};
 use crate::keyspace::Keyspace;
+use crate::ordered::{OrdMap, OrdSet};
 use crate::time::beat;
 
 /// Timeout and retry interval for reporting a death to the same leader.
@@ -168,9 +169,9 @@ async fn end_sessions(shared: Arc<Survival>) {
         nearby: nearby_sessions(&shared),
     };
     let mut has_dead = false;
-    let mut reported: BTreeMap<SessionId, (NodeId, Instant)> = BTreeMap::new();
+    let mut reported: OrdMap<SessionId, (NodeId, Instant)> = OrdMap::new();
     let mut attempt = None;
-    let mut seen_alive = BTreeSet::new();
+    let mut seen_alive = OrdSet::new();
     let (mut last_vote, mut verified_vote) = (None, None);
     loop {
         poller.next(&shared, last_vote, has_dead).await;
@@ -234,7 +235,7 @@ fn nearby_sessions(shared: &Survival) -> SessionPeers {
 fn find_dead(
     shared: &Survival,
     open: &SessionPeers,
-    seen_alive: &mut BTreeSet<SessionId>,
+    seen_alive: &mut OrdSet<SessionId>,
 ) -> Vec<(SessionId, NodeId, bool)> {
     seen_alive.retain(|session| open.contains_key(session));
     let mut dead = Vec::new();

@@ -18,6 +18,7 @@ use crate::consensus::replica::record::{Kind, Position, Record};
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
+use crate::ordered::OrdMap;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -141,7 +142,7 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
     }
     // Nodes of an older epoch may not know yet that the cluster has moved on.
     let current = shared.replica.links.formation();
-    let formed: BTreeMap<_, _> = others.iter().filter_map(|it| Some((it.formation?, it))).collect();
+    let formed: OrdMap<_, _> = others.iter().filter_map(|it| Some((it.formation?, it))).collect();
     let is_allowed = |(it, member): &(FormationId, &Candidate)| {
         *it == current || may_enter(shared, *it) && shared.may_join(member, *it)
     };
@@ -159,7 +160,7 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
         renew_promises(shared, others, expect).await;
         return;
     }
-    let waiting: BTreeMap<_, _> = others
+    let waiting: OrdMap<_, _> = others
         .iter()
         .filter(|other| other.is_forming)
         .map(|other| (other.node, other.placement.clone()))

@@ -3,7 +3,6 @@
 //! Provides the reason that operators see. `arbiter` decides. Invariant: a halt is logged once, and
 //! only if it lasts.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,6 +11,7 @@ use tokio::time::Instant;
 use super::arbiter::SurveyAnswer;
 use super::silence::Silence;
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 
 const ANSWER_TTL: Duration = Duration::from_secs(1);
 /// Delay before the status shows a halt. Shorter halts are ordinary leader changes.
@@ -22,7 +22,7 @@ const HALT_LOGGED_AFTER: Duration = Duration::from_secs(2);
 struct Inner {
     /// When the majority was first known to be dead.
     lost_at: Option<Instant>,
-    answers: BTreeMap<NodeId, (SurveyAnswer, Instant)>,
+    answers: OrdMap<NodeId, (SurveyAnswer, Instant)>,
     halted: Option<Halt>,
     /// The reason for the last new formation, if this node started it.
     origin: Option<String>,

@@ -3,7 +3,6 @@
 //! Informs the other nodes; `rebase` replaces the engine. Invariant: an established node with a
 //! data folder sets it aside only for a successor that has all of its acknowledged writes.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::formation::{self, Candidate};
@@ -14,6 +13,7 @@ use crate::consensus::replica::engine::Phase;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
+use crate::ordered::OrdMap;
 use crate::task;
 
 /// Resets the recovery state after this node has started `next`, and notifies the other nodes.
@@ -26,7 +26,7 @@ pub(crate) fn finish_reform(shared: &Arc<Survival>, next: FormationId, origin: S
 fn announce(shared: &Arc<Survival>, next: FormationId) {
     let sessions = shared.replica.state.replicas().borrow().clone();
     let is_dead = |id| matches!(shared.replica.links.host.evidence(id), Evidence::Dead { .. });
-    let mut others: BTreeMap<_, _> =
+    let mut others: OrdMap<_, _> =
         sessions.into_values().map(|it| (it.node, it.placement)).collect();
     others.extend(shared.living.lock().iter().map(|it| (it.node, it.placement.clone())));
     for (other, target) in

@@ -3,7 +3,7 @@
 //! Keeps the node's old state for `node/fleet/merge.rs`. A node has forgotten its votes in a
 //! formation that it has left, so it returns only with a snapshot in which it is not a member.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +22,7 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::consensus::requests::read_index;
 use crate::ids::{Branch, FormationId, NodeId};
 use crate::keyspace::Keyspace;
+use crate::ordered::OrdMap;
 
 /// Maximum numbers of former formations that this node reports and remembers.
 const REPORTED_MAX: usize = 16;
@@ -53,7 +54,7 @@ pub(crate) struct DivergedState {
 #[derive(Debug, Default)]
 struct Inner {
     /// Other formations with live nodes: when each was first seen, and one node's address.
-    rivals: BTreeMap<FormationId, (Instant, SocketAddr)>,
+    rivals: OrdMap<FormationId, (Instant, SocketAddr)>,
     former: VecDeque<FormationId>,
     /// The branch whose ancestry this node knows.
     known_branch: Branch,

@@ -3,7 +3,7 @@
 //! [`plan`] is a pure function, and `light/roles.rs` makes each node follow its role. Invariant: a
 //! replica is demoted only if that makes no promotion due, so repeated planning comes to rest.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use crate::command::Action;
 use crate::command::entry::SessionRole;
 use crate::consensus::replica::copy::CopyMode;
 use crate::ids::{Placement, SessionId};
+use crate::ordered::OrdMap;
 use crate::time::beat;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -187,8 +188,8 @@ fn promotion<'a>(
 
 #[derive(Default)]
 struct Timers {
-    catching_up_since: BTreeMap<SessionId, Instant>,
-    first_seen: BTreeMap<SessionId, Instant>,
+    catching_up_since: OrdMap<SessionId, Instant>,
+    first_seen: OrdMap<SessionId, Instant>,
     /// The change that is due, and since when.
     due: Option<(Change, Instant)>,
 }

@@ -4,13 +4,14 @@
 //! Invariant: only the spread of votes and copies depends on this. Proofs of death and the memory
 //! budget use the host name.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::shared::Voters;
 use crate::command::entry::SessionRole;
 use crate::consensus::replica::peers::Peers;
 use crate::consensus::replica::roster::SessionPeers;
 use crate::ids::{NodeId, Placement};
+use crate::ordered::OrdMap;
 
 /// The machines that are known by their boot id.
 ///
@@ -18,9 +19,9 @@ use crate::ids::{NodeId, Placement};
 /// to tell what may fail separately.
 #[derive(Debug, Default)]
 pub(super) struct Machines {
-    by_node: BTreeMap<NodeId, String>,
+    by_node: OrdMap<NodeId, String>,
     /// For the nodes that report none, such as those of an earlier release.
-    by_host: BTreeMap<String, String>,
+    by_host: OrdMap<String, String>,
 }
 
 impl Machines {
@@ -59,7 +60,7 @@ impl Machines {
 /// Returns `true` if nodes in these machines or zones, one for each item, can hold `voters` votes
 /// so that no machine or zone has half of them or more.
 pub(super) fn can_spread<'a>(domains: impl Iterator<Item = &'a str>, voters: usize) -> bool {
-    let mut counts = BTreeMap::<_, usize>::new();
+    let mut counts = OrdMap::<_, usize>::new();
     domains.for_each(|domain| *counts.entry(domain).or_default() += 1);
     let minority = voters.saturating_sub(1) / 2;
     counts.values().map(|count| minority.min(*count)).sum::<usize>() >= voters
@@ -68,7 +69,7 @@ pub(super) fn can_spread<'a>(domains: impl Iterator<Item = &'a str>, voters: usi
 /// Returns the machine or zone that has a majority of `voters` although it need not, and its number
 /// of votes. `nodes` has the machine or zone of each node that may vote.
 fn needless_majority<'a>(
-    nodes: &BTreeMap<NodeId, &'a str>,
+    nodes: &OrdMap<NodeId, &'a str>,
     voters: &BTreeSet<NodeId>,
 ) -> Option<(&'a str, usize)> {
     let domains = || voters.iter().filter_map(|node| nodes.get(node).copied());
@@ -99,7 +100,7 @@ impl Voters {
                     && peers.may_vote(peer.node)
                     && !peers.is_far(peer.node)
         });
-        let nodes: BTreeMap<NodeId, &Placement> =
+        let nodes: OrdMap<NodeId, &Placement> =
             eligible.map(|(_, peer)| (peer.node, &peer.placement)).collect();
         let zones = nodes.iter().map(|(node, it)| (*node, it.zone.as_str())).collect();
         let hosts =

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a node that has never replied to this leader counts as silent.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -18,6 +18,7 @@ use crate::consensus::replica::raft::{LogId, Membership, Types};
 use crate::consensus::replica::roster::SessionPeers;
 use crate::host::Evidence;
 use crate::ids::{NodeId, Placement, SessionId};
+use crate::ordered::OrdMap;
 
 /// The shortest silence that the planner treats as unresponsive.
 const SILENCE_THRESHOLD: Duration = Duration::from_millis(1_001);
@@ -128,7 +129,7 @@ fn build_view(
 
 /// Returns `true` if `condition` has held for `node` for longer than `limit`.
 fn has_lasted(
-    since: &mut BTreeMap<NodeId, Instant>,
+    since: &mut OrdMap<NodeId, Instant>,
     node: NodeId,
     condition: bool,
     limit: Duration,
@@ -159,7 +160,7 @@ fn with_limits(shared: &Voters, mut view: View) -> View {
 /// Sets the nodes' machines, and marks those that are distant, unproven or not allowed to vote.
 fn apply_peer_traits(
     shared: &Voters,
-    nodes: &mut BTreeMap<NodeId, NodeView>,
+    nodes: &mut OrdMap<NodeId, NodeView>,
     membership: &Membership,
     sessions: &SessionPeers,
 ) {
@@ -212,7 +213,7 @@ fn eligible_hosts(shared: &Voters, view: &View) -> usize {
 fn neighbours(
     shared: &Voters,
     membership: &Membership,
-    nodes: &BTreeMap<NodeId, NodeView>,
+    nodes: &OrdMap<NodeId, NodeView>,
 ) -> BTreeSet<NodeId> {
     let is_overdue = |id: NodeId| {
         id != shared.replica.node
@@ -229,8 +230,8 @@ fn neighbours(
 }
 
 /// Returns an initial entry for every Raft member and every node with a session.
-fn node_views(membership: &Membership, sessions: &SessionPeers) -> BTreeMap<NodeId, NodeView> {
-    let mut nodes: BTreeMap<NodeId, NodeView> = BTreeMap::new();
+fn node_views(membership: &Membership, sessions: &SessionPeers) -> OrdMap<NodeId, NodeView> {
+    let mut nodes: OrdMap<NodeId, NodeView> = OrdMap::new();
     for (node, placement) in membership.nodes() {
         nodes.insert(*node, node_view(placement));
     }

@@ -4,7 +4,7 @@
 //! if the other voters are a majority without this one, or if the cluster has had no leader since
 //! the leave began. In the last case the last copy in reach of a light node stays too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -14,6 +14,7 @@ use super::shared::Voters;
 use crate::command::entry::SessionRole;
 use crate::host::Evidence;
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 
 /// How long a voter waits for a leader, if nothing else keeps it. Covers an election.
 pub(super) const LEADER_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 1_500, round_trips: 25 };
@@ -69,7 +70,7 @@ pub(crate) struct Departure {
     last_led: Option<Instant>,
     last_reason: Instant,
     /// The bytes received on the link to each node, when that link was first seen.
-    first_received: BTreeMap<NodeId, u64>,
+    first_received: OrdMap<NodeId, u64>,
     /// The successors that have been heard since `started`. Such a node is awaited even after its
     /// session has ended, or a stall of two seconds would make all replicas give up.
     awaited: BTreeSet<NodeId>,
@@ -86,7 +87,7 @@ impl Departure {
             announced: None,
             last_led: None,
             last_reason: now,
-            first_received: BTreeMap::new(),
+            first_received: OrdMap::new(),
             awaited: BTreeSet::new(),
             is_released: false,
         }
@@ -113,10 +114,10 @@ impl Voters {
     }
 
     /// Returns the other nodes that stay and may vote, each with whether it is meant to have a copy.
-    fn candidates(&self) -> BTreeMap<NodeId, bool> {
+    fn candidates(&self) -> OrdMap<NodeId, bool> {
         let roster = &self.replica.state.roster;
         let roles = roster.roles.lock().clone();
-        let mut nodes = BTreeMap::new();
+        let mut nodes = OrdMap::new();
         for (session, peer) in roster.all.borrow().iter() {
             if let Some(role) = roles.get(session).filter(|role| **role != SessionRole::Never) {
                 nodes.insert(peer.node, role.has_copy());

@@ -2,7 +2,7 @@
 //!
 //! Timers restart with each leader. Every collection is bounded in age or size.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::plan::Step;
 use crate::consensus::replica::roster::SessionPeers;
 use crate::ids::{NodeId, SessionId};
+use crate::ordered::OrdMap;
 use crate::time::Timestamp;
 
 /// A longer gap between polls means that the leader was stalled.
@@ -35,9 +36,9 @@ pub struct LastDecision {
 pub(crate) struct LeaderTimers {
     pub(crate) since: Instant,
     last_poll: Instant,
-    pub(crate) sessions: BTreeMap<SessionId, Instant>,
-    pub(crate) lagging_since: BTreeMap<NodeId, Instant>,
-    pub(crate) sessionless_since: BTreeMap<NodeId, Instant>,
+    pub(crate) sessions: OrdMap<SessionId, Instant>,
+    pub(crate) lagging_since: OrdMap<NodeId, Instant>,
+    pub(crate) sessionless_since: OrdMap<NodeId, Instant>,
 }
 
 /// What gossip says about the nodes that come and go.
@@ -51,12 +52,12 @@ pub(crate) struct Turnover {
 #[derive(Debug, Default)]
 pub(crate) struct Inner {
     /// When and in which session each node announced its leave. A newer session cancels it.
-    pub(crate) leavers: BTreeMap<NodeId, (Instant, Option<SessionId>)>,
+    pub(crate) leavers: OrdMap<NodeId, (Instant, Option<SessionId>)>,
     /// When each of the `leavers` last announced its leave.
-    last_announced: BTreeMap<NodeId, Instant>,
+    last_announced: OrdMap<NodeId, Instant>,
     pub(crate) gossip: Turnover,
     /// When this node first saw each draining node.
-    pub(crate) draining: BTreeMap<NodeId, Instant>,
+    pub(crate) draining: OrdMap<NodeId, Instant>,
     /// `None` unless this node is the leader.
     pub(crate) timers: Option<LeaderTimers>,
     decision: Option<LastDecision>,
@@ -203,9 +204,9 @@ impl Inner {
         let fresh = LeaderTimers {
             since: now,
             last_poll: now,
-            sessions: BTreeMap::new(),
-            lagging_since: BTreeMap::new(),
-            sessionless_since: BTreeMap::new(),
+            sessions: OrdMap::new(),
+            lagging_since: OrdMap::new(),
+            sessionless_since: OrdMap::new(),
         };
         let timers = self.timers.get_or_insert(fresh);
         if now.duration_since(timers.last_poll) > STALL_THRESHOLD {

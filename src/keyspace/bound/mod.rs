@@ -12,7 +12,7 @@ pub(super) mod consumer;
 pub(super) mod released;
 pub(super) mod stakes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,6 +28,7 @@ use crate::command::arguments::parse_integer;
 use crate::command::score::Score;
 use crate::command::{BoundCommand, Error, Level, Reply};
 use crate::ids::SessionId;
+use crate::ordered::{OrdMap, OrdSet};
 
 impl Keyspace {
     /// Returns the state that would be removed if `session` ended now, grouped by owner.
@@ -293,7 +294,7 @@ impl Writer<'_> {
             (Some(Stake::Shares { has_rest: false, .. }), None) => return bound.add_rest(&path),
             (Some(Stake::Shares { .. } | Stake::Held(_)) | None, None) => return,
             (Some(Stake::Held(_)) | None, Some(owner)) => {
-                (BTreeMap::from([(owner, amount)]), before.is_some())
+                (OrdMap::from([(owner, amount)]), before.is_some())
             }
         };
         bound.put(path, Stake::Shares { amounts, has_rest });
@@ -319,7 +320,7 @@ impl Writer<'_> {
                 }
             }
             (None, Some(owner)) if is_new => {
-                bound.put(path, Stake::Held(BTreeSet::from([owner])));
+                bound.put(path, Stake::Held(OrdSet::from([owner])));
             }
             // An existing unbound member stays unbound.
             (None, Some(_)) | (Some(Stake::Owned(_) | Stake::Shares { .. }) | None, _) => {}

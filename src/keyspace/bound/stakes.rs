@@ -15,6 +15,7 @@ use crate::ids::SessionId;
 use crate::keyspace::Owner;
 use crate::keyspace::cost::footprint::{STAKE_COST, cost_of};
 use crate::keyspace::records::shards::{SHARDS, shard_of};
+use crate::ordered::{OrdMap, OrdSet};
 
 /// The location of a value that can be bound.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -39,9 +40,9 @@ pub(crate) enum Stake {
     Owned(Owner),
     /// A counter, with each owner's contribution. `has_rest` is set if an unbound write
     /// contributed.
-    Shares { amounts: BTreeMap<Owner, i64>, has_rest: bool },
+    Shares { amounts: OrdMap<Owner, i64>, has_rest: bool },
     /// A member of a set, with all its holders.
-    Held(BTreeSet<Owner>),
+    Held(OrdSet<Owner>),
 }
 
 impl Stake {
@@ -69,17 +70,17 @@ pub(crate) type DatabaseStakes = Vec<Arc<StakeShard>>;
 pub(crate) struct StakeTable {
     databases: Vec<DatabaseStakes>,
     /// The index from owners to their values. Invariant: no set is empty.
-    owners: BTreeMap<Owner, Arc<BTreeSet<ValuePath>>>,
+    owners: OrdMap<Owner, Arc<BTreeSet<ValuePath>>>,
     /// The total size of the entries in `owners`.
     footprint: u64,
     /// The values that the current entry may have changed for an owner, if excerpts are tracked.
-    pub(crate) touched: Option<BTreeSet<(Owner, ValuePath)>>,
+    pub(crate) touched: Option<OrdSet<(Owner, ValuePath)>>,
 }
 
 impl Default for StakeTable {
     fn default() -> Self {
         let databases = (0..DATABASES).map(|_| DatabaseStakes::default()).collect();
-        Self { databases, owners: BTreeMap::new(), footprint: 0, touched: None }
+        Self { databases, owners: OrdMap::new(), footprint: 0, touched: None }
     }
 }
 
@@ -278,7 +279,7 @@ impl StakeTable {
         self.owners.range(first..=last).map(|(owner, _)| *owner)
     }
 
-    pub(crate) fn owners(&self) -> &BTreeMap<Owner, Arc<BTreeSet<ValuePath>>> {
+    pub(crate) fn owners(&self) -> &OrdMap<Owner, Arc<BTreeSet<ValuePath>>> {
         &self.owners
     }
 

@@ -4,8 +4,6 @@
 //! batches, so the next leader knows them too. Invariants: the table is not replicated or
 //! snapshotted, and no logged reply depends on it; it contains only existing keys.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
@@ -17,6 +15,7 @@ use crate::keyspace::Keyspace;
 use crate::keyspace::random::Random;
 use crate::keyspace::records::access::Reader;
 use crate::keyspace::records::shards::hash_of;
+use crate::ordered::OrdMap;
 use crate::time::Timestamp;
 
 /// Redis' `LFU_INIT_VAL`, and its defaults for `lfu-log-factor` and `lfu-decay-time`.
@@ -62,7 +61,7 @@ pub(crate) struct AccessStats {
 struct Table {
     /// One map per database, keyed by the hash of the key.
     dbs: Vec<HashMap<u64, LastAccess>>,
-    unreported: BTreeMap<(u8, Bytes), u8>,
+    unreported: OrdMap<(u8, Bytes), u8>,
     unreported_bytes: usize,
     random: Random,
 }
@@ -80,7 +79,7 @@ enum RecordMode {
 impl AccessStats {
     pub(super) fn new(criterion: Criterion) -> Self {
         let dbs = (0..DATABASES).map(|_| HashMap::new()).collect();
-        let (unreported, random) = (BTreeMap::new(), Random::new(0));
+        let (unreported, random) = (OrdMap::new(), Random::new(0));
         Self {
             criterion,
             table: Mutex::new(Table { dbs, unreported, unreported_bytes: 0, random }),

@@ -3,8 +3,6 @@
 //! `consensus/requests/eviction.rs` decides when and how much. Invariant: a sample depends only on
 //! the state and its seed, so applying an entry may use it.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 
 use crate::codec;
@@ -20,6 +18,7 @@ use crate::keyspace::random::Random;
 use crate::keyspace::records::access::Reader;
 use crate::keyspace::records::shards::Database;
 use crate::keyspace::records::value::Record;
+use crate::ordered::OrdSet;
 use crate::time::Timestamp;
 
 /// Keys that the leader samples per victim. A round's total is clamped to the bounds below.
@@ -101,7 +100,7 @@ impl Keyspace {
         &self,
         wanted: u64,
         rng_seed: u64,
-        chosen: &mut BTreeSet<Bytes>,
+        chosen: &mut OrdSet<Bytes>,
     ) -> (Vec<Victim>, u64) {
         let (mut victims, mut freed, mut random) = (Vec::new(), 0_u64, Random::new(rng_seed));
         let keys = self.databases.iter().map(Database::len).sum::<usize>() as u64;

@@ -3,7 +3,6 @@
 //! The leader runs their code in [`SpeculativeRun::load_libraries`]; applying runs no Lua.
 //! Invariants: function names are unique ignoring case; a refused command changes nothing.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,6 +19,7 @@ use crate::command::script::{Ran, Run, no_script};
 use crate::command::{Error, Level, Reply, ScriptCommand, subscribers};
 use crate::keyspace::cost::footprint::{FUNCTION_COST, Footprint, cost_of};
 use crate::keyspace::{Effects, Keyspace};
+use crate::ordered::OrdMap;
 use crate::{codec, rdb};
 
 /// All libraries. Cheap to clone.
@@ -28,9 +28,9 @@ pub(crate) struct Libraries(Arc<Inner>, pub(super) RecentChanges);
 
 #[derive(Clone, Debug, Default)]
 struct Inner {
-    by_name: BTreeMap<Bytes, Arc<StoredLibrary>>,
+    by_name: OrdMap<Bytes, Arc<StoredLibrary>>,
     /// Keyed by lowercase function name.
-    by_function: BTreeMap<Vec<u8>, Arc<StoredLibrary>>,
+    by_function: OrdMap<Vec<u8>, Arc<StoredLibrary>>,
     bytes: usize,
 }
 

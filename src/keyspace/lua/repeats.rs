@@ -13,6 +13,7 @@ use crate::command::Reply;
 use crate::command::function::FunctionCommand;
 use crate::ids::NodeId;
 use crate::keyspace::Keyspace;
+use crate::ordered::OrdSet;
 use crate::time::Timestamp;
 
 const CHANGES_MAX: usize = 1024;
@@ -83,7 +84,7 @@ impl Keyspace {
 
     /// Returns the lowest name among the libraries with these sources, if all are installed.
     fn first_installed(&self, codes: &[Bytes]) -> Option<&Bytes> {
-        let wanted: BTreeSet<&[u8]> = codes.iter().map(|code| &**code).collect();
+        let wanted: OrdSet<&[u8]> = codes.iter().map(|code| &**code).collect();
         let found: Vec<_> = self.libraries.iter().filter(|it| wanted.contains(&*it.code)).collect();
         found.first().filter(|_| found.len() == codes.len()).map(|library| &library.name)
     }

@@ -4,7 +4,6 @@
 //! there were no subscribers, so that one run collects many queries. Invariant: such a run is
 //! rolled back, along with its whole request.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,6 +17,7 @@ use crate::command::subscribers::{
 };
 use crate::command::{Command, Error, Operation, Reply, Request, ScriptCommand};
 use crate::keyspace::{Event, Keyspace, Outcome};
+use crate::ordered::{OrdMap, OrdSet};
 
 const NOT_RUN: Error =
     Error::text("TRYAGAIN PUBSUB in a script was not answered; the script had no effect");
@@ -26,9 +26,9 @@ const NOT_RUN: Error =
 #[derive(Debug, Default)]
 pub(crate) struct ScriptPubSub {
     /// `None` outside a `Begin`/`End` pair.
-    answers: Option<BTreeMap<Question, Reply>>,
+    answers: Option<OrdMap<Question, Reply>>,
     begin_count: usize,
-    unanswered: BTreeSet<Question>,
+    unanswered: OrdSet<Question>,
     /// The encoded size of `unanswered`.
     bytes: usize,
 }

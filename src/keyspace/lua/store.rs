@@ -3,12 +3,12 @@
 //! When the store is full, `EVAL` scripts are evicted first if they take up more than a tenth of
 //! it. Otherwise scripts from `SCRIPT LOAD` are.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::command::script::ScriptName;
+use crate::ordered::OrdMap;
 
 const SCRIPTS_MAX: usize = 10_000;
 const STORE_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -22,7 +22,7 @@ pub(crate) struct ScriptStore(Arc<Inner>);
 
 #[derive(Clone, Debug, Default)]
 struct Inner {
-    bodies: BTreeMap<ScriptName, StoredScript>,
+    bodies: OrdMap<ScriptName, StoredScript>,
     evaluated: Queue,
     /// Empty below level 3, where `SCRIPT LOAD` counts as `EVAL`.
     loaded: Queue,
@@ -43,7 +43,7 @@ struct StoredScript {
 #[derive(Clone, Debug, Default)]
 struct Queue {
     /// Script names, oldest first.
-    order: BTreeMap<u64, ScriptName>,
+    order: OrdMap<u64, ScriptName>,
     bytes: usize,
 }
 

@@ -5,11 +5,12 @@
 //! collision or a forgotten deletion can abort a transaction needlessly, but never hides a change.
 //! Invariant: every deletion after `forgotten_up_to` is in the list.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
 use super::shards::hash_of;
+use crate::ordered::OrdMap;
 
 pub(crate) const DELETIONS_MAX: usize = 16_384;
 
@@ -19,7 +20,7 @@ pub(crate) struct Deletions {
     /// Hashes with their revisions, the oldest first.
     order: VecDeque<(u64, u64)>,
     /// The last revision of each hash in `order`.
-    latest: BTreeMap<u64, u64>,
+    latest: OrdMap<u64, u64>,
     /// The revision of the newest deletion that was forgotten.
     forgotten_up_to: u64,
 }

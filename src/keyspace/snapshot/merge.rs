@@ -4,8 +4,6 @@
 //! requests. Invariants: a change that is not known to be safe is a conflict; a deletion that the
 //! merge may undo is named.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
 
 pub(crate) use super::carry_over::Carry;
@@ -15,6 +13,7 @@ use crate::keyspace::Keyspace;
 pub(crate) use crate::keyspace::edits::Item;
 use crate::keyspace::edits::{Stamp, Tombstone};
 use crate::keyspace::keys::dump::payload;
+use crate::ordered::{OrdMap, OrdSet};
 
 /// The prefix of the claims in which a cluster records its merges.
 pub(crate) const MARKER_PREFIX: &str = "\0quorate:merged:";
@@ -35,11 +34,11 @@ pub(crate) struct Scope {
 /// The changes that the winner lacks. An item absent from the yielding state is a deletion.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Difference {
-    pub(crate) safe: BTreeSet<Item>,
-    pub(crate) conflicts: BTreeSet<Item>,
+    pub(crate) safe: OrdSet<Item>,
+    pub(crate) conflicts: OrdSet<Item>,
     /// The items that one side has deleted, and that exist after the merge. The flag is `false` if
     /// that side has forgotten its deletions, so that the other may have created the item instead.
-    pub(crate) undone: BTreeMap<Item, bool>,
+    pub(crate) undone: OrdMap<Item, bool>,
 }
 
 struct Comparison<'a> {
@@ -229,7 +228,7 @@ impl Comparison<'_> {
         if since == 0 {
             return;
         }
-        let mut deleted = BTreeMap::new();
+        let mut deleted = OrdMap::new();
         // What only the winner has may have been deleted before our edit history starts.
         let mut suspects = Vec::new();
         if self.fork > 0 && ours.edits.may_have_forgotten(since, false) {

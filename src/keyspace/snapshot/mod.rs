@@ -26,7 +26,6 @@ pub(super) mod diff;
 pub(crate) mod merge;
 pub(super) mod restore;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -55,6 +54,7 @@ use crate::command::list::End;
 use crate::command::users::User;
 use crate::command::{Level, Reply, StreamId};
 use crate::ids::{NodeId, Placement, SessionId, WaitId};
+use crate::ordered::OrdSet;
 use crate::time::{Timestamp, UnixOffset};
 
 /// Approximate maximum size of a chunk, in bytes.
@@ -161,7 +161,7 @@ pub(super) enum Item {
     HeldMember {
         member: Bytes,
         score: f64,
-        holders: BTreeSet<Owner>,
+        holders: OrdSet<Owner>,
     },
     /// A script stored by `EVAL`. These come oldest first.
     Script(Bytes),

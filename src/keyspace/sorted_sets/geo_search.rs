@@ -4,7 +4,6 @@
 //! their order and the order of each calculation match Redis, because they affect the result.
 //! Source: Redis 7.2, `geohash_helper.c`.
 
-use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
@@ -15,6 +14,7 @@ use super::trigonometry::{asin, cos, sin};
 use crate::command::geo::{Search, Shape};
 use crate::command::geohash::{Cell, DEPTH_MAX, Point};
 use crate::command::sorted_set::Span;
+use crate::ordered::OrdMap;
 
 /// In meters.
 const EARTH_RADIUS: f64 = 6_372_797.560_856;
@@ -155,7 +155,7 @@ pub(super) fn run(
     let cells = area.candidates(&set).into_iter();
     let mut candidates = cells.flat_map(move |ranks| RankIter::new(Arc::clone(&set), ranks, false));
     // Ordered by distance, then by discovery.
-    let (mut best, mut count) = (BTreeMap::<(u64, usize), GeoMatch>::new(), 0_usize);
+    let (mut best, mut count) = (OrdMap::<(u64, usize), GeoMatch>::new(), 0_usize);
     std::iter::from_fn(move || {
         let next = if is_any && count >= limit { None } else { candidates.next() };
         let Some((member, score)) = next else {

@@ -4,7 +4,6 @@
 //! Keeps the pending IDs in order, for the group and for each consumer. Invariant: an ID is pending
 //! for the group exactly if it is pending for one of its consumers.
 
-use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -13,6 +12,7 @@ use bytes::Bytes;
 use crate::command::StreamId;
 use crate::keyspace::collections::rank_tree::RankTree;
 use crate::keyspace::cost::footprint::{CONSUMER_COST, GROUP_COST, PENDING_COST, cost_of};
+use crate::ordered::OrdMap;
 use crate::time::Timestamp;
 
 /// An entry that was delivered but not acknowledged.
@@ -44,8 +44,8 @@ pub(crate) struct Group {
     /// The number of entries ever added up to `last`, if known.
     pub(crate) read: Option<u64>,
     pending: RankTree<Pending>,
-    numbers: BTreeMap<Bytes, u64>,
-    consumers: BTreeMap<u64, Consumer>,
+    numbers: OrdMap<Bytes, u64>,
+    consumers: OrdMap<u64, Consumer>,
     next_consumer: u64,
     name_bytes: usize,
 }
@@ -53,12 +53,12 @@ pub(crate) struct Group {
 /// The groups of a stream. To edit one, remove and reinsert it, which keeps `footprint` correct.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Groups {
-    by_name: BTreeMap<Bytes, Arc<Group>>,
+    by_name: OrdMap<Bytes, Arc<Group>>,
     footprint: u64,
 }
 
 impl Deref for Groups {
-    type Target = BTreeMap<Bytes, Arc<Group>>;
+    type Target = OrdMap<Bytes, Arc<Group>>;
 
     fn deref(&self) -> &Self::Target {
         &self.by_name

@@ -3,7 +3,6 @@
 //! `wait.rs` keeps the waiting clients in order, and `unconfirmed.rs` holds popped elements until
 //! they are confirmed. Invariant: a failed attempt to serve a client changes nothing.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,6 +16,7 @@ use crate::keyspace::records::access::Writer;
 use crate::keyspace::records::value::{List, Value};
 use crate::keyspace::sorted_sets::members::SortedSet;
 use crate::keyspace::{Keyspace, Owner};
+use crate::ordered::OrdSet;
 
 impl Writer<'_> {
     /// Runs a blocking command. Without data it blocks, or replies nil if the caller cannot wait.
@@ -191,11 +191,11 @@ fn elements(popped: &[Reply]) -> Arc<[Bytes]> {
     popped.iter().filter_map(element).collect()
 }
 
-fn members(popped: &[Reply], holders: Vec<BTreeSet<Owner>>) -> Arc<[PoppedMember]> {
+fn members(popped: &[Reply], holders: Vec<OrdSet<Owner>>) -> Arc<[PoppedMember]> {
     // Without a count, the member and its score are not nested in an array.
     let single = matches!(popped, [Reply::Bulk(_), ..]).then_some(popped);
     let pairs = single.into_iter().chain(popped.iter().filter_map(as_array));
-    let holders = holders.into_iter().chain(std::iter::repeat_with(BTreeSet::new));
+    let holders = holders.into_iter().chain(std::iter::repeat_with(OrdSet::new));
     let member = |(pair, holders): (&[Reply], _)| match pair {
         [Reply::Bulk(member), Reply::Double(score)] => {
             Some(PoppedMember { member: member.clone(), score: *score, holders })

@@ -4,7 +4,6 @@
 //! Invariant: held elements always belong to an open session, so none is held forever.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,6 +17,7 @@ use crate::keyspace::expiry::deadline::Deadline;
 use crate::keyspace::records::access::{IfMissing, Writer};
 use crate::keyspace::sorted_sets::members::{RankIter, SortedSet};
 use crate::keyspace::{Keyspace, Owner};
+use crate::ordered::{OrdMap, OrdSet};
 
 /// The unconfirmed result of one blocking pop.
 #[derive(Clone, Debug, PartialEq)]
@@ -45,7 +45,7 @@ pub(crate) struct PoppedMember {
     pub(crate) member: Bytes,
     pub(crate) score: f64,
     /// The member's owners; empty if unbound. The member is dropped when its last owner ends.
-    pub(crate) holders: BTreeSet<Owner>,
+    pub(crate) holders: OrdSet<Owner>,
 }
 
 impl PoppedElements {
@@ -62,7 +62,7 @@ impl PoppedElements {
     }
 }
 
-pub(crate) type UnconfirmedByWait = BTreeMap<WaitId, Unconfirmed>;
+pub(crate) type UnconfirmedByWait = OrdMap<WaitId, Unconfirmed>;
 
 impl Keyspace {
     /// Returns the number of blocking pops that await confirmation.
@@ -132,7 +132,7 @@ impl Writer<'_> {
         key: &Bytes,
         side: Side,
         count: u64,
-    ) -> Vec<BTreeSet<Owner>> {
+    ) -> Vec<OrdSet<Owner>> {
         let Ok(Some(set)) = self.reader().shared::<SortedSet>(key) else { return Vec::new() };
         if self.keyspace.bound.is_empty() {
             return Vec::new();
@@ -144,7 +144,7 @@ impl Writer<'_> {
             .get(&self.value_path(key, Some(&member)))
         {
             Some(Stake::Held(holders)) => holders.clone(),
-            Some(Stake::Owned(_) | Stake::Shares { .. }) | None => BTreeSet::new(),
+            Some(Stake::Owned(_) | Stake::Shares { .. }) | None => OrdSet::new(),
         };
         let is_reversed = side == Side::Highest;
         let ranks = if is_reversed { set.len() - count..set.len() } else { 0..count };

@@ -4,7 +4,7 @@
 //! `blocking.rs` serves them. Invariants: a wait is in the queue of each of its keys and in no
 //! other; an awaited key that has data is marked ready.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::blocking::BlockingCommand;
 use crate::command::stream_group::GroupRead;
 use crate::ids::{SessionId, WaitId};
+use crate::ordered::{OrdMap, OrdSet};
 
 /// A database number and a key.
 pub(crate) type WaitKey = (u8, Bytes);
@@ -30,22 +31,22 @@ pub(crate) struct Wait {
 pub(crate) struct Waits {
     /// The highest wait number assigned so far.
     last: u64,
-    waits: BTreeMap<WaitId, Wait>,
+    waits: OrdMap<WaitId, Wait>,
     /// The waits on each key, ordered by number (FIFO). Invariant: no queue is empty.
-    queues: BTreeMap<WaitKey, BTreeMap<u64, WaitId>>,
+    queues: OrdMap<WaitKey, OrdMap<u64, WaitId>>,
     /// Number of waits that are `XREADGROUP` commands.
     consumers: usize,
     /// Keys that became ready during the current request, in order. Empty between requests.
     ready: VecDeque<WaitKey>,
     /// The keys in `ready`, for deduplication.
-    is_ready: BTreeSet<WaitKey>,
+    is_ready: OrdSet<WaitKey>,
 }
 
 /// The serialized form of `Waits`. The queues are rebuilt on restore.
 #[derive(Serialize, Deserialize)]
 struct StoredWaits {
     last: u64,
-    waits: BTreeMap<WaitId, Wait>,
+    waits: OrdMap<WaitId, Wait>,
 }
 
 impl From<Waits> for StoredWaits {
@@ -170,7 +171,7 @@ impl Waits {
 
     /// Returns the `XREADGROUP` waits on a key, oldest first.
     pub(crate) fn group_readers(&self, wait_key: &WaitKey) -> Vec<WaitId> {
-        let all = self.queues.get(wait_key).into_iter().flat_map(BTreeMap::values);
+        let all = self.queues.get(wait_key).into_iter().flat_map(OrdMap::values);
         all.copied().filter(|id| self.group_read(*id).is_some()).collect()
     }
 

@@ -18,6 +18,7 @@ use crate::ids::{FormationId, Placement};
 use crate::membership::{Member, State, View};
 use crate::node::lifecycle::Phase;
 use crate::node::{Config, Node};
+use crate::ordered::OrdMap;
 use crate::time::beat;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -108,9 +109,7 @@ pub(super) fn are_seeds_settled(table: &SeedTable, others: &[Candidate], is_flee
         DialOutcome::Refused(_) if is_fleet => false,
         DialOutcome::NoReply | DialOutcome::Refused(_) => since.elapsed() >= SEED_TIMEOUT,
     };
-    let is_listed = |all: &std::collections::BTreeMap<_, _>| {
-        all.keys().all(|it| table.contacts.contains_key(it))
-    };
+    let is_listed = |all: &OrdMap<_, _>| all.keys().all(|it| table.contacts.contains_key(it));
     table.resolved.as_ref().is_some_and(is_listed)
         // On a busy node, the first dial may still be queued.
         && table.contacts.values().all(|contact| contact.last_dial.is_some())

@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::node::operator::{self, Request};
 use crate::node::{Node, claimed_facts};
+use crate::ordered::OrdMap;
 use crate::time::beat;
 
 const CLAIM_PREFIX: &[u8] = b"\0quorate:capacity:";
@@ -112,7 +113,7 @@ fn transfer_time(bytes: u64, rate: u64) -> Duration {
 /// Passes the announced machines to consensus. Returns a problem if the slowest node would need too
 /// long to receive the state. A light node knows only its own rate.
 pub(super) fn review(node: &Node) -> Option<String> {
-    let mut machines = std::collections::BTreeMap::new();
+    let mut machines = OrdMap::new();
     let own_rate = node.0.fleet.capacity.borrow().copy_rate;
     let mut slowest = own_rate.map(|rate| (rate, node.address()));
     if node.has_copy() {

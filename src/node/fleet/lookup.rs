@@ -4,7 +4,6 @@
 //! gossip by themselves one after another, so that the first can direct the others. Invariant: a
 //! light node with a leader asks nobody.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use crate::command::Level;
 use crate::consensus::{Advice, Directions};
 use crate::node::Node;
 use crate::node::operator::OPERATOR_NAME;
+use crate::ordered::{ColdSort, OrdSet};
 use crate::time::beat;
 
 /// Time without a leader after which a light node begins to ask.
@@ -77,7 +77,7 @@ struct Search<'a> {
     node: &'a Node,
     started: Instant,
     knows_state: bool,
-    in_flight: BTreeSet<SocketAddr>,
+    in_flight: OrdSet<SocketAddr>,
     /// Number of addresses that returned no advice. Selects the next address.
     misses: usize,
     /// The address whose advice this node follows, and how often it was asked in a row.
@@ -97,7 +97,7 @@ async fn search(node: &Node) {
         node,
         started: now,
         knows_state: consensus.remembered_index() > 0,
-        in_flight: BTreeSet::new(),
+        in_flight: OrdSet::new(),
         misses: 0,
         guide: gateway.map(|it| (it.address, 0)),
         quiet_since: now,
@@ -253,7 +253,7 @@ fn survey_contacts(
     let SeedTable { contacts, resolved, is_seed, .. } = &mut *node.0.fleet.contacts.lock();
     let mut known: Vec<_> =
         resolved.iter().flatten().map(|(address, origin)| (*address, origin.clone())).collect();
-    known.sort_by_key(|(address, origin)| (!matches!(origin, Origin::Seed(_)), *address));
+    known.cold_sort_by_key(|(address, origin)| (!matches!(origin, Origin::Seed(_)), *address));
     contacts.retain(|address, _| resolved.as_ref().is_some_and(|it| it.contains_key(address)));
     let is_local = |address: SocketAddr| {
         address == local

@@ -6,7 +6,6 @@
 //! Each node that has yielded gossips `<formation> <applied index> open|done`. The one with the
 //! highest index merges. `merge_marker.rs` keeps later copies from being carried over again.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +23,7 @@ use crate::keyspace::Keyspace;
 use crate::keyspace::merge::{Carry, Difference, Item, Scope};
 use crate::membership::Member;
 use crate::node::{Claim, ClaimError, Node};
+use crate::ordered::OrdSet;
 use crate::task;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -130,7 +130,7 @@ pub(super) async fn merge(node: &Node, branch: &DivergedState) {
         None => !has_marker && !branch.is_replaced,
     };
     if !may_apply {
-        conflicts.append(&mut safe);
+        conflicts.extend(std::mem::take(&mut safe));
     }
     let refused = apply_items(node, &inputs, &safe).await;
     let carried = safe.len().saturating_sub(refused.len());
@@ -211,7 +211,7 @@ impl Batch {
 }
 
 /// Writes `items` to the cluster. Returns those that do not fit or were rejected.
-async fn apply_items(node: &Node, inputs: &MergeInputs, items: &BTreeSet<Item>) -> Vec<Item> {
+async fn apply_items(node: &Node, inputs: &MergeInputs, items: &OrdSet<Item>) -> Vec<Item> {
     let (mut batch, mut refused) = (Batch::default(), Vec::new());
     for item in items {
         // A long run of refused items must not hold up the node.

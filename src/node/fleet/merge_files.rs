@@ -2,7 +2,6 @@
 //!
 //! Invariant: a file appears complete or not at all, and only its user can read it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
@@ -11,6 +10,7 @@ use bytes::Bytes;
 
 use crate::keyspace::Keyspace;
 use crate::keyspace::merge::Item;
+use crate::ordered::{OrdMap, OrdSet};
 
 const LISTED_MAX: usize = 5;
 
@@ -18,9 +18,9 @@ const LISTED_MAX: usize = 5;
 pub(super) struct Unmerged {
     /// The state of the side that has yielded.
     pub(super) state: Keyspace,
-    pub(super) conflicts: BTreeSet<Item>,
+    pub(super) conflicts: OrdSet<Item>,
     /// The undone deletions, and whether each is certain.
-    pub(super) undone: BTreeMap<Item, bool>,
+    pub(super) undone: OrdMap<Item, bool>,
 }
 
 /// Returns a clause that counts `items` and names the first few, or nothing if there are none.

@@ -3,7 +3,6 @@
 //! Logging is rate-limited. Invariant: a persistent problem is reported with its address within 15
 //! s.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use super::seeds::{Contact, DialOutcome, Origin, SeedTable};
 use crate::ids::NodeId;
 use crate::node::Node;
 use crate::node::lifecycle::Phase;
+use crate::ordered::OrdMap;
 use crate::time::beat;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ const SPLIT_PREFIX: &str = "a split";
 /// The node's problems. `active` maps each subject to its message and the time it was last logged.
 #[derive(Debug, Default)]
 pub(super) struct Problems {
-    active: Mutex<BTreeMap<String, (String, Instant)>>,
+    active: Mutex<OrdMap<String, (String, Instant)>>,
     last_incident: Mutex<Option<(String, Instant)>>,
     save_error: Mutex<Option<String>>,
     /// The reason why this node cannot bootstrap, or why its cluster is still provisional.
@@ -190,7 +190,7 @@ fn seed_problems(node: &Node) -> Vec<(String, String)> {
 }
 
 /// Reports members whose link stays down. `down_since` tracks them between calls.
-fn link_problems(node: &Node, down_since: &mut BTreeMap<NodeId, Instant>) -> Vec<(String, String)> {
+fn link_problems(node: &Node, down_since: &mut OrdMap<NodeId, Instant>) -> Vec<(String, String)> {
     if node.0.consensus.is_light() {
         return Vec::new();
     }
@@ -241,7 +241,7 @@ fn spread_problem(node: &Node, since: &mut Option<Instant>) -> Option<(String, S
 
 /// Checks for problems and logs new ones, until the node leaves.
 pub(super) async fn run(node: &Node) {
-    let (mut ticks, mut down_since) = (beat::every(POLL_INTERVAL), BTreeMap::new());
+    let (mut ticks, mut down_since) = (beat::every(POLL_INTERVAL), OrdMap::new());
     let (mut last_wait, mut late_polls) = (None, 0);
     let mut concentrated_since = None;
     while node.phase() < Phase::Leaving {

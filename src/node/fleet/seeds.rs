@@ -3,7 +3,6 @@
 //! The machine's other processes, and nodes that dial this one, are dialled too. Invariant: an
 //! address is redialled until gossip shows its node alive.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -19,6 +18,7 @@ use crate::ids::NodeId;
 use crate::membership::{View, resolve};
 use crate::node::lifecycle::Phase;
 use crate::node::{Node, operator};
+use crate::ordered::{OrdMap, OrdSet};
 use crate::time::beat;
 use crate::transport::{BUSY, Error, LinkInfo, Peer};
 
@@ -82,17 +82,17 @@ pub(super) struct Contact {
 /// The results of resolving and dialling the seeds.
 #[derive(Debug, Default)]
 pub(super) struct SeedTable {
-    pub(super) contacts: BTreeMap<SocketAddr, Contact>,
+    pub(super) contacts: OrdMap<SocketAddr, Contact>,
     /// Seeds without a usable address, with the error and the time of the first failure.
-    pub(super) unresolved: BTreeMap<String, (String, Instant)>,
+    pub(super) unresolved: OrdMap<String, (String, Instant)>,
     /// Whether the seeds name this machine.
     pub(super) is_seed: bool,
     /// Whether a node in gossip has a record of an earlier state.
     pub(super) is_state_gossiped: bool,
     /// The replicas of each light node that is not in this node's cluster.
-    pub(super) referrals: BTreeMap<SocketAddr, Vec<SocketAddr>>,
+    pub(super) referrals: OrdMap<SocketAddr, Vec<SocketAddr>>,
     /// The addresses of seeds and neighbours. `None` before the first lookup.
-    pub(super) resolved: Option<BTreeMap<SocketAddr, Origin>>,
+    pub(super) resolved: Option<OrdMap<SocketAddr, Origin>>,
 }
 
 impl SeedTable {
@@ -156,7 +156,7 @@ pub(super) async fn resolve_loop(node: &Node) {
         let holders =
             if node.0.consensus.has_leader() { Vec::new() } else { node.0.consensus.holders() };
         let (replicas, light) = node.0.consensus.meeting_points();
-        let mut resolved: BTreeMap<_, _> = neighbours
+        let mut resolved: OrdMap<_, _> = neighbours
             .chain(holders)
             .chain(replicas)
             .chain(light)
@@ -213,7 +213,7 @@ fn dialable(
 async fn dial_loop(node: &Node, stand_by_from: Option<Instant>) {
     let (consensus, contacts) = (&node.0.consensus, &node.0.fleet.contacts);
     let (mut ticks, mut dials) = (beat::every(DIAL_INTERVAL), FuturesUnordered::new());
-    let mut in_flight = BTreeSet::new();
+    let mut in_flight = OrdSet::new();
     while node.phase() < Phase::Leaving {
         tokio::select! {
             _ = ticks.tick() => {
@@ -280,7 +280,7 @@ fn classify(reached: Result<Option<LinkInfo>, Error>) -> DialOutcome {
 fn due_addresses(node: &Node, view: &View) -> Vec<SocketAddr> {
     let is_alive = |id: &NodeId| view.get(id).is_some_and(|member| member.alive);
     let (consensus, mut callers) = (&node.0.consensus, node.gossip_callers());
-    let mut light = BTreeSet::new();
+    let mut light = OrdSet::new();
     if consensus.has_leader() {
         let replicas = consensus.replicas().borrow().clone();
         light.extend(
@@ -296,7 +296,7 @@ fn due_addresses(node: &Node, view: &View) -> Vec<SocketAddr> {
     let mut table = node.0.fleet.contacts.lock();
     let SeedTable { contacts, resolved, referrals, .. } = &mut *table;
     let callers = callers.into_iter().map(|(it, from)| (it.address, Origin::Caller(it.name, from)));
-    let mut wanted: BTreeMap<_, _> = callers.collect();
+    let mut wanted: OrdMap<_, _> = callers.collect();
     referrals.retain(|address, _| contacts.contains_key(address) && !light.contains(address));
     wanted.extend(referrals.values().flatten().map(|it| (*it, Origin::Neighbour)));
     wanted.extend(resolved.iter().flatten().map(|(address, origin)| (*address, origin.clone())));

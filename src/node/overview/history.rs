@@ -3,7 +3,7 @@
 //! Invariants: a history is bounded and drops its oldest events first, but joins and leaves cannot
 //! push out all the others. An event seen by several nodes appears once in the merged history.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use super::moves::Move;
 use super::news::Profile;
 use crate::ids::NodeId;
+use crate::ordered::{ColdSort, OrdMap};
 use crate::time::{Clock, Timestamp};
 
 const LOCAL_EVENTS_MAX: usize = 100;
@@ -83,7 +84,7 @@ pub struct History {
     entries: Mutex<VecDeque<Entry>>,
     moves: Mutex<VecDeque<Move>>,
     /// The profiles that light nodes have sent here.
-    pub(super) profiles: Mutex<BTreeMap<NodeId, Profile>>,
+    pub(super) profiles: Mutex<OrdMap<NodeId, Profile>>,
     change_count: AtomicU64,
     /// Wakes the task that informs the gateway.
     pub(super) changed: Notify,
@@ -202,7 +203,7 @@ impl History {
 
 /// Merges several nodes' histories, newest first. Of duplicates, the most specific kind wins.
 pub(super) fn merge(mut all: Vec<Entry>) -> Vec<Entry> {
-    all.sort_by(|Entry { happening: a, .. }, Entry { happening: b, .. }| {
+    all.cold_sort_by(|Entry { happening: a, .. }, Entry { happening: b, .. }| {
         (&a.about, a.at_ms).cmp(&(&b.about, b.at_ms))
     });
     all.dedup_by(|Entry { happening: next, node, .. }, first| {
@@ -218,7 +219,7 @@ pub(super) fn merge(mut all: Vec<Entry>) -> Vec<Entry> {
         }
         is_same
     });
-    all.sort_by(|Entry { happening: a, .. }, Entry { happening: b, .. }| {
+    all.cold_sort_by(|Entry { happening: a, .. }, Entry { happening: b, .. }| {
         (b.at_ms, &b.about).cmp(&(a.at_ms, &a.about))
     });
     all.truncate(MERGED_EVENTS_MAX);

@@ -3,11 +3,10 @@
 //! Moves are sent separately from the history, because release 0.2.0 discards a whole history that
 //! contains an unknown kind of event.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
 use super::history::{Entry, Kind};
+use crate::ordered::{ColdSort, OrdSet};
 
 /// The claim prefix for rooms. Must match `PREFIX` in `bindings/node/lib/colyseus/match.cjs`.
 pub(in crate::node) const ROOM_PREFIX: &str = "room:";
@@ -38,7 +37,8 @@ impl Move {
 
 /// Returns one event for each series of moves from one process.
 pub(super) fn summarize(mut moves: Vec<Move>) -> Vec<Entry> {
-    moves.sort_by(|a, b| (a.source(), a.at_ms, &a.first).cmp(&(b.source(), b.at_ms, &b.first)));
+    moves
+        .cold_sort_by(|a, b| (a.source(), a.at_ms, &a.first).cmp(&(b.source(), b.at_ms, &b.first)));
     // A light node may have sent the same move to two gateways.
     moves.dedup();
     let series = moves
@@ -56,7 +56,7 @@ fn series_entry(series: &[Move]) -> Option<Entry> {
         (None, 1) => format!("claim {first}"),
         (None, _) => format!("{count} claims"),
     };
-    let owners = Vec::from_iter(series.iter().map(|it| it.to.as_str()).collect::<BTreeSet<_>>());
+    let owners = Vec::from_iter(series.iter().map(|it| it.to.as_str()).collect::<OrdSet<_>>());
     let to = match owners.len() {
         ..=LISTED_OWNERS_MAX => owners.join(" and "),
         many => format!("{many} processes"),

@@ -3,7 +3,6 @@
 //! The page then needs to ask only replicas for names, stalls and moved rooms. Invariants: a light
 //! node sends only after a change, and repeated news has no effect.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -21,6 +20,7 @@ use crate::ids::NodeId;
 use crate::membership::State;
 use crate::node::Node;
 use crate::node::lifecycle::Phase;
+use crate::ordered::{ColdSort, OrdMap, OrdSet};
 use crate::task;
 
 /// The pause after each delivery, which batches a burst of events.
@@ -56,9 +56,9 @@ pub(crate) struct News {
 
 impl Node {
     /// Returns the newest profile of each light node by its id, from the replicas that reply.
-    pub(crate) async fn profiles(&self) -> BTreeMap<String, Profile> {
+    pub(crate) async fn profiles(&self) -> OrdMap<String, Profile> {
         let mut all: Vec<Profile> = self.gather(PROFILES_QUERY).await;
-        all.sort_by_key(|profile| profile.serial);
+        all.cold_sort_by_key(|profile| profile.serial);
         all.into_iter().map(|profile| (profile.id.clone(), profile)).collect()
     }
 
@@ -143,7 +143,7 @@ impl Node {
         if history.profiles.lock().len() <= limit {
             return;
         }
-        let mut used: BTreeSet<_> = sessions.borrow().values().map(|peer| peer.node).collect();
+        let mut used: OrdSet<_> = sessions.borrow().values().map(|peer| peer.node).collect();
         used.extend(history.read().into_iter().filter_map(|it| it.node?.parse::<NodeId>().ok()));
         history.profiles.lock().retain(|id, _| used.contains(id));
     }

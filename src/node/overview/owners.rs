@@ -8,6 +8,7 @@ use crate::consensus::SessionPeers;
 use crate::ids::NodeId;
 use crate::keyspace::Owner;
 use crate::node::Node;
+use crate::ordered::OrdMap;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ElementOwner {
@@ -52,7 +53,7 @@ impl Node {
     }
 
     /// Like [`Node::owners_of_elements`], but with node ids, since names need not be unique.
-    pub(crate) fn element_owners(&self, database: u8, key: &[u8]) -> BTreeMap<Bytes, ElementOwner> {
+    pub(crate) fn element_owners(&self, database: u8, key: &[u8]) -> OrdMap<Bytes, ElementOwner> {
         let sessions = self.0.consensus.sessions().borrow().clone();
         let resolve = |(element, owners): (Option<Bytes>, Vec<Owner>)| {
             let owner = owners.first()?;

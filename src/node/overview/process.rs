@@ -14,6 +14,7 @@ use crate::ids::NodeId;
 use crate::membership::{Member, State};
 use crate::node::Node;
 use crate::node::roster::Record;
+use crate::ordered::OrdMap;
 
 const PID_FACT: &str = "pid";
 /// The process's name in PM2 or Kubernetes.
@@ -91,7 +92,7 @@ fn life(record: &Record<'_>) -> ProcessState {
 impl Node {
     /// Returns the processes with a session, and those known to gossip, which keeps dead ones for
     /// `membership.dead_grace`.
-    pub(super) fn processes(&self) -> BTreeMap<NodeId, Process> {
+    pub(super) fn processes(&self) -> OrdMap<NodeId, Process> {
         let process = |(id, record): (&NodeId, &Record<'_>)| {
             let name = record.gossip.map(display_name);
             let name = name.or_else(|| Some(record.placement?.name.clone()))?;
@@ -100,18 +101,18 @@ impl Node {
         self.with_roster(&BTreeMap::new(), |all| all.iter().filter_map(process).collect())
     }
 
-    pub(super) fn processes_by_text_id(&self) -> BTreeMap<String, Process> {
+    pub(super) fn processes_by_text_id(&self) -> OrdMap<String, Process> {
         self.processes().into_iter().map(|(id, process)| (id.to_string(), process)).collect()
     }
 
     /// Returns the processes by node id. A light node adds what its gateway knows from gossip.
-    pub(crate) async fn gather_processes(&self) -> BTreeMap<String, Process> {
+    pub(crate) async fn gather_processes(&self) -> OrdMap<String, Process> {
         let mut all = self.processes_by_text_id();
         if self.consensus().is_light()
             && let Ok(Ok(json)) = timeout(REPLY_TIMEOUT, self.call_replica(&Call::Processes)).await
-            && let Ok(mut known) = serde_json::from_str(&json)
+            && let Ok(known) = serde_json::from_str::<OrdMap<_, _>>(&json)
         {
-            all.append(&mut known);
+            all.extend(known);
         }
         all
     }
@@ -119,6 +120,7 @@ impl Node {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
     use crate::membership::Facts;
 

@@ -3,7 +3,6 @@
 //! Polls the nodes' applied indexes. Invariant: a node counts only by its own reply, in the same
 //! formation, and while it is not known to be gone.
 
-use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Node, POSITION_QUERY, REPORT_QUERY};
 use crate::ids::{FormationId, NodeId};
+use crate::ordered::OrdSet;
 
 /// Backoff between polls of a node. The member list is also rechecked every [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
@@ -46,7 +46,7 @@ impl Node {
         let Some(formation) = self.consensus().formation() else { return 0 };
         let (index, started) = (self.consensus().progress().written(), Instant::now());
         let voters = self.consensus().brief_status().voters;
-        let (mut polled, mut confirmed) = (BTreeSet::new(), BTreeSet::new());
+        let (mut polled, mut confirmed) = (OrdSet::new(), OrdSet::new());
         let (mut polls, mut stop, mut is_stopped) = (FuturesUnordered::new(), pin!(stop), false);
         loop {
             // The writes may not have survived a change of formation.

@@ -6,7 +6,6 @@
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -17,6 +16,7 @@ use super::remote;
 use crate::command::{HashCommand, Operation, Reply, Request};
 use crate::ids::NodeId;
 use crate::node::{Error, Node};
+use crate::ordered::{ColdSort, OrdMap};
 use crate::task;
 
 const ROOMS_KEY: &[u8] = b"roomcaches";
@@ -101,8 +101,8 @@ pub(super) struct Rooms {
 
 #[derive(Default)]
 struct Owners {
-    holders: BTreeMap<Bytes, ElementOwner>,
-    processes: BTreeMap<NodeId, Process>,
+    holders: OrdMap<Bytes, ElementOwner>,
+    processes: OrdMap<NodeId, Process>,
 }
 
 impl Owners {
@@ -165,14 +165,14 @@ fn obstacles(texts: &[Bytes]) -> Vec<Obstacle> {
     let short = |text: &[u8]| -> String {
         String::from_utf8_lossy(text).chars().take(REASON_MAX).collect()
     };
-    let mut groups: BTreeMap<&Bytes, (u64, &Bytes)> = BTreeMap::new();
+    let mut groups: OrdMap<&Bytes, (u64, &Bytes)> = OrdMap::new();
     for pair in texts.chunks_exact(2) {
         let [id, reason] = pair else { continue };
         let (rooms, _) = groups.entry(reason).or_insert((0, id));
         *rooms = rooms.saturating_add(1);
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
-    groups.sort_by_key(|(_, (rooms, _))| Reverse(*rooms));
+    groups.cold_sort_by_key(|(_, (rooms, _))| Reverse(*rooms));
     groups
         .into_iter()
         .take(ROOMS_MAX)
@@ -213,7 +213,7 @@ fn list_rooms(texts: &[Bytes], owners: &Owners, from: usize, query: &str) -> Roo
             matching.push((row, process));
         }
     }
-    matching.sort_by(|(a, _), (b, _)| (b.clients, &a.room_id).cmp(&(a.clients, &b.room_id)));
+    matching.cold_sort_by(|(a, _), (b, _)| (b.clients, &a.room_id).cmp(&(a.clients, &b.room_id)));
     let count = matching.len();
     let room = |(row, process): (Row<'_>, Cow<'_, str>)| Room {
         id: row.room_id.into_owned(),
@@ -239,7 +239,7 @@ fn list_rooms(texts: &[Bytes], owners: &Owners, from: usize, query: &str) -> Roo
 }
 
 /// Rooms and players, by node and name.
-type Groups<'a> = BTreeMap<(Option<NodeId>, Cow<'a, str>), (u64, u64)>;
+type Groups<'a> = OrdMap<(Option<NodeId>, Cow<'a, str>), (u64, u64)>;
 
 fn add<'a>(groups: &mut Groups<'a>, key: (Option<NodeId>, Cow<'a, str>), clients: u64) {
     let (rooms, players) = groups.entry(key).or_default();
@@ -254,7 +254,7 @@ fn largest(groups: Groups<'_>) -> Vec<Group> {
         players,
     });
     let mut groups: Vec<_> = groups.collect();
-    groups.sort_by_key(|group| Reverse((group.rooms, group.players)));
+    groups.cold_sort_by_key(|group| Reverse((group.rooms, group.players)));
     groups.truncate(GROUPS_MAX);
     groups
 }

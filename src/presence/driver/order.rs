@@ -3,10 +3,10 @@
 //! Invariants: a read waits for all writes that began before it; a write waits for earlier writes
 //! to the same room.
 
-use std::collections::BTreeMap;
-
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+use crate::ordered::OrdMap;
 
 /// Tracks one driver's writes in flight.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(super) struct WriteOrder {
 struct State {
     last: u64,
     /// Room ids by write number. The id is empty for a write to several rooms.
-    in_flight: BTreeMap<u64, String>,
+    in_flight: OrdMap<u64, String>,
 }
 
 /// Marks a write as in flight until dropped.

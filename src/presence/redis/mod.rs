@@ -25,6 +25,7 @@ use super::request::is_idempotent;
 use super::typed_reply::TypedReply;
 use super::{Asked, Error, Presence, Subscription};
 use crate::command::Reply;
+use crate::ordered::ColdSort;
 use crate::pubsub::{self, PubSub};
 
 /// A presence backed by Redis. Clones are cheap and share state.
@@ -196,7 +197,7 @@ impl Presence for RedisPresence {
         let words = vec![Bytes::from_static(b"PUBSUB"), Bytes::from_static(b"CHANNELS"), pattern];
         let channels = TypedReply::new("PUBSUB", self.command(words).await?)?.values()?;
         let mut names: Vec<String> = channels.iter().map(super::typed_reply::text).collect();
-        names.sort_unstable();
+        names.cold_sort();
         Ok(names)
     }
 

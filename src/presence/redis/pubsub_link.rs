@@ -3,7 +3,6 @@
 //! `pubsub` delivers the messages locally. Invariant: after a disconnect, every topic is
 //! resubscribed, and every listener gets a loss notice before any new message.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +19,7 @@ use super::super::Error;
 use super::super::budget::RetryBudget;
 use super::super::listeners::Upstream;
 use super::config::RedisConfig;
+use crate::ordered::{OrdMap, OrdSet};
 use crate::pubsub::{PubSub, Subscription as Local};
 use crate::task;
 
@@ -32,7 +32,7 @@ const BATCH_LEN_MAX: usize = 500;
 /// The topics that have listeners, and whether the server has confirmed each.
 #[derive(Debug, Default)]
 struct Topics {
-    wanted: Mutex<BTreeMap<Bytes, watch::Sender<bool>>>,
+    wanted: Mutex<OrdMap<Bytes, watch::Sender<bool>>>,
     changed: Notify,
     ended: Notify,
 }
@@ -156,7 +156,7 @@ impl Task {
         mut stream: PubSubStream,
         had_topics: &mut bool,
     ) -> Result<(), RedisError> {
-        let mut subscribed = BTreeSet::new();
+        let mut subscribed = OrdSet::new();
         loop {
             let reconciled = self.reconcile(&mut sink, &mut subscribed);
             match timeout(self.reply_timeout, reconciled).await {
@@ -191,7 +191,7 @@ impl Task {
     async fn reconcile(
         &self,
         sink: &mut PubSubSink,
-        subscribed: &mut BTreeSet<Bytes>,
+        subscribed: &mut OrdSet<Bytes>,
     ) -> Result<(), RedisError> {
         let (new, old) = {
             let wanted = self.topics.wanted.lock();
@@ -201,7 +201,9 @@ impl Task {
         };
         for chunk in old.chunks(BATCH_LEN_MAX) {
             sink.unsubscribe(names(chunk)).await?;
-            chunk.iter().for_each(|topic| drop(subscribed.take(topic)));
+            for topic in chunk {
+                subscribed.remove(topic);
+            }
         }
         for chunk in new.chunks(BATCH_LEN_MAX) {
             sink.subscribe(names(chunk)).await?;

@@ -3,11 +3,10 @@
 //! Only the newest message of a channel is accepted; missing and late messages are counted. The
 //! channel table is bounded, and evicting a channel never lets an older message through.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use super::wire::{Source, UnreliableMessage};
+use crate::ordered::OrdMap;
 use crate::pubsub::Kind;
 
 /// Maximum number of channels tracked per publisher.
@@ -22,9 +21,9 @@ pub(crate) struct SequenceTracker {
     /// One past the highest sequence number received.
     next: u64,
     /// The newest sequence number of each channel.
-    newest: BTreeMap<(Kind, Bytes), u64>,
+    newest: OrdMap<(Kind, Bytes), u64>,
     /// The inverse of `newest`, used to evict the oldest channel.
-    channels: BTreeMap<u64, (Kind, Bytes)>,
+    channels: OrdMap<u64, (Kind, Bytes)>,
     channels_max: usize,
     /// Lowest number accepted for an untracked channel, in case a newer number was evicted.
     floor: u64,
@@ -51,8 +50,8 @@ impl SequenceTracker {
             source: Source::default(),
             first: 0,
             next: 0,
-            newest: BTreeMap::new(),
-            channels: BTreeMap::new(),
+            newest: OrdMap::new(),
+            channels: OrdMap::new(),
             channels_max,
             floor: 0,
             counts: Counts::default(),
@@ -113,6 +112,8 @@ impl SequenceTracker {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use proptest::prelude::*;
 
     use super::*;

@@ -3,12 +3,12 @@
 //! A full table evicts a rarely used channel, whose peers then receive its messages again.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 
 use indexmap::{Equivalent, IndexMap};
 
 use super::{Limits, Name};
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 use crate::pubsub::Kind;
 
 /// Maximum number of recently used channels that one eviction skips.
@@ -18,7 +18,7 @@ const EVICTION_SCAN_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct PeerPrunes {
     channels: IndexMap<Name, Pruners>,
-    counts: BTreeMap<NodeId, u64>,
+    counts: OrdMap<NodeId, u64>,
     /// The sum of `counts`.
     pruned: usize,
     /// Total length of the distinct channel names.

@@ -3,7 +3,7 @@
 //! A record is removed only when the publisher certainly no longer withholds the channel: on a
 //! graft's acknowledgement, on a newer stream, or when the publisher stops.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::{Action, Limits, Name, Ticket};
 use crate::command::glob;
 use crate::ids::NodeId;
+use crate::ordered::{OrdMap, OrdSet};
 use crate::pubsub::Kind;
 use crate::pubsub::peers::wire;
 use crate::pubsub::subscribers::table::SubscriberId;
@@ -23,16 +24,16 @@ const EVICTION_DIVISOR: usize = 64;
 /// The channels that this node has pruned at its publishers.
 #[derive(Debug, Default)]
 pub(super) struct PruneTable {
-    channels: BTreeMap<Bytes, Vec<PruneRecord>>,
-    sharded: BTreeMap<Bytes, Vec<PruneRecord>>,
+    channels: OrdMap<Bytes, Vec<PruneRecord>>,
+    sharded: OrdMap<Bytes, Vec<PruneRecord>>,
     len: usize,
     /// Total length of the distinct channel names.
     bytes: u64,
-    publishers: BTreeMap<NodeId, Publisher>,
+    publishers: OrdMap<NodeId, Publisher>,
     /// Unacknowledged grafts by id. The record of each grafted name refers back to its graft.
-    grafts: BTreeMap<u64, Graft>,
+    grafts: OrdMap<u64, Graft>,
     /// How many grafts each ticket waits for.
-    tickets: BTreeMap<Ticket, usize>,
+    tickets: OrdMap<Ticket, usize>,
     /// The last id assigned to a graft or a ticket.
     last_number: u64,
     /// The name after which the next eviction resumes.
@@ -55,7 +56,7 @@ struct Publisher {
     /// Number of grafts sent to this publisher.
     grafts: u64,
     /// Subscribers owed a loss report on reconnect, because a broken stream prevented their graft.
-    to_notify: BTreeSet<SubscriberId>,
+    to_notify: OrdSet<SubscriberId>,
 }
 
 #[derive(Debug)]
@@ -63,18 +64,18 @@ struct Graft {
     publisher: NodeId,
     names: Vec<Name>,
     tickets: Vec<Ticket>,
-    subscribers: BTreeSet<SubscriberId>,
+    subscribers: OrdSet<SubscriberId>,
 }
 
 impl PruneTable {
-    const fn map(&self, kind: Kind) -> &BTreeMap<Bytes, Vec<PruneRecord>> {
+    const fn map(&self, kind: Kind) -> &OrdMap<Bytes, Vec<PruneRecord>> {
         match kind {
             Kind::Channel | Kind::Pattern => &self.channels,
             Kind::Sharded => &self.sharded,
         }
     }
 
-    const fn map_mut(&mut self, kind: Kind) -> &mut BTreeMap<Bytes, Vec<PruneRecord>> {
+    const fn map_mut(&mut self, kind: Kind) -> &mut OrdMap<Bytes, Vec<PruneRecord>> {
         match kind {
             Kind::Channel | Kind::Pattern => &mut self.channels,
             Kind::Sharded => &mut self.sharded,
@@ -194,7 +195,7 @@ impl PruneTable {
         let names = self.channels.len() + self.sharded.len();
         let count = self.len.div_ceil(EVICTION_DIVISOR).min(names);
         let from = self.eviction_cursor.take();
-        let mut chosen: BTreeMap<NodeId, Vec<Name>> = BTreeMap::new();
+        let mut chosen: OrdMap<NodeId, Vec<Name>> = OrdMap::new();
         let mut last = None;
         for (name, records) in self.iter_after(from).take(count) {
             for record in records {
@@ -238,8 +239,8 @@ impl PruneTable {
         if self.len == 0 {
             return actions;
         }
-        let mut to_graft: BTreeMap<NodeId, Vec<Name>> = BTreeMap::new();
-        let mut graft_ids: BTreeSet<u64> = BTreeSet::new();
+        let mut to_graft: OrdMap<NodeId, Vec<Name>> = OrdMap::new();
+        let mut graft_ids: OrdSet<u64> = OrdSet::new();
         let mut broken: BTreeSet<NodeId> = BTreeSet::new();
         for (name, record) in self.matching(kind, name) {
             match record.graft {

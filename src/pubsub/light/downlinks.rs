@@ -3,7 +3,6 @@
 //! A downlink outlives a broken stream, so that a stalled node still counts as a subscriber. It
 //! ends when the node has moved to another gateway, has stopped, or has lost its session.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,6 +11,7 @@ use tokio::sync::{Semaphore, oneshot};
 use super::intake::Path;
 use super::wire::{self, Attachment, Down, Loss, Topic};
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 use crate::pubsub::config::GATEWAY_FACTOR;
 use crate::pubsub::datagram::{SendCounters, Target};
 use crate::pubsub::hub::State;
@@ -57,7 +57,7 @@ pub(crate) struct Downlink {
 pub(crate) struct Downlinks {
     /// Each downlink is one subscriber. The value is its node's number of subscriptions to a name.
     pub(crate) table: Table<u64>,
-    pub(crate) links: BTreeMap<SubscriberId, Downlink>,
+    pub(crate) links: OrdMap<SubscriberId, Downlink>,
     /// Bounds the total size of the outboxes.
     pub(crate) budget: Arc<Budget>,
     /// Each unanswered call of any light node holds a permit.
@@ -75,7 +75,7 @@ impl Downlinks {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
             table: Table::with_distinct_ids(Limits::of_light_nodes(config)),
-            links: BTreeMap::new(),
+            links: OrdMap::new(),
             budget: Budget::new(config.outbox_max.as_u64().saturating_mul(GATEWAY_FACTOR as u64)),
             calls: Arc::new(Semaphore::new(ALL_CALLS_MAX)),
             is_serving: false,
@@ -103,7 +103,7 @@ impl Downlinks {
 
     /// Returns the number of direct subscribers of `channel` on the light nodes.
     pub(crate) fn listeners(&self, kind: Kind, channel: &[u8]) -> u64 {
-        let counts = self.table.get(kind, channel).into_iter().flat_map(BTreeMap::values);
+        let counts = self.table.get(kind, channel).into_iter().flat_map(OrdMap::values);
         counts.fold(0, |sum, count| sum.saturating_add(*count))
     }
 
@@ -113,7 +113,7 @@ impl Downlinks {
         kind: Kind,
         channel: &[u8],
     ) -> impl Iterator<Item = (&Downlink, u64)> + use<'_> {
-        let mut counts = BTreeMap::<SubscriberId, u64>::new();
+        let mut counts = OrdMap::<SubscriberId, u64>::new();
         if self.table.count > 0 {
             self.table.matching(kind, channel, |matched| {
                 let count = counts.entry(matched.subscriber).or_default();

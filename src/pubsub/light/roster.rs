@@ -11,6 +11,7 @@ use std::time::Duration;
 use super::intake::Path;
 use super::wire::{Attachment, Loss};
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 use crate::pubsub::hub::{Hub, State};
 use crate::pubsub::peers::outbox::Outbox;
 use crate::pubsub::peers::wire::Control;
@@ -40,7 +41,7 @@ pub(crate) struct Fleet {
     pub(crate) roster: Roster,
     /// The replicas that this node has linked, or `None` while it is outside the mesh.
     linked: Option<BTreeMap<NodeId, SocketAddr>>,
-    gateways: BTreeMap<NodeId, (Attachment, NodeId)>,
+    gateways: OrdMap<NodeId, (Attachment, NodeId)>,
     /// The light nodes that have no gateway.
     detached: BTreeSet<NodeId>,
 }

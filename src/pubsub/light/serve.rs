@@ -2,7 +2,6 @@
 //!
 //! Invariant: calls begin in their order, and reading never waits for a peer.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::downlinks::{Stage, push};
 use super::wire::{self, Attachment, Call, Decoded, Down, Outcome, StreamError, Topic, Up};
 use crate::ids::NodeId;
+use crate::ordered::OrdSet;
 use crate::pubsub::RequestError;
 use crate::pubsub::hub::{Hub, State};
 use crate::pubsub::interest::actions::GraftWait;
@@ -151,7 +151,7 @@ impl Server {
         drains: &mpsc::Sender<Job>,
     ) -> Result<(), StreamError> {
         // A resumed downlink keeps only the subscriptions that are listed again.
-        let mut unlisted: BTreeSet<Topic> = self.hub.state().downlink_topics(self.id).collect();
+        let mut unlisted: OrdSet<Topic> = self.hub.state().downlink_topics(self.id).collect();
         while let Some(frame) = receiver.receive().await? {
             match wire::decode(frame)? {
                 Decoded::Light(frame) => {
@@ -176,7 +176,7 @@ impl Server {
     async fn handle(
         &self,
         frame: Up,
-        unlisted: &mut BTreeSet<Topic>,
+        unlisted: &mut OrdSet<Topic>,
     ) -> Result<Option<Job>, StreamError> {
         match frame {
             Up::Listen { topic, count } => {

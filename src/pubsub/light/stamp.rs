@@ -2,11 +2,10 @@
 //!
 //! Each path keeps a publisher's order, so the highest number seen is all that a node must keep.
 
-use std::collections::BTreeMap;
-
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 
 /// Size of an encoded [`Stamp`].
 pub(crate) const STAMP_LEN: usize = 1 + 4 * 8;
@@ -82,8 +81,8 @@ impl Stamp {
 /// A bounded map that forgets the keys which have not been used for longest.
 #[derive(Debug, Default)]
 struct Recent<K, V> {
-    newer: BTreeMap<K, V>,
-    older: BTreeMap<K, V>,
+    newer: OrdMap<K, V>,
+    older: OrdMap<K, V>,
 }
 
 impl<K: Ord, V: Default> Recent<K, V> {

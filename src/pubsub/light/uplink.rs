@@ -3,7 +3,7 @@
 //! The writer of the stream takes both from here. Invariants: a topic is sent before any later
 //! call; a published message is kept until the gateway has acknowledged it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use super::intake::Path;
 use super::wire::{self, Attachment, Call, Topic, Up};
 use crate::codec;
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 use crate::pubsub::datagram::{SendCounters, SequenceTracker, Target};
 use crate::pubsub::hub::State;
 use crate::pubsub::peers::outbox::Outbox;
@@ -65,9 +66,9 @@ impl Link {
 /// The state already sent on a stream.
 #[derive(Debug, Default)]
 pub(super) struct Told {
-    topics: BTreeMap<Topic, u64>,
+    topics: OrdMap<Topic, u64>,
     /// The topics whose count differs from that in `topics`.
-    changes: BTreeMap<Topic, u64>,
+    changes: OrdMap<Topic, u64>,
     fence: u64,
     sync: u64,
 }
@@ -77,7 +78,7 @@ pub(crate) struct Uplink {
     /// The gateway that this node should use, or `None` for the mesh.
     pub(super) target: Option<Peer>,
     /// The current stream, the next one during a switch, and drained ones with open calls.
-    pub(super) links: BTreeMap<u64, Link>,
+    pub(super) links: OrdMap<u64, Link>,
     /// The current stream, if it has ended.
     pub(super) broken: Option<Link>,
     pub(super) queue: VecDeque<(u64, Call)>,
@@ -86,7 +87,7 @@ pub(crate) struct Uplink {
     pub(super) bytes: u64,
     /// The value of `outbox_max`.
     pub(super) limit: u64,
-    pub(super) callers: BTreeMap<u64, Caller>,
+    pub(super) callers: OrdMap<u64, Caller>,
     /// Whether a wait for the gateway has timed out, and no frame has come since.
     pub(super) is_silent: bool,
     pub(super) sync_wanted: u64,

@@ -3,13 +3,12 @@
 //! Only a publisher's newest stream is accepted, and its sequence numbers only grow, so no message
 //! arrives twice or out of order.
 
-use std::collections::BTreeMap;
-
 use super::wire::Hello;
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 
 #[derive(Debug, Default)]
-pub(crate) struct InboundStreams(BTreeMap<NodeId, InboundStream>);
+pub(crate) struct InboundStreams(OrdMap<NodeId, InboundStream>);
 
 /// Identifies one stream of a publisher. Greater means newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

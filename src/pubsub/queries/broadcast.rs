@@ -2,7 +2,7 @@
 //!
 //! Every query has a deadline, and dropping a query removes its state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use super::gather::Aggregate;
 use crate::command::glob::Glob;
 use crate::ids::NodeId;
+use crate::ordered::{OrdMap, OrdSet};
 use crate::pubsub::hub::Hub;
 use crate::pubsub::interest::Name;
 use crate::pubsub::peers::outbox::Outbox;
@@ -27,11 +28,11 @@ impl Hub {
         self: &Arc<Self>,
         kind: Kind,
         pattern: Option<Bytes>,
-    ) -> (BTreeSet<Bytes>, bool) {
+    ) -> (OrdSet<Bytes>, bool) {
         // A pattern too long for a frame is applied locally afterwards.
         let filter = pattern.clone().filter(|pattern| pattern.len() <= wire::CHUNK_BYTES);
         let answers = self.query_all(Question::Names { kind, pattern: filter }).await;
-        let mut names = BTreeSet::new();
+        let mut names = OrdSet::new();
         for answer in answers.sum {
             if let Answer::Names(partial) = answer {
                 names.extend(partial);
@@ -54,8 +55,8 @@ impl Hub {
         let limit = self.config.name_limit();
         // Skip duplicates, and names too long to have a subscriber.
         let names = channels.iter().filter(|name| name.len() as u64 <= limit).cloned();
-        let names: BTreeSet<Bytes> = names.collect();
-        let (mut counts, mut is_whole) = (BTreeMap::<Bytes, u64>::new(), true);
+        let names: OrdSet<Bytes> = names.collect();
+        let (mut counts, mut is_whole) = (OrdMap::<Bytes, u64>::new(), true);
         for chunk in wire::chunks(names.into_iter().collect(), Bytes::len) {
             let answers =
                 self.query(Question::Counts { kind, channels: chunk.clone() }, only).await;

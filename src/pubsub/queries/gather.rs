@@ -3,17 +3,18 @@
 //! Invariant: every query ends exactly once, when the last peer has answered or is lost, or when
 //! the caller gives up.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tokio::sync::oneshot;
 
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 
 /// The queries in flight. `A` accumulates the answers to one query.
 #[derive(Debug)]
 pub(crate) struct Collector<A> {
     last_id: u64,
-    queries: BTreeMap<u64, Query<A>>,
+    queries: OrdMap<u64, Query<A>>,
 }
 
 #[derive(Debug)]
@@ -35,7 +36,7 @@ pub(crate) struct Aggregate<A> {
 
 impl<A> Default for Collector<A> {
     fn default() -> Self {
-        Self { last_id: 0, queries: BTreeMap::new() }
+        Self { last_id: 0, queries: OrdMap::new() }
     }
 }
 

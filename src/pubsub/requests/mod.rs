@@ -21,7 +21,7 @@ mod routes;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +46,7 @@ use super::peers::wire::Control;
 use super::subscribers::deliver::detach;
 use super::{Config, Error};
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 
 /// Per-request overhead counted against a responder's byte limit.
 const OVERHEAD: u64 = 256;
@@ -60,8 +61,8 @@ pub(super) struct Requests {
     pub(super) relay: Relay,
     pending: PendingRequests,
     responders: Responders,
-    calls: BTreeMap<u64, oneshot::Sender<Result<Bytes, RequestError>>>,
-    inboxes: BTreeMap<ResponderId, Arc<Inbox>>,
+    calls: OrdMap<u64, oneshot::Sender<Result<Bytes, RequestError>>>,
+    inboxes: OrdMap<ResponderId, Arc<Inbox>>,
 }
 
 impl Requests {
@@ -70,8 +71,8 @@ impl Requests {
             relay: Relay::new(config),
             pending: PendingRequests::new(pending::Limits::of(config)),
             responders: Responders::new(responders::Limits::of(config)),
-            calls: BTreeMap::new(),
-            inboxes: BTreeMap::new(),
+            calls: OrdMap::new(),
+            inboxes: OrdMap::new(),
         }
     }
 

@@ -11,7 +11,7 @@
 //! Every request ends exactly once. It goes to one node at a time, and to the next only after the
 //! last has reported no responder. It fails with "no responders" only once every node has said so.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
@@ -19,6 +19,7 @@ use super::error::{RequestError, Unit};
 use super::frame::Refusal;
 use super::routes::Routes;
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 use crate::pubsub::Config;
 
 /// Per-request overhead counted against the byte limit.
@@ -123,11 +124,11 @@ pub(super) enum Action {
 #[derive(Debug)]
 pub(super) struct PendingRequests {
     limits: Limits,
-    requests: BTreeMap<u64, Request>,
+    requests: OrdMap<u64, Request>,
     /// The total cost of `requests`.
     bytes: u64,
     /// The linked peers, each with the id of its open stream, if any.
-    peers: BTreeMap<NodeId, Option<u64>>,
+    peers: OrdMap<NodeId, Option<u64>>,
     routes: Routes,
 }
 

@@ -2,8 +2,6 @@
 //!
 //! Invariant: each relayed request ends once, with the light node's answer or with its stream.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use super::frame::{self, Refusal};
@@ -11,6 +9,7 @@ use super::inbox::Origin;
 use super::pending::{Event, ResponderSite};
 use super::responders::{Choice, Limits, ResponderId, Responders};
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 use crate::pubsub::config::{GATEWAY_FACTOR, NAME_MAX_CAP};
 use crate::pubsub::hub::State;
 use crate::pubsub::subscribers::deliver::detach;
@@ -23,10 +22,10 @@ pub(in crate::pubsub) struct Relay {
     pub(super) responders: Responders,
     /// Maximum number of channels of one downlink.
     channels_max: usize,
-    by_downlink: BTreeMap<SubscriberId, BTreeMap<Bytes, ResponderId>>,
-    downlinks: BTreeMap<ResponderId, SubscriberId>,
+    by_downlink: OrdMap<SubscriberId, OrdMap<Bytes, ResponderId>>,
+    downlinks: OrdMap<ResponderId, SubscriberId>,
     /// The unanswered requests, by downlink and id.
-    sent: BTreeMap<(SubscriberId, u64), (ResponderId, Origin)>,
+    sent: OrdMap<(SubscriberId, u64), (ResponderId, Origin)>,
     sent_max: usize,
 }
 

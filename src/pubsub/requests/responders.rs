@@ -3,12 +3,11 @@
 //! Chooses among a channel's responders by round robin. Invariant: no responder has more open
 //! requests than its limits allow.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use indexmap::IndexMap;
 
 use super::error::Unit;
+use crate::ordered::OrdMap;
 use crate::pubsub::{Config, Error};
 
 /// Identifies a local responder for the lifetime of the process.
@@ -51,7 +50,7 @@ pub(super) enum Choice {
 pub(super) struct Responders {
     limits: Limits,
     channels: IndexMap<Bytes, RoundRobin>,
-    loads: BTreeMap<ResponderId, Load>,
+    loads: OrdMap<ResponderId, Load>,
     last_id: u64,
 }
 
@@ -72,7 +71,7 @@ struct Load {
 
 impl Responders {
     pub(super) fn new(limits: Limits) -> Self {
-        Self { limits, channels: IndexMap::new(), loads: BTreeMap::new(), last_id: 0 }
+        Self { limits, channels: IndexMap::new(), loads: OrdMap::new(), last_id: 0 }
     }
 
     pub(super) fn open(&mut self, channel: &[u8]) -> Result<ResponderId, Error> {

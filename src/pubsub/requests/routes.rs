@@ -1,11 +1,10 @@
 //! A bounded LRU cache of the node that last had a responder for each channel.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use indexmap::IndexMap;
 
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 
 const COUNT_MAX: usize = 16_384;
 /// Maximum total size of the cached channel names.
@@ -15,7 +14,7 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 pub(super) struct Routes {
     by_channel: IndexMap<Bytes, Route>,
     /// The channels by when they were last used.
-    by_use: BTreeMap<u64, Bytes>,
+    by_use: OrdMap<u64, Bytes>,
     bytes: usize,
     last_use: u64,
 }

@@ -2,8 +2,7 @@
 //!
 //! Every count is reported exactly once. An uncounted loss is reported separately.
 
-use std::collections::BTreeMap;
-
+use crate::ordered::OrdMap;
 use crate::pubsub::{Cause, Lost};
 
 /// Beyond this many causes, losses from further publishers are merged into [`Cause::Links`].
@@ -11,7 +10,7 @@ const CAUSES_MAX: usize = 64;
 
 /// Losses that have not been reported yet.
 #[derive(Debug, Default)]
-pub(crate) struct Losses(BTreeMap<Cause, LossCount>);
+pub(crate) struct Losses(OrdMap<Cause, LossCount>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct LossCount {
@@ -37,11 +36,10 @@ impl Losses {
 
     /// Removes the next report. For each cause, the counted loss precedes the uncounted one.
     pub(crate) fn take(&mut self) -> Option<Lost> {
-        let mut first = self.0.first_entry()?;
-        let (cause, missing) = (*first.key(), first.get_mut());
+        let (&cause, missing) = self.0.iter_mut().next()?;
         let count = (missing.counted > 0).then(|| std::mem::take(&mut missing.counted));
         if count.is_none() || !missing.has_uncounted {
-            first.remove();
+            self.0.pop_first();
         }
         Some(Lost { cause, count })
     }

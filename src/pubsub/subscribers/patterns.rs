@@ -2,7 +2,6 @@
 //!
 //! Invariant: each pattern is in one group, and every channel that it matches leads to that group.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -11,6 +10,7 @@ use memchr::memmem::find;
 
 use super::table::{Listeners, SubscriberId};
 use crate::command::glob;
+use crate::ordered::{OrdMap, OrdSet};
 
 /// Maximum length of a prefix or suffix anchor.
 const ANCHOR_MAX: usize = 64;
@@ -22,7 +22,7 @@ const INFIX_CANDIDATES_MAX: usize = 64;
 const LARGE_GROUP: usize = 8;
 
 /// The patterns that share an anchor.
-type Group<L> = BTreeMap<Bytes, Listeners<L>>;
+type Group<L> = OrdMap<Bytes, Listeners<L>>;
 
 /// The patterns of this node.
 ///
@@ -55,7 +55,7 @@ enum Anchor {
 struct AnchorIndex<L> {
     groups: IndexMap<Bytes, Group<L>>,
     /// Number of groups for each anchor length.
-    lengths: BTreeMap<usize, usize>,
+    lengths: OrdMap<usize, usize>,
 }
 
 impl<L> Default for Patterns<L> {
@@ -109,11 +109,11 @@ impl<L> Patterns<L> {
             Some(Anchor::Suffix(anchor)) => (&self.suffixes, anchor),
             Some(Anchor::Infix(anchor)) => (&self.infixes, anchor),
             Some(Anchor::Unanchored) | None => {
-                return self.unanchored.get(pattern).map_or(0, BTreeMap::len);
+                return self.unanchored.get(pattern).map_or(0, OrdMap::len);
             }
         };
         let group = pattern.get(anchor.clone()).and_then(|anchor| index.groups.get(anchor));
-        group.and_then(|group| group.get(pattern)).map_or(0, BTreeMap::len)
+        group.and_then(|group| group.get(pattern)).map_or(0, OrdMap::len)
     }
 
     pub(crate) fn matching<'a>(
@@ -140,7 +140,7 @@ impl<L> Patterns<L> {
     /// Returns the number of patterns that are tested against `channel`.
     #[cfg(test)]
     pub(crate) fn candidates(&self, channel: &[u8]) -> usize {
-        self.groups(channel).map(BTreeMap::len).sum()
+        self.groups(channel).map(OrdMap::len).sum()
     }
 
     pub(crate) fn names(&self) -> impl ExactSizeIterator<Item = &Bytes> {
@@ -187,7 +187,7 @@ impl<L> Patterns<L> {
             Anchor::Unanchored => return self.unanchored.len(),
         };
         let anchor = pattern.get(anchor.clone()).unwrap_or_default();
-        index.groups.get(anchor).map_or(0, BTreeMap::len)
+        index.groups.get(anchor).map_or(0, OrdMap::len)
     }
 
     fn index_for(&mut self, placement: &Anchor) -> Option<(&mut AnchorIndex<L>, Range<usize>)> {
@@ -224,7 +224,7 @@ fn remove_from<L>(group: &mut Group<L>, pattern: &[u8], subscriber: SubscriberId
 
 impl<L> Default for AnchorIndex<L> {
     fn default() -> Self {
-        Self { groups: IndexMap::new(), lengths: BTreeMap::new() }
+        Self { groups: IndexMap::new(), lengths: OrdMap::new() }
     }
 }
 
@@ -261,7 +261,7 @@ impl<L> AnchorIndex<L> {
     fn contained_in<'a>(&'a self, channel: &'a [u8]) -> impl Iterator<Item = &'a Group<L>> {
         let lookups = self.lengths.len().saturating_mul(channel.len());
         // Scan the anchors or look up every window of the channel, whichever is less work.
-        let matches: BTreeSet<usize> = if self.groups.len() < lookups {
+        let matches: OrdSet<usize> = if self.groups.len() < lookups {
             let anchors = self.groups.keys().enumerate();
             let is_inside = |(_, anchor): &(usize, &Bytes)| find(channel, anchor).is_some();
             anchors.filter(is_inside).map(|(index, _)| index).collect()

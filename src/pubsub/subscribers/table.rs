@@ -2,12 +2,11 @@
 //!
 //! Invariant: the index by subscriber and the index by name always hold the same subscriptions.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use indexmap::{IndexMap, IndexSet};
 
 use super::patterns::Patterns;
+use crate::ordered::OrdMap;
 use crate::pubsub::config::{GATEWAY_FACTOR, NAME_MAX_CAP};
 use crate::pubsub::{Config, Error, Kind};
 
@@ -16,7 +15,7 @@ use crate::pubsub::{Config, Error, Kind};
 pub(crate) struct SubscriberId(u64);
 
 /// The subscribers of one channel or pattern.
-pub(crate) type Listeners<L> = BTreeMap<SubscriberId, L>;
+pub(crate) type Listeners<L> = OrdMap<SubscriberId, L>;
 
 /// One subscription that a message reaches.
 #[derive(Debug)]
@@ -96,7 +95,7 @@ pub(crate) struct Table<L> {
     channels: IndexMap<Bytes, Listeners<L>>,
     sharded: IndexMap<Bytes, Listeners<L>>,
     pub(crate) patterns: Patterns<L>,
-    subscribers: BTreeMap<SubscriberId, SubscriberEntry<L>>,
+    subscribers: OrdMap<SubscriberId, SubscriberEntry<L>>,
     pub(crate) count: usize,
     last_id: u64,
 }
@@ -108,7 +107,7 @@ impl<L: Clone> Table<L> {
             channels: IndexMap::new(),
             sharded: IndexMap::new(),
             patterns: Patterns::default(),
-            subscribers: BTreeMap::new(),
+            subscribers: OrdMap::new(),
             count: 0,
             last_id: 0,
         }
@@ -262,7 +261,7 @@ impl<L: Clone> Table<L> {
 
     /// Returns the number of direct subscribers of `channel`.
     pub(crate) fn listeners(&self, kind: Kind, channel: &[u8]) -> usize {
-        self.get(kind, channel).map_or(0, BTreeMap::len)
+        self.get(kind, channel).map_or(0, OrdMap::len)
     }
 
     /// Returns the direct subscribers of `channel`.

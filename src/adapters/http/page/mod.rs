@@ -16,7 +16,6 @@ pub(super) mod admission;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::io;
 
 use axum::extract::{Path, RawQuery, State};
@@ -33,6 +32,7 @@ use super::Config;
 use crate::node::config::Password;
 use crate::node::overview::{Call, Entry, NodeAnswer, Process, Profile};
 use crate::node::{Node, meter};
+use crate::ordered::OrdMap;
 
 const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -132,7 +132,7 @@ struct Cluster {
     classes: &'static [u64],
     nodes: Vec<NodeAnswer>,
     /// Member processes by node id.
-    processes: BTreeMap<String, Process>,
+    processes: OrdMap<String, Process>,
 }
 
 async fn cluster(State(node): State<Node>, RawQuery(query): RawQuery) -> Json<Cluster> {
@@ -153,7 +153,7 @@ async fn history(State(node): State<Node>) -> Json<Vec<Entry>> {
     Json(node.history_entries().await)
 }
 
-async fn profiles(State(node): State<Node>) -> Json<BTreeMap<String, Profile>> {
+async fn profiles(State(node): State<Node>) -> Json<OrdMap<String, Profile>> {
     Json(node.profiles().await)
 }
 

@@ -4,7 +4,6 @@
 //! slots are divided evenly among the serving nodes, in the same order on every node. Reply formats
 //! were recorded from Redis 7.0.15.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,6 +18,7 @@ use super::{PortCommand, help, word};
 use crate::command::arguments::parse_integer;
 use crate::command::{Command, Error, Operation, Reply, Request};
 use crate::node::RedisEndpoint;
+use crate::ordered::OrdSet;
 
 pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::now("asking", 0, reply_ok),
@@ -226,8 +226,8 @@ async fn find_keys(
     connection: &Connection,
     wanted: u16,
     limit: usize,
-) -> Result<BTreeSet<Bytes>, String> {
-    let mut matching = BTreeSet::new();
+) -> Result<OrdSet<Bytes>, String> {
+    let mut matching = OrdSet::new();
     let mut cursor = Bytes::from_static(b"0");
     while matching.len() < limit {
         let words =

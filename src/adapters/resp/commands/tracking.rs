@@ -12,6 +12,7 @@ use super::super::tracking::{Mode, Options, Tracking};
 use super::{PortCommand, is, word};
 use crate::command::Error;
 use crate::command::arguments::parse_integer;
+use crate::ordered::ColdSort;
 
 pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::later("client|tracking", 0, |connection, words| {
@@ -193,7 +194,7 @@ fn tracking_info(connection: &mut Connection, _: &[Bytes]) {
         ];
         flags = all.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).collect();
         prefixes = tracking.tracker.prefixes().to_vec();
-        prefixes.sort();
+        prefixes.cold_sort();
     }
     let id = redirected_to(connection);
     let mut reply = connection.reply();

@@ -19,6 +19,7 @@ use crate::consensus::replica::settings::AdoptedSettings;
 use crate::consensus::replica::wire::{Answer, Call, Support};
 use crate::consensus::requests::shared::Requests;
 use crate::ids::{NodeId, Placement};
+use crate::ordered::OrdMap;
 use crate::time::Timestamp;
 
 /// How long a node may take to describe itself, dialling included.
@@ -168,13 +169,13 @@ struct Member {
 }
 
 /// The answers of all members, and of the nodes that are about to join.
-pub(super) struct Members(BTreeMap<NodeId, Member>);
+pub(super) struct Members(OrdMap<NodeId, Member>);
 
 impl Members {
     pub(super) async fn ask(shared: &Requests, support: Option<Support>) -> Self {
         let members = shared.members();
         let sessions = shared.replica.state.replicas().borrow().clone();
-        let mut all: BTreeMap<_, _> = shared.features.arriving.lock().iter().cloned().collect();
+        let mut all: OrdMap<_, _> = shared.features.arriving.lock().iter().cloned().collect();
         all.extend(members.clone());
         let ask = |(node, placement): (&NodeId, &Placement)| {
             let (node, placement) = (*node, placement.clone());

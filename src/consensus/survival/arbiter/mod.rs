@@ -5,12 +5,13 @@
 //! promised, and the dead cannot have moved the votes elsewhere while this node was cut off.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::consensus::replica::raft::LogId;
 use crate::host::{Claim, Evidence};
 use crate::ids::NodeId;
+use crate::ordered::OrdMap;
 
 /// A survivor that was cut off for longer before the others died must not continue, because the
 /// votes may have moved to nodes that it does not know.
@@ -53,7 +54,7 @@ pub(crate) struct View {
     /// The voters; two sets while they change.
     pub(crate) configurations: Vec<BTreeSet<NodeId>>,
     /// Every other voter, and every other node with an open session.
-    pub(crate) others: BTreeMap<NodeId, PeerStatus>,
+    pub(crate) others: OrdMap<NodeId, PeerStatus>,
     /// Whether there is a leader with a quorum.
     pub(crate) is_led: bool,
     /// Whether this node has applied the opening of its session. Until then its voters may be

@@ -9,7 +9,7 @@ mod tests;
 mod wait;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 pub(crate) use self::wait::Wait;
@@ -17,6 +17,7 @@ use super::probe::{Report, is_same_machine};
 use crate::consensus::replica::history::{History, Origin};
 use crate::consensus::replica::record::{Completeness, Kind, Record, newest};
 use crate::ids::{NodeId, Placement};
+use crate::ordered::OrdMap;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
@@ -148,7 +149,7 @@ fn decide_for_lineage(
             || it.kind == Kind::Trace
                 && view.peers().any(|peer| peer.node == it.node && peer.report.is_light)
     };
-    let mut missing = BTreeMap::new();
+    let mut missing = OrdMap::new();
     for record in &frontier {
         let holders = record.position.holders.iter();
         let kind = if is_live(record) { Kind::Log } else { record.kind };

@@ -2,10 +2,11 @@
 //!
 //! Invariant: the leader itself always counts as responsive.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::ids::{NodeId, SessionId};
+use crate::ordered::OrdMap;
 
 /// A node that is silent for longer does not count towards a quorum.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -54,7 +55,7 @@ pub(crate) struct View {
     pub(crate) configs: Vec<Nodes>,
     pub(crate) learners: Nodes,
     /// Every known node, voters and learners included.
-    pub(crate) nodes: BTreeMap<NodeId, NodeView>,
+    pub(crate) nodes: OrdMap<NodeId, NodeView>,
     /// Live in-memory voters on this host. Empty until a voter has been silent for `replace_after`.
     pub(crate) neighbours: Nodes,
     pub(crate) target: usize,

@@ -1,0 +1,17 @@
+//! Ordered maps, sets and sorting that generate little code.
+//!
+//! The compiler generates about 50 kB for each type of `BTreeMap`, and another sort for each place
+//! that collects into one. [`OrdMap`] and [`OrdSet`] have the same order and the same encoding, so
+//! use them by default. The standard types remain for the public API, for what openraft and chitchat
+//! take, and for the indexes that grow with the number of keys.
+
+mod iter;
+mod map;
+mod set;
+mod sort;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use self::map::OrdMap;
+pub(crate) use self::set::OrdSet;
+pub(crate) use self::sort::ColdSort;
