@@ -268,7 +268,6 @@ mod tests {
     #[test]
     fn every_alias_stands_for_a_verb() {
         Verb::command().debug_assert();
-        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
         for name in ALIASES.lines().skip(1).filter_map(|row| row.split(' ').next()) {
             let parsed =
                 Verb::try_parse_from(expand_alias(vec!["cluster-tests".into(), name.into()]));
@@ -277,7 +276,6 @@ mod tests {
                 matches!(kind, None | Some(ErrorKind::MissingRequiredArgument)),
                 "{name}: {kind:?}"
             );
-            assert_eq!(root.join(name).is_file(), name.starts_with("run-"), "{name}");
         }
     }
 }

@@ -29,7 +29,7 @@ export const median = (values) => values.toSorted((a, b) => a - b)[values.length
 /** Makes a network namespace on a bridge. The test itself must run in one of its own. */
 async function machine(slot) {
   const ip = (...words) => execFileSync("ip", words);
-  assert.ok(process.env.QUORATE_TEST_NETWORK, "namespaces need a private network: use run-presence");
+  assert.ok(process.env.QUORATE_TEST_NETWORK, "namespaces need a private network: use compat colyseus");
   if (slot === 0)
     for (const line of [
       "link set lo up",

@@ -1,4 +1,4 @@
-// A program that uses `quorate/socket.io` with its types. `run-socketio` compiles and runs it as ESM and as CommonJS.
+// A program that uses `quorate/socket.io` with its types. `compat socketio` compiles and runs it as ESM and as CommonJS.
 import { strictEqual } from "node:assert";
 import { Node } from "quorate";
 import { allRooms, attach, createAdapter, roomMembers, roomSize } from "quorate/socket.io";
