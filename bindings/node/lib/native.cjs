@@ -57,4 +57,11 @@ function load() {
   }
 }
 
+if (process.env.NODE_ENV === "production" && Reflect.get(require("../package.json"), "quorateBuild") === "debug") {
+  process.emitWarning(
+    "this is a debug build of quorate, which is several times slower. Install the tarball that `npm run pack` makes without --debug",
+    "QuorateWarning",
+  );
+}
+
 module.exports = load();

@@ -7,7 +7,7 @@ import { build, SHARED } from "./cargo.mjs";
 
 const { platform } = createRequire(import.meta.url)("../lib/platform.cjs");
 
-const file = build(...SHARED);
+const file = await build(...SHARED);
 const to = new URL(`../quorate.${platform}.node`, import.meta.url);
 // A process may hold the old one open: it keeps its own copy.
 rmSync(to, { force: true });

@@ -1,4 +1,4 @@
-// Packs what is installed and published: `npm run pack [-- --dist | ADDON...]`.
+// Packs what is installed and published: `npm run pack [-- --debug | --dist | ADDON...]`.
 // Owns: the files and the package.json of each tarball. Does not own: publishing (`npm publish TARBALL`). Invariants: the package has
 // or asks for exactly the addons that are packed with it. The release build has left out what only debuggers need.
 //
@@ -7,7 +7,8 @@
 //   npm/registry/quorate-VERSION.tgz   the package without addons, which a registry supplies as optional dependencies
 //
 // An ADDON is a library that was built before: `quorate.<platform>.node`, or any other name for this machine's. Without one, the addon of
-// this machine is built: from the release build, or with `--dist` as it is published, which takes much longer.
+// this machine is built: from the release build, or with `--dist` as it is published, which takes much longer. `--debug` reuses
+// the build of `cargo run`, and makes only the first tarball. Its package.json names the kind of build in `quorateBuild`.
 import { execFileSync } from "node:child_process";
 import { copyFileSync, cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
@@ -59,15 +60,29 @@ function packMain(addons, more, destination) {
   return pack(folder, { ...published, files: [...published.files, ...addons.map(({ file }) => file)], ...more }, destination);
 }
 
-const given = process.argv.slice(2).filter((word) => word !== "--dist");
-const isDist = process.argv.includes("--dist");
-if (given.some((word) => word.startsWith("-")) || (isDist && given.length > 0)) {
-  console.error("usage: npm run pack [-- --dist | -- ADDON...]");
+/** Cargo's arguments for each kind of build. */
+const BUILDS = {
+  debug: SHARED,
+  release: ["--release", ...SHARED],
+  dist: ["--profile", "dist", "--package", "quorate-node"],
+};
+
+const given = process.argv.slice(2);
+const chosen = Object.keys(BUILDS).find((name) => given.join(" ") === `--${name}`);
+if (!chosen && given.some((word) => word.startsWith("-"))) {
+  console.error("usage: npm run pack [-- --debug | -- --dist | -- ADDON...]");
   process.exit(2);
 }
-const profile = isDist ? ["--profile", "dist", "--package", "quorate-node"] : ["--release", ...SHARED];
+const quorateBuild = chosen ?? (given.length > 0 ? "prebuilt" : "release");
 rmSync(out, { recursive: true, force: true });
 mkdirSync(join(out, "registry"), { recursive: true });
-const addons = (given.length > 0 ? given : [build(...profile)]).map(packAddon);
-packMain([], { optionalDependencies: Object.fromEntries(addons.map(({ name }) => [name, published.version])) }, "registry");
-console.log(`npm install ${packMain(addons, {})}`);
+const libraries = quorateBuild === "prebuilt" ? given : [await build(...BUILDS[quorateBuild])];
+if (quorateBuild === "debug") {
+  console.error("Packing a debug build, which is several times slower. For production, pack again without --debug.");
+  const addon = { file: `quorate.${own}.node`, library: libraries[0] };
+  console.log(`npm install ${packMain([addon], { quorateBuild, private: true })}`);
+} else {
+  const addons = libraries.map(packAddon);
+  packMain([], { optionalDependencies: Object.fromEntries(addons.map(({ name }) => [name, published.version])) }, "registry");
+  console.log(`npm install ${packMain(addons, { quorateBuild })}`);
+}
