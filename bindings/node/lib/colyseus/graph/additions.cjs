@@ -1,6 +1,10 @@
-// Keeps what another release has added to `onCreate`, when a save takes the place of the objects that `onCreate` has made:
-// new fields, new listeners, and new entries in lists of callbacks.
-// Invariant: nothing that is kept still refers to an object that the save has replaced.
+// Preserves what a new release of the game has added to `onCreate` when an older save is restored over it: new fields,
+// listeners, and entries in lists of callbacks.
+//
+// A row is one saved object. Its twin is the object that `onCreate` created at the same path in this process (see
+// `origin.cjs`).
+//
+// Invariant: nothing that is preserved still refers to an object that the save has replaced.
 "use strict";
 
 const { EventEmitter } = require("node:events");
@@ -14,13 +18,25 @@ const ENTRY_DEPTH = 2;
 const listenersOf = (emitter) => emitter.eventNames().map((event) => [event, emitter.rawListeners(event)]);
 
 class Additions {
-  /** What `onCreate` had put where the save has put something else. @type {Array<{ holder: object, key: string, first: unknown, value: unknown }>} */
+  /**
+   * The fields that the restore has overwritten. `first` is the value from `onCreate`, and `value` the restored one.
+   *
+   * @type {Array<{ holder: object, key: string, first: unknown, value: unknown }>}
+   */
   replaced = [];
-  /** The row that has taken the place of each object of `onCreate`. @type {Map<unknown, number>} */
+  /**
+   * Maps each object from `onCreate` to the index of the saved row that corresponds to it.
+   *
+   * @type {Map<unknown, number>}
+   */
   rowOfTwin = new Map();
   /** @type {Map<unknown, unknown>} */
   #substitutes = new Map();
-  /** Each adds the new entries to one restored container. @type {Array<() => void>} */
+  /**
+   * The deferred steps of `insertEntries`, one for each container or event with new entries.
+   *
+   * @type {Array<() => void>}
+   */
   #insertions = [];
 
   /** @param {import("./reader.cjs").Reader} reader */
@@ -47,7 +63,13 @@ class Additions {
     return home !== undefined && !home.library && !before.forms.includes(String(site.placeIn(home)?.form));
   }
 
-  /** Returns whether an entry of a container is new code, or is made of it. @param {any} entry @returns {boolean} */
+  /**
+   * Returns whether a container entry is a new function, an instance of a new class, or an object whose functions are
+   * all new.
+   *
+   * @param {any} entry
+   * @returns {boolean}
+   */
   #isNewEntry(entry, depth = 0) {
     if (typeof entry === "function") return this.isNewCode(entry);
     if (typeof entry !== "object" || !entry || !this.reader.origin.labels.has(entry)) return false;
@@ -81,7 +103,7 @@ class Additions {
       const isNewKey = (/** @type {any} */ key) =>
         kind === "Map" && classes.facts.written.has(key) && !before?.names.includes(key);
       const added = entries.filter(([key, entry]) => isNewKey(key) || this.#isNewEntry(entry));
-      // Another entry of the save may have had its position.
+      // A new entry may have been matched to a saved one only because it has the same index. Undo that match.
       for (const [, entry] of kind === "record" ? [] : added) {
         if (this.rowOfTwin.delete(entry)) origin.twins.delete(Number(origin.labels.get(entry)));
         if (hasIdentity(entry))
@@ -114,7 +136,8 @@ class Additions {
     for (const [key, entry] of added) {
       const value = this.substitute(entry);
       if (Array.isArray(container)) {
-        // It keeps its place before the next entry that the room still has. Their code shows which that is.
+        // Preserve the order from `onCreate`: insert before the first of the later entries that the list still has,
+        // compared by source text.
         const textOf = (/** @type {any} */ one) =>
           String(typeof one === "function" ? (one.listener ?? one) : one?.constructor);
         const later = entries.slice(key + 1).map(([, one]) => textOf(one));
@@ -132,8 +155,9 @@ class Additions {
   }
 
   /**
-   * Returns what takes the place of something that this release has added to `onCreate`. It may hold an object that the save has
-   * replaced, as after `this.board = new Scoreboard(this.players)`, and would then work on an empty map for ever.
+   * Returns a value from this release's `onCreate` with its references redirected to the restored objects. For example,
+   * a new `this.board = new Scoreboard(this.players)` holds the initial map of players, which the restore replaces.
+   * Without this, the scoreboard would use the empty map forever.
    *
    * @param {any} value
    * @returns {any}
@@ -167,13 +191,15 @@ class Additions {
   /** Notes that the save has set a field that `onCreate` had set. @param {object} holder @param {string} key @param {any} first @param {unknown} value */
   noteReplaced(holder, key, first, value) {
     this.replaced.push({ holder, key, first, value });
-    // A release that adds a shorter path to an object gives it another label, so that no row stands for it.
+    // Record the replacement here too. If the release adds a shorter path to an object, its path hash changes, and
+    // `rowOfTwin` misses it.
     if (typeof first === "object" && this.reader.origin.labels.has(first) && typeof value === "object" && value)
       this.#substitutes.set(first, value);
   }
 
   /**
-   * Returns the fields that an object has only because this release has added them. It lacks others because the game deleted them.
+   * Returns the fields that this release has added to an object, which the restore must keep. Other fields that the
+   * save lacks were deleted by the game, and must stay deleted.
    *
    * @param {any} object as this release has made it
    * @param {string[]} names its saved fields

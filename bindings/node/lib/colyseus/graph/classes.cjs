@@ -1,4 +1,5 @@
-// Describes the class of an object for a save: its kind, its hidden fields, and the fields that a release has added.
+// Caches what saving and restoring need to know about each class: its serializer (`Kind`), and its public and private
+// fields. `Classes` also owns the other analyses of one room type's code.
 "use strict";
 
 const { Closures } = require("./closures.cjs");
@@ -42,11 +43,16 @@ class Classes {
     this.closures = new Closures(program);
     this.identities = new Identities(program);
     this.kinds = [FUNCTION, ...kinds, ...KINDS, OBJECT];
-    /** Differs between builds, even if only the names that a minifier has chosen differ. */
+    /** A digest of the game's script files. It changes even if only minified names differ. */
     this.build = digestOf([...new Set(program.gameHomes.map(({ script }) => script.hash))].join());
   }
 
-  /** Rooms with hooks need neither this nor `outside`, so both are made at their first use. @returns {Facts} */
+  /**
+   * The static analysis of how the game uses its data. Like `outside`, it is built lazily, because rooms with
+   * `onCacheRoom` or `onRestoreRoom` do not need it.
+   *
+   * @returns {Facts}
+   */
   get facts() {
     return (this.#facts ??= this.#analyze(() => new Facts(this.program, this.identities)));
   }
@@ -56,7 +62,13 @@ class Classes {
     return (this.#outside ??= this.#analyze(() => new Outside(this)));
   }
 
-  /** Code that cannot be analyzed keeps its rooms from moving, but not from being played. @template T @param {() => T} work */
+  /**
+   * Runs an analysis. If it throws, records the error and reruns it without the game's code, so that rooms still work
+   * but cannot move.
+   *
+   * @template T
+   * @param {() => T} work
+   */
   #analyze(work) {
     try {
       return work();
@@ -100,14 +112,16 @@ class Classes {
     const traits = this.traitsOf(isClass && (kind.Base || !kind.isFinal) ? Class : undefined, kind);
     const base = traits.chain.length > 0 ? Object.getPrototypeOf(traits.chain.at(-1)?.prototype) : prototype;
     const hasSlots = kind === OBJECT && base !== null && Object.getPrototypeOf(base) !== null;
-    // These are the marks of wasm-bindgen and Emscripten, whose objects are addresses in another memory.
+    // These properties identify wasm-bindgen and Emscripten wrappers, which only hold a pointer into WebAssembly
+    // memory.
     const isAddress =
       kind === OBJECT &&
       traits.chain.length > 0 &&
       ("__destroy_into_raw" in value || "__destroy__" in value || "$$" in value);
     const isOpaque = !kind.isFinal && prototype !== null && (!isClass || hasSlots || isAddress || traits.isUnreadable);
     info = { ...traits, kind, Class, isOpaque, isBuiltIn: !prototype || (isClass && isNative(textOf(Class))) };
-    // A proxy of a map has the prototype of all maps.
+    // Do not cache an unreadable object's result. A proxy of a `Map` shares its prototype with real maps, which would
+    // then be refused too.
     if (!isOpaque) this.#infos.set(prototype ?? OBJECT, info);
     return info;
   }
@@ -120,16 +134,28 @@ class Classes {
     return fields;
   }
 
-  /** Sets a hidden field, unless this release has removed it. @param {object} object @param {any} field a private name, or a table @param {unknown} value */
+  /**
+   * Sets a private field, unless this release has removed it.
+   *
+   * @param {object} object
+   * @param {any} field a `#name`, or the weak collection that a compiler uses in its place
+   * @param {unknown} value
+   */
   setHidden(object, field, value) {
     const { privates, tables } = this.infoOf(object);
-    // The name is evaluated, so it must be the one from this process' source.
+    // `setPrivate` evaluates the name as code, so take it from this process' source and never from the save.
     const own = privates.find((one) => one === field);
     if (own) setPrivate(object, own, value);
     else if (tables.includes(field)) (field.set ?? field.add).call(field, object, value);
   }
 
-  /** Initializes a new field of an object that was made without its constructor, if that needs no arguments. @param {any} object @param {string} name */
+  /**
+   * Evaluates the initializer of a newly added field, for an object created without its constructor. Does nothing if
+   * the initializer depends on arguments or other fields.
+   *
+   * @param {any} object
+   * @param {string} name
+   */
   initialize(object, name) {
     const { home, text } = this.infoOf(object).fields.get(name) ?? {};
     if (home && text) object[name] = this.closures.make(text, home.code, { cells: new Map(), home, self: object });

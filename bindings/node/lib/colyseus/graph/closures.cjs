@@ -1,5 +1,8 @@
-// Finds where in the program a closure was written and what it has captured, and makes the same closure in another process.
-// Invariant: only this process' own source is compiled. A save names a closure by the digest of its text, and never holds the text.
+// Finds where a closure is defined and which variables it has captured, and recreates it in another process. A `Site`
+// describes the closure's source text, and its `Home` is the enclosing function or class.
+//
+// Invariant: only this process' own source is compiled. A save identifies a closure by a digest, and never contains its
+// text.
 "use strict";
 
 const { compileFunction } = require("node:vm");
@@ -10,11 +13,19 @@ const { hasIdentity } = require("./values.cjs");
 
 /** @typedef {import("./home.cjs").Home} Home */
 /** @typedef {import("./inspect.cjs").Scope} Scope */
-/** @typedef {{ value: any }} Cell A variable of closures that were made here. */
+/**
+ * The storage of one captured variable, which recreated closures can share.
+ *
+ * @typedef {{ value: any }} Cell
+ */
 /** @typedef {import("./site.cjs").Declaration & { name: string, value: any, scope?: Scope, cell?: Cell }} Variable */
 /** @typedef {{ site: Site, home?: Home, variables: Variable[], written?: string, self?: object }} Closure `written` is a module's variable that it assigns. */
 
-/** The scope of each closure that was made here. @type {WeakMap<object, { cells: Map<string, Cell>, home?: Home, self?: object }>} */
+/**
+ * What each recreated closure has captured, by the scope object that `make` built for it.
+ *
+ * @type {WeakMap<object, { cells: Map<string, Cell>, home?: Home, self?: object }>}
+ */
 const environments = new WeakMap();
 /** @type {Map<string, Function | null>} */
 const factories = new Map();
@@ -29,14 +40,19 @@ function factoryOf(text) {
       const body = `with (this) return function () { "use strict"; return ${expression}; };`;
       if (!factories.has(text)) factories.set(text, compileFunction(body, [], { filename: "moved-closure" }));
     } catch {
-      // A method is no expression, so the second form may still fit.
+      // A method's text is not a valid expression. The second form wraps it in an object literal.
     }
   }
   if (!factories.has(text)) factories.set(text, null);
   return factories.get(text);
 }
 
-/** Returns the smallest parts of a home that contain a text. @param {Home} home @param {string} text */
+/**
+ * Returns the methods of a class whose source contains `text`, or else the class or function itself.
+ *
+ * @param {Home} home
+ * @param {string} text
+ */
 function partsWith({ code }, text) {
   const methods = methodsOf(code.prototype)
     .map(([, method]) => method)
@@ -44,7 +60,13 @@ function partsWith({ code }, text) {
   return methods.length > 0 ? methods : [code];
 }
 
-/** Returns the home that begins last before a location. @param {Site} site @param {import("./inspect.cjs").Location | undefined} location */
+/**
+ * Returns the function or class that encloses the closure at `location`. If several in its script contain the same
+ * text, picks the one that starts closest before it.
+ *
+ * @param {Site} site
+ * @param {import("./inspect.cjs").Location | undefined} location
+ */
 function nearestHome({ homes, text }, location) {
   const position = (/** @type {any} */ at) => at.lineNumber * 2 ** 26 + at.columnNumber;
   const starts = homes.flatMap((home) =>
@@ -59,9 +81,17 @@ function nearestHome({ homes, text }, location) {
 class Closures {
   /** @type {Map<string, Site>} */
   #sites = new Map();
-  /** Closures whose variables never change. @type {WeakMap<Function, Closure>} */
+  /**
+   * Caches the descriptions of closures whose captured variables are never reassigned.
+   *
+   * @type {WeakMap<Function, Closure>}
+   */
   #constant = new WeakMap();
-  /** The description that fits all closures of a site, if they capture nothing. @type {Map<Site, Closure>} */
+  /**
+   * Caches one description for all closures with the same source text, if they capture nothing.
+   *
+   * @type {Map<Site, Closure>}
+   */
   #bare = new Map();
   /** The `this` of arrow functions, where it was seen. @type {WeakMap<Function, object>} */
   selves = new WeakMap();
@@ -102,7 +132,7 @@ class Closures {
       const cell = environments.get(scope.object)?.cells.get(name);
       if (cell || scopes.indexOf(scope) < scopes.length - outer) {
         const value = scope.object[name];
-        // Without the code around it, any number or string may be assigned elsewhere.
+        // If the enclosing code is unknown, assume that it may reassign any variable that holds a primitive.
         const declaration = (home && site.placeIn(home)?.variables.get(name)) ?? {
           isMutable: site.assigned.has(name) || (!home && !hasIdentity(value)),
           id: "",
@@ -119,7 +149,11 @@ class Closures {
     return closure;
   }
 
-  /** Returns why a closure cannot be made from its text. @param {{ site: Site, written?: string }} closure */
+  /**
+   * Returns the reason why a closure cannot be recreated from its source text, or undefined if it can.
+   *
+   * @param {{ site: Site, written?: string }} closure
+   */
   faultOf({ site, written }) {
     if (written) return `assigns the module's variable '${written}'`;
     if (site.error) return `cannot be read: ${site.error}`;
@@ -129,7 +163,9 @@ class Closures {
   }
 
   /**
-   * Evaluates a part of this process' source.
+   * Evaluates a function or expression from this process' source in a rebuilt scope. Captured variables resolve to
+   * `captured.cells`, and module variables are read through `neighbour`. This is needed because the variables of an
+   * existing closure cannot be set from outside.
    *
    * @param {string} text
    * @param {Function} neighbour a function that sees the same variables of modules
@@ -139,7 +175,8 @@ class Closures {
     const environment = Object.create(null);
     /** @type {Scope[] | undefined} */
     let copy;
-    // The inspector gives only copies of a module's variables. One copy serves until the running code returns.
+    // The inspector returns only snapshots of a module's variables, and is slow. Reuse one snapshot until the current
+    // synchronous code has finished.
     const read = (/** @type {string} */ name) => {
       if (!copy) Promise.resolve().then(() => (copy = undefined));
       return scopeWith((copy ??= scopesOf(neighbour).scopes), name)?.object[name];

@@ -1,6 +1,7 @@
-// Finds the numbers and strings that stand for something in the game's code: members of enums, tags, and positions in lists of
-// constants. A release that gives one of them another meaning no longer fits a room that holds it.
-// Compilers replace the members of an enum by bare numbers, so a number is also known by the code around it.
+// Finds codes: numbers and strings with a symbolic meaning in the game, such as enum members and indexes into constant
+// lists. If a release changes what a code means, it would misread a saved room that holds it.
+//
+// Compilers inline enum members as plain numbers, so a number is also identified by the statement around it.
 "use strict";
 
 const { EQUALITY, calleeOf, inner, keyOf, nameOf, outer, storeOf } = require("./expressions.cjs");
@@ -16,9 +17,14 @@ const TABLE_MAX = 500;
 /** @typedef {string | number} Code A string is hashed, because it may be a password. */
 /** @typedef {[context: string, code: Code, isCompared?: boolean]} Use */
 /**
- * `uses` has each use of a code with a name, in the order of the source. Its context is the name of a constant after a `=`, or
- * else a digest of the code around it. The name "" has the members of enums, wherever they are used.
- * `tables` has the digests of the elements of each constant list that is indexed by a name, or the keys of such a record.
+ * The codes of one release.
+ *
+ * `uses` lists, for each field or variable name, the codes assigned to it or compared with it, in source order. A use's
+ * context is `=` and the constant's name, or else a digest of the surrounding statement. The entry named "" lists all
+ * enum members.
+ *
+ * `tables` lists the constant collections that a field or variable indexes, with the digests of an array's elements or
+ * else the keys.
  *
  * @typedef {{ uses: Array<[name: string, uses: Use[]]>, tables: Array<[name: string, table: string, elements: string[]]> }} Codes
  */
@@ -33,11 +39,17 @@ function membersOfEnum(entries) {
   return members.every(([, code]) => typeof fields.get(String(code)) === "string") ? members : [];
 }
 
-/** Returns the code that an expression is, with the name that it has in the source. @param {Home} home @param {Node} expression @returns {{ code: Code, label: string } | undefined} */
+/**
+ * If an expression is an integer or string constant, returns its code and its name in the source ("" if it has none).
+ *
+ * @param {Home} home
+ * @param {Node} expression
+ * @returns {{ code: Code, label: string } | undefined}
+ */
 function constantOf(home, expression) {
   const node = inner(expression);
   if (node.type === "Literal") {
-    // TypeScript and esbuild leave the name of the member behind it.
+    // TypeScript and esbuild put the name of an inlined enum member in a comment after the literal.
     const label = /^\S+ \/\* ([\w$.]+) \*\//.exec(home.syntax.textOf(node, node.end + 100))?.[1] ?? "";
     return Number.isInteger(node.value) || typeof node.value === "string"
       ? { code: codeOf(node.value), label }
@@ -49,14 +61,20 @@ function constantOf(home, expression) {
   return { code: codeOf(value), label: [home.isStable(variable) ? variable : "", ...keys].join(".") };
 }
 
-/** Returns the expression that a constant is compared with, or the name that it is stored under. @param {Home} home @param {Node} node @returns {{ name: string, isCompared: boolean }} */
+/**
+ * Returns the name of the field or variable that a constant is compared with or assigned to, or "" if there is none.
+ *
+ * @param {Home} home
+ * @param {Node} node
+ * @returns {{ name: string, isCompared: boolean }}
+ */
 function partnerOf(home, node) {
   const { syntax } = home;
   const { parent, role } = outer(node);
   const other = role === "left" ? parent.right : parent.left;
   const compared =
     EQUALITY.has(parent.operator) || parent.operator === "&" ? other : role === "test" && parent.parent?.discriminant;
-  // A parameter often has the name of the field whose value it gets.
+  // Fall back to the identifier, because a parameter is often named after the field whose value it receives.
   if (compared) return { name: nameOf(syntax, compared) || (inner(compared).name ?? ""), isCompared: true };
   if (parent.type === "ConditionalExpression" && role !== "test") return partnerOf(home, parent);
   if (parent.type === "Property" && role === "value") return { name: keyOf(parent) ?? "", isCompared: false };
@@ -124,7 +142,7 @@ function codesOf(program, identities, placeOf) {
       const { code, label } = constant;
       if (node.type === "Literal" && label) listAt(uses, "").push([`=${label}`, code]);
       const { name, isCompared } = partnerOf(home, node);
-      // `Facts.tags` has the strings without a name.
+      // Skip plain string literals, which `SavedFacts.tags` in `facts.cjs` covers.
       if (name && (label || typeof code === "number"))
         listAt(uses, name).push([label ? `=${label}` : contextOf(node), code, isCompared]);
     }
@@ -153,7 +171,13 @@ function byContext(uses) {
   return contexts;
 }
 
-/** Returns a test for the codes of one name that mean something else in the new release. @param {Use[]} before @param {Use[]} after */
+/**
+ * Compares the uses of one field or variable in two releases. Returns a predicate for the codes whose meaning may have
+ * changed.
+ *
+ * @param {Use[]} before
+ * @param {Use[]} after
+ */
 function changedCodes(before, after) {
   const contexts = byContext(after);
   const confirmed = new Set();
@@ -165,7 +189,8 @@ function changedCodes(before, after) {
   }
   const old = new Set(before.map(([, code]) => code));
   const kept = new Set(after.map(([, code]) => code));
-  // A number that is only assigned is a quantity, such as a first health, unless all of them count up as an enum does.
+  // A number that is assigned but never compared is taken for a quantity, such as initial health. The exception is when
+  // the values count up from 0 or 1, like an enum.
   const isSequence =
     old.size > 1 && [...old].every((code) => Number(code) < old.size + Number(!old.has(0)) && Number(code) >= 0);
   const isCode = (/** @type {Use} */ [, code, isCompared]) =>
@@ -181,12 +206,17 @@ function changedCodes(before, after) {
   };
 }
 
-/** Returns a test for the positions or keys that lead to another element in the new release. @param {string[]} before @param {string[]} after */
+/**
+ * Returns a predicate for the indexes or keys of a constant collection that no longer select the same element.
+ *
+ * @param {string[]} before
+ * @param {string[]} after
+ */
 function movedElements(before, after) {
   return (/** @type {any} */ index) => {
     if (before[0]?.[0] === "=") return before.includes(`=${String(index)}`) && !after.includes(`=${String(index)}`);
     if (!Number.isInteger(index) || index < 0 || index >= before.length || before[index] === after[index]) return false;
-    // An element that was edited in its place is new in the list, and its former content is gone.
+    // Allow an edit in place: the length is unchanged, and neither version of the element occurs in the other list.
     return (
       index >= after.length ||
       after.includes(before[index]) ||
@@ -197,9 +227,11 @@ function movedElements(before, after) {
 }
 
 /**
- * Returns a test for each name under which some value has another meaning now.
+ * Compares the codes of two releases. Returns checks by field or variable name, where `isChanged` tests a saved value
+ * and `what` describes the change.
  *
- * @param {Codes} before @param {Codes} after
+ * @param {Codes} before
+ * @param {Codes} after
  * @returns {Array<{ name: string, isChanged: (value: unknown) => boolean, isEnum: boolean, what: string }>}
  */
 function changedMeanings(before, after) {

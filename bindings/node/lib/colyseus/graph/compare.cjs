@@ -1,4 +1,4 @@
-// Compares two living graphs of objects, such as a room and its restored copy.
+// Compares two in-memory object graphs, such as a room and its restored copy.
 "use strict";
 
 const { inspect } = require("node:util");
@@ -14,7 +14,14 @@ const DIFFERENCES_MAX = 10;
 /** @param {unknown} value */
 const show = (value) => inspect(value, { depth: -1, maxStringLength: 60, customInspect: false });
 
-/** @param {import("./classes.cjs").Classes} classes @param {Pick<Side, "host">} side @param {any} value @returns {Map<string, any>} */
+/**
+ * Returns the fields, elements and captured variables of a value, keyed by path segment, such as `.name` or `[0]`.
+ *
+ * @param {import("./classes.cjs").Classes} classes
+ * @param {Pick<Side, "host">} side
+ * @param {any} value
+ * @returns {Map<string, any>}
+ */
 function partsOf(classes, { host }, value) {
   const info = classes.infoOf(value);
   const isLeftOut = leftOutOf(host, value, info);

@@ -1,6 +1,8 @@
-// Says what an expression of the game's code does with data: which field it names, what it stores, and whether it allows for a
-// missing value. JavaScript has no static types, so data is known by the name under which it is kept. `players[]` stands for the
-// elements of a container that is kept as `players`.
+// AST helpers that determine what an expression does with data: which field it refers to, what it stores, and whether
+// it handles a missing value.
+//
+// Without static types, data is identified by the name of its field or variable. `players[]` stands for the elements of
+// a container named `players`.
 "use strict";
 
 const { contains, enclosing, isFunction } = require("./syntax.cjs");
@@ -45,16 +47,32 @@ const passesOn = (node, child) =>
   (node.type === "SequenceExpression" && node.expressions.at(-1) === child) ||
   (node.callee?.name === "__name" && node.arguments[0] === child);
 
-/** Returns an expression without the nodes that only pass on its value. @param {Node} node @returns {Node} */
+/**
+ * Unwraps an expression from the transparent wrappers that `passesOn` recognizes.
+ *
+ * @param {Node} node
+ * @returns {Node}
+ */
 function inner(node) {
   const child = node.expression ?? node.expressions?.at(-1) ?? node.arguments?.[0];
   return child?.type && passesOn(node, child) ? inner(child) : node;
 }
 
-/** The reverse of `inner`. @param {Node} node @returns {Node} */
+/**
+ * Returns the outermost transparent wrapper around an expression, or the expression itself.
+ *
+ * @param {Node} node
+ * @returns {Node}
+ */
 const outer = (node) => (node.parent && passesOn(node.parent, node) ? outer(node.parent) : node);
 
-/** Returns the expression from which a variable gets its value, and whether it gets an element of that. @param {Syntax} syntax @param {Node} identifier */
+/**
+ * Returns the expression that initializes a variable. `isElement` is set if the variable iterates over that expression,
+ * as in `for...of` or `forEach`.
+ *
+ * @param {Syntax} syntax
+ * @param {Node} identifier
+ */
 function sourceOf(syntax, identifier) {
   const binding = syntax.bindings.get(identifier);
   /** @type {Node | undefined} */
@@ -78,10 +96,11 @@ function isLasting(syntax, identifier) {
 }
 
 /**
- * Returns the name under which the value of an expression is kept, or "". A local variable that only stands for a field or an
- * element has the name of that.
+ * Returns the name of the field, element or long-lived variable that an expression refers to, or "". Local aliases are
+ * followed: after `const p = this.players.get(id)`, the name of `p` is `players[]`.
  *
- * @param {Syntax} syntax @param {Node} expression
+ * @param {Syntax} syntax
+ * @param {Node} expression
  * @returns {string}
  */
 function nameOf(syntax, expression, depth = 0) {
@@ -105,7 +124,13 @@ function nameOf(syntax, expression, depth = 0) {
   return origin || (isLasting(syntax, node) ? node.name : "");
 }
 
-/** Returns the store that a node is. @param {Syntax} syntax @param {Node} node @returns {Store | undefined} */
+/**
+ * Describes the write that a node performs, or returns undefined if it performs none.
+ *
+ * @param {Syntax} syntax
+ * @param {Node} node
+ * @returns {Store | undefined}
+ */
 function storeOf(syntax, node) {
   const base = { node, object: undefined, isOwn: false, isUpdate: false };
   if (node.type === "PropertyDefinition" && !node.static)
@@ -144,7 +169,8 @@ function isDiscarded(expression) {
   if (!parent) return false;
   if (parent.type === "LogicalExpression" || parent.type === "ConditionalExpression")
     return role !== "left" && role !== "test" && isDiscarded(parent);
-  // The short body of a callback, as in `onMessage("x", () => log.push(x))`, is a statement in all but form.
+  // The expression body of a callback, as in `onMessage("x", () => log.push(x))`, counts as unused, except in array
+  // methods such as `map`.
   if (role === "body") return parent.parent?.type === "CallExpression" && !VISITS.has(calleeOf(parent.parent));
   return (
     ["ExpressionStatement", "SequenceExpression"].includes(parent.type) ||
@@ -159,7 +185,14 @@ function hasDefault(expression) {
   return role === "left" && ["??", "||", "??=", "||="].includes(parent.operator);
 }
 
-/** Returns whether the code tests the value of an expression for being there, also through a variable. @param {Syntax} syntax @param {Node} expression @returns {boolean} */
+/**
+ * Returns whether the code checks an expression for a missing value, directly or through a variable that it
+ * initializes.
+ *
+ * @param {Syntax} syntax
+ * @param {Node} expression
+ * @returns {boolean}
+ */
 function isChecked(syntax, expression) {
   const node = outer(expression);
   const { parent, role } = node;
@@ -176,7 +209,12 @@ function isChecked(syntax, expression) {
   );
 }
 
-/** Returns the literal or `new` that an expression is, or that its variable has got. @param {Syntax} syntax @param {Node} expression */
+/**
+ * Returns the initializer if an expression is a local variable that has one, and otherwise the expression itself.
+ *
+ * @param {Syntax} syntax
+ * @param {Node} expression
+ */
 function valueOf(syntax, expression) {
   const node = inner(expression);
   const source = node.type === "Identifier" ? sourceOf(syntax, node) : undefined;

@@ -1,5 +1,7 @@
-// Reads from the game's code how it uses its data. A save carries the facts of its release, and `fit.cjs` compares them with those
-// of the next one. Invariant: the facts hold names and digests, and no source text.
+// Static analysis of how the game's code uses its data. The results are called facts. Each save includes those of its
+// release, and `fit.cjs` compares them with those of the restoring release to detect incompatible changes.
+//
+// Invariant: saved facts contain names and digests, but no source text.
 "use strict";
 
 const { deflateRawSync, inflateRawSync } = require("node:zlib");
@@ -23,7 +25,7 @@ const { digestOf } = require("./source.cjs");
 const { enclosing, isFunction } = require("./syntax.cjs");
 const { isRecord, kindOf, listAt } = require("./values.cjs");
 
-/** The calls whose arguments leave the room, so that no save holds them. */
+/** Matches the functions that send or log their arguments. Literals passed to them are not counted as room data. */
 const SINKS =
   /^(send|sendBytes|broadcast|publish|stringify|json|log|debug|info|warn|error|setMetadata|setMatchmaking)$/;
 const STARTS_TASK =
@@ -38,12 +40,15 @@ const FACTS_BYTES_MAX = 64 * 1024 * 1024;
 /**
  * @typedef {object} SavedFacts
  * @property {string[]} names the names of all fields that the code mentions
- * @property {string[]} written the fields that it sets, as `this.name` or `name`, and the containers that it fills, as `name[]`
+ * @property {string[]} written the fields that it sets, as `this.name` or `name`, and the containers that it fills,
+ *   as `name[]`
  * @property {string[]} joined those of them that are set when a player joins
- * @property {string[]} members each field that it reads from something with a name, as `holder.field`
- * @property {string[]} kinds the kinds of value that it gives to each name, as `name:kind`. `Inference.sourcesOf` has the forms.
+ * @property {string[]} members the property reads on named fields and variables, as `object.field`
+ * @property {string[]} kinds the kinds of value that it gives to each name, as `name:kind`. `Inference.sourcesOf` has
+ *   the forms.
  * @property {Array<[target: string, keys: string[]]>} records the keys of each object literal and constant
- * @property {string[]} tags the hashes of its strings that are single words, such as the names of phases and the ids of items
+ * @property {string[]} tags the hashes of its strings that are single words, such as the names of phases and the ids
+ *   of items
  * @property {string[]} places its functions and handlers
  * @property {string[]} forms the digests of its classes, functions and closures
  * @property {string[]} callbacks the digests or names of what it gives to timers and listeners
@@ -54,10 +59,11 @@ const FACTS_BYTES_MAX = 64 * 1024 * 1024;
 /** @typedef {{ place: string, isChecked: boolean, fallback?: string }} Read `fallback` is the text of the default that follows it. */
 
 /**
- * Returns the name of the function that a node is in: that of a method, or `on TYPE` for a handler. Another closure has the name
- * of the code around it, and a `>`.
+ * Returns the name of the function that contains a node, which this analysis calls its place. A message handler is
+ * named `on TYPE`. An anonymous closure gets the enclosing function's name followed by `>`.
  *
- * @param {Home} home @param {Node} node
+ * @param {Home} home
+ * @param {Node} node
  * @returns {string}
  */
 function placeOf(home, node) {
@@ -74,7 +80,12 @@ function placeOf(home, node) {
   return inside.id?.name ?? (targetOf(home.syntax, inside) || parent.id?.name || `${placeOf(home, inside)}>`);
 }
 
-/** Returns the name by which a timer or listener knows what it calls: the digest of a closure, or the name of a method. @param {Home} home @param {Node} argument */
+/**
+ * Returns an identifier for a callback argument: the digest of a closure, or the name of a method or function.
+ *
+ * @param {Home} home
+ * @param {Node} argument
+ */
 function callbackOf(home, argument) {
   const node = valueOf(home.syntax, argument);
   if (isFunction(node)) return home.formOf(node);
@@ -82,7 +93,11 @@ function callbackOf(home, argument) {
   return typeof node.value === "string" ? node.value : (keyOf(node) ?? node.name);
 }
 
-/** A tag is hashed, because it may be a password. @param {string} text */
+/**
+ * Returns the short hash under which a string constant is saved. The string itself could be a password.
+ *
+ * @param {string} text
+ */
 const tagOf = (text) => hash(text).slice(-6);
 
 /** Returns whether a literal is only sent or logged, or is the type of a message. @param {Node} literal @returns {boolean} */
@@ -103,13 +118,22 @@ class Facts {
   writes = [];
   /** The reads of each field, and the lookups in each container. @type {Map<string, Read[]>} */
   reads = new Map();
-  /** The fields that are read from something with a name, without a check and without being set in the same function. @type {Array<[holder: string, field: string]>} */
+  /**
+   * The properties that the code assumes to exist: a function reads them without checking or setting them. Each entry
+   * has the object's name and the property's.
+   *
+   * @type {Array<[holder: string, field: string]>}
+   */
   needs = [];
   /** The text of the values that object literals give each key. @type {Map<string, string[]>} */
   firstValues = new Map();
   /** The variables of modules that the code names. @type {Set<string>} */
   variables = new Set();
-  /** The names that each function mentions, among which are the functions that it calls. @type {Map<string, string[]>} */
+  /**
+   * The identifiers and fields that each function mentions. This serves as an approximate call graph.
+   *
+   * @type {Map<string, string[]>}
+   */
   #mentions = new Map();
   #inference;
 
@@ -165,7 +189,12 @@ class Facts {
     return JSON.parse(inflateRawSync(bytes, { maxOutputLength: FACTS_BYTES_MAX }).toString());
   }
 
-  /** Returns the functions that may run when these do. A call is taken to reach every function of its name. @param {string[]} places */
+  /**
+   * Returns the names of all functions reachable from `places`. Mentioning a name counts as calling every function with
+   * that name.
+   *
+   * @param {string[]} places
+   */
   reachedFrom(places) {
     const reached = new Set(places);
     for (const place of reached)
@@ -240,7 +269,7 @@ class Facts {
     if (!field) return undefined;
     this.saved.names.push(field);
     if (node.role === "left" && node.parent.operator === "=") return undefined;
-    // A call that only fills a container does not depend on what that holds.
+    // Adding to a container, as in `this.log.push(x)`, does not count as reading it.
     if (
       node.role === "object" &&
       storeOf(syntax, node.parent.parent)?.object === node &&
@@ -287,7 +316,11 @@ class Facts {
     this.saved.written.push(...keys);
   }
 
-  /** Notes the records among the game's constants, because rooms copy them, as in `{ ...DEFAULTS }`. @param {import("./program.cjs").Program} program */
+  /**
+   * Records the keys and strings of the game's constant objects, because rooms copy them, as in `{ ...DEFAULTS }`.
+   *
+   * @param {import("./program.cjs").Program} program
+   */
   #readConstants({ routes, firstEntries }) {
     const owned = new Set();
     const seen = new Set();

@@ -6,11 +6,19 @@ const { methodsOf } = require("./source.cjs");
 const { Home } = require("./home.cjs");
 const { enclosing, isClass, isFunction, thisScopeOf } = require("./syntax.cjs");
 
-/** The versions of these may differ. Their objects are saved through kinds that know each supported one, or keep their fields. */
+/**
+ * Matches the packages that are exempt from the version check on restore. Their objects either have dedicated
+ * serializers, or keep their fields across versions.
+ */
 const FRAMEWORK = /^(@colyseus\/(core|schema)|colyseus|quorate|node)$/;
 
 /** @typedef {import("./syntax.cjs").Node} Node */
-/** @typedef {{ home: Home, text?: string }} Field `text` is its first value, if that needs neither an argument nor another field. */
+/**
+ * An instance field. `home` is the class that sets it. `text` is its initializer's source, if that depends on no
+ * argument or other field.
+ *
+ * @typedef {{ home: Home, text?: string }} Field
+ */
 /**
  * What a save says about a class. Release 0.4 writes only `declared`.
  *
@@ -22,14 +30,26 @@ const FRAMEWORK = /^(@colyseus\/(core|schema)|colyseus|quorate|node)$/;
  * @property {string} [minified] the digest of its code, if a minifier may have named its private fields
  */
 
-/** Returns the member of the class whose `this` a node sees: a field, a method, or the function that the class is. @param {Home} home @param {Node} node */
+/**
+ * Returns the instance field, method or constructor function that binds `this` at a node. Returns undefined if `this`
+ * is not an instance of the class there.
+ *
+ * @param {Home} home
+ * @param {Node} node
+ */
 function memberOf({ syntax: { root } }, node) {
   const scope = node.type === "PropertyDefinition" ? node : thisScopeOf(node);
   const member = scope?.parent?.type === "MethodDefinition" || scope?.parent === root ? scope.parent : scope;
   return member === root || (isClass(root) && member?.parent?.parent === root && !member.static) ? member : undefined;
 }
 
-/** Returns whether an expression has the same meaning outside of its constructor. @param {Home} home @param {Node} value */
+/**
+ * Returns whether an initializer can be evaluated outside its constructor: it uses no parameter or local variable, and
+ * `this` only inside functions.
+ *
+ * @param {Home} home
+ * @param {Node} value
+ */
 function standsAlone({ syntax }, value) {
   const usesThis = syntax.within(value).some((node) => node.type === "ThisExpression" && !isDeferred(node, value));
   return (
@@ -81,7 +101,8 @@ function fieldsOf(chain) {
         const isAlone =
           !store.value || (standsAlone(home, store.value) && (node === member || !enclosing(node, ({ test }) => test)));
         const earlier = fields.get(store.name);
-        // A constructor runs after the field's own declaration, and after the parents, which come later in the chain.
+        // Keep the initializer that runs last. A constructor overrides its class's field declaration, and a subclass
+        // overrides its parents, which are visited later.
         if (!earlier || (earlier.home === home && node !== member))
           fields.set(store.name, {
             home,

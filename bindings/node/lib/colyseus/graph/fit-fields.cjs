@@ -1,4 +1,5 @@
-// The checks of `fit.cjs` for fields, keys and variables that a release has removed, renamed or added.
+// The compatibility checks of `fit.cjs` for fields, keys and variables that a release of the game has removed, renamed
+// or added. A record is a plain object.
 "use strict";
 
 const { keyOf, valueOf } = require("./expressions.cjs");
@@ -8,7 +9,13 @@ const { isRecord, listAt } = require("./values.cjs");
 /** @typedef {import("./fit.cjs").Fit} Fit */
 /** @typedef {import("./facts.cjs").Write} Write */
 
-/** Returns the entries of `these` that are left when each of `those` has cancelled one with the same keys. @param {Array<[string, string[]]>} these @param {Array<[string, string[]]>} those */
+/**
+ * Returns the multiset difference of two lists of object literals. Entries are matched by target and keys first, and
+ * then by keys alone.
+ *
+ * @param {Array<[string, string[]]>} these
+ * @param {Array<[string, string[]]>} those
+ */
 function recordsBeyond(these, those) {
   const rest = [...those];
   const cancel =
@@ -19,7 +26,13 @@ function recordsBeyond(these, those) {
   return these.filter(cancel(String)).filter(cancel(([, keys]) => String(keys)));
 }
 
-/** Data that nothing uses any more was removed, unless the release also has a new place for data. Then it may have been renamed. @param {Fit} fit */
+/**
+ * Reports saved fields and variables that may have been renamed. Data that the new code no longer uses is normally safe
+ * to ignore. But if the release also adds a field or variable, that could be its new name, and the value would be lost
+ * silently.
+ *
+ * @param {Fit} fit
+ */
 function checkRenames(fit) {
   const { reader, facts, oldNames } = fit;
   const names = new Set(facts.saved.names);
@@ -59,7 +72,13 @@ function checkRenames(fit) {
     fit.report("removed", name, [], () => `several variables of onCreate fit the saved '${name}'`);
 }
 
-/** Returns whether a saved field hides a member that this release has given the class in its place. @param {Fit} fit @param {object} object @param {string} key */
+/**
+ * Returns whether a restored field shadows a getter or method that has replaced it in this release.
+ *
+ * @param {Fit} fit
+ * @param {object} object
+ * @param {string} key
+ */
 function isComputed(fit, object, key) {
   const { chain, written } = fit.reader.classes.infoOf(object);
   return (
@@ -69,7 +88,12 @@ function isComputed(fit, object, key) {
   );
 }
 
-/** A record lacks the keys that the release has added to the literal or constant that it was made from. @param {Fit} fit */
+/**
+ * Reports saved plain objects whose literal or constant has changed: it has gained keys, or its keys have become class
+ * fields.
+ *
+ * @param {Fit} fit
+ */
 function checkRecords(fit) {
   const { before, facts, holdings } = fit;
   const gone = recordsBeyond(before.records, facts.saved.records);
@@ -127,7 +151,13 @@ function checkRecords(fit) {
   }
 }
 
-/** Returns whether each read of a new key has a default, which is the value that new records get. @param {Fit} fit @param {string} key */
+/**
+ * Returns whether every read of a new key falls back to the key's initial value, as in `player.bonus ?? 0`. Old objects
+ * then work without the key.
+ *
+ * @param {Fit} fit
+ * @param {string} key
+ */
 function hasSameDefault(fit, key) {
   const firsts = fit.facts.firstValues.get(key) ?? [];
   return fit.facts.reads.get(key)?.every(({ fallback }) => fallback !== undefined && firsts.includes(fallback));
@@ -156,7 +186,12 @@ function targetsOf(fit, { home, isOwn, object, node, name }) {
   return siblings.length > 0 ? fit.holdings.objects().filter((value) => siblings.every((key) => key in value)) : [];
 }
 
-/** A field or container that code from before the move would have filled is empty here. @param {Fit} fit */
+/**
+ * Reports new fields and containers that have no value, because the code that now fills them may have run before the
+ * move.
+ *
+ * @param {Fit} fit
+ */
 function checkNewFields(fit) {
   const { reader, facts, holdings, oldWritten } = fit;
   for (const [object, name] of reader.unknownFields)
@@ -228,7 +263,12 @@ function checkNewFields(fit) {
   }
 }
 
-/** The players have joined before the release, so its `onJoin` has not run for them. @param {Fit} fit */
+/**
+ * Reports data that this release newly sets in `onJoin` or `onAuth`. Those hooks do not run again, so the players
+ * already in the room lack it.
+ *
+ * @param {Fit} fit
+ */
 function checkJoins(fit) {
   const { reader, facts, before, holdings } = fit;
   for (const write of facts.joinWrites) {

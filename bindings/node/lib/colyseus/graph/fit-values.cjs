@@ -1,4 +1,5 @@
-// The checks of `fit.cjs` for values that keep their name, but have another kind or meaning in a release.
+// The compatibility checks of `fit.cjs` for data that keeps its name in a new release of the game, but changes its type
+// or meaning. A kind is a coarse type from `kindOf`, such as "number" or "Map".
 "use strict";
 
 const { changedMeanings } = require("./codes.cjs");
@@ -17,7 +18,12 @@ const CONTAINERS = ["array", "Map", "Set", "record", "class instance"];
 /** @typedef {import("./fit.cjs").Fit} Fit */
 /** @typedef {import("./holdings.cjs").Held} Held */
 
-/** Returns the sources of each name, from facts of the form `name:source`. @param {string[]} kinds */
+/**
+ * Groups `name:source` strings by name. A source describes a value assigned to that name: a kind, `.field`,
+ * `@variable`, `~layout`, or `?` if unknown.
+ *
+ * @param {string[]} kinds
+ */
 function sourcesByName(kinds) {
   /** @type {Map<string, string[]>} */
   const sources = new Map();
@@ -38,7 +44,11 @@ function reportKind(fit, name, { holder, path, value }, kind) {
   fit.report("type", name, [holder], () => `${path} is ${old}, and this release makes it ${withArticle(kind)}`);
 }
 
-/** A value is of another kind than the release would have made, or is laid out in another way. @param {Fit} fit */
+/**
+ * Reports saved values whose type, tuple length or key format differs from what this release's code assigns.
+ *
+ * @param {Fit} fit
+ */
 function checkKinds(fit) {
   const { before, facts, holdings } = fit;
   const old = sourcesByName(before.kinds);
@@ -67,7 +77,8 @@ function checkKinds(fit) {
         fit.report("meaning", name, [held.holder], () => `${held.path} has another layout in this release`);
       if (kind === "null" && (sources.includes(kind) || !lost.includes(kind))) continue;
       const isLost = (/** @type {string} */ one) => kindsOf(one).includes(kind) || kindsOf(one).length === 0;
-      // A first value such as 0 or "" that the code still gives says nothing about the others.
+      // If the new code still assigns this type, that may only be an initial 0 or "". It does not prove that other
+      // saved values are valid.
       const isKept = sources.includes(kind) && (!held.value || lost.every((one) => kindsOf(one).length === 0));
       if (!kind || isKept || !lost.some(isLost)) continue;
       if (kinds.length > 0 && !kinds.includes(kind)) reportKind(fit, name, held, kinds[0]);
@@ -82,7 +93,12 @@ function checkKinds(fit) {
   }
 }
 
-/** `onCreate` shows what kind of value the release makes, also where its code does not. @param {Fit} fit */
+/**
+ * Reports restored fields whose container type or fixed size differs from the value that `onCreate` gave them here.
+ * This catches changes that static analysis misses.
+ *
+ * @param {Fit} fit
+ */
 function checkFirstValues(fit) {
   const { reader, before, facts, holdings } = fit;
   for (const { holder, key, first, value } of reader.additions.replaced) {
@@ -117,11 +133,15 @@ function checkFirstValues(fit) {
   }
 }
 
-/** A tag, a member of an enum or a position in a list stands for something else. @param {Fit} fit */
+/**
+ * Reports saved string constants, enum values and list indexes that may mean something else in this release.
+ *
+ * @param {Fit} fit
+ */
 function checkCodes(fit) {
   const old = new Set(fit.before.tags);
   const now = new Set(fit.facts.saved.tags);
-  // A tag that is gone may have been renamed, if another one is new.
+  // A string constant that has disappeared may have been renamed, if the release also adds one.
   const isGone = (/** @type {Held} */ { value }) =>
     typeof value === "string" && old.has(tagOf(value)) && !now.has(tagOf(value));
   for (const { value, holder, path } of [...now].some((tag) => !old.has(tag))
@@ -130,7 +150,8 @@ function checkCodes(fit) {
     fit.report("meaning", value, [holder], () => `${path} is "${value}", which this release may have renamed`);
   for (const { name, isChanged, isEnum, what } of changedMeanings(fit.before.codes, fit.facts.saved.codes)) {
     const named = fit.holdings.valuesOf(name);
-    // The code may know the value under the name of a parameter.
+    // If the room has nothing under this name, it may be a parameter's name. For an enum, check all primitive values
+    // then.
     const held = (named.length === 0 && isEnum ? fit.holdings.primitives() : named).filter(({ value }) =>
       isChanged(value),
     );
@@ -144,7 +165,11 @@ function checkCodes(fit) {
   }
 }
 
-/** An object is from another version of a library, whose fields may mean something else. @param {Fit} fit */
+/**
+ * Reports saved objects from another version of a library, whose internal fields may have changed.
+ *
+ * @param {Fit} fit
+ */
 function checkLibraries(fit) {
   const { reader, facts } = fit;
   /** @param {string} name @param {string} old @param {string | undefined} now @param {any[]} objects */
@@ -160,7 +185,8 @@ function checkLibraries(fit) {
     for (const [name, old] of saved.libraries ?? [])
       if (!now.some((one) => one[0] === name && one[1] === old)) report(name, old, new Map(now).get(name), objects);
   }
-  // A library without classes, such as a physics engine, leaves records whose keys only its own code names.
+  // Some libraries, such as physics engines, use plain objects. Recognize those by keys that occur in the library's
+  // code but not in the game's.
   for (const [name, old] of fit.before.libraries) {
     const now = new Map(facts.saved.libraries).get(name);
     if (!now || lineOf(now) === lineOf(old) || FRAMEWORK.test(name)) continue;

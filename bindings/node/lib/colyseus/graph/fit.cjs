@@ -1,6 +1,8 @@
-// Checks whether the data of a room that another release has saved still fits the code of this one.
-// It compares the facts of both releases with what the room really holds, so an edit that touches none of its data is no obstacle.
-// It cannot see a change of meaning alone, such as from seconds to milliseconds. The option `version` is for that.
+// Checks whether a room saved by another release of the game is compatible with this release's code.
+//
+// It compares the static analyses of both releases (`facts.cjs`) against the room's actual data, so edits that affect
+// none of that data pass. It cannot detect a change of meaning alone, such as from seconds to milliseconds. The
+// `version` option covers that.
 "use strict";
 
 const { checkJoins, checkNewFields, checkRecords, checkRenames } = require("./fit-fields.cjs");
@@ -27,7 +29,10 @@ class Fit {
     /** The restored objects by their saved class. @type {Map<ReturnType<import("./reader.cjs").Reader["typeOf"]>, any[]>} */
     this.instances = new Map();
     for (const { type, value } of this.restored) listAt(this.instances, type).push(value);
-    /** The functions that may have run in the old release, in their old form. A new handler has not. */
+    /**
+     * The functions reachable from those that the old release also had. Their work may already have happened before the
+     * move, unlike that of a new handler.
+     */
     this.mayHaveRun = this.facts.reachedFrom(this.before.places);
   }
 
@@ -48,7 +53,8 @@ class Fit {
 }
 
 /**
- * Returns all that keeps a restored room from fitting this release.
+ * Returns the incompatibilities between a restored room and this release. The list is empty if the same build wrote the
+ * save.
  *
  * @param {import("./reader.cjs").Reader} reader one that has restored the room
  * @param {Map<string, unknown>} roots what it has returned

@@ -1,6 +1,10 @@
-// How a function that a room holds is written to a save and made again.
-// A function from `onCreate` is replaced by its twin, if that has captured the same. Any other is made from this process' source.
-// Invariant: only a function from `onCreate` can take edited code, and only from a twin that has a name or a task in common with it.
+// Saves and restores the functions that a room holds.
+//
+// `onCreate` runs again on restore, so a function that it created has a twin: the function at the same path in the new
+// room. The twin is reused if it has captured the same values. Any other function is recompiled from this process'
+// source, with the saved variables.
+//
+// Invariant: only a function from `onCreate` can pick up edited code, and only from a twin that `versionOf` accepts.
 "use strict";
 
 const { canInspect, partsOfBound } = require("./inspect.cjs");
@@ -28,7 +32,11 @@ const REMEDY = "Use a method, and for a timer after() or every()";
 /** @type {WeakMap<Function, any[] | undefined>} */
 const bounds = new WeakMap();
 
-/** @param {Function} callback */
+/**
+ * Returns `[target, this, ...args]` for a bound function, `[]` for another native function, and otherwise undefined.
+ *
+ * @param {Function} callback
+ */
 function boundOf(callback) {
   if (!bounds.has(callback))
     bounds.set(callback, isNative(textOf(callback)) ? (partsOfBound(callback) ?? []) : undefined);
@@ -36,9 +44,13 @@ function boundOf(callback) {
 }
 
 /**
- * Returns the number of a variable that can change. Scopes have no identity, so two with the same name and contents count as one.
+ * Returns an id for a mutable captured variable, so that closures which share it still do after a restore. The
+ * inspector returns only copies of scopes, so two scopes with equal contents are assumed to be the same. Refuses the
+ * save if that could merge the variables of two instances of a closure that assigns them.
  *
- * @param {import("./closures.cjs").Variable} variable @param {Closure} closure @param {Writer} writer
+ * @param {import("./closures.cjs").Variable} variable
+ * @param {Closure} closure
+ * @param {Writer} writer
  */
 function numberOf({ name, position, scope, cell }, { site, home }, writer) {
   const contents = cell
@@ -53,10 +65,12 @@ function numberOf({ name, position, scope, cell }, { site, home }, writer) {
 }
 
 /**
- * Returns the objects that may be the `this` of an arrow function. The inspector does not show it, so it follows from the class
- * in which the function is written.
+ * Returns the candidates for an arrow function's `this`; exactly one means that it is known. The inspector does not
+ * expose `this`, so it is inferred from the instances of the class that contains the function.
  *
- * @param {Function} callback @param {Closure} closure @param {Writer} writer
+ * @param {Function} callback
+ * @param {Closure} closure
+ * @param {Writer} writer
  * @returns {any[]}
  */
 function selvesOf(callback, { site, home, self }, writer) {
@@ -85,7 +99,7 @@ function selvesOf(callback, { site, home, self }, writer) {
   const isSure =
     writer.origin.counts.get(home.Class.prototype) === 1 &&
     (instances.length === 1 || writer.origin.labels.has(callback));
-  // Several of them tell the caller that `this` is in the save, but not which it is.
+  // List an uncertain candidate twice, because the caller treats a single one as certain.
   return born.length === 1 && !isSure ? [born[0], born[0]] : born;
 }
 
@@ -138,7 +152,14 @@ function write(callback, writer) {
   return saved;
 }
 
-/** Returns the description of a twin if it is the saved closure, or what this release has made of that. @param {Saved} saved @param {any} twin @param {Reader} reader */
+/**
+ * Returns the description of `twin` if it is the saved closure, or this release's edited version of it. Otherwise
+ * returns undefined.
+ *
+ * @param {Saved} saved
+ * @param {any} twin
+ * @param {Reader} reader
+ */
 function versionOf(saved, twin, reader) {
   if (typeof twin !== "function" || saved.bound || boundOf(twin)) return undefined;
   const own = reader.classes.closures.describe(twin);
@@ -146,16 +167,27 @@ function versionOf(saved, twin, reader) {
   if (own.site.digest === saved.digest && (reader.isSameBuild || !exact)) return own;
   if (!reader.before || reader.isSameBuild || !form) return undefined;
   if (form === saved.form && exact === saved.exact) return own;
-  // A position in a list says which function it is only if no other one in a list is new.
+  // A release may reorder a list. So trust a match by index only if the code was edited and exactly one function in any
+  // list is new.
   if (reader.origin.positional.has(twin) && (reader.newInLists !== 1 || form === saved.form)) return undefined;
   if (reader.host.isPaired?.(twin) || form === saved.form) return own;
-  // If either release has the other's code, then `onCreate` has only chosen another function this time.
+  // If either function exists in both releases, this is not an edit: `onCreate` just picked a different function this
+  // time.
   return reader.before.forms.includes(form) || reader.classes.facts.saved.forms.includes(String(saved.form))
     ? undefined
     : own;
 }
 
-/** Returns whether a twin has captured what the saved function had. @param {Saved} saved @param {any} twin @param {Reader} reader @param {Set<Saved>} seen @returns {boolean} */
+/**
+ * Returns whether `twin` can be reused as it is: it corresponds to the saved function, and captures only constants that
+ * already have the right values.
+ *
+ * @param {Saved} saved
+ * @param {any} twin
+ * @param {Reader} reader
+ * @param {Set<Saved>} seen
+ * @returns {boolean}
+ */
 function fits(saved, twin, reader, seen = new Set()) {
   if (typeof twin !== "function") return false;
   if (seen.has(saved)) return true;
@@ -184,10 +216,23 @@ function fits(saved, twin, reader, seen = new Set()) {
   });
 }
 
-/** The cells of each function that a reader has made, each with what it holds. @type {WeakMap<object, Array<[import("./closures.cjs").Cell, () => unknown]>>} */
+/**
+ * The captured variables of each recreated function, each with a getter for its restored value. `fillCells` sets them
+ * later, because a value may refer back to the function.
+ *
+ * @type {WeakMap<object, Array<[import("./closures.cjs").Cell, () => unknown]>>}
+ */
 const fillings = new WeakMap();
 
-/** Makes a closure of this process again, with variables that the save can set. @param {Closure} closure @param {Function} original @param {Saved | undefined} saved @param {Reader} reader */
+/**
+ * Recompiles a closure with captured variables that the restore can set. Throws if it cannot be recreated from its
+ * source.
+ *
+ * @param {Closure} closure
+ * @param {Function} original
+ * @param {Saved | undefined} saved
+ * @param {Reader} reader
+ */
 function remake(closure, original, saved, reader) {
   const { closures } = reader.classes;
   const { site, home } = closure;
@@ -208,7 +253,13 @@ function remake(closure, original, saved, reader) {
   return made;
 }
 
-/** Returns this process' description of a saved closure that has no twin. @param {Saved} saved @param {Reader} reader @returns {Closure} */
+/**
+ * Finds a saved closure that has no twin in this process' source. Throws if this release has changed it.
+ *
+ * @param {Saved} saved
+ * @param {Reader} reader
+ * @returns {Closure}
+ */
 function closureFor(saved, reader) {
   const { closures, program } = reader.classes;
   const home = saved.home === undefined ? undefined : program.homes.get(reader.get(["program", saved.home]));
@@ -218,7 +269,7 @@ function closureFor(saved, reader) {
   );
   if (!home || !text) throw changed;
   const site = closures.siteOf(text);
-  // The name of the class around it is no variable that a save holds.
+  // Skip the name of the enclosing class or function, which is not saved as a captured variable.
   const declared = [...(site.placeIn(home)?.variables ?? [])].filter(
     ([name]) => !home.scopes.some(({ object }) => object[name] === home.code),
   );
@@ -243,7 +294,13 @@ function make(saved, _Class, reader, twin) {
   return target.bind(...rest);
 }
 
-/** Returns a function that this release has added to `onCreate`, made to use the variables and objects that have moved. @param {Function} callback @param {Reader} reader */
+/**
+ * Makes a function that this release has added to `onCreate` use the restored variables and objects, recreating it if
+ * necessary.
+ *
+ * @param {Function} callback
+ * @param {Reader} reader
+ */
 function rebind(callback, reader) {
   const bound = boundOf(callback);
   if (bound) {

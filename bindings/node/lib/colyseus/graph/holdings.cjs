@@ -1,12 +1,13 @@
-// Lists the values of a restored room under the names by which its code knows them, so that `fit.cjs` can look them up.
+// Indexes the values in a restored room by field or variable name, for the compatibility checks in `fit.cjs`. The
+// elements of a container `name` are under `name[]`, and its keys under `key of name[]`.
 "use strict";
 
 const { partsOf } = require("./compare.cjs");
 const { hasIdentity, isRecord, listAt } = require("./values.cjs");
 
-/** A step of `partsOf` that is a field or a captured variable, and no element. */
+/** Matches a path segment from `partsOf` that is a field (`.name`) or a captured variable (`.<name>`). */
 const NAMED = /^\.<?(#?[\p{ID_Continue}$]+)>?$/u;
-/** Typed arrays are searched for each distinct value, up to this many. */
+/** The maximum number of distinct values that are indexed for one typed array. */
 const DISTINCT_MAX = 256;
 
 /** @typedef {{ value: any, holder: any, path: string }} Held */
@@ -17,7 +18,11 @@ class Holdings {
   /** @type {Map<unknown, string>} */
   #paths = new Map();
 
-  /** @param {import("./reader.cjs").Reader} reader @param {Map<string, unknown>} roots @param {Set<string>} fields the names that the code which made the room has for fields */
+  /**
+   * @param {import("./reader.cjs").Reader} reader
+   * @param {Map<string, unknown>} roots
+   * @param {Set<string>} fields the field names in the code of the release that wrote the save
+   */
   constructor(reader, roots, fields) {
     const { classes, host, origin } = reader;
     const anchors = new Set(host.anchors.values());

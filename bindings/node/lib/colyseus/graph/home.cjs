@@ -1,4 +1,5 @@
-// A function or class that a room's code can reach, with what is known of its text: its syntax, its file and its library.
+// A `Home` is a function or class that a room's code can reach through module variables, and in which closures may be
+// defined. It provides the source text, the syntax tree, the script, and the package that the code comes from.
 "use strict";
 
 const { readFileSync } = require("node:fs");
@@ -9,7 +10,9 @@ const { firstScopesOf, scopeWith, scriptOf, sourceOfScript } = require("./inspec
 const { digestOf, textOf } = require("./source.cjs");
 const { Syntax } = require("./syntax.cjs");
 
-/** Minifiers use names of three letters only in files with thousands of variables. */
+/**
+ * Above this many variables in one scope, three-letter names may be minified too. Smaller scopes need only two letters.
+ */
 const MANY_VARIABLES = 1_000;
 /** A script with fewer characters is not searched for bundled libraries. */
 const BUNDLE_MIN = 40_000;
@@ -20,7 +23,12 @@ const PACKAGE = /^(.*node_modules[\\/]((?:@[^\\/]+[\\/])?[^\\/]+))[\\/]/;
 
 /** @type {Map<string, Library>} */
 const libraries = new Map();
-/** For each script, the lines at which a bundler has noted the file that follows, last first. @type {Map<string, Array<{ line: number, name?: string }>>} */
+/**
+ * For each script, the bundler's comments that mark the start of a source file: line number and package name, in
+ * reverse order.
+ *
+ * @type {Map<string, Array<{ line: number, name?: string }>>}
+ */
 const sections = new Map();
 
 /** Returns the package that a file belongs to. @param {string} url @returns {Library | undefined} */
@@ -53,7 +61,13 @@ function bundledAt(scriptId, line) {
   return sections.get(scriptId)?.find((section) => section.line <= line)?.name;
 }
 
-/** Returns the package in which a function is written. In a bundle, the function's own text stands for the version. @param {Function} code @returns {Library | undefined} */
+/**
+ * Returns the package that defines a function, or undefined for the game's own code. A bundle has no package versions,
+ * so a digest of the function is used there.
+ *
+ * @param {Function} code
+ * @returns {Library | undefined}
+ */
 function libraryOf(code) {
   const { location } = firstScopesOf(code);
   if (!location) return undefined;
@@ -74,7 +88,11 @@ const isModule = (value, variable) =>
     /^import_|_exports\d*$/.test(variable));
 
 class Home {
-  /** The weak collections that it uses, as compiled private fields do. @type {Array<WeakMap<object, any> | WeakSet<object>>} */
+  /**
+   * The weak collections that the code refers to. Compilers use these to implement private fields.
+   *
+   * @type {Array<WeakMap<object, any> | WeakSet<object>>}
+   */
   tables = [];
   /** Whether its script is known to keep the names that the author gave to variables. */
   isUnminified = false;
@@ -102,19 +120,30 @@ class Home {
     return (this.#syntax ??= new Syntax(this.text));
   }
 
-  /** Returns whether it has a parameter or local variable whose name no minifier would have left. */
+  /**
+   * Returns whether the code has a parameter or local variable with a long name, which shows that it is not minified.
+   */
   hasLongLocal() {
     return [...this.syntax.bindings.values()].some(
       (binding) => binding && binding.name.length > 3 && ["Parameter", "Variable"].includes(binding.defs[0].type),
     );
   }
 
-  /** Returns whether a name means the same in the next release. A minifier gives a short one to something else. @param {string} name */
+  /**
+   * Returns whether a name can identify something across releases. A short name may come from a minifier, which
+   * reassigns names in each build.
+   *
+   * @param {string} name
+   */
   isStable(name) {
     return this.isUnminified || name.length > this.#shortMax;
   }
 
-  /** Returns the digest of `Syntax.formOf` for a part of the text. @param {Node} node */
+  /**
+   * Returns a cached digest of a node's code that ignores formatting, comments, and local or minified variable names.
+   *
+   * @param {Node} node
+   */
   formOf(node = this.syntax.root) {
     if (!this.#forms.has(node))
       this.#forms.set(

@@ -1,7 +1,10 @@
-// Finds the class, function or constant of this build that a save of another build refers to.
-// Each value has *keys*: its content, and each name under which some code knows it. A key counts only if it fits exactly one value
-// in both builds, and all keys that count must agree. Otherwise the value is not found, and the room stays.
-// Invariant: no key depends on the order of the search, or on a name that a minifier may have chosen.
+// Finds this build's version of a class, function or constant that a save from another build refers to.
+//
+// Each value has several identifying keys: a digest of its content, and each name by which code refers to it. A key
+// counts only if it matches exactly one value in each build, and all such keys must agree. Otherwise the lookup fails,
+// and the room does not move.
+//
+// Invariant: no key depends on traversal order, or on a name that a minifier may have chosen.
 "use strict";
 
 const { posix } = require("node:path");
@@ -16,7 +19,7 @@ const NEIGHBOURS_MAX = 200;
 
 /** @typedef {import("./program.cjs").Program} Program */
 /**
- * What a save says about a value of its process. Keys are hashed, and separated by spaces.
+ * The saved description of a class, function or constant. `keys` and `keysInParent` are space-separated hashes.
  *
  * @typedef {[keys: string, content: string, file: string, parent?: string, keysInParent?: string]} Known
  */
@@ -26,7 +29,12 @@ const NEIGHBOURS_MAX = 200;
 /** @param {string} text */
 const hash = (text) => labelOf(0, text).toString(36).slice(-8);
 
-/** A bundler tells equal names apart by a number, and may give the plain name to the other one in the next release. @param {string} name */
+/**
+ * Strips the numeric suffix that bundlers add to clashing names. Which of them gets the suffix can change between
+ * builds.
+ *
+ * @param {string} name
+ */
 const stemOf = (name) => name.replace(/\$?\d+$/, "");
 
 /** Maps each key to its value, or to null if several have it. @param {Iterable<[any, string[]]>} values @returns {Map<string, any>} */
@@ -37,7 +45,12 @@ function indexOf(values) {
   return index;
 }
 
-/** Returns the values that some keys identify. @param {Map<string, any>} index @param {string} keys */
+/**
+ * Returns the value for each of the space-separated `keys` that matches exactly one.
+ *
+ * @param {Map<string, any>} index
+ * @param {string} keys
+ */
 const votesOf = (index, keys) =>
   keys
     .split(" ")
@@ -73,7 +86,12 @@ class Identities {
     return script ? this.#relative(script.url) : ".";
   }
 
-  /** Returns a digest of what a value was before the first room. @param {any} value @returns {string} */
+  /**
+   * Returns a digest of a function's code, or of an object's contents at startup, before any room could change them.
+   *
+   * @param {any} value
+   * @returns {string}
+   */
   contentOf(value, depth = 0) {
     if (!hasIdentity(value) || typeof value === "symbol") return `${typeof value} ${String(value)}`;
     const { homes, firstEntries } = this.program;
@@ -101,13 +119,23 @@ class Identities {
     return String(this.#contents.get(key));
   }
 
-  /** Returns whether a value has enough content to be known by it. An empty class or list has not. @param {any} value */
+  /**
+   * Returns whether a value has enough content to identify it. An empty class or list does not.
+   *
+   * @param {any} value
+   */
   #hasContent(value) {
     if (typeof value === "function") return !/\{\s*(static\s*\{[^}]*\}\s*)?\}$/.test(textOf(value).slice(-80));
     return typeof value === "symbol" || Number(this.program.firstEntries.get(value)?.length) > 0;
   }
 
-  /** Returns the stable names of a value, each with the code that knows it so. @param {any} value @returns {Array<{ name: string, user: string, url: string }>} */
+  /**
+   * Returns the unminified names of a value, each with the class or function that uses the name (`user`) and its
+   * script.
+   *
+   * @param {any} value
+   * @returns {Array<{ name: string, user: string, url: string }>}
+   */
   #namesOf(value) {
     const { homes, routes } = this.program;
     const [Game] = homes.keys();
@@ -147,7 +175,7 @@ class Identities {
         const key = `${name} of ${user}, one of ${new Set(namesakes.get(`${stemOf(name)} ${url}`)).size}`;
         return [key, `${key} in ${this.#relative(url)}`];
       });
-      // A method belongs to its class, whatever other class has the same one.
+      // Do not identify a method by its code, because another class may have an identical one.
       const hasContent = !all[0].key?.startsWith("#") && this.#hasContent(value);
       const own = role ? [`role ${role}`] : [...named, ...(hasContent ? [this.contentOf(value)] : [])];
       keys.set(value, [...new Set(own.map(hash))]);
@@ -156,7 +184,12 @@ class Identities {
     return (this.#built = { size: routes.size, keys, index: indexOf(keys), parts });
   }
 
-  /** Returns the index of the parts of a value. An element is known by its content, by its texts, and by its id. @param {any} parent */
+  /**
+   * Returns a map from identifying keys to the children of `parent`. A property is identified by its name, and a list
+   * element by its content, its string fields and its `id`.
+   *
+   * @param {any} parent
+   */
   #partsOf(parent) {
     let index = this.#parts.get(parent);
     if (index) return index;
@@ -169,12 +202,13 @@ class Identities {
       const fields = this.program.firstEntries.get(part) ?? [];
       const texts = fields.filter(([, field]) => typeof field === "string").join();
       const id = fields.filter(([name, field]) => name === "id" && !hasIdentity(field)).join();
-      // An element without a name is known by the others, if only it is edited.
+      // Identify an element without strings or an id by its siblings, which works as long as only that element is
+      // edited.
       const others =
         texts || id || parts.length > NEIGHBOURS_MAX
           ? ""
           : parts.map(([, one]) => (one === part ? "" : this.contentOf(one))).join();
-      // Equal elements can take each other's place.
+      // Equal elements are interchangeable, so number them in order.
       return [others, `${content} ${listAt(equals, content).push(part)}`, texts && `texts ${texts}`, id].filter(
         Boolean,
       );
@@ -202,11 +236,11 @@ class Identities {
   }
 
   /**
-   * Returns the values that fit what a save says about one. The value is found if there is exactly one.
+   * Returns this build's values that match a saved description. The lookup has succeeded if there is exactly one.
    *
    * @param {string} name its name in the save
-   * @param {Map<string, Known>} table all that the save says
-   * @param {Set<string>} [open] the names whose search has led here
+   * @param {Map<string, Known>} table all descriptions in the save, by name
+   * @param {Set<string>} [open] the names already being resolved, to break cycles
    * @returns {any[]}
    */
   candidates(name, table, open = new Set()) {
@@ -221,7 +255,8 @@ class Identities {
     const found = [...new Set(votes)];
     if (found.length !== 1 || file === "." || this.#fileOf(found[0]) === file || this.contentOf(found[0]) === content)
       return found;
-    // It has the name, but neither the content nor the file. If that file is still in use, this is a namesake from another module.
+    // Only the name matches; the content and the file differ. If the original file is still loaded, assume an unrelated
+    // value with the same name.
     return [...loadedScripts.values()].some(({ url }) => this.#relative(url) === file) ? [] : found;
   }
 }

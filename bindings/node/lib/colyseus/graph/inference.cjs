@@ -1,4 +1,5 @@
-// Says what kind of value an expression gives, where its code makes that plain. The kinds are those of `kindOf` in `values.cjs`.
+// Infers the coarse type of an expression where the syntax makes it obvious. The types, called kinds, are those of
+// `kindOf` in `values.cjs`.
 "use strict";
 
 const { calleeOf, inner, keyOf, nameOf, valueOf } = require("./expressions.cjs");
@@ -44,7 +45,13 @@ class Inference {
     return callee && result ? this.#origin(callee, result, depth + 1) : { home, node };
   }
 
-  /** Returns "" if the kind is not plain to see. @param {Home} user @param {Node} expression @returns {string} */
+  /**
+   * Returns the type of an expression, such as "number" or "Map", or "" if it cannot be inferred.
+   *
+   * @param {Home} user
+   * @param {Node} expression
+   * @returns {string}
+   */
   kindOf(user, expression, depth = 0) {
     const { home, node } = this.#origin(user, expression);
     const { type, operator, callee } = node;
@@ -77,10 +84,12 @@ class Inference {
   }
 
   /**
-   * Returns where a value comes from: its kind, or else `.field` or `@variable`, or `?`.
-   * A tuple and a key that is built from a template also get their layout, after a `~`.
+   * Describes an assigned value, for comparison between releases. The first string is its type if known, else the
+   * `.field` or `@variable` that it is read from, else `?`. A second string, starting with `~`, gives a tuple's length
+   * or the hash of a key's template literal.
    *
-   * @param {Home} home @param {Node} expression
+   * @param {Home} home
+   * @param {Node} expression
    * @param {string} name under which it is stored
    */
   sourcesOf(home, expression, name) {

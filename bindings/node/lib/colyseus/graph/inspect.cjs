@@ -19,7 +19,14 @@ let session;
 let box;
 let boxId = "";
 
-/** A session of the same thread answers before `post` returns. @param {string} method @param {object} parameters @returns {any} */
+/**
+ * Sends an inspector command and returns its result, or undefined on error. A session on the same thread responds
+ * synchronously.
+ *
+ * @param {string} method
+ * @param {object} parameters
+ * @returns {any}
+ */
 function post(method, parameters) {
   let answer;
   session?.post(method, parameters, (_, result) => (answer = result));
@@ -40,7 +47,11 @@ function canInspect() {
   return boxId !== "";
 }
 
-/** Returns the value that the inspector describes. @param {any} remote */
+/**
+ * Converts an inspector `RemoteObject` to the actual value.
+ *
+ * @param {any} remote
+ */
 function fetchValue({ objectId, unserializableValue, value }) {
   if (!objectId && !unserializableValue) return value;
   post("Runtime.callFunctionOn", {
@@ -100,7 +111,11 @@ function scopesOf(callback) {
 /** @type {WeakMap<Function, ReturnType<typeof scopesOf>>} */
 const inspected = new WeakMap();
 
-/** Returns a function's scopes as they were when this was first asked. @param {Function} code */
+/**
+ * Like `scopesOf`, but cached: the variables have the values that they had at the first call.
+ *
+ * @param {Function} code
+ */
 function firstScopesOf(code) {
   if (!inspected.has(code)) inspected.set(code, scopesOf(code));
   return /** @type {ReturnType<typeof scopesOf>} */ (inspected.get(code));
@@ -112,7 +127,13 @@ const scopeWith = (scopes, name) => scopes.find(({ object }) => Object.hasOwn(ob
 /** The scripts that this process had loaded when the debugger was last asked, by their ids. @type {Map<string, Script>} */
 const loadedScripts = new Map();
 
-/** Runs `work` while the debugger is on. It lists all scripts when it is enabled, and no other code runs before it is off again. @template T @param {() => T} work */
+/**
+ * Runs `work` with the debugger enabled. Enabling it reports all scripts, which updates `loadedScripts`. It is disabled
+ * again before any game code can run.
+ *
+ * @template T
+ * @param {() => T} work
+ */
 function withDebugger(work) {
   session?.on("Debugger.scriptParsed", ({ params: { scriptId, url, hash, length = 0 } }) =>
     loadedScripts.set(scriptId, { url, hash, length }),
@@ -159,8 +180,9 @@ function partsOfBound(callback) {
 function setPrivate(object, name, value) {
   canInspect();
   const job = (box.value = { object, value, isDone: false });
-  // Only the console's mode may name a private field outside its class. In that mode the inspector awaits a promise that it holds
-  // weakly. If that is collected first, the inspector answers during the collection, and V8 aborts the process.
+  // Only REPL mode can access a private field from outside its class. In that mode the inspector awaits a promise that
+  // it holds weakly. If the promise is garbage collected first, the inspector responds during the collection, and V8
+  // aborts the process. So keep the promises alive until the next turn.
   /** @type {unknown[]} */
   const promises = [];
   const stop = promiseHooks?.onInit((promise) => promises.push(promise));

@@ -1,4 +1,4 @@
-// How each built-in kind of object is written to a save and made again. `functions.cjs` has the kind for functions.
+// The serializers for JavaScript's built-in object types. `functions.cjs` has the one for functions.
 "use strict";
 
 const { types } = require("node:util");
@@ -6,17 +6,24 @@ const { hiddenOf } = require("./inspect.cjs");
 const { hasIdentity } = require("./values.cjs");
 
 /**
+ * The serializer for one type of object. Restoring has two phases, `make` and `fill`, so that cycles work. A twin is
+ * the object that `onCreate` created at the same path in the restoring process, which may be reused.
+ *
  * @typedef {object} Kind
  * @property {string} name
- * @property {(value: any) => boolean} test is asked once for each prototype
- * @property {(value: any, writer: import("./writer.cjs").Writer) => any} [write] returns what the fields do not hold
- * @property {(data: any, Class: any, reader: import("./reader.cjs").Reader, twin: any) => any} make returns an empty object
- * @property {(value: any, data: any, reader: import("./reader.cjs").Reader) => void} [clear] empties a twin before any object refers to it
+ * @property {(value: any) => boolean} test returns whether this serializer applies; cached by prototype
+ * @property {(value: any, writer: import("./writer.cjs").Writer) => any} [write] returns the data that is not in
+ *   properties, such as a map's entries
+ * @property {(data: any, Class: any, reader: import("./reader.cjs").Reader, twin: any) => any} make returns an empty
+ *   object
+ * @property {(value: any, data: any, reader: import("./reader.cjs").Reader) => void} [clear] empties a twin before
+ *   any object refers to it
  * @property {(value: any, data: any, reader: import("./reader.cjs").Reader) => void} [fill]
- * @property {(value: any, written?: unknown) => Array<string | symbol>} [keys] returns the fields to save; by default all. It may get what `write` has returned.
+ * @property {(value: any, written?: unknown) => Array<string | symbol>} [keys] returns the fields to save; by default
+ *   all. It may get what `write` has returned.
  * @property {(value: any) => Array<[string, any]>} [contents] returns what `write` saves, for a comparison
- * @property {boolean} [isFinal] whether `make` needs no class, and itself decides about the twin
- * @property {Function} [Base] the class at which the game's own classes end
+ * @property {boolean} [isFinal] whether `make` needs no class, and decides itself whether to reuse the twin
+ * @property {Function} [Base] the library's base class, at which the analysis of parent classes stops
  */
 
 const VIEWS = [
@@ -48,7 +55,12 @@ function isDense(array) {
   return keys.length === array.length + 1 && keys.at(-1) === "length";
 }
 
-/** Returns the same as `Reflect.ownKeys`. V8 answers these two from a cache. @param {object} object @returns {Array<string | symbol>} */
+/**
+ * A faster `Reflect.ownKeys`: V8 serves the two calls used here from a cache.
+ *
+ * @param {object} object
+ * @returns {Array<string | symbol>}
+ */
 function ownKeys(object) {
   const symbols = Object.getOwnPropertySymbols(object);
   const names = Object.getOwnPropertyNames(object);
@@ -79,7 +91,8 @@ const KINDS = [
   {
     name: "map",
     test: types.isMap,
-    // Keys are often random ids, so an object's position is the better way to find its twin.
+    // Put an object's position in its path, not its key. Keys are often random ids, which differ when `onCreate` runs
+    // again.
     write: (map, writer) =>
       Array.from(Map.prototype.entries.call(map), ([key, value], at) => [
         writer.put(key, `keys()[${at}]`),
@@ -158,7 +171,7 @@ const KINDS = [
     isFinal: true,
     keys: noKeys,
     write(view, writer) {
-      // A small Buffer is a part of a pool, whose other bytes are not the room's.
+      // A small Buffer is a slice of Node.js' shared pool. Save only the slice, because the rest is unrelated data.
       if (Buffer.isBuffer(view) && view.buffer.byteLength === Buffer.poolSize) return view;
       const type = VIEWS.findIndex(({ name }) => name === view.constructor.name);
       if (type < 0 && !Buffer.isBuffer(view)) writer.refuse(`is a ${view.constructor.name}`);

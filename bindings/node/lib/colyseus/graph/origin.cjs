@@ -1,15 +1,26 @@
-// The objects that a room had right after `onCreate`, each under a label for the path on which it was found.
-// `onCreate` runs again in the next process. The object with the same label there is the *twin*. A save is restored into twins,
-// so that the closures of `onCreate` go on with the right objects.
+// Records the objects that a room had right after `onCreate`. Each gets a *label*: a hash of its path from the room.
+//
+// `onCreate` runs again in the restoring process, and the object with the same label there is the saved object's
+// *twin*. Saved data is written into the twins where needed. Otherwise the closures from `onCreate` would keep using
+// objects that the room no longer has.
 "use strict";
 
-/** A number for the first origin that has seen each object. @type {WeakMap<object, number>} */
+/**
+ * For each object, the number of the first `Origin` that recorded it. Used to detect objects that rooms share.
+ *
+ * @type {WeakMap<object, number>}
+ */
 const firstSeen = new WeakMap();
 /** Objects that several rooms were created with. @type {WeakSet<object>} */
 const common = new WeakSet();
 let origins = 0;
 
-/** Returns a hash of 52 bits. @param {number} parent @param {unknown} key */
+/**
+ * Returns the label of the child under `key`: a 52-bit hash of the parent's label and the key.
+ *
+ * @param {number} parent
+ * @param {unknown} key
+ */
 function labelOf(parent, key) {
   let [low, high] = [(parent >>> 0) ^ 0x9e3779b9, Math.floor(parent / 2 ** 32) ^ 0x7f4a7c15];
   for (const letter of `${String(key)}/`) {
@@ -24,19 +35,37 @@ class Origin {
   labels = new WeakMap();
   /** The objects by their labels, until the room is restored. @type {Map<number, any>} */
   twins = new Map();
-  /** Objects that were found through a position in a list, which a release may give to another one. @type {WeakSet<object>} */
+  /**
+   * The objects whose path includes a list index. Their labels are unreliable across releases, which may reorder the
+   * list.
+   *
+   * @type {WeakSet<object>}
+   */
   positional = new WeakSet();
   /** Objects that a closure has captured. @type {WeakSet<object>} */
   captured = new WeakSet();
-  /** Objects that each process has for itself. @type {WeakSet<object>} */
+  /**
+   * The objects that belong to the process, such as connections and loggers. They are not saved; a restored room uses
+   * their twins.
+   *
+   * @type {WeakSet<object>}
+   */
   services = new WeakSet();
-  /** The first keys of the plain objects that are in no list. @type {WeakMap<object, string[]>} */
+  /**
+   * The keys that each plain object had after `onCreate`, except for list elements.
+   *
+   * @type {WeakMap<object, string[]>}
+   */
   records = new WeakMap();
   /** The classes by their names; null for a name that two have. @type {Map<string, Function | null>} */
   classes = new Map();
   /** The number of instances for each prototype. @type {Map<object, number>} */
   counts = new Map();
-  /** The row that each object had in its last save. @type {WeakMap<object, number>} */
+  /**
+   * Each object's index in the table of the previous save. Reusing it keeps the difference between saves small.
+   *
+   * @type {WeakMap<object, number>}
+   */
   rows = new WeakMap();
   #number = ++origins;
 

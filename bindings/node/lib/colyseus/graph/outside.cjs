@@ -1,7 +1,10 @@
-// Watches the data that a game keeps in variables of its modules. It belongs to the process, so a move would lose what a room has
-// put there. Three things are carried: an entry under the id of a room or player, a constant that the room holds and has changed,
-// and a counter of ids in a field. Any other change keeps the room from moving, unless `uses.cjs` finds it harmless.
-// Invariant: no code of the game runs here, and one look visits at most `VALUES_MAX` values.
+// Detects changes to the game's module-level data, which stays in the process and would be lost in a move.
+//
+// Three things do move with a room: a map entry under the id of the room or a player, a constant that the room holds
+// and has modified, and an id counter in a field. Any other change blocks the move, unless `uses.cjs` classifies the
+// data's purpose as "log", "cache" or "scratch". The purpose "match" means game state.
+//
+// Invariant: no game code runs here, and `VALUES_MAX` bounds the objects that one scan visits.
 "use strict";
 
 const { types } = require("node:util");
@@ -17,27 +20,31 @@ const { entriesOf, hasIdentity, isRecord, kindOf } = require("./values.cjs");
 const VALUES_MAX = 200_000;
 const REGISTRY_DEPTH = 3;
 const INERT_DEPTH = 4;
-/** A look is repeated only after this many times its own duration, unless the room is about to move. */
+/** The pause between scans, as a multiple of the last scan's duration. A room that is about to move always scans. */
 const REST_FACTOR = 100;
-/** A number with such a name hands out ids. The game is warned of it at the start, and its rooms move. */
+/** Matches the names of id counters. Such a variable causes a warning at startup, but does not block moves. */
 const ID_NAME = /^_*((next|last|global|unique)\w*id|u?id|\w*id_?counter|\w*seq)$/i;
-/** With such a name, the author has said that the data may be lost. */
+/** Matches the names that mark data as a cache, which is safe to lose. */
 const CACHE_NAME = /cache|memo(?!r)/i;
 const LOG_METHODS = ["log", "debug", "info", "warn", "error"];
 
 /** @typedef {import("./uses.cjs").Use} Use */
 /** @typedef {ReturnType<typeof usesIn>["variables"][number] & { purpose: ReturnType<typeof purposeOf> }} Root */
 /**
- * An object on the way down from a variable.
+ * An object that a scan has reached from a module variable.
  *
  * @typedef {object} Visit
  * @property {any} value
  * @property {string} path
  * @property {ReturnType<typeof purposeOf>} purpose
- * @property {boolean} isInLibrary whether it is a part of a library's object, whose bookkeeping is its own affair
+ * @property {boolean} isInLibrary whether it is inside a library's object, where only added entries count as changes
  */
 
-/** The containers that have had an entry for a room or a player. Their other entries are those of other rooms. @type {WeakSet<object>} */
+/**
+ * The containers known to be keyed by room or session id. Scans skip them, because each room saves its own entries.
+ *
+ * @type {WeakSet<object>}
+ */
 const keyedByIds = new WeakSet();
 
 /** @param {ArrayBufferView} view */
@@ -57,15 +64,28 @@ function changesBetween(first, now) {
 }
 
 class Outside {
-  /** Maps and records that may hold something for each room or player, each with its first keys. @type {Map<any, Set<unknown>>} */
+  /**
+   * The maps and plain objects that may get an entry per room or player, each with the keys that it had at startup.
+   *
+   * @type {Map<any, Set<unknown>>}
+   */
   registries = new Map();
-  /** Variables that hand out numbers. @type {Set<string>} */
+  /**
+   * The names of the module variables that are used as id counters.
+   *
+   * @type {Set<string>}
+   */
   counters = new Set();
   /** The variables that the room's code may change, or whose objects it may change. @type {Root[]} */
   #roots = [];
   /** What each object held when it was first seen. @type {WeakMap<object, Array<[any, any]> | Buffer>} */
   #first = new WeakMap();
-  /** The callbacks that an `onCreate` has left here. It does so again in the next process. @type {WeakSet<Function>} */
+  /**
+   * The callbacks found in module-level data right after an `onCreate`. They are no loss, because `onCreate` registers
+   * them again in the next process.
+   *
+   * @type {WeakSet<Function>}
+   */
   #born = new WeakSet();
   /** The changed constants that a save has held by value. @type {WeakSet<object>} */
   #carried = new WeakSet();
@@ -94,11 +114,13 @@ class Outside {
         });
     for (const variable of variables) {
       const { first, name } = variable;
-      // Plain data that a room holds in a field is saved with the room once it changes.
+      // If a room stores the value in a field, uses of that field count too. Plain data is exempt, because it is saved
+      // with the room once it changes.
       const isShared =
         !["record", "array"].includes(kindOf(first)) || entriesOf(first).some(([, part]) => typeof part === "function");
       const uses = variable.uses.flatMap((use) => [use, ...((isShared && use.field && fields.get(use.field)) || [])]);
-      // `Program.idFields` has the counters that a move raises. Nothing can set a variable from outside its module.
+      // A restore advances counters in fields (`Program.idFields`). It cannot do so for a variable, which only its own
+      // module can assign.
       const isIdField = ID_FIELD.test(name.split(".")[1] ?? "");
       const handsOut = (/** @type {Use} */ { node, isWrite }) =>
         (node.parent.operator === "++" &&
@@ -135,7 +157,12 @@ class Outside {
     keyedByIds.add(registry);
   }
 
-  /** Returns whose object it is. Services, loggers and the caches of libraries are not looked at. @param {any} value */
+  /**
+   * Classifies an object as the game's, a library's, or ignored by scans. Connections, loggers and libraries' caches
+   * are among the ignored.
+   *
+   * @param {any} value
+   */
   #ownerOf(value) {
     let owner = this.#owners.get(value);
     if (owner) return owner;
@@ -180,7 +207,14 @@ class Outside {
     );
   }
 
-  /** Returns the purpose of a field, if the game's code shows that it is less than that of its object. @param {Visit} visit @param {Root} root @param {unknown} key */
+  /**
+   * Returns the purpose of the field `key`. It inherits its object's purpose, unless its own uses show it to be a log,
+   * a cache or scratch space.
+   *
+   * @param {Visit} visit
+   * @param {Root} root
+   * @param {unknown} key
+   */
   #purposeOf({ value, purpose }, root, key) {
     const uses = typeof key === "string" && !types.isMap(value) ? this.fields.get(key) : undefined;
     // A library may read the fields of a record that is passed to it.
@@ -200,7 +234,7 @@ class Outside {
   #isLoss(visit, root, key, part) {
     const purpose = this.#purposeOf(visit, root, key);
     if (this.#isInert(part) || (typeof part === "number" && ID_FIELD.test(String(key)))) return false;
-    // The game's wrapper of a client notes whether that is connected.
+    // Ignore flags and promises next to a network client. They usually track its connection state.
     const isClient = (/** @type {[any, any]} */ [, field]) =>
       kindOf(field) === "class instance" && !types.isProxy(field) && !isLogger(field) && isService(field, () => true);
     if ((typeof part === "boolean" || types.isPromise(part)) && entriesOf(visit.value).some(isClient)) return false;
@@ -214,7 +248,14 @@ class Outside {
     return purpose === "match" || this.#leadsToRoom(part);
   }
 
-  /** Returns the entries of an object, with the private fields of the game's classes and what a library hides in a record. @param {any} object @param {Visit} visit @returns {Array<[any, any]>} */
+  /**
+   * Returns an object's entries, including the private fields of the game's classes and the symbol-keyed properties of
+   * plain objects.
+   *
+   * @param {any} object
+   * @param {Visit} visit
+   * @returns {Array<[any, any]>}
+   */
   #contentsOf(object, { isInLibrary }) {
     const isOfGame = !isInLibrary && kindOf(object) === "class instance";
     const symbols = isRecord(object) ? Object.getOwnPropertySymbols(object) : [];
@@ -229,10 +270,10 @@ class Outside {
   /** Returns the path of the first change under a variable that a move would lose. @param {Root} root @param {any} value its present value @param {Set<unknown>} seen @param {boolean} isBirth */
   #changeUnder(root, value, seen, isBirth) {
     const isReplaced = !Object.is(value, root.first) && !this.#isInert(value);
-    // A service that is made at its first use is none of the match's data.
+    // A lazily created service, such as a database client, is not game state.
     const isIgnored = typeof value === "object" && value && !types.isProxy(value) && this.#ownerOf(value) === "ignored";
     if (isReplaced && root.purpose === "match" && !isIgnored) return root.name;
-    // A manager that is made at its first use is found like an entry of a cache, and then changes.
+    // A lazily created manager looks like a cache in the code. Treat later changes inside it as game state.
     const isMadeLate = isReplaced && root.purpose === "cache" && kindOf(value) === "class instance";
     /** @type {string | undefined} */
     let found;
@@ -259,11 +300,11 @@ class Outside {
       const lost = !isBirth && changesBetween(first, now).find(([key, part]) => this.#isLoss(visit, root, key, part));
       if (lost) found ??= stepTo(lost[0]);
       for (const [key, part] of now) {
-        // A room that has changed an element of a constant list, and holds that element, saves it.
+        // Skip a modified element of a constant list if a room holds it, because it is saved with that room.
         if (!hasIdentity(part) || (isList && this.#carried.has(part) && !root.uses.some(({ isWrite }) => isWrite)))
           continue;
         const purpose = this.#purposeOf(visit, root, key);
-        // An entry of a cache does not change. One that does is an object of the match, which was made at its first use.
+        // Real cache entries do not change once added. An entry that does is treated as lazily created game state.
         const isEntry = purpose === "cache" && !visit.isInLibrary && (types.isMap(object) || !this.fields.has(key));
         queue.push({
           value: part,
@@ -276,7 +317,11 @@ class Outside {
     return found;
   }
 
-  /** @param {boolean} [isBirth] whether an `onCreate` has just run */
+  /**
+   * Scans the watched module variables, and updates `#changes`.
+   *
+   * @param {boolean} [isBirth] whether an `onCreate` has just run
+   */
   #look(isBirth = false) {
     const begin = performance.now();
     const seen = new Set();
@@ -297,16 +342,16 @@ class Outside {
     this.#nextLookAt = isBirth ? 0 : end + REST_FACTOR * (end - begin);
   }
 
-  /** Notes the callbacks that an `onCreate` has given to the process. */
+  /** Records the callbacks that `onCreate` has just stored in module-level data, so that they do not block a move. */
   noteBirth() {
     this.#look(true);
   }
 
   /**
-   * Returns what a move would lose, in the words of a warning.
+   * Returns a warning message if a move would lose module-level data that `leaveOut` does not name.
    *
    * @param {Set<string>} leaveOut
-   * @param {any[]} objects all that the room's save holds
+   * @param {any[]} objects all objects in the room's save
    * @param {boolean} isFinal whether the room is about to move
    */
   obstacle(leaveOut, objects, isFinal) {
@@ -327,7 +372,9 @@ class Outside {
   }
 
   /**
-   * Returns whether a value began as a constant, and has been changed by the game since. It is data of the room that holds it then.
+   * Returns whether the game has modified a module-level constant, such as a card after `this.deck = [...CARDS]`.
+   * Constants are normally saved by name. A modified one must be saved by value, or the next process would substitute
+   * its unmodified copy.
    *
    * @param {any} value
    * @param {unknown} key the name under which the room holds it
@@ -367,7 +414,13 @@ class Outside {
     return isChanged;
   }
 
-  /** Returns whether the parts of a value are constants, and no parts of a service. @param {any} parent @returns {boolean} */
+  /**
+   * Returns whether `parent` and its ancestors are constant data of the game, as opposed to a service or a library's
+   * data.
+   *
+   * @param {any} parent
+   * @returns {boolean}
+   */
   #isOfConstant(parent) {
     if (parent === undefined || typeof parent === "function") return true;
     const [route] = this.program.routes.get(parent) ?? [];

@@ -1,7 +1,11 @@
-// Indexes the classes, functions, constants and services that a room's code can reach through the variables of its modules.
-// They belong to the process, so a save only refers to them. The names given here follow the order of the search, and mean the
-// same only within one build. `identity.cjs` finds a value in another build, from the routes that are noted here.
-// Invariant: the index is built before the first room, and the same code gives the same names and digest as in release 0.4.
+// Indexes the classes, functions, constants and services (process-wide objects) that a room's code can reach through
+// module variables. Every process has its own, so a save refers to them by name.
+//
+// The names depend on traversal order, and are valid only within one build. For another build, `identity.cjs` finds a
+// value from the `Route`s recorded here.
+//
+// Invariant: the index is built before the first room, and the same code gives the same names and digest as in release
+// 0.4.
 "use strict";
 
 const { EventEmitter } = require("node:events");
@@ -41,8 +45,8 @@ const GLOBALS = {
 };
 
 /**
- * One way in which the search has reached a value: as a root with a role, through a variable that some code uses, or as a part of
- * another value. A part without a key is an element of a list.
+ * One edge by which the traversal has reached a value: as a root (`role`), through a `variable` that the code `user`
+ * refers to, or as a child of `parent`. A child without a `key` is a list element.
  *
  * @typedef {{ role?: string, variable?: string, user?: Home, parent?: any, key?: string }} Route
  */
@@ -70,31 +74,59 @@ class Program {
   names = new Map();
   /** @type {Map<string, any>} */
   values = new Map();
-  /** @type {Map<Function, Home>} */
+  /**
+   * The source text and syntax tree of each indexed function or class.
+   *
+   * @type {Map<Function, Home>}
+   */
   homes = new Map();
   /** @type {Map<any, Route[]>} */
   routes = new Map();
-  /** What each object held before the first room. @type {Map<object, Array<[any, any]>>} */
+  /**
+   * A shallow copy of each object's entries from before the first room was created.
+   *
+   * @type {Map<object, Array<[any, any]>>}
+   */
   firstEntries = new Map();
-  /** The homes that are the game's own code. @type {Home[]} */
+  /**
+   * The entries of `homes` that are the game's own code, not a library's.
+   *
+   * @type {Home[]}
+   */
   gameHomes = [];
   /** Says which of the game's code cannot be parsed. @type {string | undefined} */
   unreadable;
-  /** The classes of the process' own objects. @type {Set<Function>} */
+  /**
+   * The classes that have an instance in module-level data.
+   *
+   * @type {Set<Function>}
+   */
   services = new Set();
-  /** Fields of classes and shared objects that hand out ids, by name. @type {Map<string, [any, string]>} */
+  /**
+   * The id counters in static fields and module-level objects, as `[object, key]` by name. A restore raises them to
+   * their saved values.
+   *
+   * @type {Map<string, [any, string]>}
+   */
   idFields = new Map();
   /** @type {Array<() => void>} */
   #queue = [];
   /** @type {Map<string, number>} */
   #repeats = new Map();
-  /** Variables of modules that are set at their first use. @type {Array<{ variable: string, user: Home }>} */
+  /**
+   * The module variables that were still unset when the index was built, and may be initialized lazily.
+   *
+   * @type {Array<{ variable: string, user: Home }>}
+   */
   #late = [];
   #libraryFunctions = 0;
   #closed;
 
   /**
-   * @param {Array<[name: string, value: unknown, role?: string]>} roots a role says what a root is in any release; "" is none
+   * Builds the index by a breadth-first traversal from `roots`.
+   *
+   * @param {Array<[name: string, value: unknown, role?: string]>} roots `role` identifies a root across releases; it
+   *   defaults to the name, and "" means none
    * @param {unknown[]} [closed] values that get a name, but are not searched
    * @param {(value: object) => boolean} [isRoomData] whether an object can never belong to the process
    * @param {(value: object) => boolean} [isRoom]
@@ -116,12 +148,12 @@ class Program {
       try {
         search();
       } catch {
-        // An object that throws when it is looked at keeps its name, but its parts get none.
+        // Inspecting the object has thrown. It stays in the index, without its remaining children.
       }
     }
     this.#queue = [];
     this.#readGame();
-    /** Differs between releases whose functions differ. */
+    /** A digest of the source text of all indexed functions, which identifies the game's release. */
     this.digest = digestOf([...this.homes.values()].map((home) => home.text).join());
     this.readsClock = [...this.homes.values()].some(({ text }) => text.includes("elapsedTime"));
   }
@@ -138,7 +170,8 @@ class Program {
       }
     }
     for (const home of this.homes.values()) home.isUnminified = unminified.has(home.script);
-    // A variable that some code assigns without testing it first holds the data of one room, and no service.
+    // Lazy initialization checks a variable before assigning it. A variable that is assigned unchecked is assumed to
+    // hold room data.
     const overwritten = new Set();
     for (const user of this.gameHomes) {
       const { syntax, scopes } = user;
@@ -163,13 +196,18 @@ class Program {
     listAt(this.routes, value).push(route);
   }
 
-  /** Lets a wrapper take the place of a function. @param {Function} wrapper @param {Function | undefined} original */
+  /**
+   * Adds the wrapper of an indexed function to the index, so that saves can refer to the wrapper too.
+   *
+   * @param {Function} wrapper
+   * @param {Function | undefined} original
+   */
   alias(wrapper, original) {
     if (this.#name(wrapper, `wrapped ${this.names.get(original)}`, ""))
       this.#route(wrapper, { parent: original, key: "wrapped" });
   }
 
-  /** Names the services that the process has made since the index was built. */
+  /** Adds the objects that lazily initialized module variables have received since the index was built. */
   addLateValues() {
     this.#late = this.#late.filter(({ variable, user }) => {
       const value = scopeWith(scopesOf(user.code).scopes, variable)?.object[variable];
@@ -181,7 +219,13 @@ class Program {
     });
   }
 
-  /** Returns the name, or nothing if the value has one already. @param {any} value @param {string} wish @param {string} user */
+  /**
+   * Gives a value a unique name based on `wish`, and returns it. Returns undefined if the value already has a name.
+   *
+   * @param {any} value
+   * @param {string} wish
+   * @param {string} user
+   */
   #name(value, wish, user) {
     if (this.names.has(value)) return undefined;
     let name = this.values.has(wish) ? `${wish} of ${user}` : wish;
@@ -202,7 +246,8 @@ class Program {
     if (isOpen && this.isRoomData(value)) return;
     if (isOpen && typeof value === "function" && textOf(value).startsWith("class") && typeof value.name === "string")
       wish = value.name || wish;
-    // Release 0.4 names a value with a short name so.
+    // Append a digest of the property names to a short, possibly minified name. Saves of release 0.4 use the same
+    // scheme.
     if (
       isOpen &&
       wish.length <= 2 &&
@@ -270,7 +315,7 @@ class Program {
     for (const variable of bareWordsIn(home.text)) {
       const value = scopeWith(home.scopes, variable)?.object[variable];
       if (types.isWeakMap(value) || types.isWeakSet(value)) home.tables.push(value);
-      // The loader of modules leads to everything.
+      // Do not follow the module loader, through which every loaded module is reachable.
       if (variable !== "require" && variable !== "module") this.#addUsed(value, variable, home, words, 0);
     }
   }

@@ -1,5 +1,10 @@
-// Makes the graph of objects that `writer.cjs` has written, in a room whose `onCreate` has just run.
-// Invariant: it throws if anything is missing or ambiguous in this process, and of the process' own objects it changes only counters of ids.
+// Restores an object graph that `writer.cjs` has serialized, into a room whose `onCreate` has just run.
+//
+// A row is one saved object. Its twin is the object that `onCreate` created at the same path in this process (see
+// `origin.cjs`).
+//
+// Invariants: anything missing or ambiguous in this process causes an error. Of the objects that belong to the process,
+// only id counters are changed.
 "use strict";
 
 const { Additions } = require("./additions.cjs");
@@ -15,15 +20,28 @@ const { identityOf, leftOutOf } = require("./writer.cjs");
 const LOCKS = { freeze: Object.freeze, seal: Object.seal, preventExtensions: Object.preventExtensions };
 
 class Reader {
-  /** The objects that the constructor of their class has not made as it would today, with the fields that this concerns. @type {Array<[object, string]>} */
+  /**
+   * The newly added fields that could not be initialized reliably, because they depend on constructor arguments or
+   * other fields. Each entry has the object and the field's name.
+   *
+   * @type {Array<[object, string]>}
+   */
   unknownFields = [];
   /** How many closures with new code `onCreate` has put into lists. */
   newInLists = 0;
   /** @type {any[]} */
   #made;
-  /** The rows that the present `read` has come to. @type {Set<number>} */
+  /**
+   * The indexes of the rows that the current `read` has visited.
+   *
+   * @type {Set<number>}
+   */
   #reached = new Set();
-  /** The rows that are reached, and not filled yet, and other work that must wait until their objects exist. @type {Array<number | (() => void)>} */
+  /**
+   * The work queue of `finish`: the indexes of rows whose objects still need filling, and the callbacks from `later`.
+   *
+   * @type {Array<number | (() => void)>}
+   */
   #pending = [];
   /** @type {Map<string, unknown>} */
   #found = new Map();
@@ -47,9 +65,9 @@ class Reader {
       throw new Error(
         "quorate 0.4 has saved it with other game code, and such a save cannot be checked. Upgrade quorate and the game in separate deploys",
       );
-    /** Whether each name in the save means the same here. */
+    /** Whether this exact build wrote the save, so that its names for classes and constants can be used directly. */
     this.isSameBuild = !this.isOtherRelease && (code?.build ?? classes.build) === classes.build;
-    /** The facts of the build that has written the save, if that is another one. */
+    /** The static analysis of the build that wrote the save. Undefined if that is this build. */
     this.before = code && !this.isSameBuild ? Facts.unpack(code.facts) : undefined;
     this.#graph = graph;
     this.#made = new Array(graph.rows.length);
@@ -60,7 +78,10 @@ class Reader {
     if (this.before) this.#pairTwins();
   }
 
-  /** Notes which object of `onCreate` each row stands for, and which variables its closures have in common with the saved ones. */
+  /**
+   * Matches the saved rows to the objects from this build's `onCreate`, and the saved variables to those that its
+   * closures capture.
+   */
   #pairTwins() {
     const { rows, layouts, classes } = this.#graph;
     /** @type {Parameters<Variables["link"]>[0]} */
@@ -114,10 +135,14 @@ class Reader {
     });
   }
 
-  /** Returns the roots. A second call puts the same objects back as they were saved. @returns {Map<string, any>} */
+  /**
+   * Restores the graph, and returns its roots by name. A second call resets the same objects to their saved contents.
+   *
+   * @returns {Map<string, any>}
+   */
   read() {
     this.#reached.clear();
-    // New objects must not get the ids of restored ones.
+    // Raise the id counters to their saved values, so that new objects do not reuse the ids of restored ones.
     for (const [name, count] of this.#graph.ids) {
       const key = name.slice(name.lastIndexOf(".") + 1);
       const [holder] = this.#candidates(name.slice(0, -key.length - 1));
@@ -157,7 +182,8 @@ class Reader {
     const { program, identities } = this.classes;
     const own = program.values.get(name);
     const { known } = this.#graph.code ?? {};
-    // A list of constants may come from a file without code, which can change while the build seems the same.
+    // Check a list element's content even within one build. It may come from a data file, which the build's digest does
+    // not cover.
     if (
       !known ||
       (this.isSameBuild && own && (!name.includes("[") || identities.contentOf(own) === known.get(name)?.[1]))
@@ -214,7 +240,13 @@ class Reader {
     return value;
   }
 
-  /** Returns a class that only the objects of `onCreate` lead to. @param {string} name @param {string} content */
+  /**
+   * Returns a class that is not reachable through module variables, but of which `onCreate` has created an instance.
+   * Throws if there is none.
+   *
+   * @param {string} name
+   * @param {string} content
+   */
   #localClass(name, content) {
     const Class = this.origin.classes.get(name);
     if (Class && (this.isSameBuild || name.length > 2 || this.classes.identities.contentOf(Class) === content))
@@ -222,7 +254,11 @@ class Reader {
     throw new Error(`the room holds a ${name}, which this release lacks. Add the class to 'classes'`);
   }
 
-  /** Returns what is saved of an object without making it. @param {any} reference */
+  /**
+   * Returns the serializer, saved data and twin of a referenced row, without restoring it.
+   *
+   * @param {any} reference
+   */
   peek(reference) {
     const row =
       Array.isArray(reference) && typeof reference[0] === "number" ? this.#graph.rows[reference[0]] : undefined;
@@ -246,7 +282,8 @@ class Reader {
     const isOwn = info?.kind === kind && info.Class === Class && Object.isExtensible(twin) && !isShared;
     const { fields } = this.classes.traitsOf(Class, kind);
     const dependent = added.filter((name) => fields.has(name) && !fields.get(name)?.text);
-    // Plain data may be from a cache of the process, so it is replaced unless a closure holds it.
+    // Reuse a twin that is a class instance. A built-in object may belong to a process-wide cache, so overwrite it only
+    // if a closure has captured it.
     if (!kind.isFinal && isOwn && (!info.isBuiltIn || origin.captured.has(twin))) {
       if (origin.positional.has(twin)) for (const name of dependent) this.unknownFields.push([twin, name]);
       return twin;
@@ -266,7 +303,13 @@ class Reader {
     return value;
   }
 
-  /** Runs a constructor for the sake of private or new fields. Returns nothing if it needs arguments. @param {any} Class @param {boolean} isNeeded */
+  /**
+   * Calls a constructor without arguments, to create private fields or initialize new ones. If that is not possible,
+   * throws if `isNeeded`, and otherwise returns undefined.
+   *
+   * @param {any} Class
+   * @param {boolean} isNeeded
+   */
   #construct(Class, isNeeded) {
     try {
       return Class.length === 0 || isNeeded ? new Class() : undefined;
@@ -297,7 +340,8 @@ class Reader {
       ? this.additions.newFields(info.isBuiltIn ? extras.isRecord && twin : value, names, saved, own)
       : [];
     const firsts = this.before && twin && typeof twin === "object" ? Object.getOwnPropertyDescriptors(twin) : {};
-    // The game may have deleted a field, or changed the order.
+    // The game may have deleted or reordered fields since `onCreate`. Remove them all then, and add them back in the
+    // saved order.
     if (own.some((key, at) => key !== names[at] || extras.special))
       for (const key of own) Reflect.deleteProperty(value, key);
     kind.fill?.(value, data, this);
@@ -312,7 +356,8 @@ class Reader {
         );
       }
       if (at === names.length || isLeftOut(names[at])) continue;
-      // The release has made a method of a field that held a function.
+      // If this release has turned a function-valued field into a method, skip the saved function, which would shadow
+      // it.
       const isMethod =
         this.isOtherRelease && saved.declared.includes(names[at]) && !info.written.has(names[at]) && names[at] in value;
       if (isMethod && this.peek(fields[at])?.kind === FUNCTION) continue;
@@ -331,7 +376,15 @@ class Reader {
     if (extras.lock) LOCKS[extras.lock](value);
   }
 
-  /** Sets a field without running an inherited setter, unless this release has given the field a type. @param {any} object @param {string} key @param {unknown} value @param {string[]} added */
+  /**
+   * Sets a field without running an inherited setter. Fields in `added` are assigned normally, because one that has
+   * become a schema field needs its setter.
+   *
+   * @param {any} object
+   * @param {string} key
+   * @param {unknown} value
+   * @param {string[]} added
+   */
   #set(object, key, value, added) {
     const own = key in object ? Object.getOwnPropertyDescriptor(object, key) : undefined;
     if (!(key in object) || (own?.writable && own.enumerable) || added.includes(key)) object[key] = value;

@@ -1,4 +1,5 @@
-// Recognizes the objects that each process has for itself, because they stand for something outside of it.
+// Recognizes services: objects such as connections, loggers and singletons, which belong to the process. They are not
+// saved, and a restored room uses those of its new process.
 "use strict";
 
 const { Agent } = require("node:http");
@@ -45,11 +46,15 @@ function isService(value, isData) {
   return false;
 }
 
-/** Returns whether an object is the instance that its class keeps for the whole process. @param {any} value */
+/**
+ * Returns whether an object is a singleton: the only instance that its class holds in a static field.
+ *
+ * @param {any} value
+ */
 function isSingleton(value) {
   const Class = value.constructor;
   if (typeof Class !== "function") return false;
-  // A class that keeps several of its instances, as `Team.RED` and `Team.BLUE`, has constants.
+  // Several static instances, such as `Team.RED` and `Team.BLUE`, are enum-like constants and not singletons.
   const kept = dataOf(Class).filter(([, field]) => field instanceof Class);
   return kept.length === 1 && kept[0][1] === value;
 }

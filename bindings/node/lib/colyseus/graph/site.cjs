@@ -1,4 +1,5 @@
-// What all closures with the same text have in common: the variables that they name, and where in the program they are written.
+// Static analysis of a closure's source text: which outer variables it uses, and where it is defined. All closures with
+// the same text share one `Site`. A `Home` is a function or class whose source contains the closure.
 "use strict";
 
 const { outer, targetOf } = require("./expressions.cjs");
@@ -10,16 +11,20 @@ const { listAt } = require("./values.cjs");
 /** @typedef {import("./home.cjs").Home} Home */
 /** @typedef {import("./syntax.cjs").Node} Node */
 /**
- * `id` is the name of the function that declares a variable. If a minifier may have chosen the variable's name, it is the
- * variable's exact place, which begins with `~`. `position` tells variables of the same name apart within one build.
+ * The declaration of a captured variable. `id` identifies it across releases: the name of the declaring function, or
+ * the result of `exactPlaceOf` if the variable's name may be minified. `position` distinguishes variables with the same
+ * name within one build.
  *
  * @typedef {{ isMutable: boolean, id: string, position: number }} Declaration
  */
 /**
+ * What the enclosing function or class reveals about a closure.
+ *
  * @typedef {object} Place
  * @property {string} form the digest of the closure's code
- * @property {string} [exact] its exact place, if its code names variables whose names mean nothing in another release
- * @property {string[]} holders the fields and variables that are given the closure or its timer, as in `this.turn = setTimeout(HERE)`
+ * @property {string} [exact] the result of `exactPlaceOf`, if the closure uses outer variables with minified names
+ * @property {string[]} holders the fields and variables that are given the closure or its timer, as in
+ *   `this.turn = setTimeout(HERE)`
  * @property {Map<string, Declaration>} variables those that it captures
  */
 
@@ -40,7 +45,13 @@ function closuresIn(home) {
   return /** @type {Map<string, Node[]>} */ (closuresByHome.get(home));
 }
 
-/** Returns a place that another release has only if the whole function around it is unchanged. @param {Home} home @param {Node} node */
+/**
+ * Returns an id for a node, made of `~`, the enclosing function's name and digest, and the node's position in it. It
+ * matches in another release only if that whole function is unchanged, so it is safe for minified code.
+ *
+ * @param {Home} home
+ * @param {Node} node
+ */
 function exactPlaceOf(home, node) {
   const around = enclosing(node, isFunction) ?? home.syntax.root;
   const name = placeOf(home, node);
@@ -71,7 +82,8 @@ function placeOfClosures(home, nodes) {
         : exactPlaceOf(home, declaration);
     const other = variables.get(binding.name);
     const isMutable = syntax.isMutable(binding) || Boolean(other?.isMutable);
-    // The same text in two functions captures one of two variables, and nothing shows which.
+    // Identical closures in two functions capture different variables with the same name. Position 0 marks that
+    // ambiguity.
     variables.set(
       binding.name,
       other && other.position !== declaration.index
@@ -88,14 +100,25 @@ function placeOfClosures(home, nodes) {
 }
 
 class Site {
-  /** The variables that it takes from the code around it. @type {string[]} */
+  /**
+   * The names of the closure's free variables.
+   *
+   * @type {string[]}
+   */
   names = [];
-  /** Those that it assigns. @type {Set<string>} */
+  /**
+   * The free variables that the closure assigns.
+   *
+   * @type {Set<string>}
+   */
   assigned = new Set();
   isArrow = false;
   /** Whether it takes `this` from the code around it. */
   usesThis = false;
-  /** Whether it can only be evaluated where it is written. */
+  /**
+   * Whether the code cannot be recompiled on its own: it is a class, or uses `super`, `import`, `new.target` or an
+   * outer `arguments`.
+   */
   needsOuter = false;
   /** Why it cannot be parsed. @type {string | undefined} */
   error;
@@ -128,7 +151,11 @@ class Site {
       syntax.nodes.some(({ type }) => ["Super", "ImportExpression", "MetaProperty"].includes(type));
   }
 
-  /** Returns what a home says about the closure, if that is written in it. @param {Home} home */
+  /**
+   * Returns the closure's `Place` within `home`, or undefined if it is not defined there.
+   *
+   * @param {Home} home
+   */
   placeIn(home) {
     const nodes = closuresIn(home).get(this.text);
     if (nodes && !this.#places.has(home)) this.#places.set(home, placeOfClosures(home, nodes));
@@ -137,7 +164,7 @@ class Site {
 }
 
 /**
- * Returns the text of the closure in a home that a save names, or nothing if this release has changed it.
+ * Returns the source text of a saved closure within `home`, or undefined if this release has changed or removed it.
  *
  * @param {Home} home
  * @param {{ digest: string, length: number, form?: string, exact?: string }} saved

@@ -7,7 +7,11 @@ const NAME = "[\\p{ID_Start}_$][\\p{ID_Continue}$]*";
 const BARE_WORDS = new RegExp(`(?<![\\p{ID_Continue}$#]|[^.]\\.)${NAME}`, "gu");
 const WORDS = new RegExp(NAME, "gu");
 
-/** The methods behind the wrappers that this package has put on prototypes. @type {WeakMap<Function, Function>} */
+/**
+ * Maps each wrapper that this package has installed on a prototype to the original method.
+ *
+ * @type {WeakMap<Function, Function>}
+ */
 const wrapped = new WeakMap();
 
 /** @param {Function} callback @returns {string} */
@@ -20,8 +24,9 @@ const digestOf = (text) => createHash("sha256").update(text).digest("hex").slice
 const isNative = (text) => /\{\s*\[native code\]\s*\}$/.test(text.slice(-40));
 
 /**
- * Returns the words that do not follow a dot. They include every variable of the text, and are much cheaper to find than those.
- * They only decide what the index visits. Saves of release 0.4 depend on exactly these words, through the index's digest.
+ * Returns the identifier-like words that do not follow a dot: a cheap superset of the variables in `text`. They decide
+ * which values `program.cjs` indexes, and so affect its digest. Changing the result would make saves of release 0.4
+ * look like they came from other game code.
  *
  * @param {string} text
  * @returns {Set<string>}

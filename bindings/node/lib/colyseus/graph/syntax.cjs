@@ -6,7 +6,10 @@ const { parse } = require("acorn");
 const { analyze } = require("eslint-scope");
 const { digestOf } = require("./source.cjs");
 
-/** The text of a function is an expression, a method, or a private method. Each pair makes one of these a program. */
+/**
+ * The prefixes and suffixes that turn a function's source into a parsable program: for an expression, a method, and a
+ * private method.
+ */
 const WRAPPERS = [
   ["(function () { (", "\n) })"],
   ["(function () { ({", "\n}) })"],

@@ -1,5 +1,6 @@
-// Decides from the game's code what a variable of a module is to a room: a constant, a log, a cache, scratch space, or a part of
-// the match. Only the last is lost in a move. Where the code does not show which it is, it counts as a part of the match.
+// Classifies a module variable by how the game's code uses it: as a log, a cache, scratch space, or game state
+// ("match"). Only the loss of game state matters when a room moves. A variable that fits no other pattern counts as
+// game state.
 "use strict";
 
 const {
@@ -41,12 +42,13 @@ const ALIASES_MAX = 3;
 /** @typedef {import("./home.cjs").Home} Home */
 /** @typedef {import("./syntax.cjs").Node} Node */
 /**
- * One mention of a variable or field, with the members and calls that follow it.
+ * One use of a variable or field, with the chain of property accesses and calls that follows it.
  *
  * @typedef {object} Use
  * @property {Home} home
  * @property {Node} node the whole chain
- * @property {boolean} isRead whether the room's code goes on with what it has read. An awaited answer is that of a service.
+ * @property {boolean} isRead whether the result is used. An awaited result is assumed to be external, and does not
+ *   count.
  * @property {boolean} isWrite
  * @property {boolean} isReplacement whether it assigns the variable or field itself
  * @property {boolean} isPassed whether other code gets it, and so may change it
@@ -58,7 +60,13 @@ const ALIASES_MAX = 3;
  * @property {string} [field] the field that gets the whole value
  */
 
-/** Returns the uses of the local variables that a chain's value, or its elements, are given to. @param {Home} home @param {Node} chain @param {Node[]} calls */
+/**
+ * Returns the reads of the local variables that are assigned the value of `chain`, or iterate over it.
+ *
+ * @param {Home} home
+ * @param {Node} chain
+ * @param {Node[]} calls
+ */
 function aliasesOf({ syntax }, chain, calls) {
   const { parent, role } = chain;
   const visitors = calls
@@ -153,7 +161,14 @@ function isLogged(node) {
   return /^(log|debug|info|warn|error|assert)$/.test(calleeOf(argument?.parent));
 }
 
-/** Returns whether the methods of a class change its instances, which then are no entries of a cache. @param {Home} home @param {Node} callee @param {Home[]} homes */
+/**
+ * Returns whether `callee` is a collection class, or a class whose methods mutate data. Its instances are not treated
+ * as cache entries.
+ *
+ * @param {Home} home
+ * @param {Node} callee
+ * @param {Home[]} homes
+ */
 function isStateful(home, callee, homes) {
   const { syntax } = homes.find(({ code }) => code === home.resolve(callee)?.value) ?? {};
   const changes = (/** @type {Node} */ node) => {
@@ -168,10 +183,12 @@ function isStateful(home, callee, homes) {
 }
 
 /**
- * Returns whether an expression loads or computes its value, so that another process would get the same for the same key.
- * A player's id, a first value and the present time are not of that kind.
+ * Returns whether an expression looks loaded or computed, so that another process could reproduce it after a cache
+ * miss. A player's id, a literal initial value and the current time do not qualify.
  *
- * @param {Home} home @param {Node} expression @param {Home[]} homes
+ * @param {Home} home
+ * @param {Node} expression
+ * @param {Home[]} homes
  * @returns {boolean}
  */
 function isLoaded(home, expression, homes, depth = 0) {
@@ -200,7 +217,7 @@ function fillsOnMiss(uses, homes) {
       mentions.some((one) => one !== value && one.role !== "left" && contains(value, one))
     )
       return false;
-    // A time next to a loaded value says how old that is.
+    // A timestamp that is set in the same block as a loaded value records that value's age, so it is part of the cache.
     const block =
       isReplacement && calleeOf(value) === "now" && enclosing(node, ({ type }) => type === "BlockStatement");
     const values = block
@@ -212,11 +229,12 @@ function fillsOnMiss(uses, homes) {
 }
 
 /**
- * Returns what something is to the game.
+ * Classifies a variable or field from all its uses. A "log" is never read back, a "cache" is filled when a lookup
+ * fails, and "scratch" is overwritten before each use. Anything else is game state, "match".
  *
  * @param {Use[]} uses
  * @param {Home[]} homes
- * @returns {"log" | "cache" | "scratch" | "match"} a log is never read back, a cache is filled when a lookup fails, and scratch space is overwritten before each use
+ * @returns {"log" | "cache" | "scratch" | "match"}
  */
 function purposeOf(uses, homes) {
   /** @type {Map<string, Use[]>} */
@@ -238,7 +256,8 @@ const isConditional = (node) =>
   enclosing(node, (one) => isFunction(one) || one.type === "IfStatement")?.type === "IfStatement";
 
 /**
- * Returns how the game's code uses each variable of a module and each static field, and each field by its name.
+ * Collects the uses of each module variable and static field (`variables`), and of each property name on any object
+ * (`fields`).
  *
  * @param {Home[]} homes
  */

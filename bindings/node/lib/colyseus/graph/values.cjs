@@ -1,4 +1,4 @@
-// Looks at living values without running code of the game.
+// Helpers that inspect runtime values without running game code, such as getters.
 "use strict";
 
 const { types } = require("node:util");
@@ -10,7 +10,12 @@ const hasIdentity = (value) =>
 /** Returns the fields of an object without calling a getter. @param {object} object @returns {Array<[string, any]>} */
 const dataOf = (object) => Object.keys(object).map((key) => [key, Object.getOwnPropertyDescriptor(object, key)?.value]);
 
-/** Returns whether a value is an object without a class. Under Jest, `Object` itself exists twice. @param {any} value */
+/**
+ * Returns whether a value is a plain object. It does not compare with `Object.prototype`, because Jest runs tests in a
+ * realm with its own.
+ *
+ * @param {any} value
+ */
 function isRecord(value) {
   if (typeof value !== "object" || value === null || types.isProxy(value)) return false;
   const prototype = Object.getPrototypeOf(value);
@@ -25,7 +30,11 @@ function entriesOf(object) {
   return Array.isArray(object) ? dataOf(object).map(([key, element]) => [Number(key), element]) : dataOf(object);
 }
 
-/** Returns the kind of a value in the words of a warning, or "" for null and undefined. @param {any} value */
+/**
+ * Returns a value's coarse type as warnings name it: "record" for a plain object, and "" for null and undefined.
+ *
+ * @param {any} value
+ */
 function kindOf(value) {
   if (value === null || value === undefined) return "";
   if (typeof value !== "object") return typeof value;

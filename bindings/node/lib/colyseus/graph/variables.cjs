@@ -1,6 +1,8 @@
-// Gives the variables of restored closures their saved values.
-// In another release, the closures of `onCreate` are new code. A variable of theirs is a saved one if it has the same name, and
-// either a closure has captured it in both releases, or the same function declares it and no other could be meant.
+// Restores the variables that closures have captured. Each is stored in a cell, which recreated closures can share.
+//
+// Across releases, the closures of `onCreate` may have changed, so their variables must be matched to saved ones. Two
+// variables match if they have the same name, and either corresponding closures capture them, or the same function
+// declares them and there is no other candidate.
 "use strict";
 
 const { listAt } = require("./values.cjs");
@@ -9,14 +11,27 @@ const { listAt } = require("./values.cjs");
 /** @typedef {import("./closures.cjs").Closure} Closure */
 /** @typedef {import("./closures.cjs").Variable} Variable */
 /** @typedef {import("./functions.cjs").Saved} Saved */
-/** @typedef {[name: string, value: any, number?: number, id?: string]} SavedVariable It has a number if it can change. `Declaration` explains the id. */
+/**
+ * A saved captured variable. `number` identifies a mutable one across closures. `Declaration` in `site.cjs` explains
+ * `id`.
+ *
+ * @typedef {[name: string, value: any, number?: number, id?: string]} SavedVariable
+ */
 
-/** Returns the same text for the same saved variable. Two constants with the same value can take each other's place. @param {SavedVariable} variable */
+/**
+ * Returns a map key for a saved variable. Constants with the same name and value are interchangeable, and share a key.
+ *
+ * @param {SavedVariable} variable
+ */
 const keyOfSaved = ([name, value, number]) =>
   number === undefined ? `${name} ${typeof value} ${String(value)}` : String(number);
 
 class Variables {
-  /** The variables of `onCreate` that no saved one belongs to. @type {Variable[]} */
+  /**
+   * The variables of this release's `onCreate` that match no saved variable.
+   *
+   * @type {Variable[]}
+   */
   added = [];
   /** The names that fit several variables. @type {Set<string>} */
   ambiguous = new Set();
@@ -24,7 +39,11 @@ class Variables {
   cellsByName = new Map();
   /** The saved variables of `onCreate`. @type {Map<string, SavedVariable>} */
   saved = new Map();
-  /** Those of them that a closure has got. @type {Set<string>} */
+  /**
+   * The keys in `saved` that have been matched to a variable in this process.
+   *
+   * @type {Set<string>}
+   */
   #taken = new Set();
   /** @type {Map<string, SavedVariable>} */
   #links = new Map();
@@ -38,7 +57,13 @@ class Variables {
     this.reader = reader;
   }
 
-  /** Returns the same text for the same variable. Scopes have no identity, so two with the same contents count as one. @param {Variable} variable @param {Closure} closure */
+  /**
+   * Returns a map key for a variable in this process. The inspector returns only copies of scopes, so two scopes with
+   * equal contents are assumed to be the same.
+   *
+   * @param {Variable} variable
+   * @param {Closure} closure
+   */
   #keyOf({ name, position, scope }, { home }) {
     const parts = [home, name, position, scope?.description, ...Object.entries(scope?.object ?? {}).flat()];
     for (const part of parts) if (!this.#numbers.has(part)) this.#numbers.set(part, this.#numbers.size);
@@ -52,7 +77,12 @@ class Variables {
       : name === variable.name;
   }
 
-  /** Pairs the variables of this release's `onCreate` with the saved ones. @param {Array<{ saved: Saved, own?: Closure }>} born each saved function of `onCreate`, with its twin */
+  /**
+   * Pairs the variables of this release's `onCreate` with the saved ones.
+   *
+   * @param {Array<{ saved: Saved, own?: Closure }>} born each saved function of `onCreate`, with the matching closure
+   *   in this process
+   */
   link(born) {
     const { origin, classes } = this.reader;
     for (const { saved } of born)
@@ -93,7 +123,13 @@ class Variables {
     this.#taken = new Set(owners.keys());
   }
 
-  /** Returns the saved variable that a variable of this process is. @param {Variable} variable @param {Closure | undefined} closure that has captured it @param {Saved} [saved] what that closure was */
+  /**
+   * Returns the saved variable that matches a variable in this process, if any.
+   *
+   * @param {Variable} variable
+   * @param {Closure | undefined} closure the closure that captures the variable
+   * @param {Saved} [saved] the saved version of that closure
+   */
   savedFor(variable, closure, saved) {
     const old = saved?.variables.find((one) => this.#isNamesake(one, variable));
     return (
@@ -102,7 +138,12 @@ class Variables {
     );
   }
 
-  /** Returns whether a new constant can keep its value. After a rename, `migrate` must be able to set it. @param {Variable} variable */
+  /**
+   * Returns whether a captured constant without a saved value can stay as it is. It cannot if it refers to a replaced
+   * object, or if it may be a renamed variable that `migrate` must be able to set.
+   *
+   * @param {Variable} variable
+   */
   isUntouched({ value }) {
     const mayBeRenamed =
       typeof value !== "function" && this.#taken.size < this.saved.size && this.reader.host.hasMigrate;
@@ -121,7 +162,10 @@ class Variables {
     return [cell, () => (old ? this.reader.get(old[1]) : this.reader.additions.substitute(variable.value))];
   }
 
-  /** Returns the names of the saved variables whose data nothing in this release has taken. Throws if names mean nothing. */
+  /**
+   * Returns the names of the saved variables whose data this release would lose. Throws if one has a minified name, by
+   * which `migrate` could not identify it.
+   */
   dropped() {
     const { reader } = this;
     const isLost = (/** @type {SavedVariable} */ [, value, number]) => {

@@ -1,6 +1,10 @@
-// Writes a graph of objects as a table of plain data, and names what cannot be written. `reader.cjs` makes the graph again.
-// A reference is `[row]`, or `[where, name]` for something that the next process has for itself. Other values stand as they are.
-// Invariant: the walk uses no recursion and calls no getter of the game.
+// Serializes an object graph into a table of plain data, with one row per object, and reports what cannot be
+// serialized. `reader.cjs` restores it.
+//
+// Primitives are stored as they are. A reference is `[row]`, or `[where, name]` for something that the restoring
+// process has itself, such as a class.
+//
+// Invariant: the traversal is not recursive, and calls none of the game's getters.
 "use strict";
 
 const { types } = require("node:util");
@@ -12,36 +16,44 @@ const { dataOf, hasIdentity } = require("./values.cjs");
 
 const OBJECTS_MAX = 500_000;
 const PATH_MAX = 12;
-/** How many parts of a row come before its fields. */
+/** The number of elements in a `Row` before the field values. */
 const HEAD = 4;
 const LEAVE_OUT =
   "If onCreate makes it anew, name its field in 'leaveOut'; else carry it with onCacheRoom and onRestoreRoom";
 
 /**
- * The owner of the graph.
+ * The interface through which the writer and reader access the room. `Contents` implements it.
  *
  * @typedef {object} Host
  * @property {any} self the room
  * @property {Map<string, any>} anchors objects of which each copy of the room has its own, by name
  * @property {Set<string>} leaveOut fields of the room, and others as `Class.field`
  * @property {(handle: any) => Function | undefined} [callbackOf] returns the callback of a timer
- * @property {(value: any) => string | undefined} [titleOf] returns the words with which a path through an object begins
+ * @property {(value: any) => string | undefined} [titleOf] returns a readable name for an object, with which paths in
+ *   messages start
  * @property {(value: any) => any} [currentOf] returns the object that has replaced one
  * @property {(value: any) => boolean} [isService]
  * @property {boolean} [hasMigrate]
- * @property {(callback: Function) => boolean} [isPaired] returns whether a function belongs to a task that a saved one was paired with
+ * @property {(callback: Function) => boolean} [isPaired] returns whether a function belongs to a task that a saved
+ *   one was paired with
  * @property {(Class: Function) => number | undefined} [numberOfClass]
  * @property {(number: number) => { Class: Function, added: string[] }} [classOfNumber]
  */
 /** @typedef {import("./fields.cjs").SavedFields & { kind: string, where?: any[], tables?: number }} SavedClass */
 /** @typedef {{ special?: any[][], hidden?: any[][], lock?: "freeze" | "seal" | "preventExtensions", isRecord?: boolean }} Extras */
-/** @typedef {[layout: number, label: number, data: any, extras: Extras | undefined, ...fields: any[]]} Row */
 /**
- * Release 0.4 writes no `code`, and ignores it.
+ * One saved object. `layout` indexes `Graph.layouts`, which has its class and field names. `label` is the hash of its
+ * path after `onCreate`, or 0 if it was created later. `data` is the result of `Kind.write`.
+ *
+ * @typedef {[layout: number, label: number, data: any, extras: Extras | undefined, ...fields: any[]]} Row
+ */
+/**
+ * A serialized object graph. Release 0.4 neither writes nor reads `code`.
  *
  * @typedef {object} Graph
  * @property {string} release the digest of the game's functions
- * @property {{ build: string, digest: string, facts: Uint8Array, known: Map<string, import("./identity.cjs").Known> }} [code] what another build needs to check the save
+ * @property {{ build: string, digest: string, facts: Uint8Array, known: Map<string, import("./identity.cjs").Known> }} [code]
+ *   what another build needs to check the save
  * @property {Array<[string, number]>} ids
  * @property {SavedClass[]} classes
  * @property {Array<[number, string[]]>} layouts
@@ -49,7 +61,11 @@ const LEAVE_OUT =
  * @property {Array<[string, any]>} roots
  */
 /** @typedef {import("./classes.cjs").Info} Info */
-/** @typedef {{ layout?: number, next: Map<string, Layouts> }} Layouts A tree with one step for each field. */
+/**
+ * A trie from a sequence of field names to its index in `Graph.layouts`.
+ *
+ * @typedef {{ layout?: number, next: Map<string, Layouts> }} Layouts
+ */
 
 const nothing = () => false;
 
@@ -61,7 +77,12 @@ function leftOutOf({ leaveOut, self }, object, { chain }) {
     ((object === self && leaveOut.has(key)) || chain.some(({ name }) => leaveOut.has(`${name}.${key}`)));
 }
 
-/** Distinguishes the objects of a cache, such as levels. @param {object} value */
+/**
+ * Returns an object's `id`, `name` and `key` fields as a string. The reader uses it to check that `onCreate` has picked
+ * the same shared object, such as a cached level.
+ *
+ * @param {object} value
+ */
 const identityOf = (value) =>
   String(dataOf(value).filter(([key, field]) => ["id", "name", "key"].includes(key) && !hasIdentity(field)));
 
@@ -72,7 +93,11 @@ class Writer {
   obstacle;
   /** @type {Map<any, any[]>} */
   #references = new Map();
-  /** For each row, the row in which it was found. @type {number[]} */
+  /**
+   * For each row, the row through which it was first reached, or -1 for a root.
+   *
+   * @type {number[]}
+   */
   #parents = [];
   /** @type {any[]} */
   #keys = [];
@@ -86,7 +111,12 @@ class Writer {
   /** @type {Map<unknown, number>} */
   #numbers = new Map();
   #isFirst = false;
-  /** The names and the parts of the row that is being written. Arrays that grow for each row would double the garbage. @type {string[]} */
+  /**
+   * A scratch array for the current row's field names, as `#parts` is for its values. Growing new arrays for each row
+   * would double the garbage.
+   *
+   * @type {string[]}
+   */
   #names = [];
   /** @type {any[]} */
   #parts = [0, 0, undefined, undefined];
@@ -111,7 +141,12 @@ class Writer {
     for (const [name, value] of host.anchors) if (hasIdentity(value)) this.#references.set(value, ["anchor", name]);
   }
 
-  /** Writes the graph of a room that was just created, and notes its objects in the origin. @param {Array<[string, any]>} roots */
+  /**
+   * Like `write`, for a room whose `onCreate` has just run. Also records each object's path in `origin`, by which it is
+   * matched on restore.
+   *
+   * @param {Array<[string, any]>} roots
+   */
   writeFirst(roots) {
     this.#isFirst = true;
     this.classes.program.addLateValues();
@@ -139,12 +174,12 @@ class Writer {
   keepRows() {
     const { values, origin } = this;
     const written = this.#graph.rows;
-    // At least half of the rows are used.
+    // Limit the table to twice the number of objects, so that it does not stay sparse after the room shrinks.
     const rows = Array.from({ length: 2 * written.length }, () => /** @type {any} */ (null));
     let [free, length] = [0, 0];
     const place = (/** @type {number} */ from, /** @type {number} */ to) => {
       rows[to] = written[from];
-      // All references to an object are this one array.
+      // All references to an object share one array, so this updates them all.
       /** @type {any[]} */ (this.#references.get(values[from]))[0] = to;
       length = Math.max(length, to + 1);
     };
@@ -159,12 +194,19 @@ class Writer {
       origin.rows.set(values[at], free);
       place(at, free);
     }
-    // V8 writes an array more briefly if it was built without holes.
+    // Build the array with `push`, because V8 serializes packed arrays more compactly than holey ones.
     this.#graph.rows = [];
     for (let at = 0; at < length; at++) this.#graph.rows.push(rows[at]);
   }
 
-  /** Returns what stands for a value that the current object holds under `key`. @param {any} value @param {unknown} key @returns {any} */
+  /**
+   * Returns the serialized form of a value that the current object holds under `key`: a primitive itself, or else a
+   * reference. An object that needs a row is queued when first seen.
+   *
+   * @param {any} value
+   * @param {unknown} key
+   * @returns {any}
+   */
   put(value, key, isCaptured = false) {
     if (!hasIdentity(value)) return value;
     if (isCaptured && this.#isFirst && typeof value === "object") this.origin.captured.add(value);
@@ -173,7 +215,13 @@ class Writer {
     return reference;
   }
 
-  /** Returns the name of a value of the process, and adds to the save what another build needs to find it. @param {any} value @returns {string} */
+  /**
+   * Returns the name of a module-level class, function or constant, and adds the description by which another build
+   * finds it to the save.
+   *
+   * @param {any} value
+   * @returns {string}
+   */
   nameOf(value) {
     const { program, identities } = this.classes;
     const name = String(program.names.get(value));
@@ -231,7 +279,12 @@ class Writer {
     return [this.values.push(value) - 1];
   }
 
-  /** Returns whether a room has made a logger from one of the process. In pino and winston, that is its prototype. @param {any} value */
+  /**
+   * Returns whether a value is a child of a process-wide logger. In pino and winston, the parent logger is the child's
+   * prototype.
+   *
+   * @param {any} value
+   */
   #isChildLogger(value) {
     const parent = types.isProxy(value) ? undefined : Object.getPrototypeOf(value);
     if (!parent?.child || this.origin.labels.has(value) || !isLogger(value)) return false;
@@ -332,7 +385,13 @@ class Writer {
       ]);
   }
 
-  /** Returns the number of a class with the fields of the current row. @param {Info} info @param {number} count */
+  /**
+   * Returns the index in `Graph.layouts` for the current row's class and its `count` field names, and adds the layout
+   * if it is new.
+   *
+   * @param {Info} info
+   * @param {number} count
+   */
   #layout(info, count) {
     const { classes, layouts } = this.#graph;
     let seen = this.#seen.get(info);
@@ -351,13 +410,17 @@ class Writer {
     return (step.layout ??= layouts.push([seen.number, this.#names.slice(0, count)]) - 1);
   }
 
-  /** Returns how the next process finds a class. @param {Info} info */
+  /**
+   * Returns the reference by which the restoring process finds a class, or undefined if it needs none.
+   *
+   * @param {Info} info
+   */
   #whereIs({ kind, Class, isBuiltIn }) {
     if (kind.isFinal || !Class || Class === kind.Base) return undefined;
     const { program } = this.classes;
     const number = this.host.numberOfClass?.(Class);
     if (number !== undefined) return ["host", number];
-    // Under Jest, the same built-in class exists twice.
+    // Look built-in classes up by name, because Jest runs tests in a realm with its own copies.
     if (isBuiltIn && program.values.has(`global ${Class.name}`))
       return ["program", this.nameOf(program.values.get(`global ${Class.name}`))];
     if (program.names.has(Class)) return ["program", this.nameOf(Class)];
@@ -404,7 +467,11 @@ class Writer {
     return this.#memos.get(key);
   }
 
-  /** Returns the same number for the same value. @param {unknown} value */
+  /**
+   * Returns an id for a value, unique within this save.
+   *
+   * @param {unknown} value
+   */
   numberOf(value) {
     if (!this.#numbers.has(value)) this.#numbers.set(value, this.#numbers.size);
     return this.#numbers.get(value);
