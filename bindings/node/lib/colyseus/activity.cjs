@@ -1,6 +1,10 @@
-// Everything that runs the code of one movable room. It can be paused, resumed, and stopped for good.
-// `tasks.cjs` has the single timers and handlers, and `inbox.cjs` the messages that wait during a pause.
-// Invariant: a paused room starts no code by itself, and a stopped one never does again.
+// Tracks everything that can run the code of one movable room, so that the room can be paused, resumed or stopped
+// permanently.
+//
+// A task (`tasks.cjs`) is a timer, game loop, message handler, listener or subscription. `inbox.cjs` buffers messages
+// during a pause. A service is an object that belongs to the process, such as a database client in a module variable.
+//
+// Invariant: no task of a paused room fires, except timers that running code awaits. A stopped room never resumes.
 "use strict";
 
 const { types } = require("node:util");
@@ -13,7 +17,7 @@ const { Inbox } = require("./inbox.cjs");
 const { TASKS, taskOf } = require("./tasks.cjs");
 
 const SWEEP_MIN = 64;
-/** Promises that never settle must not add up. */
+/** The maximum number of tracked async calls, so that promises that never settle cannot leak memory. */
 const WORK_MAX = 10_000;
 
 /** @typedef {import("./tasks.cjs").Task} Task */
@@ -31,18 +35,39 @@ class Activity {
   /** @type {Set<Work>} */
   #work = new Set();
   foreignTimers = new ForeignTimers();
-  /** The methods of the room and its clock that start tasks, as Colyseus has them. @type {Record<string, Function>} */
+  /**
+   * The unwrapped versions of the room and clock methods that `watch` replaces, by name.
+   *
+   * @type {Record<string, Function>}
+   */
   original = {};
-  /** Set when `onCreate` begins. @type {import("./graph/classes.cjs").Classes | undefined} */
+  /**
+   * The analysis of the game's code for this room type. Set when `onCreate` begins.
+   *
+   * @type {import("./graph/classes.cjs").Classes | undefined}
+   */
   classes;
-  /** Takes the room's exceptions in place of the process. @type {((error: unknown) => void) | undefined} */
+  /**
+   * If set, handles the room's uncaught exceptions, which then do not end the process.
+   *
+   * @type {((error: unknown) => void) | undefined}
+   */
   onError;
-  /** Returns a task that exists already in place of a new one. @type {((task: Task) => Task | undefined) | undefined} */
+  /**
+   * If set, lets `start` reuse an existing task. This avoids duplicate timers when a hook runs again after a restore.
+   *
+   * @type {((task: Task) => Task | undefined) | undefined}
+   */
   substitute;
-  /** Returns whether even patches must not run, because `onBeforePatch` could change the room. */
+  /** Returns whether state patches are suspended too, because `onBeforePatch` could change the room during a move. */
   isFrozen = () => false;
   tracksPromises = false;
-  /** The class names of other types of room, whose methods this one may call directly. @type {Set<string>} */
+  /**
+   * The class names of other room types. If this room calls such a room directly, the timers started there are not its
+   * own.
+   *
+   * @type {Set<string>}
+   */
   strangers = new Set();
   isPaused = false;
   isStopped = false;
@@ -57,7 +82,12 @@ class Activity {
     this.internals = internals;
   }
 
-  /** Takes over the methods of a new room that start tasks. @param {any} room */
+  /**
+   * Wraps the methods of a new room and its clock that start timers or register handlers, so that each call creates a
+   * task.
+   *
+   * @param {any} room
+   */
   watch(room) {
     this.room = room;
     const { clock } = room;
@@ -66,7 +96,7 @@ class Activity {
     const replace = (holder, name, start) => {
       const original = holder[name]?.bind(holder);
       if (!original) return;
-      // Some of these methods call each other.
+      // Some of these methods call each other. `isInside` keeps the nested call from creating a second task.
       this.original[name] = (/** @type {any[]} */ ...words) => {
         isInside = true;
         try {
@@ -113,7 +143,14 @@ class Activity {
     taskOf.set(delayed, task);
   }
 
-  /** Returns whether code that runs for this room starts something on its behalf. @param {import("./ambient.cjs").Caller} caller @param {Function} [callback] */
+  /**
+   * Returns whether a timer, listener or promise that was created in this room's async context belongs to the room.
+   * Libraries, services and other rooms inherit that context when the room calls them, so this checks where the
+   * callback is defined and who is on the stack. Otherwise their timers would be paused and cancelled with the room.
+   *
+   * @param {import("./ambient.cjs").Caller} caller
+   * @param {Function} [callback]
+   */
   owns({ isLibrary, frames }, callback) {
     if (this.isOver) return false;
     const { classes, room } = this;
@@ -131,7 +168,12 @@ class Activity {
     return !isLibrary;
   }
 
-  /** Returns whether a task can do anything to the room. Others, such as the timer of a module's cache, stay with the process. @param {Task} task */
+  /**
+   * Returns whether a task's callback may be able to reach the room. Other tasks, such as the expiry timer of a
+   * module-level cache, are not saved and keep running in this process.
+   *
+   * @param {Task} task
+   */
   concerns({ type, callback, args }) {
     const { classes, room } = this;
     if (
@@ -180,16 +222,20 @@ class Activity {
     return [...this.tasks];
   }
 
-  /** Returns the length of each timer that code awaits. @returns {number[]} */
+  /**
+   * Returns the duration in milliseconds of each timer that the room's code awaits.
+   *
+   * @returns {number[]}
+   */
   sleeps() {
     const durations = this.room.clock.delayed.filter(
       (/** @type {any} */ delayed) => delayed.active && !taskOf.has(delayed),
     );
-    // The clock stands still during a pause, so none of its timers is short.
+    // The room's clock stops during a pause, so a move cannot wait for its timers. Report them as infinite.
     return [...this.active().flatMap(({ sleepMs }) => sleepMs ?? []), ...durations.map(() => Infinity)];
   }
 
-  /** Drops all code that awaits a timer. It neither goes on nor gets an error. */
+  /** Cancels all awaited timers. Their promises never settle, so the awaiting code neither resumes nor throws. */
   abandonSleeps() {
     for (const task of this.tasks) if (task.sleepMs !== undefined) task.cancel();
     const { clock } = this.room;
@@ -198,7 +244,8 @@ class Activity {
   }
 
   /**
-   * Runs code of the game, and notes it as work under way if it returns a promise.
+   * Runs game code in this room's async context. If it returns a promise, tracks that as pending work. `seat` is the
+   * session id of the player whose disconnect the code handles.
    *
    * @param {string | Task} what
    * @param {() => any} code
@@ -221,7 +268,13 @@ class Activity {
     return result.finally(this.begin(what, seat));
   }
 
-  /** Notes work that is under way, and returns the function that ends it. @param {string | Task} what @param {string} [seat] @param {import("./ambient.cjs").Trace} [trace] */
+  /**
+   * Records a pending async call, and returns the function that marks it as finished.
+   *
+   * @param {string | Task} what
+   * @param {string} [seat]
+   * @param {import("./ambient.cjs").Trace} [trace]
+   */
   begin(what, seat, trace) {
     const work = { what, since: performance.now(), seat, trace };
     if (this.#work.size === WORK_MAX - 1) this.work();
@@ -241,13 +294,22 @@ class Activity {
     return [...this.#work];
   }
 
-  /** Returns whether the room has taken an exception, so that the process must not see it. @param {unknown} error */
+  /**
+   * Passes an exception to `onError`. Returns true if there is such a handler, in which case the caller must not
+   * rethrow.
+   *
+   * @param {unknown} error
+   */
   contain(error) {
     this.onError?.(error);
     return this.onError !== undefined;
   }
 
-  /** @param {() => any} code */
+  /**
+   * Runs `code`, and passes an exception to `onError` if that is set.
+   *
+   * @param {() => any} code
+   */
   guard(code) {
     if (!this.onError) return code();
     try {
@@ -258,7 +320,12 @@ class Activity {
     }
   }
 
-  /** The same where Colyseus gives exceptions to `onUncaughtException`. @param {() => any} code */
+  /**
+   * Like `guard`, but lets exceptions through if the room has `onUncaughtException`, so that Colyseus can pass them to
+   * it.
+   *
+   * @param {() => any} code
+   */
   guardUnlessHandled(code) {
     return this.room.onUncaughtException ? code() : this.guard(code);
   }
@@ -283,7 +350,7 @@ class Activity {
     this.inbox.release();
   }
 
-  /** Ends a copy of the room that is no longer, or has never been, the real one. */
+  /** Permanently stops this instance of the room, after it has moved away or was discarded. */
   stop() {
     this.isPaused = this.isStopped = true;
     this.onError = () => {};
@@ -297,12 +364,17 @@ class Activity {
     else task.resume();
   }
 
-  /** Notes that the match has ended. If the game has ended it, its timers of Node.js run on, as with Colyseus alone. @param {boolean} isForced */
+  /**
+   * Marks the room as disposed. `isForced` means that quorate ended it, and cancels its tasks. Otherwise its Node.js
+   * timers keep running, as in plain Colyseus.
+   *
+   * @param {boolean} isForced
+   */
   end(isForced) {
     this.isOver = true;
     if (isForced) for (const task of this.active()) if (task.sleepMs === undefined) this.#leave(task);
     this.resume();
-    // Colyseus ends the subscriptions that it has seen.
+    // Colyseus only cleans up the subscriptions that it knows of, which may not include restored ones.
     for (const task of this.active()) if (task.type === "subscription" && task.isRestored) task.cancel();
   }
 }

@@ -1,5 +1,7 @@
-// Knows which movable room the running code belongs to, and reports to it what that code starts outside Colyseus:
-// timers of Node.js, promises, subscriptions, listeners, and exceptions that nothing catches.
+// Uses `AsyncLocalStorage` to track which movable room the running code belongs to. Wraps Node.js timers, presence
+// subscriptions and event emitters, and observes promises and uncaught exceptions, to report them to that room's
+// `Activity`.
+//
 // Invariant: for code that belongs to no movable room, each wrapped function behaves as before.
 "use strict";
 
@@ -11,21 +13,28 @@ const promises = require("node:timers/promises");
 const { promiseHooks } = require("node:v8");
 const { shutdown } = require("../shutdown.cjs");
 
-/** In one file with the game, this package cannot tell the game's timers from its own. */
+/**
+ * Whether this package is bundled into one file with the game. Stack traces then cannot tell the game's timers from its
+ * own.
+ */
 const IS_BUNDLED = typeof __filename !== "string" || basename(__filename) !== "ambient.cjs";
 const OWN_FOLDER = IS_BUNDLED ? "" : dirname(__dirname) + sep;
 const HOOKS_FILE = "node:internal/promise_hooks";
 const FRAMES = 8;
-/** The timers that these packages start for a room are started again by the next process. */
+/**
+ * Matches the files of Colyseus and `ws`. Their timers do not block a move, because the next process starts its own.
+ */
 const FRAMEWORK_FILE = /node_modules[\\/](@colyseus[\\/](?!command)|ws[\\/])/;
-/** The topics of Colyseus' own calls. */
+/** Matches the presence topics that Colyseus uses internally, whose subscriptions are not saved with a room. */
 const OWN_TOPICS = /^(ipc:|concurrent:|p:)/;
 
 /**
+ * The async context of a room's code.
+ *
  * @typedef {object} Scope
  * @property {import("./activity.cjs").Activity} activity
- * @property {string} [seat] the player whose drop the code handles
- * @property {{ self: object, text: string }} [receiver] the `this` of the arrow functions in a text that is running
+ * @property {string} [seat] the session id of the player whose disconnect the code handles
+ * @property {{ self: object, text: string }} [receiver] the running function's `this` and source text
  */
 /** @typedef {{ isLibrary: boolean, frames: NodeJS.CallSite[] }} Caller */
 /** @typedef {{ stack?: unknown }} Trace */
@@ -36,7 +45,12 @@ const watched = new WeakSet();
 /** @type {(() => boolean) | undefined} */
 let prolongs;
 
-/** Runs code that belongs to no room. @template T @param {() => T} work */
+/**
+ * Runs `work` outside any room's async context, so that its timers and promises are not attributed to a room.
+ *
+ * @template T
+ * @param {() => T} work
+ */
 const outside = (work) => scopes.run(undefined, work);
 
 /** Runs `work` while V8 gives a stack as its frames, and not as text. @template T @param {() => T} work */
@@ -50,7 +64,12 @@ function withFrames(work) {
   }
 }
 
-/** Records the stack below a function that is running. That is cheap, as long as nothing reads it. @param {Function} callee @returns {Trace} */
+/**
+ * Captures the stack of the callers of `callee`. This is cheap as long as nothing reads the trace.
+ *
+ * @param {Function} callee
+ * @returns {Trace}
+ */
 function traceBelow(callee) {
   const { stackTraceLimit } = Error;
   const trace = {};
@@ -63,7 +82,7 @@ function traceBelow(callee) {
 /** @param {Trace} trace @returns {NodeJS.CallSite[]} */
 const framesIn = (trace) => withFrames(() => (Array.isArray(trace.stack) ? trace.stack : []));
 
-/** Older versions of V8 turn a stack into text when it is recorded. */
+/** Whether V8 formats a stack trace on first access. Older versions format it when it is captured. */
 const READS_LATE = framesIn(traceBelow(traceBelow)).length > 0;
 
 /** @param {Function} callee */
@@ -72,7 +91,12 @@ const traceOf = (callee) => (READS_LATE ? traceBelow(callee) : withFrames(() => 
 /** Returns the frames below a function that is running. @param {Function} callee */
 const framesBelow = (callee) => framesIn(traceOf(callee));
 
-/** Returns nothing for Node.js and for this package. @param {Trace} trace @returns {Caller | undefined} */
+/**
+ * Returns the caller at the top of a stack trace, or undefined if that is Node.js or this package.
+ *
+ * @param {Trace} trace
+ * @returns {Caller | undefined}
+ */
 function callerIn(trace) {
   const frames = framesIn(trace);
   while (frames.length > 0 && (frames[0].getFileName() ?? HOOKS_FILE) === HOOKS_FILE) frames.shift();
@@ -90,7 +114,10 @@ const callingFile = () =>
     .map((frame) => frame.getFileName() ?? "node:")
     .find((file) => !file.startsWith("node:") && !file.startsWith(OWN_FOLDER));
 
-/** Reports each `await` and `then` in a room's code, until what it waits for has come. */
+/**
+ * Installs promise hooks that track each `await` and `then` in a room's code until it settles. A suspended function
+ * cannot be saved, so a move must wait for it.
+ */
 function watchPromises() {
   if (!promiseHooks || watched.has(promiseHooks)) return;
   watched.add(promiseHooks);
@@ -104,11 +131,19 @@ function watchPromises() {
   try {
     promiseHooks.createHook({ init, settled: (promise) => ends.get(promise)?.() });
   } catch {
-    // Bun has no promise hooks. It has no inspector for closures either, so its rooms stay unless they have hooks of their own.
+    // Bun has no promise hooks. It cannot inspect closures either, so its rooms move only with `onCacheRoom` and
+    // `onRestoreRoom`.
   }
 }
 
-/** @param {any} holder @param {string} name @param {(activity: Scope["activity"], caller: Caller, words: any[], original: Function) => unknown} take returns nothing to decline */
+/**
+ * Wraps the timer function `holder[name]`, so that calls in a room's async context go to `take` first.
+ *
+ * @param {any} holder
+ * @param {string} name
+ * @param {(activity: Scope["activity"], caller: Caller, words: any[], original: Function) => unknown} take returns
+ *   undefined to fall back to the original
+ */
 function divert(holder, name, take) {
   const original = holder[name];
   const diverted = (/** @type {any[]} */ ...words) => {
@@ -120,7 +155,12 @@ function divert(holder, name, take) {
   holder[name] = Object.defineProperties(diverted, Object.getOwnPropertyDescriptors(original));
 }
 
-/** Has the timeout that Colyseus sets next, in this same turn, start again for as long as `mustWait` says so. @param {() => boolean} mustWait */
+/**
+ * Makes the IPC timeout that Colyseus is about to set restart for as long as `mustWait` returns true. Otherwise a call
+ * to a room could time out while the room moves. Applies only to a timeout that is set synchronously after this call.
+ *
+ * @param {() => boolean} mustWait
+ */
 function prolongNextTimeout(mustWait) {
   prolongs = mustWait;
   Promise.resolve().then(() => (prolongs = undefined));
@@ -133,7 +173,12 @@ function prolongedTimeout(expire, ms, mustWait) {
   return timeout;
 }
 
-/** Lets error trackers see an exception that a room has taken. Node.js tells them only of one that nothing catches. @param {unknown} error @param {string} origin */
+/**
+ * Emits `uncaughtExceptionMonitor` for an exception that was contained in a room, so that error trackers still see it.
+ *
+ * @param {unknown} error
+ * @param {string} origin
+ */
 function tellMonitors(error, origin) {
   outside(() => /** @type {any} */ (process).emit("uncaughtExceptionMonitor", error, origin));
   shutdown.noteContained();
@@ -160,7 +205,7 @@ function watchProcess() {
       : undefined,
   );
   syncBuiltinESMExports();
-  // A listener could not keep the one of Colyseus from ending the process.
+  // Wrap `process.emit`, because an ordinary listener could not stop Colyseus' listener from shutting down the process.
   const { emit } = process;
   /** @type {any} */ (process).emit = function (/** @type {any[]} */ ...words) {
     if (words[0] !== "uncaughtException" && words[0] !== "unhandledRejection") return Reflect.apply(emit, this, words);

@@ -1,6 +1,8 @@
-// Brings a room into this process, in steps: `create`, `restore`, `open`, `finish`. `departure.cjs` takes them for a hand-over,
-// and `vacancies.cjs` for a room without an owner.
-// Invariant: before `open`, nobody can reach the copy, and `abort` removes it without a hook.
+// The receiving side of a room move: builds a copy of the room in the steps `create`, `restore`, `open` and `finish`.
+// `departure.cjs` drives them in a planned move, and `vacancies.cjs` for a room that has lost its owner.
+//
+// Invariant: before `open`, no player or call can reach the copy, and `close` discards it without running the game's
+// hooks.
 "use strict";
 
 const { catchUp } = require("./built-in.cjs");
@@ -13,7 +15,7 @@ const RETURN_MS = 1_000;
 /** How long a restore waits for calls that `onCreate` has not awaited, and the longest timer that it lets them await. */
 const [LOADING_MS, NAP_MS] = [3_000, 200];
 const STEP_MAX_MS = 60_000;
-/** A refusal that says nothing about the room. */
+/** The error message for a temporary refusal. It does not mean that the room is unable to move. */
 const BUSY = "the next process cannot take it now";
 
 /** @typedef {import("./match.cjs").Match} Match */
@@ -50,14 +52,19 @@ class Arrival {
     const { activity, shape, hasHooks } = this.match;
     shape.match(about.shape);
     if (hasHooks || !about.family) return;
-    // Such a call would write to the room after the restore.
+    // Wait for async calls that `onCreate` started without awaiting. They could otherwise overwrite restored data.
     const isLoaded = () => !workOf(this.match) || activity.sleeps().some((ms) => ms > NAP_MS);
     if (!(await until(isLoaded, LOADING_MS)))
       throw new Error(`onCreate has started ${workOf(this.match)?.title}, which does not end. ${SPLIT}`);
     activity.abandonSleeps();
   }
 
-  /** Holds the creation of the room, behind its `onCreate`, until it may open. @param {Match} match */
+  /**
+   * Pauses the new room after the game's `onCreate`. The returned promise resolves in `open`, which keeps Colyseus from
+   * listing the room until then.
+   *
+   * @param {Match} match
+   */
   host(match) {
     this.match = match;
     match.room.roomId = this.roomId;
@@ -67,7 +74,12 @@ class Arrival {
     return this.#admitted.promise;
   }
 
-  /** @param {Buffer} bytes @param {boolean} [isPlanned] whether clients know nothing newer than the save */
+  /**
+   * Loads a save into the room.
+   *
+   * @param {Buffer} bytes
+   * @param {boolean} [isPlanned] whether the room was paused for this save, so that no client has seen newer state
+   */
   async restore(bytes, isPlanned) {
     const saved = unpack((this.#bytes = bytes));
     if (!saved) throw new Error("its save cannot be read");
@@ -90,13 +102,19 @@ class Arrival {
     }
   }
 
-  /** Lists the room, and lets players and calls in. @param {import("../../index.js").Claim} claim @param {number} [failures] for a room that had no owner */
+  /**
+   * Lists the room in the matchmaker, and admits players and calls.
+   *
+   * @param {import("../../index.js").Claim} claim
+   * @param {number} [failures] how many processes in a row have failed with the room; given only if it had no owner
+   */
   async open(claim, failures) {
     const { match, fleet } = this;
     if (match.stage !== "restoring") throw new Error("it has ended while it was restored");
     match.own(claim);
     match.saver.failures = failures ?? 0;
-    // Before any client hears an id, the next successor must know how far they go.
+    // Save the advanced counter of schema object ids before clients see new ids. After another crash, the next owner
+    // would otherwise reuse them.
     if (failures !== undefined) await match.saver.write();
     match.calls.expectRepeats();
     match.containErrors();
@@ -109,7 +127,12 @@ class Arrival {
     match.activity.guard(() => catchUp(fleet.internals.core, match.room, this.#saved.isPlanned));
   }
 
-  /** Lets the room play when its players are back. @param {import("./inbox.cjs").Tail} [tail] */
+  /**
+   * Resumes the room once its players have reconnected, or after `RETURN_MS`. `tail` has the messages that the previous
+   * owner received after its last save.
+   *
+   * @param {import("./inbox.cjs").Tail} [tail]
+   */
   finish(tail) {
     const { match } = this;
     if (tail) match.activity.inbox.prepend(tail);
@@ -125,7 +148,7 @@ class Arrival {
     if (this.isOpen) return this.finish();
     const { fleet, match, roomId } = this;
     this.#admitted.reject(Object.assign(new Error(`the room ${roomId} does not move here`), { stack: "" }));
-    // An `onCreate` that is still running fails when it ends.
+    // Without `match`, there is nothing to wait for: an `onCreate` that is still running fails once it returns.
     if (match) await this.#creation?.catch(() => {});
     if (match) await until(() => match.stage !== "playing", RETURN_MS);
     if (fleet.arrivals.get(roomId) === this) fleet.arrivals.delete(roomId);

@@ -1,6 +1,9 @@
-// Pairs the timers, handlers and listeners that `onCreate` has started here with those that it started for a saved room.
-// Within one release they come in the same order. In another one, a task is known by its code, by the field that holds it, or by
-// what it waits for. Invariant: a pair is made only if each of the two has no other candidate.
+// Matches the tasks (timers, handlers and listeners) that `onCreate` started in this process to those that it started
+// in the saved room. `onCreate` runs again on every restore, so without this its timers would restart or fire twice.
+//
+// Within one release of the game, tasks are matched by order. Across releases, they are matched by their code, the
+// field that holds them, or their event or delay. Invariant: two tasks are matched only if neither has another
+// candidate.
 "use strict";
 
 const { boundOf } = require("./graph/functions.cjs");
@@ -8,16 +11,19 @@ const { hash } = require("./graph/identity.cjs");
 const { digestOf, excerpt, textOf, wordsIn } = require("./graph/source.cjs");
 const { hasIdentity, listAt } = require("./graph/values.cjs");
 
-/** An interval of at most this length loses no more than a move's pause if it starts anew. */
+/**
+ * Intervals up to this period may simply restart if they cannot be matched. The error is comparable to the pause of a
+ * move.
+ */
 const SHORT_PERIOD_MS = 1_000;
 
 /** @typedef {import("./tasks.cjs").Task} Task */
 /**
- * What a save says about a task from `onCreate`, whether or not that is still active.
+ * The saved description of a task that `onCreate` started, whether or not it is still active.
  *
  * @typedef {object} Birth
  * @property {string} key its name in the save, which it keeps through all releases
- * @property {string} [order] its name by the order of this release, if that differs
+ * @property {string} [order] its key from `keysByOrder` in this release, if that differs from `key`
  * @property {string} group only tasks of the same group can be paired
  * @property {string} callback the digest of its closure, or the name of its method
  * @property {string[]} marks hashes of its code and its field. Each identifies it if no other task has the same.
@@ -52,7 +58,7 @@ function callOf({ callback, args }, { closures, program, identities }) {
   const { site, home, variables } = closures.describe(target);
   const place = home && site.placeIn(home);
   const constants = variables.filter(({ isMutable }) => !isMutable).map(({ value }) => value);
-  // With short names, the same code may call something else.
+  // `exact` is set if the code uses minified names. The same code may then call something else in another release.
   const name = place?.form ?? site.digest;
   const holders = (place?.holders ?? []).filter((holder) => !holder.endsWith("[]") && home?.isStable(holder));
   return { name, exact: place?.exact, values: [...constants, ...bound, ...args], holders };
@@ -79,7 +85,7 @@ function birthsOf(tasks, classes, room) {
     const marks = [
       ...(exact && isTimer(task) ? [] : [name]),
       detailed,
-      // Tasks that are equal in all of this can take each other's place.
+      // Tasks with the same code, delay and values are interchangeable, so number them in order.
       `${detailed} ${listAt(equals, group + detailed).push(task)}`,
       ...[...held, ...(holders.length === 1 ? holders : [])].map((holder) => `in ${holder}`),
       ...(isTimer(task) ? [] : ["the only one"]),
@@ -94,7 +100,14 @@ function birthsOf(tasks, classes, room) {
   });
 }
 
-/** Returns the pairs on which all marks agree that are unique on both sides. @param {Birth[]} old @param {Birth[]} own @param {(birth: Birth) => string[]} marksOf */
+/**
+ * Matches tasks by the hashes from `marksOf`, and returns a map from new to saved tasks. A hash counts only if exactly
+ * one task on each side has it, and conflicting matches are dropped.
+ *
+ * @param {Birth[]} old
+ * @param {Birth[]} own
+ * @param {(birth: Birth) => string[]} marksOf
+ */
 function pairBy(old, own, marksOf) {
   /** @type {Map<string, Birth[]>[]} */
   const [before, after] = [old, own].map((births) => {
@@ -112,8 +125,8 @@ function pairBy(old, own, marksOf) {
 }
 
 /**
- * Pairs the tasks of another release with this one's. Returns the pairs by this release's task, the keys of the saved tasks that
- * this release no longer has, and what cannot be decided.
+ * Matches the tasks saved by another release to this release's. Returns `pairs` (from new to saved task), `gone` (the
+ * keys of saved tasks that this release has removed) and `doubts` (a message for each ambiguous case).
  *
  * @param {{ births: Birth[], active: Set<string>, callbacks: string[] }} before
  * @param {{ births: Birth[], callbacks: string[], tasks: Task[] }} after
@@ -124,8 +137,9 @@ function pairBirths(before, after) {
     before.births.filter((one) => ![...pairs.values()].includes(one)),
     after.births.filter((one) => !pairs.has(one)),
   ];
-  // Two timers with the same delay are due at the same time, so the new one can take the time of the old one even if it does
-  // something else. But one that is over has done its work, which must be what the new one does.
+  // Match the remaining timers by delay. A pending timer can pass on its remaining time even if the code differs.
+  // Matching an expired timer cancels the new one, so that also requires the new code to use all the fields that the
+  // old code did.
   for (const [own, old] of pairBy(rest()[0], rest()[1], ({ ms }) => (ms === undefined ? [] : [String(ms)]))) {
     const isExtended = old.fields && old.fields.split(" ").every((field) => own.fields?.includes(field));
     if (before.active.has(old.key) || isExtended) pairs.set(own, old);
@@ -134,7 +148,7 @@ function pairBirths(before, after) {
   const isElsewhere = (/** @type {Birth} */ { callback, group }) =>
     after.callbacks.includes(callback) &&
     (group.startsWith("subscription") || !after.births.some((one) => one.callback === callback));
-  // A task whose code has only left `onCreate` is restored like one that the room has started later.
+  // If the callback still exists outside `onCreate`, the task is restored like one that the room started later.
   const gone = unpaired.filter((one) => !isElsewhere(one));
   const hasNewCallbacks = after.callbacks.some(
     (one) =>

@@ -4,7 +4,12 @@
 /** @typedef {import("./internals.cjs").Room} Room */
 /** @typedef {typeof import("@colyseus/core")} Core */
 
-/** A lobby reads the listing anew in `onCreate`. @param {Core} core @param {any} Game */
+/**
+ * Returns the fields of a built-in room class that are not saved. A lobby reloads `rooms` in `onCreate`.
+ *
+ * @param {Core} core
+ * @param {any} Game
+ */
 const leftOutOfBuiltIn = (core, Game) =>
   Game === core.LobbyRoom || Game.prototype instanceof core.LobbyRoom ? ["rooms"] : [];
 
@@ -12,12 +17,24 @@ const leftOutOfBuiltIn = (core, Game) =>
 const matchedClients = (core, room) =>
   room instanceof core.QueueRoom ? room.clients.filter((client) => client.userData?.group?.ready) : [];
 
-/** Returns whether a queue is taking a group to its match. @param {Core} core @param {Room} room */
+/**
+ * Returns whether a `QueueRoom` has a complete group of players that it is still sending to their game room.
+ *
+ * @param {Core} core
+ * @param {Room} room
+ */
 const isMatching = (core, room) => matchedClients(core, room).length > 0;
 
-/** Makes up for what a restored room has missed. @param {Core} core @param {Room} room @param {boolean} isPlanned */
+/**
+ * Updates a built-in room after a restore: a queue regroups its players after a crash, and a lobby resends its room
+ * list.
+ *
+ * @param {Core} core
+ * @param {Room} room
+ * @param {boolean} isPlanned
+ */
 function catchUp(core, room, isPlanned) {
-  // The match of such a group may never have been created.
+  // The crash may have come before the group's game room was created, so put its players back in the queue.
   if (!isPlanned) for (const client of matchedClients(core, room)) client.userData.group = undefined;
   if (!(room instanceof core.LobbyRoom)) return;
   for (const client of room.clients)

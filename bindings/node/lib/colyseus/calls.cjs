@@ -1,14 +1,16 @@
-// The calls that reach one room from outside, through `remoteRoomCall` or the matchmaker. During a hand-over they wait, and then go
-// to whichever copy of the room goes on. Invariant: a call that both copies have received runs once.
+// Intercepts calls to one room from `remoteRoomCall` and the matchmaker. While the room is frozen for a move, calls are
+// queued. They then go to the new owner, or run here if the move failed.
+//
+// Invariant: a call that both the old and the new owner receive runs only once.
 "use strict";
 
 const { framesBelow, outside } = require("./ambient.cjs");
 const { REMOTE_METHODS } = require("./internals.cjs");
 const { PAUSE_MAX_MS } = require("./listings.cjs");
 
-/** Calls beyond this number time out. */
+/** The maximum number of queued calls. Further ones are dropped, and time out at the caller. */
 const HELD_MAX = 10_000;
-/** How long a room that has arrived may get calls that its former owner passes on. */
+/** How long after a move the new owner checks for duplicate calls, which the previous owner may still forward. */
 const OVERLAP_MS = 10_000;
 const LOCAL_TIMEOUT_MS = 5_000;
 
@@ -27,7 +29,7 @@ class Calls {
     this.match = match;
   }
 
-  /** Guards the methods that the room has from Colyseus. */
+  /** Wraps the room's inherited Colyseus methods that can change it, so that they go through `defer`. */
   watch() {
     /** @type {Room} */
     const room = this.match.room;
@@ -41,10 +43,15 @@ class Calls {
   }
 
   /**
-   * Returns a promise if this is a `remoteRoomCall` from the same process that has to wait. Colyseus makes it a plain call.
-   * Any other caller expects its result now, so the call runs, and the hand-over starts again.
+   * Defers a method call on a frozen room. Returns a promise of its result, or undefined if the call must run now.
    *
-   * @param {Function} callee @param {string} name @param {any[]} words
+   * Within one process, `remoteRoomCall` calls the method directly, so it is recognized by the stack. It can wait, but
+   * other callers expect a synchronous result. Their call runs and sets `isDisturbed`, which aborts the move because
+   * the save may be outdated.
+   *
+   * @param {Function} callee
+   * @param {string} name
+   * @param {any[]} words
    * @returns {Promise<unknown> | undefined}
    */
   defer(callee, name, words) {
@@ -64,21 +71,30 @@ class Calls {
     this.#announcePause();
   }
 
-  /** The announcement goes to every process, so it is made only if a call may be waiting. */
+  /**
+   * Tells callers to extend their timeouts. This is a broadcast to all processes, so it is sent only if the room was
+   * both paused and called recently.
+   */
   #announcePause() {
     if (performance.now() - Math.min(this.#calledAt, this.#pausedAt) > PAUSE_MAX_MS) return;
     this.#pausedAt = -Infinity;
     this.match.fleet.listings.announcePause(this.match.room.roomId);
   }
 
-  /** Prepares a room that has arrived, and is still paused. */
+  /** Starts dropping duplicate calls for `OVERLAP_MS`. Called on a restored room that is still paused. */
   expectRepeats() {
     this.notePause();
     this.#seen = new Set();
     outside(() => setTimeout(() => (this.#seen = undefined), OVERLAP_MS).unref());
   }
 
-  /** Takes a call from another process. @param {any} message @param {(message: unknown) => void} handle */
+  /**
+   * Handles a call from another process: queues it while the room is frozen, forwards it if the room has moved, and
+   * otherwise runs it.
+   *
+   * @param {any} message
+   * @param {(message: unknown) => void} handle
+   */
   receive(message, handle) {
     const { match } = this;
     this.#calledAt = performance.now();

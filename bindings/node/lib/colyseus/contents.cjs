@@ -1,5 +1,7 @@
-// All that one room holds, as the roots of a graph: its state, its fields, its clients, its tasks, and its entries in maps of modules.
-// The folder `graph` writes and reads such a graph, and `room-kinds.cjs` teaches it the objects of Colyseus.
+// Saves and restores one room as an object graph. The roots are its state, its fields, its clients, its tasks (timers,
+// handlers and listeners), and its entries in module-level maps.
+//
+// The `graph` folder has the serializer, and `room-kinds.cjs` adds support for Colyseus' objects.
 "use strict";
 
 const { birthsOf, pairBirths } = require("./births.cjs");
@@ -15,7 +17,12 @@ const { Task, cancelTask, taskOf } = require("./tasks.cjs");
 
 /** @typedef {import("./graph/writer.cjs").Graph} Graph */
 /** @typedef {import("./births.cjs").Birth} Birth */
-/** @typedef {{ graph: Graph, born: string[], births?: Birth[] }} SavedContents Both lists have the tasks that `onCreate` started. Release 0.4 knows only `born`, their keys. */
+/**
+ * A saved graph. `births` describes the tasks that `onCreate` started, and `born` has their keys. Release 0.4 knows
+ * only `born`.
+ *
+ * @typedef {{ graph: Graph, born: string[], births?: Birth[] }} SavedContents
+ */
 
 const ENTRY = /^entry (\S+) of (.*)$/s;
 
@@ -24,18 +31,29 @@ const register = (registry, key, value) =>
   registry instanceof Map ? registry.set(key, value) : Reflect.set(registry, key, value);
 
 class Contents {
-  /** How many indexes of sets clients may know beyond the save. */
+  /**
+   * How many element indexes a restored schema set skips, because clients may have seen indexes assigned after the
+   * save.
+   */
   gap = 0;
-  /** @type {Map<string, any>} */
+  /**
+   * The objects that are saved by name only, because each instance of the room has its own, such as its clock.
+   *
+   * @type {Map<string, any>}
+   */
   anchors = new Map();
   /** The keys of the saved tasks that this release's `onCreate` no longer starts. @type {Set<string>} */
   gone = new Set();
-  /** Whether the room is restored from a save of other code. */
+  /** Whether the save was written by a different release of the game. */
   isOtherRelease = false;
   #origin = new Origin();
   /** @type {Birth[]} */
   #births = [];
-  /** The tasks that may or may not be saved ones, in the words of a warning. @type {string[]} */
+  /**
+   * A warning message for each task that could not be matched unambiguously across releases.
+   *
+   * @type {string[]}
+   */
   #doubts = [];
   /** The callbacks of the tasks that were paired with saved ones. @type {Set<unknown>} */
   #paired = new Set();
@@ -45,7 +63,7 @@ class Contents {
   #counterparts = [];
   /** @type {Array<{ work: () => void, isLast: boolean }>} */
   #whenAttached = [];
-  /** The outline right after `onCreate`. */
+  /** The `outlineOf` digest right after `onCreate`, which `isOnlyState` compares against. */
   #firstOutline = "";
   #rewound = 0;
 
@@ -83,7 +101,12 @@ class Contents {
     );
   }
 
-  /** A game may hold the client of an earlier connection. @param {any} value */
+  /**
+   * Returns a player's current client if `value` is its client from before a reconnection, which the game may still
+   * hold.
+   *
+   * @param {any} value
+   */
   currentOf(value) {
     return this.seats.currentOf(value);
   }
@@ -99,15 +122,29 @@ class Contents {
     return { Class: this.match.shape.classes[number][0], added };
   }
 
-  /** Runs `work` when the room has its restored state; with `isLast`, only for the final one. @param {() => void} work */
+  /**
+   * Defers `work` until the restored state is assigned to the room. `restore` may read the save twice; with `isLast`,
+   * `work` runs only in the final pass.
+   *
+   * @param {() => void} work
+   */
   whenAttached(work, isLast = false) {
     this.#whenAttached.push({ work, isLast });
   }
 
-  /** Returns the task that takes the place of a saved one. @param {string} type @param {string | undefined} key @param {any[]} settings @param {boolean} needsTwin */
+  /**
+   * Returns the task to restore a saved task into: the matching one from `onCreate`, or else a new one. `needsTwin`
+   * marks a handler with a validator, which is not saved and so must come from `onCreate`.
+   *
+   * @param {string} type
+   * @param {string | undefined} key
+   * @param {any[]} settings
+   * @param {boolean} needsTwin
+   */
   taskFor(type, key, settings, needsTwin) {
     const twin = this.#born.get(key ?? "");
-    // A period may be random, but one that a release has changed is meant to apply.
+    // Within one release, a different period may be random, so the saved one wins. Across releases, the change is taken
+    // as intended.
     const isSame =
       !["timer", "loop"].includes(type) || this.isOtherRelease || String(twin?.settings) === String(settings);
     if (twin?.isActive && isSame && (type !== "listener" || twin.settings[1] === settings[1])) return twin;
@@ -157,7 +194,11 @@ class Contents {
     ]);
   }
 
-  /** Notes what `onCreate` has made. @param {SavedContents} [saved] the save that will be restored */
+  /**
+   * Records the objects and tasks that `onCreate` has created, so that saved ones can be matched to them.
+   *
+   * @param {SavedContents} [saved] the save that will be restored
+   */
   noteOrigin(saved) {
     const { classes } = this;
     const tasks = this.#tasks();
@@ -166,7 +207,8 @@ class Contents {
     const pairs = saved ? this.#pair(tasks, saved) : new Map();
     this.#births.forEach((birth, at) => {
       const { key } = birth;
-      // The labels of a task's objects follow from its key, so it takes that of the saved task, and never that of another.
+      // Objects are matched by their path, which starts with the task's key. So a matched task takes the saved key, and
+      // an unmatched one must not collide with any saved key.
       birth.key =
         pairs.get(birth)?.key ??
         (saved?.births && saved.born.includes(key) ? `${key} of ${classes.program.digest}` : key);
@@ -181,7 +223,13 @@ class Contents {
     if (!saved) this.#origin.twins.clear();
   }
 
-  /** Returns the saved task that each task of `onCreate` is. @param {Task[]} tasks @param {SavedContents} saved @returns {Map<Birth, Birth | undefined>} */
+  /**
+   * Returns a map from this process' `onCreate` tasks to the matching saved ones.
+   *
+   * @param {Task[]} tasks
+   * @param {SavedContents} saved
+   * @returns {Map<Birth, Birth | undefined>}
+   */
   #pair(tasks, { graph, births = [] }) {
     if (!this.isOtherRelease || !graph.code) {
       const byOrder = new Map(births.map((birth) => [birth.order ?? birth.key, birth]));
@@ -206,7 +254,7 @@ class Contents {
     return { graph: isFirst ? writer.writeFirst(roots) : writer.write(roots), writer };
   }
 
-  /** Returns the contents, and the first thing that they lack. */
+  /** Serializes the room. If the result is incomplete, `obstacle` describes the first thing that a move would lose. */
   save() {
     const { graph, writer } = this.#write();
     writer.keepRows();
@@ -214,7 +262,12 @@ class Contents {
     return { contents, writer, obstacle: writer.obstacle ?? this.#obstacleBeside(writer.values) };
   }
 
-  /** Returns what a move would lose, though the save does not hold it. @param {any[]} objects all that the save holds */
+  /**
+   * Returns a message if a move would lose something outside the graph: a rewind attachment, a library's or service's
+   * timer, or module-level data.
+   *
+   * @param {any[]} objects all objects in the save
+   */
   #obstacleBeside(objects) {
     const { activity, internals } = this.match;
     if (internals.rewoundCount(this.self) > this.#rewound)
@@ -222,7 +275,8 @@ class Contents {
     const ofServices = activity
       .active()
       .filter((task) => task.type === "timer" && task.sleepMs === undefined && !activity.concerns(task));
-    // A service may keep a plain object of the room for its own ends, such as a row that it will write.
+    // The values through which a timer could act on the room. Most plain objects are left out, because a service may
+    // keep one for its own purposes, such as a row to write.
     const partsOf = () =>
       new Set([
         this.self.roomId,
@@ -237,7 +291,10 @@ class Contents {
     );
   }
 
-  /** Returns whether all outside the typed state is still as `onCreate` made it. */
+  /**
+   * Returns whether everything but the schema state is unchanged since `onCreate`, so that saving only the state loses
+   * nothing.
+   */
   isOnlyState() {
     return this.#firstOutline !== "" && outlineOf(this.#write()) === this.#firstOutline;
   }
@@ -306,7 +363,7 @@ class Contents {
 
   /** Returns the paths at which a restored copy differs. @param {Contents} copy */
   differences(copy) {
-    // A room with hooks starts its own timers again.
+    // A room with `onCacheRoom` or `onRestoreRoom` restarts its timers itself, so they are not compared.
     const [before, after] = [this, copy].map((host) => ({
       roots: host.#roots(this.match.hasHooks ? [] : undefined),
       host,

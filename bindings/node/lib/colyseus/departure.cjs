@@ -18,7 +18,10 @@ const { signal, until } = require("./wait.cjs");
 /** How long a hand-over waits for joins, leaves and async calls to end. */
 const SETTLE_MS = 3_000;
 const HURRIED_MS = 500;
-/** How long it waits for the last messages of a player. The successor waits twice as long for them. */
+/**
+ * How long to wait for players' sockets to close, to collect their last messages. The new owner waits twice as long for
+ * those messages.
+ */
 const CLOSE_MS = 1_500;
 const CLOSED = 3;
 
@@ -28,7 +31,10 @@ class Departure {
   #thaw = signal();
   #hasPaused = false;
 
-  /** @param {Match} match @param {boolean} [isHurried] whether to wait for no new player, and only briefly for running work */
+  /**
+   * @param {Match} match
+   * @param {boolean} [isHurried] whether to skip the wait for recently joined players, and shorten that for async calls
+   */
   constructor(match, isHurried = false) {
     this.isHurried = isHurried;
     this.match = match;
@@ -39,7 +45,7 @@ class Departure {
   async #attempt(move) {
     const { match, fleet } = this;
     if (match.isAboutToMove) throw new Error(BUSY);
-    // This throws for a room that cannot move, before it troubles new players or another process.
+    // A trial save throws if the room cannot move, before joins are delayed or another process does any work.
     if (!match.hasHooks || match.saver.error) capture(match);
     match.isAboutToMove = true;
     try {
@@ -51,7 +57,7 @@ class Departure {
     }
   }
 
-  /** Lets the calls and connections go on that have waited for the outcome. */
+  /** Releases the calls and connections that were waiting for the move to succeed or fail. */
   #unfreeze() {
     [this.match.isAboutToMove, this.match.frozen] = [false, undefined];
     this.#thaw.resolve();
@@ -62,7 +68,10 @@ class Departure {
     return internals.isJoining(room) || seats.isChanging || [...leaving.keys()].some((client) => !seats.isKept(client));
   }
 
-  /** Waits until each player would follow, and until nothing is half done. */
+  /**
+   * Waits for pending joins, leaves and long async calls, and until the newest player has been connected for
+   * `YOUNG_MS`. A client that is disconnected earlier does not reconnect. Throws if the room cannot move now.
+   */
   async #settle() {
     const { match, fleet } = this;
     const isOver = () => fleet.hasCrashed || !match.isOpen || match.isEnding;
@@ -103,7 +112,9 @@ class Departure {
       throw new Error("code outside the room calls it while it is paused. Call it with matchMaker.remoteRoomCall");
   }
 
-  /** Sends the players off, and returns what they have sent until they heard of it. */
+  /**
+   * Closes the players' sockets with a code that makes them reconnect. Returns the messages buffered since the pause.
+   */
   async #disconnect() {
     const { room, seats, activity } = this.match;
     const sockets = [...room.clients]
@@ -119,7 +130,11 @@ class Departure {
     return { name: room.roomName, options, family, shape: shape.description };
   }
 
-  /** Moves the room to another process. Throws if it stays. @param {import("./dialogue.cjs").RemoteArrival} heir */
+  /**
+   * Moves the room to the process behind `heir`. Throws if the room stays here.
+   *
+   * @param {import("./dialogue.cjs").RemoteArrival} heir
+   */
   to(heir) {
     const { match } = this;
     const move = async () => {
@@ -145,7 +160,12 @@ class Departure {
     return this.#attempt(move).finally(() => heir.close());
   }
 
-  /** Returns whether the room is this process' again, or still. @param {Buffer} bytes the save with which it was released */
+  /**
+   * Tries to take the room's claim back after a failed transfer, and returns whether this process owns it. A changed
+   * save means that another process has had the room, so this copy is outdated.
+   *
+   * @param {Buffer} bytes the save with which it was released
+   */
   async #reclaim(bytes) {
     const { match, fleet } = this;
     if (await match.isOwner().catch(() => false)) return true;
@@ -164,7 +184,8 @@ class Departure {
     const { match, fleet } = this;
     const { roomId } = match.room;
     const heir = new Arrival(fleet);
-    // Both copies use the same maps of modules.
+    // Both copies share the module-level maps, and the restore overwrites this room's entries. Put them back if the
+    // move fails.
     let register = () => {};
     await this.#attempt(async () => {
       const bytes = pack(match.family, await this.#freeze());
@@ -188,7 +209,12 @@ class Departure {
     return heir.match;
   }
 
-  /** Leaves the room in the cluster, for a process that starts later or runs release 0.3. @param {boolean} isForOlder */
+  /**
+   * Saves the room and releases its claim without choosing a successor. A process that starts later restores it, or
+   * with `isForOlder` one that runs release 0.3.
+   *
+   * @param {boolean} isForOlder
+   */
   release(isForOlder) {
     const { match, fleet } = this;
     const checkOlder = () => {
@@ -201,7 +227,8 @@ class Departure {
     };
     return this.#attempt(async () => {
       checkOlder();
-      // A save that works shows that the last one will. Until then the room can still stay.
+      // Check that the cluster accepts a save while the room can still stay. The final save is written only after the
+      // room has stopped.
       if (!(await match.saver.save())) throw match.saver.error ?? new Error(BUSY);
       const saved = await this.#freeze(isForOlder || undefined);
       checkOlder();

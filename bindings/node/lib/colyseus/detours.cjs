@@ -1,5 +1,6 @@
-// The players that reach this process' rooms through another process. When that one ends, they reconnect through a third,
-// and keep their place in the room meanwhile, whether or not the game allows reconnections.
+// Tracks the players whose connections another process forwards to rooms in this one. When the forwarding process
+// stops, they are made to reconnect by another route. They stay in their room meanwhile, even if the game does not
+// allow reconnections.
 "use strict";
 
 const { StandIns } = require("./stand-ins.cjs");
@@ -15,11 +16,16 @@ const WAIT_MAX_MS = 15_000;
 /** @typedef {import("node:stream").Duplex & { peer?: string }} Stream */
 
 class Detours {
-  /** Each with the time from which its client would reconnect. @type {Map<Stream, { roomId: string, sessionId: string, from: number }>} */
+  /**
+   * The player on each forwarded stream. `from` is the time after which its client reconnects automatically if
+   * disconnected.
+   *
+   * @type {Map<Stream, { roomId: string, sessionId: string, from: number }>}
+   */
   #streams = new Map();
   /** The players of each room that have called `client.reconnect()`, and have not connected yet. @type {WeakMap<Room, Set<string>>} */
   #reloads = new WeakMap();
-  /** The functions that `#watchReloads` has given to rooms. */
+  /** The wrappers that `#watchReloads` has installed, so that none is wrapped again. */
   #watchers = new WeakSet();
 
   /** @param {import("./fleet.cjs").Fleet} fleet */
@@ -48,7 +54,13 @@ class Detours {
     );
   }
 
-  /** Notes that the matchmaker has checked a player's token. A client's own retries do not ask it. @param {Room} room @param {string} sessionId */
+  /**
+   * Records that a player has called `client.reconnect()`, as after a page reload. Only that call has the matchmaker
+   * check the token; automatic retries do not.
+   *
+   * @param {Room} room
+   * @param {string} sessionId
+   */
   noteReload(room, sessionId) {
     this.#reloads.set(room, (this.#reloads.get(room) ?? new Set()).add(sessionId));
   }
@@ -60,7 +72,11 @@ class Detours {
     return this.#reloads.get(room)?.delete(sessionId) ?? false;
   }
 
-  /** Has a room that is not movable report its reloads. `hooks.cjs` does that for the others. @param {Room} room */
+  /**
+   * Wraps `checkReconnectionToken` of a non-movable room to call `noteReload`. `hooks.cjs` does this for movable rooms.
+   *
+   * @param {Room} room
+   */
   #watchReloads(room) {
     const { checkReconnectionToken } = room;
     if (this.fleet.matches.has(room.roomId) || this.#watchers.has(checkReconnectionToken)) return;
@@ -77,7 +93,8 @@ class Detours {
     if (stream.destroyed) return;
     this.#streams.set(stream, player);
     stream.once("close", () => this.#streams.delete(stream));
-    // A stream that is reset has lost its forwarder, not its player. A room that holds seats deals with that by itself.
+    // A reset means that the forwarding process is gone, not the player, so keep the player in the room. A room with
+    // `holdSeats` already keeps the seat.
     stream.prependOnceListener(
       "error",
       (/** @type {any} */ { code }) =>
@@ -96,7 +113,8 @@ class Detours {
     const client = internals.clientOn(room, player.sessionId, stream);
     if (!client) return false;
     StandIns.of(internals, room).reroute(client, isReachable);
-    // The stand-ins answer for their own tokens, without the method that they have replaced.
+    // `StandIns` has wrapped `checkReconnectionToken`, and bypasses the inner method for its own tokens. Wrap it again
+    // to see those too.
     this.#watchReloads(room);
     return true;
   }

@@ -1,11 +1,16 @@
-// How `quorate/colyseus` steps aside in Colyseus' `devMode`, which its plugin for Vite switches on too.
-// Colyseus then keeps rooms over an edit in its own way, and under Vite it ignores the presence and the driver.
-// Invariant: in that mode a movable room is a plain room, and no call of the game fails because of that.
+// Disables `quorate/colyseus` in Colyseus' `devMode`, which the Vite plugin also turns on. In that mode Colyseus
+// preserves rooms across code changes itself, and under Vite it ignores the presence and the driver.
+//
+// Invariant: in `devMode` a movable room is a plain room, and no call by the game fails because of that.
 "use strict";
 
 const { warnOnce } = require("./warn.cjs");
 
-/** Returns whether Colyseus is in `devMode`, and says once what follows from that. @param {any} core the module `@colyseus/core` */
+/**
+ * Returns whether Colyseus is in `devMode`. If so, warns once that rooms do not move.
+ *
+ * @param {any} core the module `@colyseus/core`
+ */
 function stepsAside(core) {
   if (core.isDevMode)
     warnOnce("attach() and movable() do nothing under Vite or in devMode, where Colyseus restores rooms by itself");

@@ -1,6 +1,10 @@
-// Lets the owner of a room take the steps of an `Arrival` in another process, over one byte stream.
-// Each frame is a length of 4 bytes and a value in V8's format: the arguments of the next step, or the text of an error or null.
-// Invariant: when the stream ends, a copy that is not open yet is removed, and one that is open plays.
+// The RPC protocol of a room move: the current owner calls the methods of an `Arrival` in the receiving process over
+// one byte stream.
+//
+// Each frame is a 4-byte length and a V8-serialized value. A request has the arguments of the next step in `STEPS_MS`.
+// A response is an error message, or null for success.
+//
+// Invariant: when the stream ends, the new copy of the room resumes if it has opened, and is discarded otherwise.
 "use strict";
 
 const { deserialize, serialize } = require("node:v8");
@@ -11,7 +15,7 @@ const { messageOf } = require("./warn.cjs");
 
 const SERVICE = "colyseus-moves";
 const FRAME_MAX = 64 * 1024 * 1024;
-/** How long each step may take. The room is paused from the second on. */
+/** The steps in protocol order, with their timeouts. The room is paused from `restore` on. */
 const STEPS_MS = { create: 10_000, restore: 5_000, claim: 5_000, finish: 3_000 };
 const IDLE_MAX_MS = 12_000;
 

@@ -1,4 +1,4 @@
-// Drains a room whose process leaves: it moves as soon as it can, and else ends at the deadline.
+// Drains one room during shutdown: keeps trying to move it, and ends it if it is still here at the deadline.
 "use strict";
 
 const { runsTests } = require("../context.cjs");
@@ -14,7 +14,10 @@ const SERVER_SHUTDOWN = 4001;
 const RETRY_MS = 250;
 /** Each refusal costs that process an `onCreate`, so the time until it is asked again doubles. */
 const [REFUSED_MS, REFUSED_MAX_MS] = [1_000, 60_000];
-/** An obstacle such as a timer is often gone soon. After this time, the game hears that the room stays. */
+/**
+ * How long a room may be unable to move before it is locked and its `onBeforeShutdown` runs. Many causes, such as a
+ * pending timer, clear sooner.
+ */
 const PATIENCE_MS = 3_000;
 
 /** @typedef {import("./match.cjs").Match} Match */
@@ -62,8 +65,9 @@ async function stay(match, onBeforeShutdown) {
 }
 
 /**
- * Returns whether this is the last process, outside production. A developer waits for its end, and nobody for its rooms.
- * In production it takes its time, so that new players too follow their rooms through a restart.
+ * Returns whether this is the last process of a development or test setup. It should then exit quickly, because a
+ * developer is waiting. In production even the last process drains fully, so that recently joined players reconnect
+ * after the restart.
  *
  * @param {import("./fleet.cjs").Fleet} fleet
  */
@@ -91,7 +95,7 @@ async function drain(match, onBeforeShutdown) {
   if (!fleet.hasCluster) return endAsColyseusDoes();
   fleet.allowTimeToMove();
   if (await isLastInDevelopment(fleet)) {
-    // The room of one suite of tests must not come back in the next.
+    // Do not save in tests, or the room would be restored in the next test suite.
     if (isHere() && !runsTests()) await releaseAtOnce(match);
     if (!isHere()) return;
     if (!match.isAboutToMove) {
@@ -102,12 +106,14 @@ async function drain(match, onBeforeShutdown) {
   /** @type {Refusals} */
   const refusals = new Map();
   let [blockedAt, hasStayed] = [Infinity, false];
-  // A game that was told of the shutdown ends its match, and that must not move with it.
+  // Stop trying once the game's `onBeforeShutdown` has run. It starts to end the match, which must not continue in
+  // another process.
   for (; isHere() && performance.now() < fleet.deadline && !(hasStayed && onBeforeShutdown); await sleep(RETRY_MS)) {
     const hasTaker = await tryToMove(match, refusals);
     if (match.obstacle) blockedAt = Math.min(blockedAt, performance.now());
     if (!isHere()) return;
-    // The error may have spoiled the room, so it goes on from its last save.
+    // The uncaught error may have corrupted the room, so release it without a new save. The next owner uses the
+    // previous one.
     if (fleet.hasCrashed && match.hasHooks)
       return fleet.track(match.stop().then(() => fleet.release(/** @type {any} */ (match.claim), undefined)));
     if (hasStayed || !match.obstacle || (hasTaker && !fleet.hasCrashed && performance.now() - blockedAt < PATIENCE_MS))

@@ -43,7 +43,8 @@ function matchClasses(old, now) {
   if ((old.length === 0) !== (now.length === 0)) throw refuse("the state");
   if (JSON.stringify(old) === JSON.stringify(now)) for (const number of old.keys()) pairs.set(number, number);
   else if (old.length > 0) pair(0, 0);
-  // The rest are subclasses that no field names. The loop also visits the pairs that it adds.
+  // The classes still unmatched are subclasses that no field declares as its type. The loop also visits the pairs that
+  // it adds.
   for (const [parent, newParent] of pairs) {
     for (const a of old.keys()) {
       if (pairs.has(a) || old[a].parent !== parent) continue;

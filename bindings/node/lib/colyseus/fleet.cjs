@@ -1,5 +1,6 @@
-// This game process among the others: its start, and the order of its shutdown. It holds the parts that
-// all of its rooms share. Invariant: a process that leaves takes no room, and ends only when its own have moved or ended.
+// The per-process state behind `attach`: owns the components that all rooms share, and sequences startup and shutdown.
+//
+// Invariant: a process that is shutting down accepts no rooms, and exits only when its own rooms have moved or ended.
 "use strict";
 
 const { randomUUID } = require("node:crypto");
@@ -24,18 +25,24 @@ const { Vacancies } = require("./vacancies.cjs");
 const { backOff, sleep, within } = require("./wait.cjs");
 const { warn } = require("./warn.cjs");
 
-/** The hash that tells the page why rooms cannot move. */
+/** The key of the hash from room id to the reason why that room cannot move. The status page shows it. */
 const OBSTACLES = "colyseus:unmovable";
 const OBSTACLE_LENGTH_MAX = 400;
 const RETRY_MS = 500;
-/** A node that has just become the leader reports a halt until its first answers come. */
+/**
+ * How long a halt must last before this process counts as cut off. A newly elected leader briefly reports one until its
+ * followers respond.
+ */
 const HALT_MIN_MS = 500;
-/** How long connections that were just accepted have to bring their join, before Colyseus refuses all. */
+/**
+ * How long a shutdown waits for join requests on connections that were just accepted. After that, Colyseus refuses
+ * them.
+ */
 const ACCEPTED_MS = 100;
 /** How long a shutdown waits for the joins in flight. */
 const JOINS_MS = 2_000;
 const [RELEASE_TRIES, RELEASE_PAUSE_MS] = [5, 100];
-/** So long before the deadline, forwarded players are sent elsewhere at the latest. */
+/** Forwarded players are rerouted at least this long before the drain deadline. */
 const REROUTE_MS = 3_000;
 
 /** @typedef {import("./match.cjs").Match} Match */
@@ -49,13 +56,20 @@ class Fleet {
   matches = new Map();
   /** @type {Map<string, import("./arrival.cjs").Arrival>} */
   arrivals = new Map();
-  /** The option that marks a room as restored. Clients choose options too, so they must not know it. */
+  /**
+   * The name of the creation option that marks a room as being restored. Random, because clients can pass options too
+   * and must not forge it.
+   */
   mark = randomUUID();
   /** When the rooms that have not moved end, by `performance.now()`. */
   deadline = Infinity;
   /** The id of this process' node. */
   id = Promise.resolve(LOCAL);
-  /** Each ends a listener. @type {Array<() => void>} */
+  /**
+   * The functions that unregister this process' listeners at shutdown.
+   *
+   * @type {Array<() => void>}
+   */
   #stops = [];
   /** @type {Set<Promise<unknown>>} */
   #underWay = new Set();
@@ -65,7 +79,10 @@ class Fleet {
   /** Whether the process leaves because of an uncaught error. */
   hasCrashed = false;
   isCutOff = false;
-  /** Counts the events that may have come with a recovery of the cluster. */
+  /**
+   * Counts the events, such as leader changes, after which the cluster may have lost recent saves. A change makes rooms
+   * save even if they are unchanged.
+   */
   failovers = 0;
 
   /**
@@ -91,7 +108,7 @@ class Fleet {
     this.presence = presence;
     this.driver = driver;
     this.takesRooms = !isStandaloneMatchMaker;
-    /** Without an addon, the node is of this process alone. */
+    /** False on platforms without the native addon, where the node cannot reach other processes. */
     this.hasCluster = "connect" in presence.handle.shared.native;
     /** @type {import("../../index.js").Node} */
     this.node = /** @type {any} */ (new Node(presence));
@@ -145,7 +162,8 @@ class Fleet {
     this.id.catch(() => {});
     for (const { name } of this.takesRooms ? this.types.all() : []) {
       this.types.classesOf(name);
-      // All types in one turn could count as a stall.
+      // Yield between room types. Analyzing them all at once could block the event loop long enough to be reported as a
+      // stall.
       await sleep(0);
     }
     if (this.hasCluster) this.#stops.push(...(await this.router.listen()), await acceptArrivals(this));
@@ -155,7 +173,10 @@ class Fleet {
     if (this.settings.moveEveryMs > 0) keepMoving(this, this.settings.moveEveryMs);
   }
 
-  /** A process without the cluster may have lost its rooms. Its players look for them elsewhere. */
+  /**
+   * Disconnects the players of movable rooms when this process loses contact with the cluster, unless `whenCutOff` is
+   * "play". Other processes may have restored those rooms, and the players must reconnect to reach them.
+   */
   #watchContact() {
     /** @type {NodeJS.Timeout | undefined} */
     let timer;
@@ -181,7 +202,13 @@ class Fleet {
       outside(() => this.#leave(() => shutDown(false, error), exit, error));
   }
 
-  /** @param {() => Promise<void>} shutDown that of Colyseus @param {boolean} exit @param {unknown} error */
+  /**
+   * Shuts down: stops accepting connections, drains the rooms, reroutes forwarded players, and leaves the cluster.
+   *
+   * @param {() => Promise<void>} shutDown Colyseus' own graceful shutdown
+   * @param {boolean} exit
+   * @param {unknown} error
+   */
   async #leave(shutDown, exit, error) {
     this.hasCrashed ||= error !== undefined;
     if (this.isLeaving) return;
@@ -189,7 +216,8 @@ class Fleet {
     this.deadline = performance.now() + this.settings.drainMs;
     this.#pace = new Pace(this.router.movableCount, this.deadline);
     this.processes.announce();
-    // The balancer then sends new connections to a process that can forward them. Those that are open go on.
+    // Stop listening, so that the load balancer sends new connections to other processes. Open connections are not
+    // affected.
     const { http } = this.router;
     if (
       !this.matchMaker.publicAddress &&
@@ -207,7 +235,8 @@ class Fleet {
     if (!this.hasCrashed && this.joins.size > 0) await within(Promise.allSettled(this.joins), JOINS_MS);
     await Promise.allSettled(this.#underWay);
     const ended = shutDown();
-    // Rooms that drain may keep the process until it is killed.
+    // Draining the rooms may last until the process is killed, so start rerouting forwarded players before the
+    // deadline.
     const isDone = await within(
       ended.then(() => true),
       this.deadline - performance.now() - REROUTE_MS,
@@ -216,29 +245,45 @@ class Fleet {
     while (this.#underWay.size > 0) await Promise.allSettled(this.#underWay);
     await this.router.drain();
     await Promise.allSettled(this.#stops.splice(0).map((stop) => exit || stop()));
-    // A process that ends must leave, whoever else uses its node.
+    // On exit, leave the cluster even if other parts of the program still use the node.
     await (exit ? this.driver.handle.shared.leave() : this.node.leave());
     this.hasEnded = true;
     if (exit) process.exit(error ? 1 : 0);
   }
 
-  /** Starts the time to drain again if the server's own `onBeforeShutdown` has used it up. */
+  /** Restarts the drain deadline if the server's own `onBeforeShutdown` has used up the time. */
   allowTimeToMove() {
     if (this.deadline - performance.now() < RETRY_MS) this.deadline = performance.now() + this.settings.drainMs;
   }
 
-  /** Runs something that disconnects players, at the pace of the shutdown. @param {number} players @param {() => unknown} work */
+  /**
+   * Runs `work`, which disconnects `players` players, under the shutdown's rate limit. After a crash it runs at once.
+   *
+   * @param {number} players
+   * @param {() => unknown} work
+   */
   async inTurn(players, work) {
     await (this.hasCrashed ? work() : this.#pace.inTurn(players, work));
   }
 
-  /** Has a shutdown wait for something. @template T @param {Promise<T>} promise */
+  /**
+   * Makes shutdown wait until `promise` settles.
+   *
+   * @template T
+   * @param {Promise<T>} promise
+   */
   track(promise) {
     this.#underWay.add(promise);
     return promise.finally(() => this.#underWay.delete(promise));
   }
 
-  /** @param {Claim} claim @param {Buffer | undefined} last */
+  /**
+   * Releases a claim with `last` as its final save, retrying on errors. After `RELEASE_TRIES` failures, releases it
+   * with the previous save.
+   *
+   * @param {Claim} claim
+   * @param {Buffer | undefined} last
+   */
   async release(claim, last) {
     for (let tries = 1, pause = RELEASE_PAUSE_MS; !claim.lost.aborted; tries++) {
       try {
@@ -248,7 +293,7 @@ class Fleet {
           warn(`${claim.name} goes on from an earlier save: ${/** @type {Error} */ (error).message}`);
           last = undefined;
         } else if (tries > RELEASE_TRIES && this.isLeaving) {
-          // The end of the session frees it.
+          // Give up: the cluster releases the claim when this node's session ends.
           return;
         }
         if (tries > RELEASE_TRIES) pause = backOff(pause);
@@ -263,14 +308,25 @@ class Fleet {
     this.processes.noteLoad();
   }
 
-  /** Takes the mark off the options of a room that is restored, and returns its arrival. @param {any} options */
+  /**
+   * Removes `mark` from a room's creation options. Returns the `Arrival` that is restoring the room, or undefined for a
+   * new room.
+   *
+   * @param {any} options
+   */
   arrivalFor(options) {
     const roomId = options?.[this.mark];
     if (roomId !== undefined) delete options[this.mark];
     return this.arrivals.get(roomId);
   }
 
-  /** Returns whether the game hears an event of a movable type of room. @param {string} event @param {any} room */
+  /**
+   * Returns whether a room handler's event should reach the game. Hides `leave` events caused by a move, and all events
+   * of a duplicate singleton room, which it stops on `create`.
+   *
+   * @param {string} event
+   * @param {any} room
+   */
   passes(event, room) {
     if (!this.singletons.isSurplus(room?.roomId)) return event !== "leave" || matches.get(room)?.stage !== "moved";
     if (event === "create") this.singletons.dismiss(room);

@@ -1,5 +1,6 @@
-// The timers that a library or a service has started while a room's code ran. They belong to the process, and most have nothing
-// to do with the room, such as the timeout of a query. One that would call the room cannot move, so the room waits for it.
+// Tracks the timers that a library or a process-wide object (a service) starts when a room calls it. They cannot be
+// saved. Most do not affect the room, such as a query timeout, but one that would call back into the room blocks its
+// move while it is pending.
 "use strict";
 
 const { types } = require("node:util");
@@ -10,12 +11,18 @@ const { entriesOf, hasIdentity, kindOf } = require("./graph/values.cjs");
 
 const TIMERS_MAX = 1_000;
 const VALUES_MAX = 100;
-/** The timeout of a request is cleared within this time. A library's timer that lasts longer is a part of the game. */
+/** A library's timer that has been pending for longer than this is assumed to be game logic, not a request timeout. */
 const REQUEST_MS = 1_000;
 
 /** @typedef {{ timeout: any, values: unknown[], caller?: import("./ambient.cjs").Caller, since: number }} ForeignTimer */
 
-/** Returns whether the game's own code has asked a library for a timer, and not through a service. @param {ForeignTimer} timer @param {import("./graph/program.cjs").Program} program */
+/**
+ * Returns whether a library's timer looks like game logic: the game called the library directly, and the timer is ref'd
+ * and older than `REQUEST_MS`.
+ *
+ * @param {ForeignTimer} timer
+ * @param {import("./graph/program.cjs").Program} program
+ */
 function isAskedFor({ caller, timeout, since }, program) {
   const frames = caller?.isLibrary ? caller.frames : [];
   const isService = (/** @type {NodeJS.CallSite} */ frame) =>
@@ -53,7 +60,8 @@ class ForeignTimers {
       if (!hasIdentity(value) || parts.has(value) || program.names.has(value) || types.isProxy(value)) continue;
       if (["array", "record"].includes(kindOf(value))) for (const [, part] of entriesOf(value)) values.add(part);
       if (typeof value !== "function") continue;
-      // It settles a promise. The room waits for that if its code awaits it.
+      // An anonymous native function is taken for a promise's resolver. If the room awaits that promise, it is tracked
+      // as an async call.
       if (value.name === "" && isNative(textOf(value))) return false;
       const { site, home, variables = [] } = boundOf(value) ? {} : closures.describe(value);
       for (const part of boundOf(value) ?? variables.map((variable) => variable.value)) values.add(part);
@@ -64,10 +72,10 @@ class ForeignTimers {
   }
 
   /**
-   * Returns what a move would lose, in the words of a warning.
+   * Returns a warning message if a pending timer would call the room, and so blocks its move.
    *
    * @param {import("./contents.cjs").Contents} contents
-   * @param {import("./tasks.cjs").Task[]} ofServices the timers of the game's own services that the room has not taken for its own
+   * @param {import("./tasks.cjs").Task[]} ofServices the timers from game code that are not saved with the room
    * @param {() => Set<unknown>} partsOf returns the objects and ids through which a timer could act on the room
    */
   obstacle(contents, ofServices, partsOf) {

@@ -1,5 +1,8 @@
-// The rooms that may be between owners, and the searches and calls of `listings.cjs` that wait for them.
-// Invariants: the cluster is asked about a room only if somebody looks for it. One loop polls for all rooms and all who wait.
+// Makes matchmaker searches and room calls wait during a gap: the time from when a room loses its owner until it is
+// restored. Otherwise they would fail, or create a new room. `listings.cjs` intercepts them.
+//
+// Invariants: the cluster is queried about a room only if something looks for it. One loop polls the listings for all
+// rooms and waiters.
 "use strict";
 
 const { outside } = require("./ambient.cjs");
@@ -8,16 +11,19 @@ const { sleep, timeSlice, until, within } = require("./wait.cjs");
 
 const WAIT_MAX_MS = 5_000;
 const [POLL_MS, POLL_MAX_MS] = [25, 500];
-/** All processes may poll at once, so in a large fleet each does it less often. */
+/**
+ * The poll interval per process in the fleet. All processes may poll at once, so the interval grows with their number.
+ */
 const POLL_PER_PROCESS_MS = 0.25;
 
 /**
- * Each promise is made when it is first needed.
+ * A room that is between owners. The promises are created lazily, and shared by all waiters.
  *
  * @typedef {object} Gap
  * @property {string} roomId
- * @property {number} end when nobody waits any more, by `performance.now()`
- * @property {Promise<{ name: string, hasSeats: boolean } | undefined>} [about] nothing for a room that will not be restored
+ * @property {number} end the deadline for waiting, by `performance.now()`
+ * @property {Promise<{ name: string, hasSeats: boolean } | undefined>} [about] undefined for a room that will not be
+ *   restored
  * @property {Promise<boolean>} [listed]
  * @property {Promise<unknown>} [back] resolves when the room takes calls
  */
@@ -63,7 +69,12 @@ class Gaps {
     return (gap.back ??= within(wait(), WAIT_MAX_MS).catch(() => {}));
   }
 
-  /** Waits for the rooms that a search may have missed. Returns whether there were any. @param {{ roomId?: string, name?: string }} conditions */
+  /**
+   * Waits until the ownerless rooms that could match a search are listed again. Returns whether the search should be
+   * repeated.
+   *
+   * @param {{ roomId?: string, name?: string }} conditions
+   */
   async awaitMissed({ roomId, name }) {
     if (roomId !== undefined) return this.awaitRoom(roomId)?.then(() => true) ?? false;
     if (this.#gaps.size === 0) return false;
@@ -111,13 +122,13 @@ class Gaps {
           if (rows.has(gap.roomId) || performance.now() >= gap.end) this.#settle(gap, rows.has(gap.roomId));
         await Promise.all(
           [...this.#polled.keys()].map(async (gap) => {
-            // A room without a save was given up.
+            // If the save is gone, the room will never be restored.
             if (!(await survey.of(PREFIX + gap.roomId)).isSaved) this.#settle(gap, false);
           }),
         );
         if (this.#polled.size > 0) pauseMs = Math.max(POLL_MS, (await processes.count()) * POLL_PER_PROCESS_MS);
       } catch {
-        // The search or call that has waited meets the error itself.
+        // Just release the waiters. If the error persists, their own search or call reports it.
         for (const gap of gaps) this.#settle(gap, false);
       }
     }

@@ -1,5 +1,7 @@
-// Puts a match between Colyseus and the hooks of its room. The hooks are set on the room itself, so that they also come before those
-// of subclasses and class fields. Invariant: each leave reaches the game once, and a move is no leave.
+// Wraps the lifecycle hooks of a movable room, to track its players and save it when they change. The wrappers are own
+// properties of the room, so they also cover hooks from subclasses and class fields.
+//
+// Invariant: each player that leaves is reported to the game once, and a move does not count as leaving.
 "use strict";
 
 const { scopes } = require("./ambient.cjs");
@@ -25,7 +27,7 @@ function interceptArrivals(match) {
   room.onJoin = async (...words) => {
     seats.join(words[0]);
     await activity.run("onJoin", () => onJoin?.apply(room, words));
-    // The client gets its token only after this.
+    // Save before the client receives its reconnection token, so that the token works after a crash.
     await saver.save();
     match.joinedAt = performance.now();
   };
@@ -37,14 +39,15 @@ function interceptArrivals(match) {
     if (hasNewClasses) Reflect.deleteProperty(client, "raw");
     if (seat?.shape) new OlderClient(internals, room, match.shape, seat.shape).serve(client);
     await activity.run("onReconnect", () => onReconnect?.call(room, client));
-    // The next owner would refuse a token that is in no save.
+    // The next owner would refuse a token that was not saved. If the save fails or is slow, keep the old token.
     if ((!isStandIn || hasNewClasses) && !(await within(saver.save(), TOKEN_MAX_MS))) seats.keepToken(client);
     seats.checkOpen(client);
   };
   room.checkReconnectionToken = (token) => {
     const sessionId = checkReconnectionToken.call(room, seats.latestToken(token));
     if (!sessionId) return sessionId;
-    // After a reload of its page, a client is as young as after a join.
+    // After a page reload, as after a join, a client does not reconnect automatically for 5 s. A move must wait for
+    // that.
     match.joinedAt = performance.now();
     match.fleet.router.detours.noteReload(room, sessionId);
     return sessionId;
@@ -69,14 +72,15 @@ function interceptLeaves(match) {
     );
   const free = (/** @type {Client} */ client) => {
     seats.leave(client);
-    // Colyseus writes the listing next.
+    // Colyseus writes the listing next, so batch that write with the save.
     match.fleet.driver.handle.batchWithSaves();
     match.saver.save();
   };
   const leave = async (/** @type {Client} */ client, /** @type {number} */ code) => {
     const isReplay = match.stage === "restoring" && seats.isKept(client);
     if (!isReplay && match.stage === "restoring") await until(() => match.stage !== "restoring", Infinity);
-    // Only the game's hook needs a proof of ownership. The cluster itself refuses the save of a former owner.
+    // Confirm ownership before the game's `onLeave`, which must not run in two processes. The save alone needs no
+    // check, because the cluster refuses saves from a former owner.
     const needsProof = onLeave || match.frozen || match.fleet.isCutOff || match.stage !== "playing";
     if (!isReplay && needsProof && !(await match.owns())) return;
     try {
@@ -92,7 +96,7 @@ function interceptLeaves(match) {
     left.add(client);
     const leaving = leave(client, code).finally(() => match.leaving.delete(client));
     match.leaving.set(client, leaving);
-    // Colyseus logs this error after a leave, and ends the process with it after a drop.
+    // Colyseus logs this error after a leave, but ends the process after a drop. For a restored room, only warn.
     return leaving.catch((error) =>
       activity.onError
         ? warn(`onLeave of the room ${room.roomId} has thrown ${error?.stack ?? error}`)
@@ -117,7 +121,8 @@ function interceptLeaves(match) {
       if (!seats.drop(client, code) && !onDrop) await room.onLeave?.(client, code);
     }
   };
-  // By the next turn, a hook that awaits the reconnection has begun to.
+  // Save on the next turn. By then a hook that awaits the reconnection has reached its `await`, which the save must
+  // record.
   seats.onKept = () => void (match.stage === "playing" && setImmediate(() => match.saver.save()));
   room.allowReconnection = (/** @type {Client} */ client, seconds) => {
     const reconnection = allowReconnection.call(room, client, seconds);
@@ -153,7 +158,8 @@ function interceptEnd(match) {
       matchMaker.state !== matchMaker.MatchMakerState.SHUTTING_DOWN
     )
       return lock.call(room);
-    // Colyseus begins a shutdown with a lock, which must not move with the room.
+    // Colyseus locks every room at the start of a shutdown. Ignore that call, or the room would stay locked after its
+    // move.
     hasShutdownBegun = true;
   };
 }

@@ -13,7 +13,11 @@ const CODE_MASK = 31;
 /** @typedef {import("./internals.cjs").Client} Client */
 /** @typedef {import("./tasks.cjs").Task} Task */
 /** @typedef {{ client?: Client, bytes?: Buffer, task?: Task, words?: any[], run?: () => void }} Held */
-/** @typedef {{ messages: Array<[string, Buffer]>, published: Array<[string, string]> }} Tail What the former owner got after its last save. */
+/**
+ * The client and pub/sub messages that the previous owner received after its last save.
+ *
+ * @typedef {{ messages: Array<[string, Buffer]>, published: Array<[string, string]> }} Tail
+ */
 
 class Inbox {
   /** @type {Held[]} */
@@ -51,12 +55,16 @@ class Inbox {
       );
   }
 
-  /** Runs something behind the messages that wait. @param {() => void} run */
+  /**
+   * Queues `run` behind the buffered messages.
+   *
+   * @param {() => void} run
+   */
   holdCall(run) {
     this.#held.push({ run });
   }
 
-  /** Forgets what came before the save from which the room is restored. */
+  /** Drops the buffered messages. In a planned move, the previous owner has received them too. */
   clear() {
     this.#held = [];
   }
@@ -65,7 +73,7 @@ class Inbox {
     const { activity } = this;
     const { room } = activity;
     const limit = room.maxMessagesPerSecond;
-    // The players did not send these all at once.
+    // Lift the rate limit. These messages built up during the pause, and must not count as a burst.
     room.maxMessagesPerSecond = Infinity;
     this.#sizes.clear();
     for (const { client, bytes, task, words = [], run } of this.#held.splice(0)) {
@@ -92,7 +100,12 @@ class Inbox {
     });
   }
 
-  /** Requests and inputs are left out: a client gives them up when its connection closes. @returns {Tail} */
+  /**
+   * Returns the buffered messages to pass to the next owner. Requests and inputs are omitted, because a client abandons
+   * them when its connection closes.
+   *
+   * @returns {Tail}
+   */
   tail() {
     const { ROOM_DATA, ROOM_DATA_BYTES, LEAVE_ROOM } = this.activity.internals.core.Protocol;
     const sent = this.#held.filter(
@@ -107,10 +120,14 @@ class Inbox {
     };
   }
 
-  /** Puts the messages of the former owner first. @param {Tail} tail */
+  /**
+   * Inserts the messages from the previous owner before those buffered here.
+   *
+   * @param {Tail} tail
+   */
   prepend({ messages, published }) {
     const { activity } = this;
-    // For a moment, both processes were subscribed.
+    // Both processes were subscribed for a moment, so skip the published messages that this one received too.
     const twice = new Map();
     for (const message of this.#published()) twice.set(String(message), (twice.get(String(message)) ?? 0) + 1);
     const missed = [...published]

@@ -1,5 +1,7 @@
-// The functions of `quorate/colyseus` and the checks of their options, for the Colyseus that the game has loaded: its ESM and its
-// CommonJS have separate matchmakers. Invariant: a mistake in the set-up throws at the start, not at the first move.
+// The public functions of `quorate/colyseus`, and the validation of their options. `make` binds them to the Colyseus
+// modules that the game has loaded, because the ESM and CommonJS builds have separate matchmakers.
+//
+// Invariant: a configuration error throws at startup, not at the first move.
 "use strict";
 
 const { COLYSEUS_ADVICE } = require("../bundle.cjs");

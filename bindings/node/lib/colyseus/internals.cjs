@@ -17,7 +17,7 @@ const ROOM_FIELDS = [
   "_internalState",
   "_lockedExplicitly",
 ];
-/** These are from `@colyseus/testing`. */
+/** The fields that `@colyseus/testing` adds to a room. */
 const TESTING_FIELDS = ["_waitingForMessage", "_waitingForPatch", "_waitingForTimestep"];
 const LATE_ROOM_FIELDS = [
   "state",
@@ -32,7 +32,7 @@ const LATE_ROOM_FIELDS = [
 const HOOKS = ["onCreate", "onJoin", "onDrop", "onReconnect", "onLeave", "onDispose"];
 const CLIENT_FIELDS =
   /^(id|sessionId|reconnectionToken|state|ref|raw|_(enqueuedMessages|afterNextPatchQueue|numMessagesLastSecond|messageCountResetsAt|lastMessageTime|joinedAt|pendingFrames|pendingFrameClients|input|inputDecoder|inputBuffer|inputAccessor|reckonBaseline|lastInputReceivedAt|receivedInputCount))$/;
-/** The methods of every room that change it when they are called from outside. */
+/** The built-in room methods with side effects, which must be intercepted while a room moves. */
 const REMOTE_METHODS = /** @type {const} */ ([
   "_reserveSeat",
   "_reserveMultipleSeats",
@@ -110,14 +110,24 @@ class Internals {
     return server._onTransportReady;
   }
 
-  /** Lets `filter` decide which events of a type of room the game hears. @param {string} name @param {(event: string, room: Room) => boolean} filter */
+  /**
+   * Emits the events of the handler for room type `name` only if `filter` returns true.
+   *
+   * @param {string} name
+   * @param {(event: string, room: Room) => boolean} filter
+   */
   filterEvents(name, filter) {
     const handler = this.core.matchMaker.getAllHandlers()[name];
     handler.emit = (/** @type {any[]} */ ...words) =>
       filter(words[0], words[1]) && Object.getPrototypeOf(handler).emit.apply(handler, words);
   }
 
-  /** Has the creation of a room that was stopped return another room's listing. @param {Room} room @param {object} listing */
+  /**
+   * Replaces the listing of a stopped room, so that the pending request to create it returns another room.
+   *
+   * @param {Room} room
+   * @param {object} listing
+   */
   answerWith(room, listing) {
     room["_listing"] = listing;
   }
@@ -142,7 +152,11 @@ class Internals {
     };
   }
 
-  /** Returns how many collections and objects the rewinds in a room's fields record. @param {Room} room */
+  /**
+   * Returns how many collections and objects are attached to the `Rewind` instances in a room's fields.
+   *
+   * @param {Room} room
+   */
   rewoundCount(room) {
     const { Rewind } = this.core;
     const fields = Rewind ? Object.keys(room).map((key) => Object.getOwnPropertyDescriptor(room, key)?.value) : [];
@@ -165,7 +179,8 @@ class Internals {
   }
 
   /**
-   * Saves each reservation before its player hears of it.
+   * Wraps seat reservation to wait for `save` before the player gets the response, so that the reservation survives a
+   * crash.
    *
    * @param {Room} room
    * @param {() => void} prepare runs before Colyseus writes the listing
@@ -179,7 +194,8 @@ class Internals {
       prepare();
       const before = room["_reservedSeats"][sessionId];
       const reserving = reserve.apply(room, words);
-      // Colyseus takes the seat at once, so the save need not wait for the listing. A game's own method may do more.
+      // Colyseus records the seat synchronously, so the save can run alongside the listing write. If the game overrides
+      // the method, wait for it to finish first.
       const isTaken =
         reserve === this.core.Room.prototype["_reserveSeat"] && room["_reservedSeats"][sessionId] !== before;
       const saving = isTaken ? save() : undefined;
@@ -216,17 +232,31 @@ class Internals {
     return Object.hasOwn(room["_reconnections"], token);
   }
 
-  /** Lets `allowReconnection` take a client that went before it had confirmed its reconnection. @param {Client} client */
+  /**
+   * Marks a client as fully joined, so that `allowReconnection` accepts it even if it disconnected before confirming
+   * its reconnection.
+   *
+   * @param {Client} client
+   */
   countAsJoined(client) {
     client._enqueuedMessages = undefined;
   }
 
-  /** Has Colyseus take the end of a connection for a drop, though the player is still reconnecting. @param {Client} client */
+  /**
+   * Makes Colyseus treat a connection that closed in the middle of a reconnection as a drop.
+   *
+   * @param {Client} client
+   */
   countAsDropped(client) {
     client.state = this.core.ClientState.LEAVING;
   }
 
-  /** Puts a player of the former owner into the room. @param {Room} room @param {Client} client */
+  /**
+   * Adds a restored client to the room and to the listing's count, without running `onJoin`.
+   *
+   * @param {Room} room
+   * @param {Client} client
+   */
   seat(room, client) {
     room.clients.push(client);
     room["_listing"].clients += 1;
@@ -237,7 +267,11 @@ class Internals {
     return room["_onLeave"](client, code);
   }
 
-  /** Forgets all reservations and awaited reconnections. Code that waits for one never goes on. @param {Room} room */
+  /**
+   * Cancels the reservation timeouts and forgets pending reconnections. Their promises never settle.
+   *
+   * @param {Room} room
+   */
   abandonSeats(room) {
     Object.values(room["_reservedSeatTimeouts"]).forEach((timer) => clearTimeout(timer));
     room["_reconnections"] = {};
@@ -302,7 +336,12 @@ class Internals {
     return room["_simulationInterval"];
   }
 
-  /** Lets patches drive the clock again. @param {Room} room @param {unknown} timer */
+  /**
+   * Unregisters a cancelled game loop. Without a loop, Colyseus ticks the room's clock when it sends patches.
+   *
+   * @param {Room} room
+   * @param {unknown} timer
+   */
   forgetLoop(room, timer) {
     if (room["_simulationInterval"] === timer) room["_simulationInterval"] = undefined;
   }
@@ -312,11 +351,16 @@ class Internals {
     client._numMessagesLastSecond = 0;
   }
 
-  /** Passes each message of a client to `take`. Returns the function that handles one. @param {Room} room @param {(client: Client, bytes: Buffer) => void} take */
+  /**
+   * Redirects the room's client messages to `take`. Returns a function that calls the previous handler.
+   *
+   * @param {Room} room
+   * @param {(client: Client, bytes: Buffer) => void} take
+   */
   divertMessages(room, take) {
     const own = Object.hasOwn(room, "_onMessage") && room["_onMessage"];
     room["_onMessage"] = take;
-    // Simulated latency and `@colyseus/testing` replace the method of the prototype.
+    // Look the method up on each call, because simulated latency and `@colyseus/testing` replace it on the prototype.
     return (/** @type {Client} */ client, /** @type {Buffer} */ bytes) =>
       (own || Object.getPrototypeOf(room)._onMessage).call(room, client, bytes);
   }
@@ -335,7 +379,12 @@ class Internals {
       take(client, code, () => leave.call(room, client, code));
   }
 
-  /** Has Colyseus queue what is sent to a client, until that has confirmed a token. Returns the queue. @param {Client} client @returns {Uint8Array[]} */
+  /**
+   * Makes Colyseus queue outgoing messages for a client until it acknowledges its next join. Returns the queue.
+   *
+   * @param {Client} client
+   * @returns {Uint8Array[]}
+   */
   beginQueue(client) {
     client.state = this.core.ClientState.JOINING;
     return (client._enqueuedMessages = []);
@@ -346,7 +395,11 @@ class Internals {
     return client._enqueuedMessages;
   }
 
-  /** Keeps the end of a client's present connection from the room. @param {Client} client */
+  /**
+   * Removes the room's `close` listener from a client's socket, so that closing it does not count as leaving.
+   *
+   * @param {Client} client
+   */
   ignoreClose({ ref }) {
     ref.removeListener("close", ref.onleave);
   }
@@ -358,15 +411,18 @@ class Internals {
   }
 
   /**
-   * Moves the connection of a new client to one that is still in the room, and prepares its join as a reconnection.
-   * It keeps its token and its place in `room.clients`.
+   * Moves the connection of `fresh` into the existing `client`, and sets up Colyseus to treat the join as a
+   * reconnection. The game's references to `client` stay valid, and it keeps its token and its index in `room.clients`.
    *
-   * @param {Room} room @param {Client} client @param {Client} fresh
+   * @param {Room} room
+   * @param {Client} client
+   * @param {Client} fresh
    */
   revive(room, client, fresh) {
     const { sessionId, reconnectionToken, _enqueuedMessages } = client;
     Object.assign(Object.setPrototypeOf(client, Object.getPrototypeOf(fresh)), fresh, { _enqueuedMessages });
-    // Colyseus calls this in the same turn, right after it has appended the client.
+    // Colyseus calls this synchronously after it appends the client to `room.clients`. Remove that duplicate, and
+    // restore the token.
     const resolve = () => {
       room.clients.length -= 1;
       client.reconnectionToken = reconnectionToken;
@@ -378,14 +434,20 @@ class Internals {
     return client;
   }
 
-  /** Returns the whole state as a client sees it, without the code of the message. @param {Room} room @param {Client} client */
+  /**
+   * Returns the encoded full state as a client sees it, without the leading protocol byte.
+   *
+   * @param {Room} room
+   * @param {Client} client
+   */
   wholeState(room, client) {
     return Buffer.from(room["_serializer"].getFullState(client).subarray(1));
   }
 
   /**
-   * Calls `confirmed` when a client has confirmed its token and is to get the whole state. One that is back has an older state,
-   * which the whole one does not fully replace.
+   * Calls `confirmed` when a client acknowledges its join, just before it is sent the full state. A reconnecting client
+   * (`isBack`) merges that into its old state, which would keep values that were deleted meanwhile. So it also gets a
+   * patch that removes them.
    *
    * @param {Room} room
    * @param {(client: Client) => { isBack: boolean, sets?: Map<number, number[]> }} confirmed
@@ -400,7 +462,8 @@ class Internals {
     room["sendFullState"] = (/** @type {Client} */ client) => {
       const { isBack, sets } = confirmed(client);
       if (!isBack) return send.call(room, client);
-      // Changes that the whole state has must not come again as a patch.
+      // Flush pending changes to the other clients only. This one gets them in the full state, and must not apply them
+      // twice.
       const { state } = client;
       client.state = ClientState.JOINING;
       room.broadcastPatch();

@@ -1,5 +1,5 @@
-// The requests that this process' matchmaker is serving. Colyseus fails one if either this process or the one that it has
-// chosen for a new room begins to shut down meanwhile.
+// Tracks and retries this process' matchmaking requests. Colyseus fails a request if this process, or the one chosen to
+// create the room, starts to shut down meanwhile.
 "use strict";
 
 const { sleep } = require("./wait.cjs");

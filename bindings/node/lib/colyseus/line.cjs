@@ -1,15 +1,26 @@
-// Chooses the process that takes a room. The processes form a ring in the order of their ids, and a room's id picks where its line begins.
-// Only the first few draw lots by their load. Invariant: finding one place costs the same in a fleet of any size.
+// Computes a room's line: the order in which processes try to take it over.
+//
+// The processes form a ring sorted by id, and a hash of the room id picks the starting point. The first `FRONT`
+// processes from there are ordered by rendezvous hashing, weighted by load. Invariant: once the ring is built, the cost
+// of finding one process' position does not grow with the fleet.
 "use strict";
 
 const { createHash } = require("node:crypto");
 
-/** @typedef {{ node: string, kinds: string[], rooms: number, isLeaving: boolean, isStandalone?: boolean }} Row A process in the table. */
+/**
+ * A row of the process table. `kinds` has the digests of the room types that the process can restore.
+ *
+ * @typedef {{ node: string, kinds: string[], rooms: number, isLeaving: boolean, isStandalone?: boolean }} Row
+ */
 
-/** How many processes draw lots. In a fleet up to this size, the order is that of release 0.3. */
+/** How many processes are ordered by load. In a fleet up to this size, the order matches that of release 0.3. */
 const FRONT = 16;
 
-/** Returns a number from 0 to below 1. @param {string} text */
+/**
+ * Hashes a string to a number in [0, 1).
+ *
+ * @param {string} text
+ */
 const fraction = (text) => createHash("sha256").update(text).digest().readUInt32BE() / 2 ** 32;
 
 /** @type {WeakMap<Map<string, Row>, Map<string, Ring>>} */
@@ -60,7 +71,13 @@ class Ring {
     return this.#front(roomId).concat(this.ids.slice(start).concat(this.ids.slice(0, start)).slice(FRONT));
   }
 
-  /** Returns the place of a process, or 0 if lots decide it. One outside the ring comes last. @param {string} id @param {string} roomId */
+  /**
+   * Returns a cheap lower bound of a process' position in line: 0 within the first `FRONT`, and otherwise exact. A
+   * process outside the ring comes last.
+   *
+   * @param {string} id
+   * @param {string} roomId
+   */
   earliestPlace(id, roomId) {
     const [at, { length }] = [this.indexes.get(id), this.ids];
     if (at === undefined) return length;
@@ -68,7 +85,13 @@ class Ring {
     return place < FRONT ? 0 : place;
   }
 
-  /** Returns how many processes try before this one. @param {string} id @param {string} roomId @param {string[]} failed these go to the end */
+  /**
+   * Returns how many processes try to take a room before process `id`.
+   *
+   * @param {string} id
+   * @param {string} roomId
+   * @param {string[]} failed the processes that have failed to restore it, which go last
+   */
   place(id, roomId, failed = []) {
     if (!this.indexes.has(id)) return this.ids.length;
     const placeOf = (/** @type {string} */ one) => this.earliestPlace(one, roomId) || this.#front(roomId).indexOf(one);
@@ -80,10 +103,10 @@ class Ring {
 }
 
 /**
- * Draws a place without the table of processes. About two of them get place 0, and each further place doubles the number that
- * have had their turn. So a room soon finds an owner even if few processes can take it.
+ * Picks a random position in line, without reading the process table. About two processes get position 0, and each
+ * further position doubles the number that have tried. So a room soon finds an owner even if few processes can take it.
  *
- * @param {number} count of processes
+ * @param {number} count the number of processes
  */
 const drawPlace = (count, lot = Math.random()) => Math.max(0, Math.floor(Math.log2(lot * count)));
 

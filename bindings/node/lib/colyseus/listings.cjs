@@ -19,7 +19,11 @@ class Listings {
   #moving = new Map();
   /** @type {WeakMap<object, { now: Promise<boolean>, next?: Promise<boolean> }>} */
   #writes = new WeakMap();
-  /** The listings of rooms that another process has created too. @type {WeakSet<object>} */
+  /**
+   * The listings of rooms whose id another process has claimed first. They must not be written.
+   *
+   * @type {WeakSet<object>}
+   */
   #duplicates = new WeakSet();
   /** @type {Map<string, Promise<boolean>>} */
   #justRemoved = new Map();
@@ -78,10 +82,11 @@ class Listings {
   }
 
   /**
-   * Writes a listing once for all changes that came during the last write. The calls that a move has held arrive together,
-   * and a write for each would make the last ones time out.
+   * Writes a listing, coalescing all changes made during one write into a single further write. The calls that were
+   * queued during a move arrive in a burst, and one write for each would make the last ones time out.
    *
-   * @param {any} row @param {(row: object) => Promise<boolean>} write
+   * @param {any} row
+   * @param {(row: object) => Promise<boolean>} write
    * @returns {Promise<boolean>}
    */
   #inTurn(row, write) {
@@ -121,14 +126,19 @@ class Listings {
 
   /** Writes a listing over that of the former owner. Returns false if this process has lost the room meanwhile. @param {any} row */
   async replace(row) {
-    // No removal may be made again after an outage: by then the row is the new one.
+    // Cancel any pending retry of a removal, which would delete the new listing.
     this.driver.handle.books.forget(`room ${row.roomId}`);
     if (!(await this.fleet.matches.get(row.roomId)?.isOwner())) return false;
     await this.fleet.node.bound.hset(ROOMS, row.roomId, JSON.stringify(row));
     return true;
   }
 
-  /** Colyseus removes a listing twice in a row. @param {object} row @param {string} roomId */
+  /**
+   * Removes a listing. Colyseus asks for this twice in a row, so the second call shares the first one's write.
+   *
+   * @param {object} row
+   * @param {string} roomId
+   */
   #removeOnce(row, roomId) {
     const first = this.#justRemoved.get(roomId);
     if (first) return first.then(() => false);
@@ -155,19 +165,33 @@ class Listings {
     );
   }
 
-  /** Has Colyseus discard a new room and use the one that has its id. Returns whether that one is listed in time. @param {any} room */
+  /**
+   * Makes Colyseus discard a new room because another process has created one with the same id. Returns whether that
+   * room is listed within `TWIN_WAIT_MS`.
+   *
+   * @param {any} room
+   */
   yieldToTwin(room) {
     this.#duplicates.add(this.fleet.internals.listing(room));
     return until(() => this.find({ roomId: room.roomId }), TWIN_WAIT_MS, POLL_MS, POLL_MAX_MS);
   }
 
-  /** Makes calls to a room wait for a promise, and returns that. @param {string} roomId @param {Promise<unknown>} opened */
+  /**
+   * Delays calls to a room until `opened` settles. Returns `opened`.
+   *
+   * @param {string} roomId
+   * @param {Promise<unknown>} opened
+   */
   holdCalls(roomId, opened) {
     this.#gaps.hold(roomId, opened);
     return opened;
   }
 
-  /** Notes that a room has lost its owner. @param {string} roomId */
+  /**
+   * Makes searches and calls wait for a room that has just lost its owner.
+   *
+   * @param {string} roomId
+   */
   expect(roomId) {
     this.#noteMove(roomId);
     this.#gaps.open(roomId);

@@ -1,6 +1,8 @@
-// The life of one movable room in this process: its claim, its creation, and its end. `hooks.cjs` passes the game's hooks through it,
-// `saver.cjs` saves it, and `departure.cjs` and `arrival.cjs` move it.
-// Invariant: `onLeave` and `onDispose` of the game run only in the process that owns the room's claim.
+// The lifecycle of one movable room in this process: creation, ownership and disposal. Ownership is a claim, a
+// cluster-wide lock that also stores the room's latest save. `hooks.cjs` wraps the game's hooks, `saver.cjs` saves the
+// room, and `departure.cjs` and `arrival.cjs` move it.
+//
+// Invariant: the game's `onLeave` and `onDispose` run only in the process that owns the room's claim.
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
@@ -17,7 +19,7 @@ const { messageOf, warn, warnOnce } = require("./warn.cjs");
 
 const RETRY_MS = 1_000;
 const WITH_ERROR = 4002;
-/** How long a room that ends waits for players that are reconnecting, in order to tell them. */
+/** How long an ending room waits for reconnecting players, so that they receive its close code. */
 const FAREWELL_MS = 1_000;
 
 /** @typedef {import("../../index.js").Claim} Claim */
@@ -26,16 +28,25 @@ const FAREWELL_MS = 1_000;
 class Match {
   /** @type {Claim | undefined} */
   claim;
-  /** A copy that was discarded counts as moved. @type {"creating" | "restoring" | "playing" | "moved" | "over"} */
+  /**
+   * The lifecycle stage of this instance of the room. "moved" also covers an instance that was discarded.
+   *
+   * @type {"creating" | "restoring" | "playing" | "moved" | "over"}
+   */
   stage = "creating";
-  /** From the last save of a hand-over until its outcome. @type {Promise<void> | undefined} */
+  /**
+   * Set from the final save of a move until the move succeeds or fails, when it resolves. Changes to the room in that
+   * time would be lost.
+   *
+   * @type {Promise<void> | undefined}
+   */
   frozen;
-  /** Whether code from outside has called the room since it froze. */
+  /** Whether a method of the room ran while it was frozen, so that the final save may be outdated. */
   isDisturbed = false;
   isHandedOver = false;
-  /** Whether new players wait for the next owner. */
+  /** Whether a move is being attempted. New players wait until it has ended. */
   isAboutToMove = false;
-  /** Whether the room is locked only because it has to finish in a process that leaves. */
+  /** Whether the room was locked only because it could not move during a shutdown. Such a lock is not saved. */
   isLockedToStay = false;
   joinedAt = -Infinity;
   /** The leaves that are under way. @type {Map<unknown, Promise<void>>} */
@@ -141,7 +152,8 @@ class Match {
     }
     if (claim.saved) warn(`a new room ${room.roomId} replaces a save that no process can restore`);
     this.own(claim);
-    // Before any client hears an id, the next successor must know how far they go.
+    // Save before any client sees the state. After a crash, the next owner needs the schema's id counter to avoid
+    // reusing ids.
     await this.saver.write();
     return true;
   }
@@ -150,11 +162,17 @@ class Match {
   own(claim) {
     this.claim = claim;
     this.fleet.matches.set(this.room.roomId, this);
-    // The property, because a move within the process passes the claim on.
+    // Assign `onabort` to replace any earlier handler: a move within this process passes the same claim to a new
+    // `Match`.
     claim.lost.onabort = () => this.checkLoss();
   }
 
-  /** Returns what a save begins with. @param {import("./saves.cjs").Saved} saved */
+  /**
+   * Returns the digest that prefixes a save: `kind` if release 0.3 can restore it too, and otherwise `family` (see
+   * `saves.cjs`).
+   *
+   * @param {import("./saves.cjs").Saved} saved
+   */
   markFor({ contents, seats, timers }) {
     return contents || timers?.length || seats.players.some(({ shape }) => shape) ? this.family : this.kind;
   }
@@ -164,12 +182,20 @@ class Match {
     return pack(this.family, { name: this.room.roomName, options: this.options, family: this.family, lacks });
   }
 
-  /** Returns the words in which a warning or a test names an obstacle. @param {string} obstacle */
+  /**
+   * Formats the warning or test failure for a room that cannot move because of `obstacle`.
+   *
+   * @param {string} obstacle
+   */
   refusal(obstacle) {
     return `the room '${this.room.roomName}' (class ${this.room.constructor.name || "without a name"}) cannot move: ${obstacle}`;
   }
 
-  /** Reports an obstacle in the log and on the page, or clears it. @param {string | undefined} obstacle */
+  /**
+   * Reports why the room cannot move, as a warning and on the status page. `undefined` clears the report.
+   *
+   * @param {string | undefined} obstacle
+   */
   report(obstacle) {
     if (obstacle === this.obstacle || (obstacle && (this.stage === "moved" || this.stage === "over"))) return;
     this.obstacle = obstacle;
@@ -195,7 +221,11 @@ class Match {
     this.stop();
   }
 
-  /** Makes this copy of the room do nothing any more. @param {boolean} hasLocalTwin whether another copy in this process goes on */
+  /**
+   * Permanently stops this instance's saves, timers and handlers, without running the game's hooks.
+   *
+   * @param {boolean} hasLocalTwin whether another instance in this process still needs the entries in module-level maps
+   */
   discard(hasLocalTwin) {
     this.report(undefined);
     this.stage = "moved";
@@ -225,7 +255,10 @@ class Match {
     if (this.stage === "playing") await this.room.disconnect(code);
   }
 
-  /** Lets an exception end this room in place of the process. A bad save would otherwise end each process that it comes to. */
+  /**
+   * Makes an uncaught exception in this restored room end only the room. Otherwise a bad save would crash every process
+   * that restores it.
+   */
   containErrors() {
     this.activity.onError = (/** @type {any} */ error) => {
       if (this.#cause || this.stage === "over")
@@ -240,13 +273,19 @@ class Match {
     return this.#cause !== undefined || this.internals.isDisposing(this.room);
   }
 
-  /** Asks the cluster whether this process still is the owner. One that was frozen may not have heard otherwise yet. */
+  /**
+   * Asks the cluster whether this process still owns the room. Local state is not enough: a process that was suspended
+   * may not know yet that it has lost the claim.
+   */
   async isOwner() {
     const owner = await this.fleet.node.owner(PREFIX + this.room.roomId);
     return this.stage === "playing" && owner?.epoch === this.claim?.epoch;
   }
 
-  /** The same, until the cluster answers. */
+  /**
+   * Like `isOwner`, but waits for a move in progress and retries until the cluster answers. With `whenCutOff: "play"`,
+   * an error counts as still owning the room.
+   */
   async owns() {
     while (this.stage === "playing" && !this.claim?.lost.aborted) {
       try {
@@ -267,7 +306,7 @@ class Match {
     if (this.stage === "playing") await Promise.allSettled(this.leaving.values());
     const { stage, fleet, room } = this;
     if (stage === "moved") return;
-    // A room that fails to be restored, or is refused by a process that leaves, is not over.
+    // The restore failed or was refused. The match can continue elsewhere, so keep its save and skip `onDispose`.
     if (stage === "restoring" || fleet.arrivals.get(room.roomId)?.match === this) {
       this.discard((fleet.matches.get(room.roomId) ?? this) !== this);
       this.internals.abandonSeats(room);
@@ -282,7 +321,7 @@ class Match {
 
   /** Deletes the claim. Returns false if another process has the room. */
   async #finish() {
-    // The note makes another process create the singleton anew.
+    // For a singleton that was forced to end, leave a placeholder save, which makes another process recreate the room.
     const note = this.plan.isSingleton && (this.#cause || (this.fleet.isLeaving && "its process has ended"));
     for (let mayBeDone = false; ; await sleep(RETRY_MS)) {
       try {

@@ -40,7 +40,7 @@ async function migrate({ room, plan, activity, internals }, reader, differences)
       { cause },
     );
   }
-  // The next release must not find them again.
+  // Delete the room's removed fields, so that later saves do not carry them into the next release.
   for (const { kind, name, objects } of differences)
     if (kind === "removed" && objects.includes(room) && internals.fieldsOfRoom(room).includes(name))
       Reflect.deleteProperty(room, name);

@@ -1,4 +1,5 @@
-// The subclass that `movable` returns. It gives each room an activity and a match, and runs the game's methods in the room's scope.
+// The subclass that `movable` returns. It gives each room an `Activity`, which tracks its timers and handlers, and a
+// `Match`, which manages its lifecycle. It also runs the game's methods in the room's async context.
 "use strict";
 
 const { types } = require("node:util");

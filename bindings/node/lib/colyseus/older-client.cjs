@@ -1,6 +1,8 @@
-// Rewrites states and patches for a player that joined before a release appended to the schema.
-// A client keeps its classes over a reconnection, and cannot skip what it does not know. So it gets the fields that it knows, under
-// their old numbers, and an object of a new subclass as one of the nearest class that it has.
+// Translates states and patches for a client that joined before a release of the game extended the schema.
+//
+// A client keeps its schema classes when it reconnects, and its decoder cannot skip unknown fields. So it is sent only
+// the fields that it knows, under their old indexes. An instance of a new subclass is sent as its nearest known
+// ancestor.
 "use strict";
 
 const { INDEX_MASK, SWITCH_TO_STRUCTURE, TYPE_ID, sectionsOf } = require("./patches.cjs");
@@ -12,9 +14,17 @@ const [CODE_MASK, TIMED, TIMED_BYTES] = [31, 128, 8];
 /** @typedef {import("./patches.cjs").Section} Section */
 
 class OlderClient {
-  /** For each class, the client's id and its index of each field. @type {Map<Function, { id: number, indexes: Map<number, number> }>} */
+  /**
+   * For each current schema class, the client's type id and a map from current field indexes to the client's.
+   *
+   * @type {Map<Function, { id: number, indexes: Map<number, number> }>}
+   */
   #known = new Map();
-  /** The objects of the state that the client did not have after the last message. @type {Set<number>} */
+  /**
+   * The ids of the state objects that were withheld from the client as of the last message.
+   *
+   * @type {Set<number>}
+   */
   #hidden = new Set();
 
   /**
@@ -56,7 +66,10 @@ class OlderClient {
     };
   }
 
-  /** Returns the ids that the client's fields lead to, each with its rank: parents come first. */
+  /**
+   * Returns the ids of the objects reachable through fields that the client knows, each with its breadth-first
+   * position.
+   */
   #reachable() {
     const { trees } = this.internals;
     const refs = new Set([this.room.state]);
@@ -72,7 +85,14 @@ class OlderClient {
     return new Map(Array.from(refs, (ref, rank) => [trees.idOf(ref), rank]));
   }
 
-  /** Leaves out the objects under new fields, and sends in full those that have just come under an old one. @param {Client} client @param {Section[]} sections @param {boolean} isWhole */
+  /**
+   * Drops the sections for objects that are reachable only through new fields. Adds the full contents of withheld
+   * objects that have become reachable, because the client has never seen them.
+   *
+   * @param {Client} client
+   * @param {Section[]} sections
+   * @param {boolean} isWhole
+   */
   #select(client, sections, isWhole) {
     const { internals, room } = this;
     const ranks = this.#reachable();

@@ -6,7 +6,8 @@ const { digestOf } = require("./graph/source.cjs");
 const CARRIED_OF_CLIENT = ["auth", "userData", "view"];
 
 /**
- * Returns a digest of all that such a process leaves to `onCreate`, or "" if it would surely lose something.
+ * Returns a digest of the room's data outside its schema state, which release 0.3 does not restore. If it is unchanged
+ * since `onCreate`, running `onCreate` again recreates that data. Returns "" if something would be lost in any case.
  *
  * @param {{ graph: import("./graph/writer.cjs").Graph, writer: import("./graph/writer.cjs").Writer }} written
  */
@@ -19,7 +20,7 @@ function outlineOf({ graph: { roots, rows, layouts, classes }, writer }) {
       ? namesOf(row).length > 0
       : kindOf(row) === "client" && namesOf(row).some((name) => !CARRIED_OF_CLIENT.includes(name));
   if (writer.obstacle || rows.some(hasUntyped)) return "";
-  // The numbers of rows shift as the state grows, so the outline has its own.
+  // Renumber references in visiting order, because the graph's row numbers shift as the state grows.
   const order = new Map();
   const renumber = (/** @type {string} */ key, /** @type {any} */ value) => {
     if (key === "progress") return undefined;
@@ -40,7 +41,7 @@ function outlineOf({ graph: { roots, rows, layouts, classes }, writer }) {
   ];
   for (const at of order.keys()) {
     const row = rows[at];
-    // It replaces the objects of the state, and starts each timeout anew.
+    // Release 0.3 replaces the state's objects, which breaks references to them, and restarts every timeout.
     if (isTyped(row) || (kindOf(row) === "task" && row[2].settings[0] === "setTimeout")) return "";
     parts.push(JSON.stringify([namesOf(row), row[2], row[3]?.hidden, row.slice(4)], renumber));
   }

@@ -1,5 +1,7 @@
-// Spreads the moves of a process that leaves. All at once would queue at the other processes, and each would pause for longer.
-// Invariant: a busy fleet gets more time, but the last move begins well before the deadline.
+// Rate-limits room moves during a shutdown. Simultaneous moves would queue at the receiving processes, and each room
+// would be paused for longer.
+//
+// Invariant: the schedule stretches when moves are slow, but not into the last `RESERVE_MS` before the deadline.
 "use strict";
 
 const { sleep, until } = require("./wait.cjs");
@@ -24,7 +26,13 @@ class Pace {
     this.#deadline = deadline;
   }
 
-  /** Runs something that disconnects players when its turn has come. @param {number} players @param {() => unknown} work */
+  /**
+   * Waits for the next time slot, then runs `work`. The slot's length is proportional to `players`, the number that
+   * `work` disconnects.
+   *
+   * @param {number} players
+   * @param {() => unknown} work
+   */
   async inTurn(players, work) {
     const now = performance.now();
     const delay = Math.max(0, this.#nextAt - now);

@@ -6,8 +6,10 @@ const [ADD, DELETE, CLEAR, REVERSE, DELETE_BY_ID] = [128, 64, 10, 15, 33];
 const INDEX_MASK = 63;
 
 /**
+ * One encoded change to a schema object or collection.
+ *
  * @typedef {object} Operation
- * @property {Uint8Array} bytes all of it but the id of a subclass
+ * @property {Uint8Array} bytes the encoded operation, without any trailing type id
  * @property {number} [field] the index of the field, in a schema object
  * @property {number} [child] the id of the object that it sets
  * @property {number} [subclass] the id of that object's class, if it is not the declared one
@@ -53,7 +55,7 @@ function sectionsOf(trees, state, bytes) {
     } else if (ref) {
       operations.push(readOperation(trees, ref, bytes, it));
     } else {
-      // A client skips an object that is gone in the same way.
+      // The object is no longer in the state. Skip to the next section, as the client's decoder does.
       it.offset++;
     }
   }

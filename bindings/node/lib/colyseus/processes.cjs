@@ -1,8 +1,10 @@
-// The table of game processes: this process' row, and reads of the others. On a light node each read crosses the network,
-// so a large table is read whole only by a process that hands rooms over.
+// The replicated table of game processes: writes this process' row, and caches reads of the others.
+//
+// On a light node, which has no copy of the state, every read crosses the network. So callers avoid reading a large
+// table in full, unless they are handing rooms over.
 "use strict";
 
-/** The hash with a row for each process, which goes with that process. */
+/** The key of the hash with one row per process. The cluster deletes a row when its process dies. */
 const KEY = "colyseus:processes";
 /** How long a copy of the table is used: at least, and for each of its rows. */
 const [FRESH_MIN_MS, FRESH_PER_ROW_MS] = [100, 3];
@@ -35,7 +37,11 @@ class Processes {
     () => this.#readTable(),
     ({ size }) => Math.max(FRESH_MIN_MS, size * FRESH_PER_ROW_MS),
   );
-  /** Returns a recent number of rows. @type {() => Promise<number>} */
+  /**
+   * Returns the number of processes, cached for `COUNT_FRESH_MS`.
+   *
+   * @type {() => Promise<number>}
+   */
   count = cached(
     () => this.fleet.node.hlen(KEY),
     () => COUNT_FRESH_MS,
@@ -66,7 +72,11 @@ class Processes {
     return text === null ? undefined : JSON.parse(text);
   }
 
-  /** Returns the other processes that stay and host rooms. @returns {Promise<Map<string, Row>>} */
+  /**
+   * Returns the other processes that can host rooms and are not shutting down.
+   *
+   * @returns {Promise<Map<string, Row>>}
+   */
   async others() {
     const table = await this.table();
     const { processId } = this.fleet.matchMaker;
@@ -103,7 +113,7 @@ class Processes {
     }
   }
 
-  /** Notes that a room has come or gone. */
+  /** Schedules an update of this process' row after its room count has changed. */
   noteLoad() {
     const change = Math.abs(this.fleet.matches.size - this.#announcedRooms);
     const isSmall = change <= SMALL_CHANGE_ROOMS + this.#announcedRooms * SMALL_CHANGE_SHARE;
@@ -118,7 +128,7 @@ class Processes {
     this.#dueAt = performance.now() + ms;
     clearTimeout(this.#timer);
     this.#timer = setTimeout(async () => {
-      // A slow cluster gets fewer writes, not a queue of them.
+      // Wait for the previous write, so that writes do not pile up when the cluster is slow.
       await this.#announced;
       this.#dueAt = Infinity;
       if (!this.fleet.hasEnded) this.#announced = this.announce();

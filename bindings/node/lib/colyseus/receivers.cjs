@@ -1,5 +1,8 @@
-// Finds the `this` of an arrow function that a helper of a room gives to a timer or handler, as in `clock.setTimeout(() => this.next())`.
-// The inspector does not show it. So each method of the game that holds such a call is wrapped, and notes the object that it runs on.
+// Records the `this` of arrow functions that a room's helper objects pass to timers and handlers, as in
+// `clock.setTimeout(() => this.next())`.
+//
+// Restoring such a callback needs its `this`, which the inspector does not expose. So each game method that contains
+// such a call is wrapped to store its `this` in the async context.
 "use strict";
 
 const { scopes } = require("./ambient.cjs");

@@ -14,7 +14,7 @@ const { messageOf } = require("./warn.cjs");
 
 /** @typedef {import("./match.cjs").Match} Match */
 
-/** The types of room for which a test was told that it has no second process. */
+/** The room classes for which `testMove` has already reported that it cannot use a second process. */
 const untried = new Set();
 
 /** @param {Match} match @returns {import("./trial.cjs").Request} */
@@ -36,7 +36,8 @@ function requestFor({ room, plan }) {
 async function twinProcessOf(match, testFile) {
   const { fleet, plan, room, contents } = match;
   const { program } = contents.classes;
-  // The class alone is not the whole type of room if that has options.
+  // The class's own module is enough only if the room type has neither extra `classes` nor default options from
+  // `define`.
   const isWhole =
     plan.classes.length === 0 &&
     !Object.keys(fleet.types.all().find(({ name }) => name === room.roomName)?.defaults ?? {}).length;
@@ -108,7 +109,8 @@ async function keepMoving(fleet, ms) {
     const matches = [...fleet.matches.values()];
     await sleep(ms, undefined, { ref: false });
     for (const match of fleet.isLeaving ? [] : matches) {
-      // Each move would start the wait for a player that is gone anew.
+      // Skip rooms with players that have not reconnected. Each move would restart their timeout, so they might never
+      // be dropped.
       if (match.isOpen && match.seats.standIns.absent.size === 0)
         fleet.track(move(match)).catch((error) => messageOf(error) === BUSY || match.report(messageOf(error)));
     }

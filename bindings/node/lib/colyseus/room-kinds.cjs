@@ -1,5 +1,7 @@
-// How the objects of Colyseus are written to a save and made again: schemas, collections, views, clients, timers and the room.
-// `graph/kinds.cjs` says what a kind is. The host of each writer and reader is the room's `Contents`.
+// The serializers for Colyseus' objects: schemas, collections, views, clients, timers and the room itself.
+//
+// Each implements `Kind` from `graph/kinds.cjs`. Here, `writer.host` and `reader.host` are always the room's
+// `Contents`.
 "use strict";
 
 const { blank, noKeys, numbered } = require("./graph/kinds.cjs");
@@ -13,7 +15,14 @@ const { COLLECTIONS } = require("./trees.cjs");
 /** @param {{ host: unknown }} user */
 const contentsOf = ({ host }) => /** @type {import("./contents.cjs").Contents} */ (host);
 
-/** An object outside the state gets a new id when it is put back. @param {Trees} trees @param {any} ref @param {{ host: unknown }} writer */
+/**
+ * Returns the id of a schema object, or undefined if it is detached from the state. A detached object gets a new id
+ * when it is attached again.
+ *
+ * @param {Trees} trees
+ * @param {any} ref
+ * @param {{ host: unknown }} writer
+ */
 const idInState = (trees, ref, writer) =>
   trees.all(contentsOf(writer).self.state)[trees.idOf(ref)]?.ref === ref ? trees.idOf(ref) : undefined;
 
@@ -33,14 +42,18 @@ function schemaKind(trees) {
       );
     return /** @type {string[]} */ (cache.get(constructor));
   };
-  /** The first values of the fields that this release has added. @type {WeakMap<object, Array<[string, unknown]>>} */
+  /**
+   * For each object being restored, the initial values of the fields that this release has added.
+   *
+   * @type {WeakMap<object, Array<[string, unknown]>>}
+   */
   const firsts = new WeakMap();
   return {
     name: "schema",
     Base,
     test: (value) => value instanceof Base,
     keys: (ref) => trees.untypedKeys(ref, Base),
-    // The list of names is one object for each class, which the serializer writes once.
+    // All instances of a class share one array of names, so V8's serializer writes it only once.
     write: (ref, writer) => [
       idInState(trees, ref, writer),
       namesOf(ref),
@@ -69,7 +82,15 @@ function schemaKind(trees) {
   };
 }
 
-/** Takes the ids of the first state from an object that no save knows. @param {Trees} trees @param {any} ref @param {any} state @returns {any} */
+/**
+ * Recursively clears the schema ids in a new field's initial value, and returns the value. Those ids were assigned
+ * before the restore, and could collide with restored ones.
+ *
+ * @param {Trees} trees
+ * @param {any} ref
+ * @param {any} state
+ * @returns {any}
+ */
 function renew(trees, ref, state) {
   if (
     typeof ref !== "object" ||
@@ -98,7 +119,14 @@ function renew(trees, ref, state) {
   return ref;
 }
 
-/** A subclass may have replaced the methods of its collection, so only those of the library are called. @param {Trees} trees @param {string} name @returns {Kind} */
+/**
+ * Returns the serializer for a schema collection class. It calls only the base class's methods, because a subclass may
+ * override them.
+ *
+ * @param {Trees} trees
+ * @param {string} name
+ * @returns {Kind}
+ */
 function collectionKind(trees, name) {
   const Base = trees.schema[name];
   const { entries, set, push, add } = Base.prototype;
@@ -143,9 +171,9 @@ const TASK = {
     const { type, key, seat, isActive, progress } = task;
     if (task.activity.room !== writer.host.self) writer.refuse("belongs to another room");
     const hasValidator = type === "handler" && task.settings.length > 2;
-    // `onCreate` sets its validators again.
+    // Omit the validator of a handler from `onCreate`, which registers it again in the next process.
     const settings = hasValidator && key ? task.settings.slice(0, 2) : task.settings;
-    // Finished timers are saved only for the fields that still hold them.
+    // A finished task is saved only because something still refers to it, so its callback is not needed.
     const call = isActive
       ? [writer.put(task.callback, ""), ...task.args.map((one, at) => writer.put(one, `arguments[${at}]`))]
       : undefined;

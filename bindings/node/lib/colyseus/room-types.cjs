@@ -1,4 +1,5 @@
-// The movable types of room that this process defines, which saves they can take, and the index of their code.
+// The movable room types that this process defines. Checks which saves they can restore, and caches the analysis of
+// their code.
 "use strict";
 
 const { EventEmitter } = require("node:events");
@@ -13,7 +14,7 @@ const { familyFor, kindFor } = require("./saves.cjs");
 const { Shape } = require("./state.cjs");
 const { warnOnce } = require("./warn.cjs");
 
-/** Holds the plan of a movable class. */
+/** The static property under which a movable class stores its `Plan`. */
 const PLAN = Symbol("quorate.plan");
 
 /**
@@ -35,7 +36,11 @@ const PLAN = Symbol("quorate.plan");
  */
 
 class RoomTypes {
-  /** Those of the server that was attached last. @type {RoomTypes | undefined} */
+  /**
+   * The instance for the most recently attached server.
+   *
+   * @type {RoomTypes | undefined}
+   */
   static latest;
   /** The file that has called `attach`. */
   attachedIn = callingFile();
@@ -62,13 +67,17 @@ class RoomTypes {
     return this.internals.definitions().some(([other]) => other === name);
   }
 
-  /** Returns the kind and the family of a type. @param {{ name: string, plan: Plan }} type */
+  /**
+   * Returns the two digests that identify a room type in saves: with its schema (kind) and without it (family).
+   *
+   * @param {{ name: string, plan: Plan }} type
+   */
   #marksOf({ name, plan }) {
     const { line, trees } = this.internals;
     return [kindFor(line, name, plan.version, Shape.of(trees, plan.State)), familyFor(line, name, plan.version)];
   }
 
-  /** Returns what the saves begin with that this process may take. */
+  /** Returns the digests of all movable room types. This process can restore saves that start with one of them. */
   marks() {
     return this.all().flatMap((type) => this.#marksOf(type));
   }
@@ -99,7 +108,12 @@ class RoomTypes {
     }
   }
 
-  /** Returns the index of a type's code, which is built once. @param {string} name */
+  /**
+   * Returns the analysis of the code that a room type can reach. The first call builds it, and wraps the emitters and
+   * methods that it finds.
+   *
+   * @param {string} name
+   */
   classesOf(name) {
     const type = /** @type {ReturnType<RoomTypes["all"]>[number]} */ (this.all().find((one) => one.name === name));
     const known = this.#indexes.get(name);
@@ -133,7 +147,7 @@ class RoomTypes {
       logger: core.logger,
       server: this.fleet.server,
     });
-    // Another release may give the room's class another name.
+    // Identify these two classes by role, because another release may rename them.
     const roles = ["the class of the room", "the movable class"];
     const named = [plan.Game, Class, ...Shape.of(trees, plan.State).classes.map(([one]) => one), ...plan.classes].map(
       (one, at) => [one.name || "nameless", one, roles[at] ?? ""],

@@ -1,6 +1,10 @@
-// Brings each player's connection to its room, in whichever process that is.
-// It takes over the HTTP server's `upgrade` event. Only the room's process speaks WebSocket.
-// Invariant: a request for a room that is between owners waits, because Colyseus' refusal would be final.
+// Routes each player's WebSocket connection to the process that has its room. It intercepts the HTTP server's `upgrade`
+// event and forwards raw bytes, so only the room's process speaks WebSocket.
+//
+// A client is called young for `YOUNG_MS` after it joins. If disconnected in that time, it does not reconnect
+// automatically.
+//
+// Invariant: a request for a room that is between owners waits, because a client that Colyseus refuses does not retry.
 "use strict";
 
 const { forwardUpgrade, receiveUpgrade } = require("../forwarded.cjs");
@@ -21,12 +25,14 @@ const REROUTE_MS = 2_500;
 
 /** @typedef {import("node:stream").Duplex} Duplex */
 /**
+ * A parsed request to connect to a room.
+ *
  * @typedef {object} Wish
  * @property {string} roomId
  * @property {string} sessionId
  * @property {string | null} token
- * @property {boolean} isYoung whether the client may have begun to count its uptime with this request
- * @property {boolean} isUnsure whether only the room's process can tell that
+ * @property {boolean} isYoung whether this request may restart the time in which the client does not reconnect
+ * @property {boolean} isUnsure whether only the room's process can determine `isYoung`
  */
 /** @typedef {import("node:http").IncomingMessage} IncomingMessage */
 /** @typedef {{ node: string, isMovable: boolean }} Place */
@@ -40,8 +46,9 @@ function wishOf(url) {
   const sessionId = query.get("sessionId");
   const token = query.get("reconnectionToken");
   if (!roomId || !sessionId) return undefined;
-  // A client keeps its uptime over its own retries. They say "true" in the JavaScript SDK, and "1" in the others.
-  // The JavaScript SDK also says "1" after `client.reconnect()` with a schema class, and then counts its uptime anew.
+  // Automatic retries do not reset a client's uptime. They send `skipHandshake=true` in the JavaScript SDK, and
+  // `skipHandshake=1` in the others. But "1" is ambiguous: the JavaScript SDK also sends it for `client.reconnect()`
+  // with a schema class, which does reset the uptime.
   const skipHandshake = token && query.get("skipHandshake");
   return { roomId, sessionId, token, isYoung: skipHandshake !== "true", isUnsure: skipHandshake === "1" };
 }
@@ -54,13 +61,25 @@ function withParameter(url = "", name, value) {
   return url.slice(0, at) + query;
 }
 
-/** Returns from when a player that connects now would reconnect by itself. @param {Wish} wish */
+/**
+ * Returns the time after which a client that connects now reconnects automatically if disconnected.
+ *
+ * @param {Wish} wish
+ */
 const matureAt = ({ isYoung }) => (isYoung ? performance.now() + YOUNG_MS : 0);
 
 class Router {
-  /** Questions for a room's place that are under way. @type {Map<string, Promise<Place | null | undefined>>} */
+  /**
+   * The pending `#find` lookups by room id, which concurrent requests share.
+   *
+   * @type {Map<string, Promise<Place | null | undefined>>}
+   */
   #places = new Map();
-  /** The connections to movable rooms, here or elsewhere, and from when each player would reconnect. @type {Map<Duplex, number>} */
+  /**
+   * The connections to local or remote movable rooms, each with its `matureAt` time.
+   *
+   * @type {Map<Duplex, number>}
+   */
   #movable = new Map();
   /** The requests that have not reached their room yet. @type {Map<Duplex, Wish>} */
   #waiting = new Map();
@@ -92,7 +111,10 @@ class Router {
     });
   }
 
-  /** Returns the functions that end the listening. */
+  /**
+   * Starts accepting forwarded connections and reroute requests from other nodes. Resolves to the functions that stop
+   * this.
+   */
   listen() {
     const receive = (/** @type {Duplex} */ stream) => {
       stream.on("error", () => {});
@@ -108,7 +130,10 @@ class Router {
     return this.#movable.size;
   }
 
-  /** Has the players that this process forwards reconnect through another one, each as soon as it would. */
+  /**
+   * Makes the players that this process forwards reconnect through another process. Waits for young clients, which
+   * would not reconnect yet.
+   */
   async drain() {
     const { fleet } = this;
     const wait = (/** @type {() => boolean} */ isReady) =>
@@ -121,7 +146,8 @@ class Router {
     await Promise.all(
       [...owners].map(async (node) => {
         const hasAsked = await this.detours.ask(node);
-        // The owner reroutes those that it knows to be old, which ends this wait early.
+        // The room's process knows which `isUnsure` clients are not young. It reroutes them without that delay, which
+        // ends this wait early.
         await wait(() => young().every((player) => player.node !== node));
         if (hasAsked) await until(() => socketsTo(node).length === 0, REROUTE_MS, LOOK_MS);
         else await Promise.all(socketsTo(node).map((socket) => fleet.inTurn(1, () => socket.destroy())));
@@ -130,9 +156,12 @@ class Router {
     await sleep(FLUSH_MS);
   }
 
-  /** While this process is cut off, disconnects each player of a movable room as soon as it would reconnect. */
+  /**
+   * While this process is cut off from the cluster, disconnects each player of a movable room as soon as its client is
+   * no longer young.
+   */
   async dropMovable() {
-    // These may be waiting for an answer of the cluster, which would take the whole request timeout.
+    // Close pending reconnections now. They may be blocked on a cluster lookup until its timeout.
     for (const [socket, { token }] of this.#waiting) if (token) socket.destroy();
     while (this.fleet.isCutOff && this.#movable.size > 0) {
       for (const [socket, from] of this.#movable) if (from <= performance.now()) socket.destroy();
@@ -181,11 +210,16 @@ class Router {
     socket.destroy();
   }
 
-  /** Returns the other node that has a room, null if there is no such room, and nothing if that is not clear now. @param {string} roomId */
+  /**
+   * Returns the remote node that has a room. Resolves to null if the room does not exist, and to undefined if the
+   * caller should retry.
+   *
+   * @param {string} roomId
+   */
   #find(roomId) {
     const { fleet } = this;
     const ask = async () => {
-      // A movable room goes by its claim. Its listing can be missing, or that of a former owner.
+      // For a movable room, the owner of its claim is authoritative. Its listing may be missing or outdated.
       const owner = await fleet.node.owner(PREFIX + roomId);
       if (owner) return owner.node === (await fleet.id) ? undefined : { node: owner.node, isMovable: true };
       const [{ isSaved }, listing] = await Promise.all([
@@ -209,10 +243,13 @@ class Router {
   }
 
   /**
-   * Hands the request to a room of this process, as soon as that can take it. Returns false if the room is not here.
-   * It settles `isYoung` of the wish.
+   * Passes a request to a local room, waiting while that room is moving. Returns false if the room cannot take it here.
+   * If `wish.isUnsure`, also corrects `wish.isYoung`.
    *
-   * @param {Wish} wish @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head
+   * @param {Wish} wish
+   * @param {IncomingMessage} request
+   * @param {Duplex} socket
+   * @param {Buffer} head
    */
   async #admit(wish, request, socket, head) {
     const { roomId, sessionId, token } = wish;
@@ -221,7 +258,8 @@ class Router {
     for (; !socket.destroyed && performance.now() < end; await sleep(LOOK_MS)) {
       const match = fleet.matches.get(roomId);
       if (fleet.arrivals.has(roomId) || match?.frozen) continue;
-      // A refusal is final, so only the owner gives one. A former owner does not know the seats and tokens of its successor.
+      // A refused client does not retry, so confirm ownership before refusing an unknown seat or token. A newer owner
+      // may have issued it.
       if (match?.isOpen && !fleet.isCutOff && !match.seats.knows(sessionId, token) && !(await match.isOwner()))
         return false;
       if (match ? !match.isOpen || fleet.isCutOff : !fleet.matchMaker.getLocalRoomById(roomId)) return false;
@@ -229,7 +267,8 @@ class Router {
       if (match && token) {
         const expected = match.seats.expect(sessionId, token);
         if (expected === undefined) continue;
-        // Colyseus 0.17 spoils a seat before it refuses a wrong token, so it must not find the seat.
+        // Colyseus 0.17 invalidates the seat before it rejects a wrong token. Replace the session id then, to protect
+        // the real player's seat.
         request.url =
           expected === null
             ? withParameter(request.url, "sessionId", "-")

@@ -1,5 +1,7 @@
-// Keeps the save of one room current, for the case of a crash.
-// Invariant: the cluster has a whole save of the room, or a note that says why there is none.
+// Saves one room to the cluster, periodically and on demand, so that it can be restored after a crash.
+//
+// Invariant: the cluster holds either a complete save, or a note: a placeholder that says why the room cannot be
+// restored.
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
@@ -9,10 +11,13 @@ const { GAP, Obstacle, capture } = require("./snapshot.cjs");
 const { sleep, timeSlice } = require("./wait.cjs");
 const { messageOf, warn } = require("./warn.cjs");
 
-/** A restored room that has run so long is no longer suspected of ending its processes. */
+/** Once a restored room has run for this long, it is assumed not to crash its process, and `failures` is reset. */
 const PROVEN_MS = 2_000;
 const RETRY_MS = 1_000;
-/** While a room cannot be saved, its last save stays so long, if the same players are in it. */
+/**
+ * How long the last good save is kept while the room cannot be saved. A note replaces it after this time, or as soon as
+ * the players change.
+ */
 const STALE_MS = 10_000;
 /** An unchanged room is still saved this often, which limits how far a crash sets its clock back. */
 const UNCHANGED_MAX_MS = 30_000;
@@ -23,7 +28,11 @@ class Saver {
   static #isPolling = false;
   /** How many processes in a row have failed with this room. */
   failures = 0;
-  /** By how much the last saves in a row have exceeded a frame. @type {number | undefined} */
+  /**
+   * The accumulated time by which consecutive slow saves have exceeded one 60 Hz frame.
+   *
+   * @type {number | undefined}
+   */
   overrunMs;
   /** Why the last save failed. @type {unknown} */
   error;
@@ -35,7 +44,11 @@ class Saver {
   #timer;
   #savedAt = 0;
   #savedId = 0;
-  /** The players in the cluster's save; null if it has only a note. @type {string | null | undefined} */
+  /**
+   * The comma-separated session ids in the stored save, or null if only a note is stored.
+   *
+   * @type {string | null | undefined}
+   */
   #players;
   /** @type {number | undefined} */
   #blockedAt;
@@ -78,7 +91,8 @@ class Saver {
   /** @param {Buffer} bytes @param {number} elapsed the room's clock @param {boolean} maySkip whether to skip an unchanged room */
   async #store(bytes, elapsed, maySkip) {
     const { claim, fleet, plan, contents, internals, room } = this.match;
-    // Only a save ends the probation of a new claim, and a cluster that has recovered may have lost the last save.
+    // Save even an unchanged room after a new claim or a failover. The cluster counts a takeover as successful only
+    // once the new owner saves, and a recovered cluster may have lost the last save.
     const version = plan.saveEveryMs > 0 ? `${claim?.epoch} ${fleet.failovers} ${digestWithoutClock(bytes)}` : "";
     const [stored, at] = [this.#stored, performance.now()];
     if (maySkip && stored?.version === version && at - stored.at < UNCHANGED_MAX_MS) {
@@ -103,7 +117,8 @@ class Saver {
       [this.#players, this.error] = [players, undefined];
       if (!match.fleet.isLeaving) match.report(undefined);
     } catch (error) {
-      // The first save of a room with hooks fails its creation.
+      // Rethrow cluster errors, and errors in rooms with `onCacheRoom` or `onRestoreRoom`. On the first save, this
+      // fails the room's creation.
       if (
         !(error instanceof Obstacle) &&
         (match.hasHooks || (error instanceof QuorateError && error.code !== "ERR" && error.code !== "TOOLARGE"))
@@ -119,7 +134,12 @@ class Saver {
     }
   }
 
-  /** Saves the room as it is now or later, and returns whether that worked. A failure warns, and is tried again. @returns {Promise<boolean>} */
+  /**
+   * Saves the room, and returns whether that succeeded. Calls made during a save share one further save, so the saved
+   * state is never older than the call. A failure causes a warning and is retried later.
+   *
+   * @returns {Promise<boolean>}
+   */
   save(maySkip = false) {
     if (!this.#saving)
       return (this.#saving = outside(() => this.#saveNow(maySkip)).finally(() => (this.#saving = undefined)));
@@ -132,7 +152,8 @@ class Saver {
   /** @param {boolean} maySkip */
   async #saveNow(maySkip) {
     const { match } = this;
-    // This also lets the code that has asked for the save return first.
+    // Wait for a move in progress. Even without one, the `await` lets the caller's synchronous code finish before the
+    // room is captured.
     await match.frozen;
     if (match.stage !== "playing") return match.isHandedOver;
     try {
@@ -145,7 +166,7 @@ class Saver {
     return !this.error;
   }
 
-  /** Saves the room as it is now or later, and rejects if that fails. */
+  /** Like `save`, but rejects on failure. */
   async saveOrFail() {
     const { match } = this;
     if (match.stage === "playing" && (await this.save())) return;

@@ -1,25 +1,27 @@
-// The bytes of a save: 16 characters that say which processes may read it, a record in V8's format, and a summary.
-// Release 0.3 writes no summary, and V8 ignores it.
-// A *kind* stands for a type of room with one exact schema, and marks a save that release 0.3 can restore too.
-// A *family* leaves the schema out, and marks all other saves. That release ignores them.
+// The format of a room's save: a 16-character digest (the mark), a V8-serialized `Saved` record, and a fixed-size
+// summary. Release 0.3 writes no summary, and V8 ignores it as trailing bytes.
+//
+// The mark says which processes can restore the save. A *family* is a digest of the Colyseus release line, the room's
+// name and its `version`. A *kind* also covers the exact schema. Saves that release 0.3 can restore are marked with
+// their kind. All others are marked with their family, so that release 0.3 ignores them.
 "use strict";
 
 const { deserialize, serialize } = require("node:v8");
 const { digestOf } = require("./graph/source.cjs");
 
-/** A room's claim is named by this and its id. */
+/** The prefix of a room's claim name. The room id follows it. */
 const PREFIX = "room:";
 const MARK_LENGTH = 16;
 const SUMMARY = /^([0-9a-f]{16})([0-9a-f]{16})(open|full)$/;
 const SUMMARY_LENGTH = 36;
 
 /**
- * The fields from `family` on are missing in saves of release 0.3.
+ * A saved room. The fields from `family` on are missing in saves of release 0.3.
  *
  * @typedef {object} Saved
  * @property {string} name
  * @property {object} options
- * @property {boolean} isPlanned whether clients know nothing newer
+ * @property {boolean} isPlanned whether the room was paused for this save, so that no client has seen newer state
  * @property {number} failures how many processes in a row have failed with it
  * @property {number} nextId
  * @property {number} elapsed
@@ -35,7 +37,8 @@ const SUMMARY_LENGTH = 36;
  * @property {string} [shape] the description of the schema
  * @property {Buffer} [contents] the graph, in bytes that only the next owner decodes
  * @property {Record<string, any>} [settings]
- * @property {Array<[any[], string, any[], unknown]>} [timers] the timers by name, in a save without `contents`
+ * @property {Array<[any[], string, any[], unknown]>} [timers] the timers from `after` and `every`, in a save without
+ *   `contents`
  * @property {string} [underWay] an async call that had not ended
  * @property {string} [lacks] why the room cannot be restored; such a save has only a name and options beside this
  * @property {string} [heir] the process to which the room is being handed

@@ -1,6 +1,8 @@
-// The players of one movable room: who is connected, whose seat is kept, and which token lets each come back.
-// `stand-ins.cjs` has the players that the fleet makes reconnect. Invariant: with `holdSeats`, a player that has joined keeps its seat
-// over any drop that it did not cause, however far its reconnection had come.
+// Tracks the players of one movable room: who is connected, whose seat is kept for a reconnection, and which tokens are
+// valid. `stand-ins.cjs` handles the reconnections that quorate itself causes.
+//
+// Invariant: with `holdSeats`, a joined player keeps its seat after any disconnect that it did not cause, even in the
+// middle of a reconnection.
 "use strict";
 
 const { scopes } = require("./ambient.cjs");
@@ -8,13 +10,16 @@ const { textOf } = require("./graph/source.cjs");
 const { BROKEN, MAY_RECONNECT, OPEN, StandIn, StandIns } = require("./stand-ins.cjs");
 const { until } = require("./wait.cjs");
 
-/** A stock client gives up if it is dropped within 5 s of its join. */
+/**
+ * How long after its join a client must not be disconnected. The Colyseus SDK does not reconnect in the first 5 s; the
+ * rest is a margin.
+ */
 const YOUNG_MS = 5_300;
 /** How long a hook that runs again may take to reach its `allowReconnection`. */
 const REPLAY_MAX_MS = 2_000;
-/** A move waits for a seat that is given up within this time. */
+/** If a kept seat expires within this time, a move waits for that first. */
 const ENDING_MS = 1_200;
-/** A seat that was kept before a move stays at least so long after it. */
+/** The minimum time, in seconds, that a disconnected player has left to reconnect after a move. */
 const LEFT_MIN_S = 1;
 
 /** @typedef {import("./internals.cjs").Room} Room */
@@ -46,11 +51,11 @@ const LEFT_MIN_S = 1;
 class Seats {
   /** @type {Map<string, Seat>} */
   all = new Map();
-  /** All that `allowReconnection` has returned. */
+  /** Every `Deferred` that `allowReconnection` has returned for this room. */
   reconnections = new WeakSet();
   /** Is called when a seat is kept, and when a hook begins to wait for it. */
   onKept = () => {};
-  /** The clients of earlier connections. */
+  /** The client objects that a reconnection has replaced. */
   #former = new WeakSet();
 
   /** @param {Internals} internals @param {Room} room @param {import("./room-types.cjs").Plan} plan */
@@ -67,7 +72,11 @@ class Seats {
     this.all.set(client.sessionId, { client });
   }
 
-  /** Returns the present client of a player for that of an earlier connection. @param {any} value */
+  /**
+   * Returns a player's current client if `value` is one that a reconnection has replaced.
+   *
+   * @param {any} value
+   */
   currentOf(value) {
     return this.#former.has(value) ? this.all.get(value.sessionId)?.client : undefined;
   }
@@ -77,7 +86,11 @@ class Seats {
     if (this.#of(client)) this.all.delete(client.sessionId);
   }
 
-  /** The seat whose last connection this is. @param {Client} client */
+  /**
+   * Returns the seat of `client`, unless a newer connection has replaced that client.
+   *
+   * @param {Client} client
+   */
   #of(client) {
     const seat = this.all.get(client.sessionId);
     return seat?.client === client ? seat : undefined;
@@ -98,7 +111,10 @@ class Seats {
     );
   }
 
-  /** Why a seat cannot move. */
+  /**
+   * A message if a hook has removed state objects and now awaits a reconnection. That blocks a move, because the hook's
+   * local variables cannot be saved.
+   */
   get obstacle() {
     const name = [...this.all.values()].find((seat) => seat.reconnection && seat.hook && seat.hasRemoved)?.hook?.name;
     return (
@@ -107,7 +123,15 @@ class Seats {
     );
   }
 
-  /** Runs a hook of a drop, and notes it in case that it waits for a reconnection. @param {Hook["name"]} name @param {Client} client @param {number} code @param {() => unknown} run */
+  /**
+   * Runs `onDrop` or `onLeave`, and records it on the seat. If the hook awaits a reconnection, the next owner must run
+   * it again.
+   *
+   * @param {Hook["name"]} name
+   * @param {Client} client
+   * @param {number} code
+   * @param {() => unknown} run
+   */
   during(name, client, code, run) {
     const running = { name, code, ids: Object.keys(this.internals.trees.all(this.room.state)) };
     Object.assign(this.#of(client) ?? {}, { running, hasLeft: name === "onLeave" });
@@ -115,7 +139,8 @@ class Seats {
   }
 
   /**
-   * Notes a call of `allowReconnection`.
+   * Records a call of `allowReconnection`. Wraps `then` and `catch` of its result to detect whether a hook awaits it,
+   * because `replay` must run such a hook again after a move.
    *
    * @param {Client} client
    * @param {number | string | undefined} seconds
@@ -158,7 +183,11 @@ class Seats {
     return this.all.set(client.sessionId, { client, used: old.used, shape: old.shape }).get(client.sessionId);
   }
 
-  /** Returns the token that has replaced one of which the player has not heard yet. @param {string} token */
+  /**
+   * Maps a token to its replacement if the player has not acknowledged that yet. Returns any other token unchanged.
+   *
+   * @param {string} token
+   */
   latestToken(token) {
     return (
       [...this.all.values()].find(({ used }) => used !== undefined && used === token)?.client.reconnectionToken ?? token
@@ -183,7 +212,12 @@ class Seats {
     if (client.readyState !== OPEN) this.internals.countAsDropped(client);
   }
 
-  /** Whether the fleet may be the cause of a drop. @param {Client} client @param {number} code */
+  /**
+   * Returns whether a disconnect may be due to the network or the servers, as opposed to a deliberate leave or kick.
+   *
+   * @param {Client} client
+   * @param {number} code
+   */
   #isBlameless(client, code) {
     const seat = this.#of(client);
     return (
@@ -200,7 +234,8 @@ class Seats {
   /** Keeps the seat of a dropped player, if the game has not. Returns whether the seat is kept. @param {Client} client @param {number} code */
   drop(client, code) {
     const seat = this.#of(client);
-    // A seat with an `until` was kept by the game, whose time may be over by now.
+    // If `until` is set, the game has called `allowReconnection` itself. Respect its timeout, even if that has already
+    // expired.
     if (this.plan.holdsSeats && seat && seat.until === undefined && this.#isBlameless(client, code)) {
       const waited = (performance.now() - (seat.since ?? performance.now())) / 1000;
       this.room.allowReconnection(client, Math.max(0, this.plan.reconnectSeconds - waited)).catch(() => {});
@@ -208,7 +243,13 @@ class Seats {
     return this.isKept(client);
   }
 
-  /** Whether a seat or a reservation fits a request. @param {string} sessionId @param {string | null} token */
+  /**
+   * Returns whether a connection request is valid: its token belongs to the seat, or it has no token and a reservation
+   * exists.
+   *
+   * @param {string} sessionId
+   * @param {string | null} token
+   */
   knows(sessionId, token) {
     if (!token) return this.internals.isReserved(this.room, sessionId);
     const seat = this.all.get(sessionId);
@@ -216,7 +257,8 @@ class Seats {
   }
 
   /**
-   * Prepares a reconnection. Returns the token that Colyseus expects for it, null for a wrong one, and nothing while the seat is not free yet.
+   * Prepares a reconnection, and returns the token to pass to Colyseus. Returns null for a wrong token, and undefined
+   * if the caller must retry once the previous connection has closed.
    *
    * @param {string} sessionId
    * @param {string} token
@@ -232,7 +274,7 @@ class Seats {
       seat.used = token;
       return seat.client.reconnectionToken;
     }
-    // The player knows better than this process that its last connection is dead.
+    // The player is reconnecting, so its previous connection is dead even if it still looks open here.
     seat.client.ref.terminate?.();
     return undefined;
   }
@@ -285,7 +327,12 @@ class Seats {
     for (const { fields, view } of players) Object.assign(this.#restored(fields), { view: restored[view] });
   }
 
-  /** Returns the awaited reconnection of a restored seat, or one that is over. @param {string | undefined} sessionId */
+  /**
+   * Returns the pending reconnection of a restored seat, and starts it if needed. Without such a seat, returns a
+   * resolved `Deferred`.
+   *
+   * @param {string | undefined} sessionId
+   */
   reconnectionOf(sessionId) {
     const seat = this.all.get(sessionId ?? "");
     if (seat)
@@ -297,7 +344,9 @@ class Seats {
   }
 
   /**
-   * Code that awaits a reconnection cannot be saved. This runs each such hook again, until it waits at the same place.
+   * Reruns each `onDrop` or `onLeave` that was awaiting a reconnection at the save, up to its `allowReconnection` call.
+   * A suspended function cannot be saved, so the code after its `await` would otherwise never run. Throws if a hook
+   * does not get there in time.
    *
    * @param {import("./activity.cjs").Activity} activity
    */

@@ -15,7 +15,11 @@ const LOOK_MS = 50;
 /** @typedef {import("./internals.cjs").Room} Room */
 
 class Singletons {
-  /** Rooms that Colyseus has begun to create in vain, with the listing of the real one. @type {Map<string, object>} */
+  /**
+   * The ids of duplicate rooms that Colyseus is still creating, each with the listing of the existing room.
+   *
+   * @type {Map<string, object>}
+   */
   #surplus = new Map();
 
   /** @param {import("./fleet.cjs").Fleet} fleet */
@@ -53,7 +57,8 @@ class Singletons {
     if (roomId === null) return false;
     if (await node.owner(PREFIX + roomId)) return true;
     if (!(await vacancies.canBeRestored(unpack(await node.saved(PREFIX + roomId))))) return false;
-    // A game may create the room before its server listens.
+    // Start the restore here. The game may create the room before its server listens, when nothing watches for
+    // ownerless rooms yet.
     vacancies.lookAfter(PREFIX + roomId);
     return true;
   }
@@ -63,7 +68,11 @@ class Singletons {
     return this.#surplus.has(roomId);
   }
 
-  /** Removes a surplus room at the end of its creation. @param {Room} room */
+  /**
+   * Stops a duplicate room, and makes its creation return the existing room's listing.
+   *
+   * @param {Room} room
+   */
   dismiss(room) {
     const { internals } = this.fleet;
     internals.stop(room, 0);
@@ -71,7 +80,12 @@ class Singletons {
     this.#surplus.delete(room.roomId);
   }
 
-  /** Creates a singleton anew whose room could not go on. No process would do so before its next start. @param {import("./saves.cjs").Saved} saved */
+  /**
+   * Recreates a singleton room whose save could not be restored. Games usually create it at startup, so it would
+   * otherwise be missing until a process starts.
+   *
+   * @param {import("./saves.cjs").Saved} saved
+   */
   async replace({ name, options }) {
     if (!this.fleet.types.all().some((type) => type.name === name && type.plan.isSingleton)) return;
     await this.fleet.internals

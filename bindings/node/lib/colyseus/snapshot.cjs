@@ -9,11 +9,17 @@ const { IS_BUNDLED } = require("./ambient.cjs");
 const { within } = require("./wait.cjs");
 const { warnOnce } = require("./warn.cjs");
 
-/** After a crash, clients may know so many ids that were given out since the last save. */
+/**
+ * How many schema object ids a restore skips after a crash. Clients may have seen ids that were assigned after the last
+ * save, and reusing those would corrupt their state.
+ */
 const GAP = 1_000_000;
-/** A hand-over waits for an async call or an awaited timer that is shorter. */
+/** The longest async call or awaited timer that a move waits for. A longer one blocks the move. */
 const SHORT_MS = 1_000;
-/** An async call that has lasted so long is a part of the game, and no mere question to a database. */
+/**
+ * An async call that has run for longer than this is assumed to be game logic and not a query, so saves fail until it
+ * ends.
+ */
 const LONG_MS = 5_000;
 const HOOK_PAUSED_MS = 50;
 const FRAME_MS = 1_000 / 60;
@@ -25,7 +31,7 @@ const SPLIT = "Split that code into methods, and call them with after() or every
 /** @typedef {import("./match.cjs").Match} Match */
 /** @typedef {import("./saves.cjs").Saved} Saved */
 
-/** Says what a room holds that cannot move. */
+/** The error for a room that cannot move. Its message names the cause. */
 class Obstacle extends QuorateError {
   /** @param {string} text */
   constructor(text) {
@@ -46,7 +52,8 @@ function workOf({ activity, seats, hasHooks }) {
 
 /** Warns of a type of room whose saves block the event loop for more than a frame. @param {Match} match @param {number} ms @param {import("./graph/writer.cjs").Writer} writer */
 function noteDuration({ room, saver }, ms, writer) {
-  // The first save runs code that is not compiled yet, and a later one may meet a garbage collection.
+  // Ignore the first save, which runs before JIT warm-up. Cap the others, so that one garbage collection cannot trigger
+  // the warning.
   const overrunMs = Math.min(ms - FRAME_MS, OVERRUN_MAX_MS / 2);
   saver.overrunMs = saver.overrunMs !== undefined && overrunMs > 0 ? saver.overrunMs + overrunMs : 0;
   if (saver.overrunMs < OVERRUN_MAX_MS) return;
@@ -70,7 +77,7 @@ function captureContents(match) {
   const { contents, writer, obstacle = match.seats.obstacle } = match.contents.save();
   if (obstacle) throw new Obstacle(obstacle);
   const bytes = serialize(contents);
-  // On a busy machine, the clock also counts the time of other processes.
+  // Cap the elapsed time by the CPU time, because on a busy machine it includes time spent on other processes.
   noteDuration(match, Math.min(performance.now() - begin, process.cpuUsage(usage).user / 1000), writer);
   const settings = Object.fromEntries(SETTINGS.map((name) => [name, match.room[name]]));
   return { contents: bytes, settings, underWay: work?.title };
@@ -116,7 +123,12 @@ function capture(match, isOnlyState = match.hasHooks) {
   };
 }
 
-/** Returns a function that puts back the numbers, strings and flags of a room and its state. @param {Match} match */
+/**
+ * Records the primitive fields of a room and its state, and returns a function that restores them. This undoes the
+ * effects of a hook that runs again.
+ *
+ * @param {Match} match
+ */
 function keepPrimitives({ room, internals }) {
   const { trees } = internals;
   const typed = Object.values(trees.all(room.state)).flatMap(({ ref }) =>
@@ -148,7 +160,7 @@ function restoreState(match, saved, gap) {
   match.seats.restoreViews(saved.seats);
   const own = saved.timers ? namedTimers(match) : [];
   for (const [settings, method, args, progress] of saved.timers ?? []) {
-    // A field of the room may hold the timer that `onCreate` has started.
+    // Reuse the matching timer from `onCreate`, because a field of the room may refer to it.
     const at = own.findIndex((task) => task.callback === method && task.settings[0] === settings[0]);
     Object.assign(at < 0 ? activity.start("clock timer", settings, method) : own.splice(at, 1)[0], { args, progress });
   }
@@ -158,7 +170,7 @@ function restoreState(match, saved, gap) {
 /** @param {Match} match @param {Saved} saved */
 async function runRestoreHook({ room, activity }, saved) {
   const done = Promise.resolve(room.onRestoreRoom?.(saved.cached)).then(() => true);
-  // The hook may await the room's clock.
+  // If the hook awaits the room's clock, resume the room. The hook would never finish while the clock is paused.
   if (!(await within(done, HOOK_PAUSED_MS)) && activity.sleeps().includes(Infinity)) activity.resume();
   await done;
   activity.pause();
@@ -184,7 +196,7 @@ async function restore(match, saved) {
   const listing = internals.listing(room);
   const { metadata } = listing;
   Object.assign(listing, saved.listing, { locked: room.locked });
-  // This release may filter rooms by a key that it has added.
+  // Keep the metadata keys that this release's `onCreate` has added, because matchmaking may filter by them.
   if (metadata && contents && match.contents.isOtherRelease) listing.metadata = { ...metadata, ...listing.metadata };
   room.autoDispose = saved.autoDispose;
   if (!contents && replay) {

@@ -9,9 +9,12 @@ const { outside } = require("./ambient.cjs");
 /** Close codes: a connection that broke, and Colyseus' "try again". */
 const [BROKEN, MAY_RECONNECT] = [1006, 4010];
 const [OPEN, CLOSED] = [1, 3];
-/** A stock client tries at least every 5 s. */
+/** How long a player has to reconnect. The Colyseus SDK retries at least every 5 s. */
 const GRACE_MS = 8_000;
-/** A player that is back may send at once what `maxMessagesPerSecond` allows in so many seconds. */
+/**
+ * A reconnected client flushes its queued messages at once. This many seconds' worth of `maxMessagesPerSecond` are
+ * exempt from the limit.
+ */
 const QUEUED_S = 10;
 /** What a player may send before its reconnection is complete. A message counts with `OVERHEAD` bytes more. */
 const [EARLY_BYTES_MAX, OVERHEAD] = [1024 * 1024, 100];
@@ -20,7 +23,7 @@ const [EARLY_BYTES_MAX, OVERHEAD] = [1024 * 1024, 100];
 /** @typedef {import("./internals.cjs").Client} Client */
 /** @typedef {import("./internals.cjs").Internals} Internals */
 
-/** Takes the place of a WebSocket. */
+/** A placeholder for the WebSocket of a reconnecting client. It records a close by the game, to be applied later. */
 class NoSocket extends EventEmitter {
   readyState = OPEN;
   /** The code and reason with which the game has closed it. @type {Client["ref"]["closing"]} */
@@ -47,7 +50,10 @@ class NoSocket extends EventEmitter {
 /** @type {WeakMap<object, Internals>} */
 const internalsOf = new WeakMap();
 
-/** A client from a save. It becomes one of the transport's when its player is back. */
+/**
+ * A placeholder for a client restored from a save. When the player reconnects, `Internals.revive` turns this same
+ * object into a real client.
+ */
 class StandIn {
   /** @param {Internals} internals @param {string} sessionId */
   constructor(internals, sessionId) {
@@ -129,9 +135,17 @@ async function keepEarlyMessages(socket, reconnect) {
 const ofRooms = new WeakMap();
 
 class StandIns {
-  /** The clients that do not have the state again yet. @type {Map<Client, { socket: NoSocket, timer: NodeJS.Timeout, isQuiet: boolean, sets?: Map<number, number[]> }>} */
+  /**
+   * The clients that are expected to reconnect. Each stays here until it acknowledges its join or leaves.
+   *
+   * @type {Map<Client, { socket: NoSocket, timer: NodeJS.Timeout, isQuiet: boolean, sets?: Map<number, number[]> }>}
+   */
   absent = new Map();
-  /** Is told of each client that has confirmed its token. Returns whether that has an older state. @type {(client: Client) => boolean} */
+  /**
+   * Called when a client acknowledges its join. Returns whether it has reconnected, and so still holds an older state.
+   *
+   * @type {(client: Client) => boolean}
+   */
   onConfirmed = () => false;
   /** How many messages of each client do not count for the room's limit, because it may have queued them. @type {WeakMap<Client, number>} */
   #credits = new WeakMap();
@@ -195,10 +209,13 @@ class StandIns {
   }
 
   /**
-   * Lets a client of the room wait for its player.
+   * Keeps a client in the room without a connection, and queues its outgoing messages. Drops it if the player does not
+   * reconnect in time.
+   *
+   * `isQuiet` suppresses `onReconnect`. `isInSync` says that the player has received the current state.
    *
    * @param {Client} client
-   * @param {{ isQuiet: boolean, isInSync: boolean, ms?: number }} how a quiet return calls no hook; in sync, the player has the present state
+   * @param {{ isQuiet: boolean, isInSync: boolean, ms?: number }} how
    */
   hold(client, { isQuiet, isInSync, ms = GRACE_MS }) {
     const { internals, room } = this;

@@ -1,5 +1,7 @@
-// The classes of a state, and a state as plain data for rooms that have `onCacheRoom` or `onRestoreRoom`.
-// Invariant: each object comes back under the id by which clients know it, so that they keep their objects and listeners.
+// Describes the schema classes of a room's state. Also converts the state to plain data and back, for rooms that have
+// `onCacheRoom` or `onRestoreRoom`.
+//
+// Invariant: each object is restored under its old id, so that clients keep their objects and listeners.
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
@@ -11,7 +13,7 @@ const { COLLECTIONS } = require("./trees.cjs");
 /** @type {WeakMap<object, Shape>} */
 const shapes = new WeakMap();
 
-/** The classes of one state. */
+/** The schema classes that one root state class uses, with their fields. */
 class Shape {
   /** @type {Map<string, import("./evolution.cjs").Counterpart[]>} */
   #matches = new Map();
@@ -36,13 +38,18 @@ class Shape {
       parent: this.numbers.get(Object.getPrototypeOf(Class)),
       fields: fields.map(({ name, type, tag }) => [name, this.#describe(name, type), tag]),
     }));
-    /** The part of the schema that clients and saves rely on. */
+    /** The names, types and tags of all fields, as JSON. Clients and saves depend on these. */
     this.fingerprint = JSON.stringify(described.map(({ fields }) => fields));
-    /** The same with what another release needs to find its own classes. */
+    /** Like `fingerprint`, plus the class names and parents that another release needs to match its own classes. */
     this.description = JSON.stringify(described);
   }
 
-  /** Returns the counterpart of each class of another release. Throws unless this one has only appended to it. @param {string} description */
+  /**
+   * Maps each schema class in another release's `description` to a current one. Throws if the schema has changed other
+   * than by appending fields or types.
+   *
+   * @param {string} description
+   */
   match(description = this.description) {
     let found = this.#matches.get(description);
     if (!found)
@@ -63,7 +70,8 @@ class Shape {
   }
 
   /**
-   * An object becomes `[id, kind, contents]`, and `[id]` where it occurs again.
+   * Converts a state value to plain data. An object becomes `[id, kind, contents]`, and a repeated reference becomes
+   * `[id]`.
    *
    * @param {any} value
    * @param {Set<number>} seen
@@ -98,8 +106,11 @@ class Shape {
   }
 
   /**
+   * Rebuilds a state value from the result of `save`.
+   *
    * @param {any} saved
-   * @param {number} gap how many indexes of sets clients may know beyond the save
+   * @param {number} gap how many set indexes to skip, because clients may have seen some that were assigned after the
+   *   save
    * @param {import("./evolution.cjs").Counterpart[]} classes
    * @param {Map<number, unknown>} made
    * @returns {any}

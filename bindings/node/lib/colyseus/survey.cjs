@@ -1,4 +1,5 @@
-// Asks whether rooms have an owner and a save, without fetching the saves. All questions that come together share one read.
+// Looks up whether rooms have an owner and a save, without fetching the whole saves. Concurrent lookups are batched
+// into one read.
 "use strict";
 
 const { setImmediate: nextTurn } = require("node:timers/promises");
@@ -19,7 +20,12 @@ class Survey {
     this.read = read;
   }
 
-  /** Returns the result of a read that begins after this call. @param {string} name of a claim @returns {Promise<Finding>} */
+  /**
+   * Looks up one room's claim. The read starts after this call, so the result is never older than the call.
+   *
+   * @param {string} name the claim's name
+   * @returns {Promise<Finding>}
+   */
   of(name) {
     const answer = this.#waiting.get(name) ?? signal();
     this.#waiting.set(name, answer);

@@ -5,7 +5,7 @@
 const { outside } = require("./ambient.cjs");
 const { excerpt, isNative, textOf } = require("./graph/source.cjs");
 
-/** Stands for "not before the room resumes". */
+/** The longest delay that Node.js supports. A paused timer is set to this, so that it does not fire. */
 const NEVER_MS = 2 ** 31 - 1;
 const FAST_LOOP_MS = 100;
 
@@ -24,15 +24,26 @@ const isResolver = (value) => typeof value === "function" && value.name === "" &
 class Task {
   /** The value that was returned to the game. @type {any} */
   handle;
-  /** For a task from `onCreate`: the name under which the next process finds its own. @type {string | undefined} */
+  /**
+   * For a task that `onCreate` started: the key that matches it to the same task in the next process.
+   *
+   * @type {string | undefined}
+   */
   key;
-  /** The player whose drop has started it. @type {string | undefined} */
+  /**
+   * The session id of the player whose `onDrop` or `onLeave` started the task.
+   *
+   * @type {string | undefined}
+   */
   seat;
   /** @type {Promise<unknown> | undefined} */
   started;
   isCancelled = false;
   isRestored = false;
-  /** Whether the class sets it up, so that no save needs it. */
+  /**
+   * Whether this is a message handler registered before `onCreate`. Every instance of the class has it, so it is not
+   * saved.
+   */
   isFixed = false;
 
   /**
@@ -54,7 +65,11 @@ class Task {
     return !this.isCancelled;
   }
 
-  /** If code awaits the task: for how long it does so. @returns {number | undefined} */
+  /**
+   * The delay of a timer that resolves a promise, as in `await sleep(ms)`. Undefined for other tasks.
+   *
+   * @returns {number | undefined}
+   */
   get sleepMs() {
     return undefined;
   }
@@ -63,7 +78,11 @@ class Task {
     return `the ${this.type} ${typeof this.callback === "function" ? excerpt(this.callback) : this.callback}`;
   }
 
-  /** How far the task has come. @returns {any} */
+  /**
+   * The task's timing state to save and restore, such as a timer's remaining time.
+   *
+   * @returns {any}
+   */
   get progress() {
     return undefined;
   }
@@ -98,7 +117,11 @@ class Ticking extends Task {
   timeout;
   periodMs = 0;
   dueAt = 0;
-  /** Set while it is paused. @type {number | undefined} */
+  /**
+   * The time until the timer fires next. Set only while it is paused.
+   *
+   * @type {number | undefined}
+   */
   leftMs;
 
   get isActive() {
@@ -183,7 +206,8 @@ class Loop extends Ticking {
   }
 
   get progress() {
-    // After a crash, the phase of a fast loop does not matter. It would make each save differ from the last.
+    // Omit the remaining time of a fast, running loop. It does not matter after a crash, and would make every save
+    // differ from the last.
     if (this.leftMs === undefined && this.periodMs <= FAST_LOOP_MS) return { leftMs: 0, steps: this.steps };
     return { ...super.progress, steps: this.steps };
   }
@@ -251,7 +275,8 @@ class Handler extends Task {
 
 /** A listener on an emitter of the process. */
 class Listener extends Task {
-  // An emitter removes a wrapper when it is given the wrapper's `listener`.
+  // The wrapper that is registered on the emitter. Its `listener` property lets the game remove it with
+  // `off(event, callback)`.
   hear = Object.defineProperty((/** @type {any[]} */ ...words) => this.activity.deliver(this, words), "listener", {
     get: () => this.callback,
   });

@@ -21,7 +21,11 @@ class Trees {
     this.line = line;
   }
 
-  /** Returns objects with the names that they must have. @returns {Array<[any, string[]]>} */
+  /**
+   * Returns library objects, each with the members that this file relies on, for the compatibility check at startup.
+   *
+   * @returns {Array<[any, string[]]>}
+   */
   needs() {
     const { schema } = this;
     return [
@@ -53,7 +57,12 @@ class Trees {
     return Object.values(this.schema.TypeContext.cache(State).types).map((Class) => [Class, this.fieldsOf(Class)]);
   }
 
-  /** Returns the fields of an object that the library does not know. @param {Ref} ref @param {any} Base its class in the library */
+  /**
+   * Returns an object's own properties that are neither schema fields nor internals of the library.
+   *
+   * @param {Ref} ref
+   * @param {any} Base its class in the library
+   */
   untypedKeys(ref, Base) {
     let own = this.#ownKeys.get(ref.constructor);
     if (!own) {
@@ -142,7 +151,13 @@ class Trees {
     return saved;
   }
 
-  /** Marks exactly what was marked: `view.add` would also show the children of an object. @param {Ref} state @param {SavedView} saved */
+  /**
+   * Restores a `StateView` by setting its visibility flags directly. `view.add` would also reveal an object's children,
+   * which may have been hidden.
+   *
+   * @param {Ref} state
+   * @param {SavedView} saved
+   */
   restoreView(state, { iterable, items, visible, tags, subscribed }, view = new this.schema.StateView(iterable)) {
     const root = this.#root(state);
     const trees = root.changeTrees;
@@ -185,7 +200,8 @@ class Trees {
         return this.fieldsOf(ref.constructor)
           .filter((field) => !field.deprecated && (ref[field.name] ?? null) === null)
           .map((field) => DELETE | field.index);
-      // The client of 0.17 numbers the elements of a set by itself, and would lose count if it were filled again.
+      // A 0.17 client numbers set elements itself, so clearing and refilling a set would put its indexes out of sync.
+      // Delete only the removed elements if they are known.
       const gone = sets?.get(this.idOf(ref))?.filter((index) => !ref.$items.has(index));
       return gone?.flatMap((index) => [DELETE, ...number(index)]) ?? (this.line === "0.17" ? [CLEAR] : []);
     };
@@ -194,12 +210,13 @@ class Trees {
       .filter(({ operations }) => operations.length > 0);
     if (repairs.length === 0) return undefined;
     const whole = encodeWhole();
-    // A client complains of objects that it does not see.
+    // Skip objects outside the client's view, because it reports an error for an unknown id.
     const seen = idsIn?.(whole);
     const patch = repairs.flatMap(({ id, operations }) =>
       seen?.has(id) === false ? [] : [SWITCH_TO_STRUCTURE, ...number(id), ...operations],
     );
-    // In one patch with the clearing, the client finds its objects again by their ids.
+    // With 0.17, refill the collections in the same patch that clears them, so that the client reuses its existing
+    // objects.
     return Buffer.concat([
       Buffer.from(patch),
       ...(this.line === "0.17" ? [Buffer.from([SWITCH_TO_STRUCTURE, 0]), whole] : []),

@@ -20,7 +20,7 @@ Server.prototype.listen = function (/** @type {any[]} */ ...words) {
   return Reflect.apply(listen, this, [0, "127.0.0.1", ...callbacks]);
 };
 
-// These come after the changes above, because they take what they need when they are loaded.
+// Load these after the patches above, because modules keep the references that they import at load time.
 const { Arrival } = require("./arrival.cjs");
 const { PLAN, RoomTypes } = require("./room-types.cjs");
 const { unpack } = require("./saves.cjs");
@@ -62,14 +62,18 @@ async function defineExported({ name, className, options }) {
   return true;
 }
 
-/** Returns the fleet of this process when it has the type of room. @param {import("./trial.cjs").Request} request */
+/**
+ * Waits until the game has defined the requested room type, and returns this process' `Fleet`.
+ *
+ * @param {import("./trial.cjs").Request} request
+ */
 async function fleetFor(request) {
   const isDefined = () => RoomTypes.latest?.all().some(({ name }) => name === request.name);
   await loaded;
   if (!isDefined() && !(await defineExported(request)) && !(await until(isDefined, ATTACH_MAX_MS)))
     throw new Error(`${target} neither defines the movable room '${request.name}' nor exports its class`);
   const { fleet } = /** @type {InstanceType<typeof RoomTypes>} */ (RoomTypes.latest);
-  // A server that only exports itself has not set up its matchmaker yet.
+  // The module may export its server without calling `listen`, which is what sets up the matchmaker.
   if (!fleet.matchMaker.processId) await fleet.server.listen(0);
   return fleet;
 }

@@ -1,6 +1,7 @@
-// Has a second process restore a room's save, for `testMove`. That process has the modules of a game that has just started,
-// or those of another build. `trial-process.cjs` is its program.
-// Invariant: a second process never keeps the test's process alive, and ends with it.
+// Restores a room's save in a child process, for `testMove`. The child runs `trial-process.cjs`, and loads either a
+// fresh copy of the game or another build.
+//
+// Invariant: the child never keeps the test process alive, and exits with it.
 "use strict";
 
 const { fork } = require("node:child_process");
@@ -9,7 +10,10 @@ const { resolve } = require("node:path");
 const { fileURLToPath } = require("node:url");
 const { within } = require("./wait.cjs");
 
-/** Is set in a second process, which starts no third one. */
+/**
+ * The environment variable that marks the child, so that it forks no child of its own. Also the key of the IPC
+ * messages.
+ */
 const VARIABLE = "QUORATE_TRIAL";
 const ANSWER_MAX_MS = 60_000;
 const OUTPUT_MAX = 2_000;
@@ -29,7 +33,12 @@ const processes = new Map();
 /** @param {string | URL} file */
 const pathOf = (file) => (String(file).startsWith("file:") ? fileURLToPath(file) : resolve(String(file)));
 
-/** Returns the program of the quorate that a build has installed, which may be another one than this. @param {string} target */
+/**
+ * Returns the path of `trial-process.cjs` in the quorate that `target` resolves, which may be another version. Falls
+ * back to this one.
+ *
+ * @param {string} target
+ */
 function programFor(target) {
   const name = "lib/colyseus/trial-process.cjs";
   try {
@@ -80,7 +89,7 @@ class SecondProcess {
       // The game may send messages of its own, as to PM2.
       const answered = new Promise((done) => (hear = (message) => message?.[VARIABLE] && done(message[VARIABLE])));
       this.child.on("message", hear).send({ [VARIABLE]: request }, () => {});
-      // Nothing else may keep the event loop alive meanwhile.
+      // Keep the event loop alive while waiting, because the child's handles are unref'd.
       const alive = setInterval(() => {}, ANSWER_MAX_MS);
       const answer = await within(Promise.race([answered, this.ended]), ANSWER_MAX_MS);
       clearInterval(alive);

@@ -1,5 +1,10 @@
-// Finds an owner for each room that has a save and none: after a crash, or when its process was the last one.
-// Invariants: such a room is restored whole, or its save is deleted with a warning. A process far back in its line asks nothing before its turn.
+// Restores rooms that have a save but no owner, after a crash or after the last process shut down.
+//
+// Every process is notified of such a room. To avoid a stampede, each waits according to its position in a per-room
+// order, the line (see `line.cjs`).
+//
+// Invariants: a room is restored completely, or its save is deleted with a warning. A process far back in the line does
+// not query the room before its turn.
 "use strict";
 
 const { Arrival } = require("./arrival.cjs");
@@ -8,20 +13,30 @@ const { PREFIX, markOf, pack, unpack } = require("./saves.cjs");
 const { backOff, sleep, timeSlice, until } = require("./wait.cjs");
 const { messageOf, warn, warnOnce } = require("./warn.cjs");
 
-/** How long each process in line leaves a room to those before it. */
+/** The delay per position in line before a process tries to take a room. */
 const TURN_MS = 250;
-/** How long all leave a room to the process to which it is being handed. */
+/** How long other processes wait for the target of a planned move (`saved.heir`) to claim the room. */
 const HEIR_MS = 6_000;
 const [RETRY_MS, RETRY_MAX_MS] = [500, 2_000];
-/** A room is given up when so many owners in a row failed with it. */
+/** A room's save is deleted after this many consecutive owners have crashed or failed to restore it. */
 const FAILURES_MAX = 5;
-/** How long a save waits for a process of its own release. Its players still try to reconnect then, and are told. */
+/**
+ * How long an incompatible save waits for a process that can restore it, before it is deleted. Its players are still
+ * retrying then, so they learn that the room is gone.
+ */
 const EXPIRY_MS = 20_000;
-/** More processes than this draw their places, because all of them would have to read the table to form a line. */
+/**
+ * With more processes than this, each picks a random position in line. An exact order would make all of them read the
+ * whole process table.
+ */
 const LINE_MAX = 32;
 
 /** @typedef {import("./saves.cjs").Saved} Saved */
-/** @typedef {{ isStale: boolean, wake?: () => void }} Attempt It is stale once the name has become vacant again, which makes a new line. */
+/**
+ * One attempt to take a room. It becomes stale, and restarts, if the room loses an owner again.
+ *
+ * @typedef {{ isStale: boolean, wake?: () => void }} Attempt
+ */
 
 /** Waits, but only while the attempt is not stale. @param {Attempt} attempt @param {number} ms @returns {Promise<void>} */
 function rest(attempt, ms) {
@@ -32,7 +47,11 @@ function rest(attempt, ms) {
 }
 
 class Vacancies {
-  /** The names that are looked after. @type {Map<string, Attempt>} */
+  /**
+   * The current attempt for each ownerless room, by claim name.
+   *
+   * @type {Map<string, Attempt>}
+   */
   #vacant = new Map();
 
   /** @param {import("./fleet.cjs").Fleet} fleet */
@@ -48,7 +67,11 @@ class Vacancies {
     );
   }
 
-  /** Takes the news that a room has lost its owner. @param {string} name */
+  /**
+   * Handles the notification that a room's claim has lost its owner.
+   *
+   * @param {string} name
+   */
   note(name) {
     this.fleet.listings.expect(name.slice(PREFIX.length));
     const attempt = this.#vacant.get(name);
@@ -57,7 +80,11 @@ class Vacancies {
     attempt.wake?.();
   }
 
-  /** Sees to it that a vacant room gets an owner. @param {string} name */
+  /**
+   * Waits for this process' turn, and restores the room if it still has no owner. Retries after cluster errors.
+   *
+   * @param {string} name
+   */
   async lookAfter(name) {
     if (this.#vacant.has(name) || !this.fleet.takesRooms) return;
     for (let pause = RETRY_MS; !this.fleet.isLeaving; ) {
@@ -88,7 +115,8 @@ class Vacancies {
     const count = await fleet.processes.count();
     const table = count <= LINE_MAX ? await fleet.processes.table() : undefined;
     await timeSlice();
-    // Only the save tells the kind of the room, so this is the best place for any kind.
+    // The position depends on the room's type, which is unknown until the save is read. Start with the earliest
+    // position over all types.
     const places = table
       ? (table.get(processId)?.kinds.map((kind) => Ring.of(table, kind).earliestPlace(processId, roomId)) ?? [])
       : [drawPlace(count)];
@@ -97,7 +125,8 @@ class Vacancies {
     if (attempt.isStale) return;
     const { isOwned, summary } = await fleet.survey.of(name);
     if (isOwned) return;
-    // This process can only give such a room up, so it needs the save no earlier.
+    // This process cannot restore the room, and at most deletes its save. So it fetches the save only once that has
+    // expired.
     const isForeign = summary && !fleet.types.marks().includes(summary.family);
     if (isForeign && (await isSettledAfter(EXPIRY_MS))) return;
     const bytes = await fleet.node.saved(name);
@@ -113,11 +142,12 @@ class Vacancies {
       if (!saved || !(saved.lacks || fleet.types.accepts(saved))) return isForeign ? 0 : EXPIRY_MS;
       if (table) return Ring.of(table, markOf(bytes)).place(processId, roomId, saved.failedIn) * TURN_MS - waitedMs;
       if (saved.failedIn?.includes(processId)) return (drawPlace(count, 1) + 1) * TURN_MS;
-      // All stop waiting for the heir at the same time, so they take their turns again.
+      // All processes stop waiting for the move's target at about the same time, so stagger them again.
       return heirMs > 0 ? waitedMs : 0;
     };
     if (await isSettledAfter(remainingMs())) return;
-    // This process may be the former owner, and not know yet.
+    // This process may be the previous owner without having noticed the loss. Wait until its copy is gone, or the room
+    // has a new owner.
     await until(
       async () => !(fleet.matches.has(roomId) || fleet.arrivals.has(roomId)) || fleet.node.owner(name),
       Infinity,
@@ -164,7 +194,7 @@ class Vacancies {
     }
     await arrival.close();
     if (arrival.isOpen) return;
-    // The failure may be temporary.
+    // Back off before releasing the claim, so that a temporary failure does not use up all attempts at once.
     if (!fleet.isLeaving) await sleep(failures * RETRY_MS);
     const failedIn = [...(saved.failedIn ?? []), fleet.matchMaker.processId];
     await fleet.release(

@@ -1,4 +1,4 @@
-// Waiting with a deadline, and for a share of the event loop.
+// Async helpers: polling, timeouts, and time slicing of the event loop.
 "use strict";
 
 const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
@@ -8,10 +8,20 @@ const SLICE_MS = 8;
 /** @type {Array<(value?: unknown) => void>} */
 const queued = [];
 
-/** Returns the pause after one of `ms`, for a loop that must ask less often the longer it waits. @param {number} ms */
+/**
+ * Returns the delay that follows `ms` in an exponential backoff.
+ *
+ * @param {number} ms
+ */
 const backOff = (ms, maxMs = 1_000) => Math.min(ms * 1.5, maxMs);
 
-/** Returns whether the condition came true in time. The pauses grow up to `everyMaxMs`. @param {() => unknown} condition @param {number} ms */
+/**
+ * Polls `condition` for up to `ms`, and returns whether it became true. The interval grows from `everyMs` to
+ * `everyMaxMs`.
+ *
+ * @param {() => unknown} condition
+ * @param {number} ms
+ */
 async function until(condition, ms, everyMs = 10, everyMaxMs = everyMs) {
   for (const end = performance.now() + ms; !(await condition()); everyMs = backOff(everyMs, everyMaxMs)) {
     if (performance.now() >= end) return false;

@@ -9,7 +9,11 @@ const told = new Set();
 /** @param {string} text */
 const warn = (text) => process.emitWarning(text, "QuorateWarning");
 
-/** Warns unless this process has said the same of another room or element. @param {string} text */
+/**
+ * Emits a warning once per `subject`. By default, that is the text without array indexes.
+ *
+ * @param {string} text
+ */
 function warnOnce(text, subject = text.replace(/\[\d+\]/g, "")) {
   if (told.has(subject)) return;
   if (told.size >= REMEMBERED_MAX) told.clear();
