@@ -36,7 +36,12 @@ const RULES = {
 const SET_AGAIN =
   "this server is attached with another node or other settings of the adapter. Set the adapter once, or call attach() after the last one";
 
-/** The fleet of each server, with the node that its adapter was made for. Two would forward requests to each other. @type {WeakMap<object, Fleet & { origin: object }>} */
+/**
+ * The `Fleet` of each Socket.IO server; `origin` is the node that it was created for. A server must have only one,
+ * because two would forward requests to each other.
+ *
+ * @type {WeakMap<object, Fleet & { origin: object }>}
+ */
 const fleets = new WeakMap();
 
 /** @param {Partial<Settings>} given @returns {Settings} */
@@ -75,7 +80,7 @@ function createAdapter(node, given = {}) {
     if (fleet?.closed && nsp.name !== "/") return new QuorateAdapter(nsp, fleet);
     if (fleet && !fleet.closed && fleet.origin === shared && isDeepStrictEqual(fleet.settings, settings)) {
       if (first) take().mark();
-      // The adapter in use knows the sockets and their rooms.
+      // Keep the current adapter, because a new one would not know the connected sockets and their rooms.
       if (nsp.adapter instanceof QuorateAdapter && nsp.adapter.fleet === fleet && !nsp.adapter.isClosed)
         return nsp.adapter;
     } else {

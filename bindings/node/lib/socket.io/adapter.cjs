@@ -1,7 +1,10 @@
-// The adapter of one namespace. Socket.IO's `ClusterAdapter` acts on the messages of other servers; this class sends them.
-// It chooses their channels, and `fleet.cjs` carries them.
-// Invariants: every operation acts on the local sockets before it returns; a room with a member here has a
-// subscription.
+// The Socket.IO adapter of one namespace.
+//
+// The base class, `ClusterAdapter`, handles messages from other servers. This class builds outgoing messages and
+// chooses their pub/sub channels, and `fleet.cjs` sends them.
+//
+// Invariants: every operation is applied to the local sockets before it returns. This server subscribes to the channel
+// of every room that has a local member.
 "use strict";
 
 const { Adapter, ClusterAdapter, MessageType } = require("socket.io-adapter");
@@ -18,10 +21,10 @@ const { nameOf } = require("./wire.cjs");
 
 /** A message is sent once for each of its rooms. With more rooms than this, it goes to the whole namespace. */
 const ROOMS_MAX = 16;
-/** How long `socketsJoin` waits for a process whose event loop stands still. */
+/** How long `socketsJoin` waits for confirmation from a process whose event loop is blocked. */
 const JOIN_TIMEOUT_MS = 60_000;
 
-/** Acts on the local sockets alone. */
+/** The methods of the in-memory adapter, which affect only this server's sockets. */
 const local = Adapter.prototype;
 
 /** @typedef {import("socket.io-adapter").BroadcastOptions} Options */
@@ -36,9 +39,18 @@ class QuorateAdapter extends ClusterAdapter {
     super(nsp);
     this.fleet = fleet;
     this.isClosed = false;
-    /** Rooms that other servers were told to join and may not listen to yet, with the number of such requests. @type {Map<string, number>} */
+    /**
+     * The number of unconfirmed `socketsJoin` requests for each room. Other servers may not have subscribed to such a
+     * room yet, so its broadcasts use the namespace's channel.
+     *
+     * @type {Map<string, number>}
+     */
     this.joining = new Map();
-    /** Sockets whose own room is subscribed to before they connect. @type {Set<string>} */
+    /**
+     * The ids of the sockets for which `admit` has subscribed to the room named after the socket's id.
+     *
+     * @type {Set<string>}
+     */
     this.admitted = new Set();
     /** @type {Set<string>} */
     this.connected = new Set();
@@ -52,7 +64,8 @@ class QuorateAdapter extends ClusterAdapter {
     this.on("delete-room", (room) => this.isClosed || fleet.channels.release(this.channelOf(room)));
     this.on("join-room", (room, id) => this.connected.has(id) && this.online?.set(id, String(room), true));
     this.on("leave-room", (room, id) => this.connected.has(id) && this.online?.set(id, String(room), false));
-    // A dynamic namespace gets the middlewares of its parent after its adapter is made.
+    // Deferred so that this runs after the middlewares that a dynamic namespace inherits, which Socket.IO adds after it
+    // creates the adapter.
     Promise.resolve().then(() =>
       nsp.use((socket, next) => void (nsp.adapter === this ? this.admit(socket, next) : next())),
     );
@@ -70,12 +83,22 @@ class QuorateAdapter extends ClusterAdapter {
     return all.map((room) => this.channelOf(room));
   }
 
-  /** Resolves when broadcasts to these rooms arrive from every process. @param {Iterable<string>} rooms */
+  /**
+   * Resolves when the subscriptions for these rooms are active on all nodes, so that no later broadcast is missed.
+   *
+   * @param {Iterable<string>} rooms
+   */
   inEffect(rooms) {
     return Promise.all([...rooms].map((room) => this.fleet.channels.held.get(this.channelOf(room))?.inEffect));
   }
 
-  /** Lets a socket connect when it can miss no broadcast. @param {import("socket.io").Socket} socket @param {() => void} next */
+  /**
+   * A middleware that delays a connection until the subscriptions for its namespace and rooms are active. Otherwise the
+   * socket could miss broadcasts sent right after it connects.
+   *
+   * @param {import("socket.io").Socket} socket
+   * @param {() => void} next
+   */
   async admit(socket, next) {
     const { fleet } = this;
     if (await fleet.whenStarted()) {
@@ -84,23 +107,30 @@ class QuorateAdapter extends ClusterAdapter {
     } else {
       fleet.report("a client was turned away", new QuorateError("TRYAGAIN", "the node has not joined its cluster"));
     }
-    // After an error of a middleware the client would not try again. After a close it does.
+    // Close the transport, which makes the client reconnect. After a middleware error it would not.
     if (!this.admitted.has(socket.id) || fleet.isOver || this.isClosed) socket.conn.close();
-    // Socket.IO would clean up a closed dynamic namespace once more, and so remove its successor.
+    // Skip `next` for a closed dynamic namespace. Socket.IO would clean it up a second time, and so remove a new
+    // namespace of the same name.
     if (this.isClosed) this.delAll(socket.id);
     else next();
   }
 
-  /** Resolves when the socket gets every later broadcast, and never rejects. @param {string} id @param {Set<string>} rooms */
+  /**
+   * Adds a socket to rooms. Resolves once the socket is sure to receive later broadcasts to them. Never rejects.
+   *
+   * @param {string} id
+   * @param {Set<string>} rooms
+   */
   addAll(id, rooms) {
     const socket = this.nsp.sockets.get(id);
-    // This comes first, because listeners of `join-room` may write to the client.
+    // Start buffering the client's packets before the join, because `join-room` listeners may write to the client.
     const inEffect = Promise.resolve().then(() => this.inEffect(rooms));
     if (socket) holdBack(socket.conn, inEffect);
     local.addAll.call(this, id, rooms);
     if (socket && !this.connected.has(id)) {
       this.connected.add(id);
-      // The client hears of its connection when the listeners of `connection` have run, and their joins are in effect.
+      // Delay the CONNECT packet until the `connection` listeners have run and the rooms that they joined are
+      // subscribed to.
       holdBack(
         socket.conn,
         Promise.resolve().then(() => this.inEffect(socket.rooms)),
@@ -111,7 +141,12 @@ class QuorateAdapter extends ClusterAdapter {
     return this.settled(id, rooms, inEffect);
   }
 
-  /** Writes a socket into the sets of who is online. @param {string} id @param {boolean} isNew */
+  /**
+   * With the `online` setting, adds a socket to the replicated member sets of its namespace and rooms.
+   *
+   * @param {string} id
+   * @param {boolean} isNew
+   */
   list(id, isNew) {
     if (this.online)
       for (const room of [undefined, ...[...(this.sids.get(id) ?? [])].map(String)])
@@ -156,7 +191,15 @@ class QuorateAdapter extends ClusterAdapter {
       this.fleet.send(this.channelsOf(data.opts?.rooms), { type, nsp: this.nsp.name, data });
   }
 
-  /** The same, and waits for their responses. @param {Message["type"]} type @param {any} data @param {import("./requests.cjs").Request["take"]} take @param {number} [timeoutMs] */
+  /**
+   * Sends a request to the other servers that have members in its rooms, and passes each response to `take`. Resolves
+   * when all have answered.
+   *
+   * @param {Message["type"]} type
+   * @param {any} data
+   * @param {import("./requests.cjs").Request["take"]} take
+   * @param {number} [timeoutMs]
+   */
   ask(type, data, take, timeoutMs = data.opts?.flags?.timeout || this.fleet.settings.requestTimeoutMs) {
     if (data.opts?.flags?.local) return Promise.resolve();
     if (this.fleet.isOver) return Promise.reject(new QuorateError("STOPPED", "the adapter has stopped"));
@@ -213,20 +256,29 @@ class QuorateAdapter extends ClusterAdapter {
     if (waiting.length > 0) setTimeout(() => waiting.forEach((acks) => acks.delete(id)), flags?.timeout).unref();
   }
 
-  /** Not `async`, so that `emit` throws what cannot be encoded. @param {any} packet @param {Options} opts @returns {any} */
+  /**
+   * Broadcasts a packet to local and remote sockets. Not `async`, so that `emit` throws if the packet cannot be
+   * encoded.
+   *
+   * @param {any} packet
+   * @param {Options} opts
+   * @returns {any}
+   */
   broadcast(packet, opts) {
     const { log } = this.fleet;
-    // With recovery, `socket.emit` comes here. Only that socket can acknowledge its packet.
+    // With recovery, Socket.IO routes `socket.emit` through here too. A packet with an ack id is for one local socket,
+    // so other servers do not need it.
     if (packet.id === undefined) this.tell(MessageType.BROADCAST, { packet, opts: plain(opts) });
     const offset = log && isRecoverable(packet, opts.flags) && offsetOf(log.position);
     if (offset) this.each(opts, ({ id }) => this.recovery?.sent(id, offset));
-    // A parent namespace gives one packet to all its children.
+    // Copy the packet, because a parent namespace passes the same object to all its children.
     local.broadcast.call(this, { ...packet, data: offset ? [...packet.data, offset] : packet.data }, opts);
   }
 
   /** @param {any} packet @param {Options} opts @param {(count: number) => void} countClients @param {(response: unknown) => void} ack */
   broadcastWithAck(packet, opts, countClients, ack) {
-    // Socket.IO asks `serverCount` next, and waits for so many calls of `countClients`. They are made when all is known.
+    // Socket.IO calls `serverCount` next, and expects that many calls of `countClients`. `finish` makes them all when
+    // the request completes, so a server that dies meanwhile causes no timeout.
     const servers = this.fleet.peers.size + 1;
     /** How many acknowledgements each server still owes. @type {Map<string, number>} */
     const owed = new Map();
@@ -327,13 +379,17 @@ class QuorateAdapter extends ClusterAdapter {
     return new Set(answers.flatMap(({ rooms }) => [...rooms]));
   }
 
-  /** Returns the sets with all changes of this server so far, if every server keeps them. */
+  /**
+   * Waits for this server's pending writes, and returns the replicated member sets. Returns undefined if they may be
+   * incomplete: a server lacks the `online` setting, or the sets are being rebuilt.
+   */
   async completeSets() {
     if (!(await this.fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the adapter has not joined its cluster");
     if (!this.online || [...this.fleet.peers.values()].some((peer) => !peer.online)) return undefined;
     const { writes, reader, table, uid } = this.fleet;
     await writes.flush();
-    // A flush takes the table together with the sets.
+    // A database flush deletes both the server table and the sets, so a missing row means that the sets need
+    // rebuilding.
     if (!(await reader.command(["HGET", table, uid], 0))) await this.fleet.readTable();
     return this.fleet.refilling ? undefined : this.online;
   }
@@ -360,7 +416,10 @@ class QuorateAdapter extends ClusterAdapter {
     return this.recovery?.restore(pid, offset) ?? null;
   }
 
-  /** The main namespace closes with its server. */
+  /**
+   * Releases this namespace's subscriptions. The main namespace closes only with its server, so it also closes the
+   * `Fleet` that all namespaces share.
+   */
   async close() {
     const { fleet } = this;
     if (!this.isClosed) {

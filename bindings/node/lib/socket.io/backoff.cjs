@@ -1,11 +1,12 @@
-// The pauses between attempts. They grow and differ, so that a cluster in trouble gets less work, and not from all processes at once.
+// Exponential backoff with jitter, so that retries neither overload a struggling cluster nor come from all processes at
+// once.
 "use strict";
 
 const { setTimeout: sleep } = require("node:timers/promises");
 
 const [FIRST_MS, LONGEST_MS] = [100, 2_000];
 
-/** Errors that can pass. */
+/** The codes of transient errors, which are worth retrying. */
 const PASSING = new Set(["TRYAGAIN", "CLUSTERDOWN", "UNKNOWN", "OOM"]);
 
 /** @param {number} failures how many attempts have failed before the last one */

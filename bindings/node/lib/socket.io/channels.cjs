@@ -1,8 +1,8 @@
-// The channels of one server: what it subscribes to, and the messages that it sends and receives directly.
-// Invariant: the messages of one sender arrive in the order in which they were sent, over all channels, and each is
-// delivered once.
+// The pub/sub side of one Socket.IO server: its subscriptions, and the messages that bypass the recovery log.
 //
-// A payload is the sender's id, a letter for the kind, and one line for each message: its number, a space, its text.
+// Invariant: the messages of one sender are delivered in the order sent, across all channels, and without duplicates.
+//
+// A payload is the sender's id, a `Kind` letter, and one line per message: its sequence number, a space, its text.
 "use strict";
 
 const { randomBytes } = require("node:crypto");
@@ -10,11 +10,14 @@ const { backOff } = require("./backoff.cjs");
 
 /** The length of a server's id. */
 const UID_LENGTH = 12;
-/** A request is counted and goes alone. A mirror repeats a message of the log for servers that do not read the log. */
+/**
+ * The payload types. A `REQUEST` is never batched, because its receivers are counted. A `MIRROR` is a copy of a message
+ * in the recovery log, for servers that do not read the log.
+ */
 const Kind = { PLAIN: "m", REQUEST: "q", RESPONSE: "r", MIRROR: "l" };
 /** How many characters of messages to one channel share a payload, and how many payloads wait for the end of the turn. */
 const [BATCH_MAX, WAITING_MAX] = [64 * 1024, 256];
-/** For how many senders the last number is kept. */
+/** The maximum number of senders whose last sequence number is kept for detecting duplicates. */
 const SENDERS_MAX = 4096;
 
 const newUid = () => randomBytes(UID_LENGTH).toString("base64url").slice(0, UID_LENGTH);
@@ -35,16 +38,25 @@ class Channels {
     /** @type {Map<string, number>} */
     this.last = new Map();
     this.pattern = `${fleet.key}:to:*`;
-    /** Keeps a subscription free for the pattern. */
+    /** An unused channel that reserves one subscription, so that the wildcard still fits when the limit is reached. */
     this.spare = `${fleet.key}:spare`;
-    /** Set once the pattern has taken the place of further subscriptions. @type {Promise<unknown> | undefined} */
+    /**
+     * The wildcard subscription to all rooms, set once the subscription limit is reached.
+     *
+     * @type {Promise<unknown> | undefined}
+     */
     this.everything = undefined;
     this.isClosed = false;
     this.handle.onMessage = /** @type {any} */ (this.receive.bind(this));
     this.hold(this.spare);
   }
 
-  /** Subscribes, or counts one more user. Resolves when it is in effect on all nodes, and never rejects. @param {string} channel */
+  /**
+   * Subscribes to a channel, or increments its reference count. Resolves when the subscription is active on all nodes.
+   * Never rejects.
+   *
+   * @param {string} channel
+   */
   hold(channel) {
     const held = this.held.get(channel) ?? { users: 0 };
     held.users += 1;
@@ -104,9 +116,13 @@ class Channels {
   }
 
   /**
-   * Sends a line at the end of this turn of the event loop. `counted` is given how many subscriptions it reached.
+   * Queues a message, to be published by the end of this event loop turn. `counted` receives a promise of the number of
+   * subscriptions that it reached.
    *
-   * @param {string} channel @param {string} kind @param {string} line @param {Payload["counted"]} [counted]
+   * @param {string} channel
+   * @param {string} kind
+   * @param {string} line
+   * @param {Payload["counted"]} [counted]
    */
   send(channel, kind, line, counted) {
     const last = this.waiting.at(-1);
@@ -155,7 +171,7 @@ class Channels {
     }
   }
 
-  /** Ends all subscriptions, for a node that others go on using. */
+  /** Unsubscribes from everything, because the node may outlive this server. */
   async close() {
     this.isClosed = true;
     const channels = [...this.held.keys()];

@@ -1,5 +1,8 @@
-// Hears what `@socket.io/redis-emitter` and its ports to other languages publish, and turns it into messages of the adapter.
-// Invariant: whatever comes on these channels is delivered or reported. With recovery it goes through the log (`relay.cjs`).
+// Receives what `@socket.io/redis-emitter` and its ports to other languages publish, and converts it to adapter
+// messages.
+//
+// Invariant: every payload on these channels is delivered or reported as an error. With connection state recovery,
+// non-volatile messages go through the recovery log first (see `relay.cjs`).
 "use strict";
 
 const { MessageType } = require("socket.io-adapter");
@@ -39,7 +42,12 @@ function checkSender(uid) {
     throw new TypeError("it is from a server with the Redis adapter, which cannot share a key with this adapter");
 }
 
-/** An emitter can also have JSON as its parser. @param {Buffer} payload @returns {Message} */
+/**
+ * Decodes an emitter's broadcast, which is MessagePack or JSON.
+ *
+ * @param {Buffer} payload
+ * @returns {Message}
+ */
 function broadcastOf(payload) {
   const [uid, { type, data, nsp = "/" }, opts] =
     payload[0] === "[".charCodeAt(0) ? JSON.parse(payload.toString()) : unpack(payload);
@@ -106,7 +114,7 @@ class Emitters {
   /** @param {string} cause @param {number | null} count */
   #lose(cause, count) {
     if (cause === "keyspace" || count === null || (cause !== "slow" && !this.#hasHeard)) return;
-    // The fleet hears of a broken link by itself.
+    // `Fleet.onLost` already reports broken links.
     if (cause === "slow")
       this.fleet.report("packets of a Redis emitter are missing", {
         code: "LOST",

@@ -1,6 +1,8 @@
-// One Socket.IO server among the others: its node, who the others are, and the way of each message.
-// Rooms and sockets are in `adapter.cjs`.
-// Invariant: the table is bound state, so a server is in it for as long as its process lives.
+// Connects one Socket.IO server to the others: it tracks which servers exist, and routes each message over pub/sub or
+// through the recovery log (`log.cjs`). Rooms and sockets are in `adapter.cjs`.
+//
+// The server table is a replicated hash with one row per server. Invariant: rows are bound state, which the cluster
+// deletes when the writer's session ends, so a dead process leaves no row behind.
 "use strict";
 
 const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
@@ -21,21 +23,23 @@ const { Writes } = require("./writes.cjs");
 const REFILL_MS = 5_000;
 /** After a broken link, the servers of a larger fleet than this spread their reads of the table, by so much for each server. */
 const [SMALL_FLEET_MAX, SPREAD_MS] = [32, 10];
-/** How long a client waits for the start. */
+/** How long `whenStarted`, and thus a connecting client, waits for this server to join the cluster. */
 const START_MAX_MS = 10_000;
 /** How long a close waits for requests and writes. */
 const CLOSE_MAX_MS = 3_000;
-/** How often the same warning is printed. */
+/** The minimum interval between two prints of the same warning. */
 const WARNING_MS = 10_000;
 
 /** @typedef {{ key: string, online: boolean, requestTimeoutMs: number, recoveryBytesMax: number }} Settings */
 /**
- * A server of release 0.3 has no `revision` and no `node`. `since` is the index at which it began to read the log.
+ * A row of the server table. `since` is the log index at which the server started. Servers of release 0.3 write neither
+ * `revision` nor `node`.
  *
  * @typedef {{ hasLog: boolean, online: boolean, revision?: number, since?: number, node?: string }} Peer
  */
 /**
- * A number as `type` is one of Socket.IO's `MessageType`.
+ * A message between servers. A numeric `type` is a Socket.IO `MessageType`, and a string is one of this adapter's own
+ * types. `relayed` marks a Redis emitter's packet (see `relay.cjs`).
  *
  * @typedef {{ type: number | string, nsp?: string, isRequest?: boolean, relayed?: [term: number, holder: string, hash: string], data?: any }} Message
  */
@@ -46,21 +50,27 @@ class Fleet {
     this.settings = settings;
     this.key = settings.key;
     this.uid = newUid();
-    /** The number of this server's last message. */
+    /** The sequence number of this server's last message. */
     this.seq = 0;
     this.handle = handle;
-    // A handle keeps its calls in order. Writes and reads have their own, so that messages do not wait for a majority.
+    // A handle runs its calls in order. Writes and reads get separate handles, so that pub/sub messages do not queue
+    // behind calls that need a quorum.
     this.writer = new Handle(handle.shared);
     this.reader = new Handle(handle.shared);
     this.everyone = `${this.key}:everyone`;
     this.table = `${this.key}:servers`;
     /** The other servers. @type {Map<string, Peer>} */
     this.peers = new Map();
-    /** How many of them read the log. */
+    /** The number of other servers that read the recovery log. */
     this.readers = 0;
-    /** Whether the log has been told, since its last reader left, that this server's packets pass it by. */
+    /** Whether this server has called `noteUnlogged` since the last log reader left. Only set without recovery. */
     this.hasNotedUnlogged = false;
-    /** Set while the table may lack servers that live. @type {NodeJS.Timeout | undefined} */
+    /**
+     * Set for `REFILL_MS` after the server table was lost. Meanwhile, a missing row does not mean that its server is
+     * gone.
+     *
+     * @type {NodeJS.Timeout | undefined}
+     */
     this.refilling = undefined;
     /** @type {import("./router.cjs").Router | undefined} */
     this.router = undefined;
@@ -74,7 +84,11 @@ class Fleet {
     this.isTableStale = false;
     /** The servers whose rows have to be read again. @type {Set<string>} */
     this.staleRows = new Set();
-    /** The nodes whose servers may have lost their rows. @type {Set<string>} */
+    /**
+     * The ids of nodes whose bound state was deleted. The rows of their servers must be read again.
+     *
+     * @type {Set<string>}
+     */
     this.endedNodes = new Set();
     /** @type {NodeJS.Timeout | undefined} */
     this.lateRead = undefined;
@@ -112,7 +126,10 @@ class Fleet {
       .then(() => this.waiters.forEach((wake) => wake()));
   }
 
-  /** Returns whether this server has started. The wait has an end, so that clients do not pile up while the cluster is away. */
+  /**
+   * Waits for this server to start, and returns whether it has. The wait is bounded, so that clients do not pile up
+   * during a cluster outage.
+   */
   async whenStarted() {
     if (this.isStarted || this.isOver) return this.isStarted;
     await new Promise((resolve) => {
@@ -126,12 +143,19 @@ class Fleet {
     return this.isStarted;
   }
 
-  /** Whether messages go through the log. Before the start it is not known who reads it. */
+  /**
+   * Whether messages go through the recovery log. True during startup, when it is not yet known whether any server
+   * reads it.
+   */
   get isLogged() {
     return this.log !== undefined || this.readers > 0 || !this.isStarted;
   }
 
-  /** Returns whether there is a server of release 0.3 with, or without, recovery. @param {boolean} hasLog */
+  /**
+   * Returns whether any peer runs release 0.3 with recovery on (if `hasLog`) or off (otherwise).
+   *
+   * @param {boolean} hasLog
+   */
   hasOlder(hasLog) {
     return [...this.peers.values()].some((peer) => !peer.revision && peer.hasLog === hasLog);
   }
@@ -147,7 +171,11 @@ class Fleet {
     if (gone.length > 0) this.requests.gone(gone);
   }
 
-  /** Reports a missing packet to the log, if there is one. */
+  /**
+   * Appends an `unlogged` entry to the recovery log, if it exists, to record that packets have bypassed it. Readers
+   * then refuse to recover clients from earlier positions. Without the entry, a client could be recovered with packets
+   * silently missing.
+   */
   noteUnlogged() {
     const { log, writer, outbox } = this;
     if (this.hasNotedUnlogged || !this.hasCluster) return;
@@ -164,7 +192,7 @@ class Fleet {
     return "connect" in this.handle.shared.native;
   }
 
-  /** Writes what recovery needs into a state that was flushed. */
+  /** Rewrites the sessions and other recovery data after the database was flushed. */
   saveAgain() {
     for (const adapter of this.adapters.values()) adapter.recovery?.saveAgain();
     this.emitters.relay?.save();
@@ -187,18 +215,25 @@ class Fleet {
     this.isStarted = true;
   }
 
-  /** Writes this server into the table. Resolves when every node has the news. */
+  /** Adds this server to the server table, and announces it. Resolves when the announcement has been delivered. */
   async enter() {
     await this.writeRow();
     if (!this.closed) await new Promise((counted) => this.announce(this.own, counted));
   }
 
-  /** The leader knows the adapter's keys by a row that begins with `hasLog`, and reserves space for them. */
+  /**
+   * Writes this server's row. `hasLog` must be the first JSON field: the leader recognizes the adapter's keys by it,
+   * and reserves memory for them.
+   */
   async writeRow() {
     if (!this.closed) await this.writer.command(["HSET", this.table, this.uid, JSON.stringify(this.own)], BOUND);
   }
 
-  /** Repeats a call until the cluster takes it. @param {() => Promise<any>} call */
+  /**
+   * Retries a call with backoff until it succeeds, fails permanently, or this server stops.
+   *
+   * @param {() => Promise<any>} call
+   */
   async patiently(call) {
     for (let failures = 0; ; failures += 1) {
       try {
@@ -221,7 +256,7 @@ class Fleet {
     return this.refresh();
   }
 
-  /** Reads what is stale, until a read has begun after the last news of a change. Never rejects. */
+  /** Rereads the stale parts of the server table, and repeats if more become stale meanwhile. Never rejects. */
   refresh() {
     this.reading ??= (async () => {
       try {
@@ -236,7 +271,10 @@ class Fleet {
     return this.reading;
   }
 
-  /** Every server reads after each start and end of another, so it reads only the rows concerned, and its own. */
+  /**
+   * Updates `peers` from the server table. Every server does this whenever another starts or stops, so it reads only
+   * the stale rows if it can. It also reads its own row, to detect that the table was lost.
+   */
   async readStale() {
     const { staleRows, endedNodes } = this;
     if (endedNodes.size > 0)
@@ -250,7 +288,7 @@ class Fleet {
     if (this.isStarted && !this.closed && !rows.get(this.uid)) this.enterAgain();
     const peers = new Map(this.peers);
     for (const uid of uids ?? new Set([...peers.keys(), ...rows.keys()])) {
-      // News that came during the read is more recent.
+      // An announcement that arrived during the read is newer than the row.
       if (uid === this.uid || staleRows.has(uid)) continue;
       if (rows.get(uid)) peers.set(uid, JSON.parse(rows.get(uid)));
       else if (!this.refilling) peers.delete(uid);
@@ -265,7 +303,10 @@ class Fleet {
     return new Map(Array.from({ length: list.length / 2 }, (_, at) => [list[2 * at], list[2 * at + 1]]));
   }
 
-  /** The table has been deleted, or the cluster has gone back to an older state. The row comes last, and says that the sets are whole. */
+  /**
+   * Registers this server again after the table was deleted or the cluster rolled back. The row is written after the
+   * `online` member sets, because its presence signals that they are complete.
+   */
   enterAgain() {
     if (this.isEntering) return;
     this.isEntering = true;
@@ -336,9 +377,12 @@ class Fleet {
   }
 
   /**
-   * Sends through the log, and directly for servers without recovery.
+   * Appends a message to the recovery log. Also publishes it on `channels` if some server may not read the log.
    *
-   * @param {string[]} channels @param {string} line @param {Message} [message] @param {(error: Error) => void} [refused]
+   * @param {string[]} channels
+   * @param {string} line
+   * @param {Message} [message]
+   * @param {(error: Error) => void} [refused]
    */
   route(channels, line, message, refused) {
     if (!this.isStarted || this.readers < this.peers.size) {
@@ -351,14 +395,21 @@ class Fleet {
   /** Acts on a message that has not come through the log. @param {string} uid @param {number} seq @param {Message} message */
   deliverDirect(uid, seq, message) {
     if (this.log && audienceOf(message)) {
-      // The packet needs an offset of its own.
+      // Advance the log position, so that this packet's offset differs from that of the previous one.
       this.seq += 1;
       if (!this.hasOlder(false)) this.noteUnlogged();
     }
     this.deliver(uid, seq, message);
   }
 
-  /** Acts on a message of another server. A listener's exception is uncaught, and holds up nothing. @param {string} uid @param {number} seq @param {Message} message */
+  /**
+   * Handles a message from another server. An exception from a listener is rethrown on the next tick, so that it does
+   * not interrupt the delivery of later messages.
+   *
+   * @param {string} uid
+   * @param {number} seq
+   * @param {Message} message
+   */
   deliver(uid, seq, message) {
     const { type, data } = message;
     const adapter = this.adapters.get(message.nsp ?? "");
@@ -388,7 +439,12 @@ class Fleet {
     }
   }
 
-  /** Warns, unless the failure only follows from the end of this server. @param {string} what @param {any} cause */
+  /**
+   * Like `warn`, but silent once this server has stopped, when failures are expected.
+   *
+   * @param {string} what
+   * @param {any} cause
+   */
   report(what, cause) {
     if (!this.isOver) this.warn(what, cause);
   }
@@ -403,7 +459,12 @@ class Fleet {
     process.emitWarning(`Socket.IO: ${error.message}`, "QuorateWarning");
   }
 
-  /** Without a node the clients would miss broadcasts, so they are sent to other processes. @param {Error} error */
+  /**
+   * Stops the adapter after a fatal error. Its clients would miss broadcasts, so they are disconnected and can
+   * reconnect to another process.
+   *
+   * @param {Error} error
+   */
   fail(error) {
     if (this.isOver) return;
     this.isOver = true;
@@ -422,13 +483,17 @@ class Fleet {
     for (const adapter of this.adapters.values()) adapter.drop({ rooms: [], except: [] });
   }
 
-  /** Ends what is under way and leaves the table. The node leaves its cluster unless others use it. */
+  /**
+   * Waits a bounded time for pending requests and writes, and removes this server from the table. The node leaves its
+   * cluster unless something else uses it.
+   */
   close() {
     this.closed ??= (async () => {
       // The other namespaces close in this turn.
       await nextTurn();
       this.channels.flush();
-      // A worker may emit and close at once. It stays in the table while it writes, so that nobody takes its place as the relay.
+      // A worker may emit and close at once, so drain the outbox. Do so before leaving the table, or another server
+      // could take over logging the Redis emitters' packets while this one still writes them.
       if (this.outbox.running && (await this.whenStarted()))
         await Promise.race([this.outbox.running, sleep(START_MAX_MS, undefined, { ref: false })]);
       const removed = this.writes.put(this.table, () => this.writer.command(["HDEL", this.table, this.uid], BOUND));

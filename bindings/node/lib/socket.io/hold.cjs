@@ -1,12 +1,14 @@
-// Holds back what is written to a client while a join of its socket takes effect.
-// It wraps `write` and `close` of the Engine.IO connection.
-// Invariant: packets keep their order, and a close sends them first.
+// Buffers the packets to a client until the subscriptions for the rooms that it joins are active, by wrapping `write`
+// and `close` of its Engine.IO connection.
 //
-// Programs seldom await `socket.join`. Without this, a client could hear of its join, cause a broadcast on another process, and miss it.
+// Applications seldom await `socket.join`. Without the buffer, a client could learn of its join, trigger a broadcast on
+// another process, and miss that broadcast.
+//
+// Invariant: packets keep their order, and `close` flushes them first.
 "use strict";
 
 /**
- * For each connection, the function that begins a wait.
+ * For each wrapped connection, the function that buffers its later packets until a promise resolves.
  *
  * @type {WeakMap<object, (until: Promise<unknown>) => void>}
  */
@@ -15,7 +17,11 @@ const holders = new WeakMap();
 /** @param {any} conn */
 function wrap(conn) {
   const { write, close } = conn;
-  /** Packets, and the waits before them, in their order. @type {Array<unknown[] | { isOver: boolean }>} */
+  /**
+   * The buffered `write` arguments, interleaved with barriers. A barrier blocks all later items until it `isOver`.
+   *
+   * @type {Array<unknown[] | { isOver: boolean }>}
+   */
   let queue = [];
   let next = 0;
   const writeOut = (/** @type {boolean} */ isAll) => {
@@ -27,7 +33,8 @@ function wrap(conn) {
     }
     [queue, next] = [[], 0];
   };
-  // One poll takes all. A client that got missed packets without the CONNECT behind them would keep them, and be sent them again.
+  // With long polling, release the packets in a single response. A client that received replayed packets without the
+  // CONNECT that follows them would keep them, and get them again when it reconnects.
   const release = (/** @type {boolean} */ isAll) => {
     const { transport } = conn;
     if (transport?.name !== "polling" || !transport.writable) return writeOut(isAll);
@@ -51,7 +58,7 @@ function wrap(conn) {
     until.then(() => {
       wait.isOver = true;
       release(false);
-      // A client that joins without a pause may never let the queue become empty.
+      // Compact the queue, which may never become empty if the client joins rooms continuously.
       if (next > queue.length / 2) [queue, next] = [queue.slice(next), 0];
     });
   };

@@ -1,12 +1,13 @@
-// With connection state recovery: the stream that carries the messages of all servers, and its recent packets.
-// This file reads and trims it, `outbox.cjs` writes it, and `sessions.cjs` replays it.
-// Invariant: a socket has been sent its packets up to the position that its last packet names, and none beyond.
+// The log for connection state recovery: a Redis-style stream with the messages of all servers, and an in-memory copy
+// of its recent entries. This file reads and trims it, `outbox.cjs` appends to it, and `sessions.cjs` replays it.
 //
-// A server delivers its own packets at once, and those of the others in the order of the stream. So a position has two parts: an
-// index in the stream, and the number of the last message of the server that held the socket.
+// A server delivers its own packets at once, and those of other servers in stream order. So a client's position has two
+// parts: an index in the stream, and the id and last sequence number of the server that it was connected to. Socket.IO
+// sends the position to the client as a packet's offset. Invariant: a socket has been sent all its packets up to the
+// position in its last packet, and none beyond.
 //
-// Two types of entry say that packets are not in the log. After `unlogged`, no client is recovered from an earlier position. `lost` also
-// disconnects clients: those of its audience, or all if it names no namespace.
+// Two entry types record that packets are missing from the log. After `unlogged`, no client is recovered from an
+// earlier position. `lost` also disconnects the packet's recipients, or all clients if it names no namespace.
 "use strict";
 
 const { MessageType } = require("socket.io-adapter");
@@ -15,21 +16,37 @@ const { UID_LENGTH } = require("./channels.cjs");
 const READ_MAX = 1024;
 /** How long a read waits for entries, and how often the stream is trimmed. */
 const TICK_MS = 1_000;
-/** One server is enough to trim or check the stream. In a larger fleet than this, about so many do it each time. */
+/**
+ * Roughly how many servers trim or check the stream per tick. One is enough, so in a larger fleet each server does it
+ * less often.
+ */
 const KEEPERS = 8;
 const BLOCK_MAX_MS = 30_000;
 /** Bytes that an entry takes beyond its text. */
 const OVERHEAD = 200;
-/** The longest time for which anything is kept: 24 days, which timers can hold. */
+/** The maximum recovery duration: about 24 days, the longest delay that a timer supports. */
 const DURATION_MAX_MS = 2 ** 31 - 1;
-/** These are written past the queue of their server, and so out of its order. @type {Set<unknown>} */
+/**
+ * The entry types that may bypass the sender's queue. Their sequence numbers can be out of order, so they are exempt
+ * from duplicate detection.
+ *
+ * @type {Set<unknown>}
+ */
 const UNORDERED = new Set(["start", "resume", "takeover", "unlogged", "lost"]);
 const EVENT = 2;
 
 /** @typedef {import("./fleet.cjs").Message} Message */
 /** @typedef {{ index: number, uid: string, seq: number }} Position */
-/** Who gets a packet that can be sent again. @typedef {{ nsp?: string, rooms: string[], except: string[], isLost?: boolean }} Audience */
-/** `index` is infinite until the entry is read from the stream. @typedef {Position & { line: string, time: number, audience?: Audience }} Entry */
+/**
+ * The recipients of a replayable packet. `isLost` means that the packet itself could not be logged.
+ *
+ * @typedef {{ nsp?: string, rooms: string[], except: string[], isLost?: boolean }} Audience
+ */
+/**
+ * A log entry. For this server's own messages, `index` is `Infinity` until they are read back from the stream.
+ *
+ * @typedef {Position & { line: string, time: number, audience?: Audience }} Entry
+ */
 
 /** @param {Position} position */
 const offsetOf = ({ index, uid, seq }) => `${index}.${uid}.${seq}`;
@@ -40,7 +57,12 @@ function positionOf(offset) {
   return uid ? { index: Number(index), uid, seq: Number(seq) } : undefined;
 }
 
-/** @param {Position} entry @param {Position} position */
+/**
+ * Returns whether an entry comes after `position`, so that a client at that position has not received it.
+ *
+ * @param {Position} entry
+ * @param {Position} position
+ */
 const isAfter = (entry, position) =>
   entry.index > position.index && (entry.uid !== position.uid || entry.seq > position.seq);
 
@@ -56,10 +78,20 @@ function audienceOf(message) {
   return isRecoverable(packet, opts.flags) ? { nsp: message.nsp, rooms: opts.rooms, except: opts.except } : undefined;
 }
 
-/** Entries have the ids 0-1, 0-2 and so on, so that a gap shows. @param {string} id */
+/**
+ * Returns the index in a stream id. Ids are consecutive (0-1, 0-2, ...), so that readers can detect gaps.
+ *
+ * @param {string} id
+ */
 const indexOf = (id) => Number(id.slice(2));
 
-/** Returns the index of the entry before this one. @param {number} index @param {string} text */
+/**
+ * Returns the index of the preceding entry. That is `index - 1`, except for a `resume` entry, which names its
+ * predecessor.
+ *
+ * @param {number} index
+ * @param {string} text
+ */
 const previousOf = (index, text) =>
   Number(/^[\w-]+ \{"type":"resume","data":\{"after":(\d+)/.exec(text)?.[1] ?? index - 1);
 
@@ -82,26 +114,41 @@ class Log {
     this.floor = 0;
     this.cursor = 0;
     this.bytes = 0;
-    /** Where the stream was made anew: the index that follows each such place. @type {Map<number, number>} */
+    /**
+     * The jumps in the numbering where the stream was recreated, from the last old index to the first new one.
+     *
+     * @type {Map<number, number>}
+     */
     this.jumps = new Map();
-    /** The stream may keep less than this server: the entries after `floor`. `excess` is what waits to be trimmed. */
+    /**
+     * The retention state of the replicated stream, which may keep less than this server's memory. Entries after
+     * `floor` are retained, and `excess` counts the bytes that wait to be trimmed.
+     */
     this.stored = { floor: 0, floorBytes: 0, bytes: 0, excess: 0, trimAt: 0, isTrimming: false };
-    /** A position below this index may lack packets that are not in the log. */
+    /**
+     * The lowest index from which a client can be recovered. A client at an earlier one may have missed unlogged
+     * packets.
+     */
     this.trusted = 0;
     /** The last entry of each sender. @type {Map<string, Entry>} */
     this.latest = new Map();
-    /** Packets of this server that have not come back from the stream, by their number. @type {Map<number, Entry>} */
+    /**
+     * This server's packets that have not been read back from the stream yet, by sequence number.
+     *
+     * @type {Map<number, Entry>}
+     */
     this.unread = new Map();
     /** @type {Set<{ index: number, resolve: (value?: unknown) => void }>} */
     this.waiters = new Set();
-    /** Entries up to this one were written before this server began. It keeps them, and does not act on them. */
+    /** The index of this server's `start` entry. Entries up to it are kept for replay, but not delivered. */
     this.history = Infinity;
   }
 
   async start() {
     const { fleet } = this;
     const begin = () => this.append({ type: "start", data: {} });
-    // In a full state, the first server has space for the log only when it is in the table.
+    // At the memory limit, space is reserved for the log only once the server table has a row. So on OOM, write the row
+    // and retry.
     this.history = await fleet.patiently(() =>
       begin().catch((error) => (error.code === "OOM" ? fleet.writeRow().then(begin) : Promise.reject(error))),
     );
@@ -119,13 +166,18 @@ class Log {
     return this.fleet.outbox.append(this.fleet.uid + this.fleet.line(message));
   }
 
-  /** Notes a message that this server has delivered and will write. @param {string} line @param {Message} [message] */
+  /**
+   * Records a local broadcast that is about to be appended, so that it can be replayed before it is read back.
+   *
+   * @param {string} line
+   * @param {Message} [message]
+   */
   expect(line, message) {
     const [seq, audience] = [parseInt(line, 10), audienceOf(message)];
     if (audience) this.unread.set(seq, { index: Infinity, uid: this.fleet.uid, seq, line, time: 0, audience });
   }
 
-  /** Recovers no client from what has been read so far. */
+  /** Disables recovery from all positions read so far, because a packet is missing from the log. */
   distrust() {
     this.trusted = this.cursor + 1;
   }
@@ -168,7 +220,12 @@ class Log {
     for (const waiter of this.waiters) if (waiter.index <= index && this.waiters.delete(waiter)) waiter.resolve();
   }
 
-  /** Reads from other servers what the stream no longer has, for as long as they have it. @param {number} upTo */
+  /**
+   * Fetches the entries up to `upTo`, which the stream no longer has, from other servers. Stops when none has the next
+   * entry.
+   *
+   * @param {number} upTo
+   */
   async fill(upTo) {
     for (let before = -1; before < this.cursor && this.cursor < upTo && !this.fleet.isOver; this.forget()) {
       before = this.cursor;
@@ -178,7 +235,12 @@ class Log {
     }
   }
 
-  /** @param {number} index @param {string} text */
+  /**
+   * Stores the next entry of the stream, and delivers it if it is a new message from another server.
+   *
+   * @param {number} index
+   * @param {string} text
+   */
   take(index, text) {
     const { fleet } = this;
     const previous = previousOf(index, text);
@@ -205,10 +267,16 @@ class Log {
     if (message && uid !== fleet.uid && index > this.history) fleet.deliver(uid, seq, message);
   }
 
-  /** Prepares for an entry whose index is not the next number. @param {number} previous @param {number} index */
+  /**
+   * Handles a discontinuity before entry `index`: either the stream was recreated, or this server has missed entries.
+   *
+   * @param {number} previous
+   * @param {number} index
+   */
   cross(previous, index) {
     const { fleet } = this;
-    // Whoever made the stream anew did not know of these entries, so the other servers may lack them.
+    // The server that recreated the stream did not know of entries in this range. Others may have missed them, so log a
+    // loss.
     const isLeftOut = (/** @type {number} */ known) => known > previous && known < index;
     if ([this.cursor, ...fleet.outbox.written.keys()].some(isLeftOut))
       fleet.outbox.push(fleet.uid + fleet.line({ type: "lost", data: {} }));
@@ -217,7 +285,12 @@ class Log {
     if (index > previous + 1 && index > this.history) fleet.saveAgain();
   }
 
-  /** Goes on behind a gap. Clients must learn of a loss, so they reconnect and are not recovered. @param {number} index */
+  /**
+   * Discards the in-memory log and continues after a gap. Unless the gap predates this server's start, its clients may
+   * have missed packets, so they are disconnected without recovery.
+   *
+   * @param {number} index
+   */
   skipTo(index) {
     const { fleet } = this;
     for (const table of [this.entries, this.jumps, this.latest]) table.clear();
@@ -249,7 +322,8 @@ class Log {
       this.bytes -= weightOf(entry);
     }
     fleet.outbox.forget(this.cursor);
-    // An early trim costs slower readers nothing only if this server keeps more than the stream.
+    // Trim ahead of schedule only if memory retains more than the stream, so that slower readers can still fetch the
+    // entries from this server.
     const isUrgent = stored.excess > share / 4 && share < fleet.settings.recoveryBytesMax;
     if (!stored.isTrimming && (isUrgent || (stored.excess > 0 && performance.now() >= stored.trimAt))) this.trim();
   }
@@ -259,7 +333,8 @@ class Log {
     Object.assign(stored, { excess: 0, trimAt: performance.now() + TICK_MS });
     if (Math.random() * (fleet.readers + 1) >= KEEPERS) return;
     stored.isTrimming = true;
-    // The entry at the floor stays, so that the stream is never empty. A large one gives way to a small one.
+    // Keep the entry at the floor, so that the stream does not become empty. If it is large, replace it with a small
+    // `start` entry.
     const isLarge = stored.floorBytes > Math.max(fleet.shares.log / 2, 2 * OVERHEAD);
     const words = ["XTRIM", this.key, "MINID", `0-${stored.floor + (isLarge ? 1 : 0)}`];
     try {
@@ -271,7 +346,12 @@ class Log {
     stored.isTrimming = false;
   }
 
-  /** Whether all that follows a position is here. A server of release 0.3 without recovery writes no entries. @param {Position} position */
+  /**
+   * Returns whether this server has every packet after a position. Never true while a release 0.3 server without
+   * recovery runs, because that server does not log its packets.
+   *
+   * @param {Position} position
+   */
   covers({ index }) {
     return index >= this.trusted && (index === this.floor || this.entries.has(index)) && !this.fleet.hasOlder(false);
   }

@@ -1,6 +1,8 @@
-// Who is in which room of one namespace, as bound sets in the cluster's state.
-// Invariant: a member names its server, so a server removes only its own, also while a recovered socket is on two of
-// them.
+// The room membership of one namespace, as replicated sets. Members are bound state: the cluster removes them when
+// their process dies.
+//
+// Invariant: a member is a server id followed by a socket id. So a server removes only its own members, even while a
+// recovered socket is briefly on two servers.
 "use strict";
 
 const { BOUND } = require("../handle.cjs");

@@ -1,8 +1,11 @@
-// Writes this server's messages to the recovery log. A server without recovery does so too, while another one has it.
-// Invariant: each message reaches the log in its order, or an entry of the type `lost` stands in its place.
+// Appends this server's messages to the recovery log. A server without recovery does so too while any other server has
+// it on.
 //
-// One batch is under way at a time, so none overtakes one that must be repeated. A batch with an unknown outcome is repeated too, and
-// readers drop the copies. No append creates the stream, because a deleted stream would use its indexes again (`repair.cjs`).
+// Invariant: messages reach the log in order, and a `lost` entry replaces a packet that cannot be written.
+//
+// Only one batch is in flight, so none overtakes a batch that must be retried. A batch with an unknown outcome is
+// retried too, and readers drop the duplicates. Appends never create the stream, because indexes would be reused after
+// a deletion. `repair.cjs` creates it instead.
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
@@ -12,7 +15,7 @@ const { encode } = require("./wire.cjs");
 
 const BATCH_BYTES_MAX = 1024 * 1024;
 const QUEUE_BYTES_MAX = 64 * 1024 * 1024;
-/** How much of what was written is kept for readers that find the stream deleted. */
+/** How many bytes of written entries stay in memory, so that readers can fetch them if the stream is deleted. */
 const WRITTEN_BYTES_MAX = 4 * 1024 * 1024;
 /** A message of this size that has not fitted so many times is given up, so that smaller ones can follow. */
 const [LARGE_BYTES, ATTEMPTS_MAX] = [4096, 4];
@@ -28,9 +31,13 @@ class Outbox {
   written = new Map();
   /** The highest index that this server has written. */
   last = 0;
-  /** The number of this server's last message that has left the queue. */
+  /** The sequence number of this server's last message that was written or given up. */
   doneSeq = 0;
-  /** Resolves when nothing waits. @type {Promise<void> | undefined} */
+  /**
+   * The write loop while it runs. Resolves when the queue is empty.
+   *
+   * @type {Promise<void> | undefined}
+   */
   running;
 
   /** @param {import("./fleet.cjs").Fleet} fleet */
@@ -81,7 +88,12 @@ class Outbox {
     this.running = undefined;
   }
 
-  /** Never rejects. @param {Item[]} batch */
+  /**
+   * Writes a batch, retrying transient errors. If the batch cannot be written whole, its items are tried singly or
+   * given up. Never rejects.
+   *
+   * @param {Item[]} batch
+   */
   async #send(batch) {
     const { fleet } = this;
     for (let failures = 0; !fleet.isOver; failures += 1) {
@@ -94,7 +106,8 @@ class Outbox {
       } catch (/** @type {any} */ error) {
         const isTooLarge =
           error.code === "OOM" && failures >= ATTEMPTS_MAX && (batch.length > 1 || batch[0].text.length > LARGE_BYTES);
-        // Readers of release 0.3 drop no copies.
+        // Readers of release 0.3 do not drop duplicates, so a write with an unknown outcome must not be retried for
+        // them.
         const mayRepeat = error.code !== "UNKNOWN" || !fleet.hasOlder(true);
         if (isTooLarge || !mayRepeat || !PASSING.has(error.code)) {
           for (const item of batch)
@@ -107,7 +120,13 @@ class Outbox {
     }
   }
 
-  /** Writes who has missed a message. @param {Item} item @param {Error} error */
+  /**
+   * Handles a message that cannot be logged. A request fails through `refused`. A replayable packet is replaced by a
+   * `lost` entry, so that its recipients are disconnected and do not miss it silently.
+   *
+   * @param {Item} item
+   * @param {Error} error
+   */
   async #giveUp({ text, refused }, error) {
     const { fleet } = this;
     if (refused) return refused(error);
@@ -121,7 +140,11 @@ class Outbox {
       .catch((cause) => fleet.fail(cause));
   }
 
-  /** Writes one entry past the queue, and returns its index. @param {string} text */
+  /**
+   * Appends one entry at once, bypassing the queue, and returns its index.
+   *
+   * @param {string} text
+   */
   async append(text) {
     const [result] = await this.#write([text]);
     if (result instanceof Error) throw result;
@@ -158,7 +181,12 @@ class Outbox {
     return index;
   }
 
-  /** Forgets written entries up to an index, or until so many bytes are left. @param {number} upTo @param {number} [bytes] */
+  /**
+   * Drops entries from `written`, oldest first, up to index `upTo` or until at most `bytes` remain.
+   *
+   * @param {number} upTo
+   * @param {number} [bytes]
+   */
   forget(upTo, bytes = 0) {
     for (const [index, text] of this.written) {
       if (index > upTo || this.#writtenBytes <= bytes) break;

@@ -1,9 +1,12 @@
-// Brings the packets of Redis emitters into the recovery log, once each, although every server hears them and they have no ids.
-// Invariant: a server keeps each packet that it has heard until it reads an entry with the same hash.
+// Appends each packet from a Redis emitter to the recovery log once. Every server receives these packets, and they have
+// no ids, so one server is elected to write them: the relay.
 //
-// One server, the relay, writes them. A server becomes the relay by a `relay` entry, whose index is its term, and readers ignore later
-// entries of older terms. So when a server reads its own claim, what it still keeps is exactly what the log lacks. The oldest server
-// claims when there is no relay. The others claim one after another if packets do not appear.
+// A server becomes the relay by appending a `relay` entry, whose index is its term. Readers ignore later entries from
+// older terms. The oldest server claims the role when there is no relay. The others claim it in order of age if packets
+// fail to appear in the log.
+//
+// Invariant: a server keeps each received packet until it reads an entry with the same hash. So when it reads its own
+// claim, the packets that it still has are exactly those missing from the log.
 "use strict";
 
 const { createHash } = require("node:crypto");
@@ -12,9 +15,12 @@ const { OVERHEAD, audienceOf } = require("./log.cjs");
 const { encode } = require("./wire.cjs");
 
 const CHECK_INTERVAL_MS = 250;
-/** How long a server waits for the relay, and again for each older server. */
+/**
+ * How long a server waits for the relay to log a packet before it takes over. It waits this long again for each older
+ * server.
+ */
 const PATIENCE_MS = 3_000;
-/** For how long an entry waits for its packet to be heard. */
+/** How long to remember a log entry whose packet has not yet arrived over pub/sub. */
 const EARLY_MS = 30_000;
 const EARLY_MAX = 65_536;
 const PENDING_BYTES_MAX = 64 * 1024 * 1024;
@@ -28,16 +34,29 @@ class Relay {
   /** @type {Map<string, Packet[]>} */
   #byHash = new Map();
   #bytes = 0;
-  /** Entries that came before their packets. @type {Map<string, { count: number, time: number }>} */
+  /**
+   * The log entries that were read before their packets arrived over pub/sub, counted by hash.
+   *
+   * @type {Map<string, { count: number, time: number }>}
+   */
   #early = new Map();
-  /** Packets that were taken for those. Each may be a new one with the same content instead. @type {Map<string, Packet>} */
+  /**
+   * The packets that were matched to an entry in `#early`. Each could instead be a new packet with the same content, so
+   * this server logs it as lost if it becomes the relay.
+   *
+   * @type {Map<string, Packet>}
+   */
   #unsure = new Map();
   #term = 0;
+  /** The id of the server that is the relay in `#term`, or "" if there is none. */
   #holder = "";
   /** When the relay last wrote the oldest pending packet, or began its term. */
   #progressAt = 0;
   #isClaiming = false;
-  /** Entries have a sender of their own, so that this server too delivers them from the log. */
+  /**
+   * A separate sender id for relayed entries. A server does not deliver entries with its own id, but it must deliver
+   * these.
+   */
   #uid = newUid();
   #seq = 0;
   /** @type {NodeJS.Timeout | undefined} */
@@ -46,11 +65,14 @@ class Relay {
   /** @param {import("./fleet.cjs").Fleet} fleet */
   constructor(fleet) {
     this.fleet = fleet;
-    /** Exists once an emitter has been heard. */
+    /** A marker key that exists once any emitter's packet has been received. */
     this.key = `${fleet.key}:emitter`;
   }
 
-  /** Packets that emitters sent while no server listened are in no log. */
+  /**
+   * Marks the log as incomplete if emitters are in use and no other server with recovery is running. Packets that they
+   * sent in the meantime were never logged.
+   */
   async start() {
     const { fleet } = this;
     if (!(await fleet.patiently(() => fleet.reader.command(["EXISTS", this.key], 0)))) return;
@@ -63,7 +85,14 @@ class Relay {
     if (this.#holder === uid) writes.put(this.key, () => writer.command(["SET", this.key, ""], 0));
   }
 
-  /** Throws if the message cannot be encoded. @param {Message} message @param {string} channel @param {Buffer} payload */
+  /**
+   * Keeps an emitter's packet until it appears in the log, and appends it if this server is the relay. Throws if it
+   * cannot be encoded.
+   *
+   * @param {Message} message
+   * @param {string} channel
+   * @param {Buffer} payload
+   */
   heard(message, channel, payload) {
     const hash = createHash("sha256").update(channel).update(payload).digest("base64").slice(0, 16);
     const packet = { message, hash, bytes: encode(message).length + OVERHEAD, time: performance.now() };
@@ -92,7 +121,9 @@ class Relay {
     else if (this.#pending.size === 1) this.#check();
   }
 
-  /** Notes that this server has not heard some packets. Perhaps no other has. */
+  /**
+   * Handles emitter packets that this server failed to receive. Logs a loss, unless another live server is the relay.
+   */
   missed() {
     if (this.#holder === this.fleet.uid || !this.fleet.peers.has(this.#holder)) this.#write({ type: "lost", data: {} });
   }
@@ -121,16 +152,24 @@ class Relay {
     fleet.outbox.push(fleet.uid + fleet.line({ type: "relay", data: {} }));
   }
 
-  /** Notes an entry of the log, and returns whether it counts. @param {number} index @param {string} uid @param {Message} message @param {boolean} isHistory */
+  /**
+   * Updates the relay state from a log entry. Returns false if the entry is from an outdated term and must be ignored.
+   *
+   * @param {number} index
+   * @param {string} uid
+   * @param {Message} message
+   * @param {boolean} isHistory
+   */
   read(index, uid, { type, nsp, relayed }, isHistory) {
     if (type === "relay") this.#begin(index, uid);
-    // The outbox of this server has overflowed, perhaps with its claim. A new term writes again what is pending.
+    // This server's outbox may have overflowed and dropped its claim or packets. Resign, so that a new term rewrites
+    // the pending packets.
     if (type === "lost" && nsp === undefined && uid === this.fleet.uid) this.#resign();
     if (!relayed) return true;
     const [term, holder, hash] = relayed;
     if (term < this.#term) return false;
     if (term > this.#term) [this.#term, this.#holder] = [term, holder];
-    // This server began to listen after its history was written.
+    // Entries from before this server's start have no matching packet here, because it was not subscribed yet.
     if (!isHistory) this.#settle(hash, holder);
     return true;
   }
@@ -151,7 +190,12 @@ class Relay {
     if (this.#holder === this.fleet.uid) this.#holder = "";
   }
 
-  /** @param {string} hash @param {string} holder */
+  /**
+   * Removes the pending packet that a log entry matches, or records the entry in `#early` if there is none.
+   *
+   * @param {string} hash
+   * @param {string} holder
+   */
   #settle(hash, holder) {
     const time = performance.now();
     const packet = this.#byHash.get(hash)?.shift();
@@ -173,7 +217,7 @@ class Relay {
       if (other !== hash && unsure.time <= packet.time) this.#unsure.delete(other);
   }
 
-  /** Begins anew, after a loss of which the clients are told. */
+  /** Drops all tracked packets and gives up the relay role. The caller must report the loss to clients. */
   reset() {
     for (const table of [this.#pending, this.#byHash, this.#early, this.#unsure]) table.clear();
     this.#bytes = 0;

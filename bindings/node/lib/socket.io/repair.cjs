@@ -1,8 +1,10 @@
-// Continues the recovery log after its stream was flushed, evicted or trimmed early, from what the servers have in memory.
-// Invariant: no index is used twice unnoticed, so a reader gets every entry or sees a gap.
+// Repairs the recovery log from the servers' memory after its stream was flushed, evicted or trimmed early.
 //
-// Whoever finds the stream missing asks all servers for the highest index that they have read or written. It makes the stream anew, far
-// above that index, with a `resume` entry that names it. A reader that is behind fetches the entries between from the other servers.
+// A server that finds the stream missing asks all servers for the highest index that they have read or written. It
+// recreates the stream far above that index, with a `resume` entry that names it. A lagging reader fetches the entries
+// that it lacks from the other servers.
+//
+// Invariant: no index is reused undetected, so a reader either gets every entry or sees a gap.
 "use strict";
 
 const { setImmediate: nextTurn } = require("node:timers/promises");
@@ -10,9 +12,15 @@ const { OVERHEAD, indexOf } = require("./log.cjs");
 
 /** How far the index rises over a resumption, and over a gap. Both are further than one reader can be ahead of another. */
 const [RESUME_JUMP, GAP_JUMP] = [1e7, 1e9];
-/** A server that answers later is left out. If it knew more, it reports the loss when it reads the `resume` entry. */
+/**
+ * How long to wait for the other servers' highest indexes. If a late server knew a higher one, it reports the loss when
+ * it reads the `resume` entry.
+ */
 const ANSWER_TIMEOUT_MS = 3_000;
-/** A reader that gives up disconnects its clients, which adds to the load, so it waits longer. */
+/**
+ * How long to wait for missing entries. This is long because a reader that gives up disconnects its clients, which adds
+ * load.
+ */
 const FETCH_TIMEOUT_MS = 20_000;
 const ANSWER_BYTES_MAX = 2 * 1024 * 1024;
 
@@ -33,7 +41,14 @@ class Repair {
     return Math.max(this.fleet.log?.cursor ?? 0, this.fleet.outbox.last);
   }
 
-  /** Returns the answers that come in time, or up to the first that is enough. @param {Question} data @param {(answer: Answer) => boolean} [isEnough] @returns {Promise<Answer[]>} */
+  /**
+   * Asks other servers about their part of the log. Returns the answers so far once all have answered, one satisfies
+   * `isEnough`, or the request fails or times out.
+   *
+   * @param {Question} data
+   * @param {(answer: Answer) => boolean} [isEnough]
+   * @returns {Promise<Answer[]>}
+   */
   ask(data, isEnough, channel = this.fleet.everyone) {
     return new Promise((resolve) => {
       /** @type {Answer[]} */
@@ -56,10 +71,17 @@ class Repair {
     });
   }
 
-  /** Every server gives what it has written itself. Only a chosen one gives all that it has read. @param {Question} question @returns {Promise<Answer>} */
+  /**
+   * Answers `ask` with this server's highest index and its entries after `after`. It sends only entries that it wrote
+   * itself, unless `isChosen` asks for all that it has read.
+   *
+   * @param {Question} question
+   * @returns {Promise<Answer>}
+   */
   async answer({ after = Infinity, isChosen }) {
     const { uid, log, outbox, writer, isStarted } = this.fleet;
-    // Appends that are under way may have been applied before the stream was deleted.
+    // Wait for appends in flight. They may have been applied before the stream was deleted, and then count towards
+    // `known`.
     await writer.flush().catch(() => {});
     await nextTurn();
     /** @type {Answer["entries"]} */
@@ -94,7 +116,7 @@ class Repair {
     return last ? indexOf(last[0]) : 0;
   }
 
-  /** Mends a stream that is missing, or has gone back to an older state. */
+  /** Repairs the stream if it is missing, or was rolled back to before an index that this server has seen. */
   async check() {
     const { known } = this;
     const top = await this.top();
@@ -102,21 +124,21 @@ class Repair {
     else if (top < known) await this.breakOff();
   }
 
-  /** Makes the stream, unless another server is first. */
+  /** Creates the missing stream, unless another server does so first. */
   resume() {
     this.#resuming ??= (async () => {
       const answers = [...(await this.ask({})), await this.answer({})];
       if ((await this.top()) > 0) return;
       const after = Math.max(...answers.map(({ known }) => known));
       if (after === 0) await this.#place(1, "start", {});
-      // A server of release 0.3 does not tell what it has written.
+      // Servers of release 0.3 do not report their highest index, so entries may be missing. Force a gap.
       else if (this.fleet.hasOlder(true)) await this.#place(after + GAP_JUMP, "start", {});
       else await this.#place(after + RESUME_JUMP, "resume", { after });
     })().finally(() => (this.#resuming = undefined));
     return this.#resuming;
   }
 
-  /** Makes a gap for every reader. */
+  /** Appends an entry far above all known indexes, so that every reader sees a gap and treats it as a loss. */
   breakOff() {
     return this.#place(this.known + GAP_JUMP, "start", {});
   }

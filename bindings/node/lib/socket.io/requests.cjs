@@ -1,10 +1,14 @@
-// Messages that all their receivers answer, and when such a request has ended.
-// Invariant: a request ends once: when every receiver that lives has answered, or with an error.
+// Sends a request to many servers, and detects when all of them have answered.
 //
-// A receiver confirms each copy at once, by `got` if it will answer and by `pass` if not. The node counts the copies that it has
-// delivered, so a request is complete when all are confirmed and answered. A receiver can die before it confirms, and a stranger
-// can listen to the channel. So a request that takes long sends a roll call behind itself, and is then also complete when every
-// known server has been heard or has died. Slow requests share their roll calls, whose rate does not depend on how many they are.
+// A receiver acknowledges each copy of a request at once: with `got` if it will answer, and with `pass` if not.
+// Publishing returns the number of copies delivered, so the request is complete when all are acknowledged and answered.
+//
+// That count may never be reached: a receiver can die first, or an unrelated client can subscribe to the channel. So a
+// slow request is followed by a roll call, a ping to all servers. Messages arrive in order, so a server that answers
+// the ping has already acknowledged the request if it got it. The request then waits only for known servers that are
+// alive. Slow requests share roll calls, so their rate does not grow with the load.
+//
+// Invariant: a request ends exactly once, either when every live receiver has answered or with an error.
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
@@ -16,14 +20,17 @@ const [ROLL_CALL_MS, PER_SERVER_MS] = [100, 5];
 /** @typedef {import("./fleet.cjs").Fleet} Fleet */
 /** @typedef {import("./fleet.cjs").Message} Message */
 /**
+ * The state of a pending request.
+ *
  * @typedef {object} Request
- * @property {(response: Message, uid: string) => boolean} take takes a response, and tells whether it was that server's last
+ * @property {(response: Message, uid: string) => boolean} take takes a response, and tells whether it was that
+ *   server's last
  * @property {(error?: Error) => void} end
- * @property {number} copies how many the node has delivered; infinite until it has counted them
+ * @property {number} copies the number of copies delivered; `Infinity` until publishing returns it
  * @property {number} confirmed
  * @property {Set<string>} heard the servers that have confirmed a copy or the roll call
- * @property {Set<string>} open those of them that have not finished
- * @property {boolean} isLogged whether it went through the log, as its roll call must then
+ * @property {Set<string>} open the servers that have sent `got`, but not their last response
+ * @property {boolean} isLogged whether it went through the log, in which case its roll call must too, to stay in order
  * @property {Set<Request>} [roll] the pending requests that share its roll call
  * @property {string[]} [called] the servers that the roll call waits for
  * @property {boolean} [hasLoss] responses may be lost, so a roll call proves nothing
@@ -35,7 +42,10 @@ class Requests {
     this.fleet = fleet;
     /** @type {Map<number, Request>} */
     this.pending = new Map();
-    /** Until when this server answers no roll call, because it may have lost the request. */
+    /**
+     * The time until which this server ignores roll calls after losing messages. Answering one would wrongly imply that
+     * it has seen all earlier requests.
+     */
     this.silentUntil = 0;
     /** Requests that wait for a roll call, with the time at which each began. @type {Map<Request, number>} */
     this.uncalled = new Map();
@@ -82,7 +92,7 @@ class Requests {
       if (!isBare) this.uncalled.set(request, performance.now());
       this.planRoll();
       if (request.isLogged) {
-        // Every server reads the log, so the request is its own roll call.
+        // A logged request reaches every server that reads the log, so wait for all known servers from the start.
         fleet.route(channels, line, undefined, end);
         return this.expectAll(request);
       }
@@ -143,7 +153,11 @@ class Requests {
       request.end();
   }
 
-  /** Notes the copy that came back to this server. @param {number} id */
+  /**
+   * Counts the copy of a request that this server's own subscription received as acknowledged.
+   *
+   * @param {number} id
+   */
   echoed(id) {
     const request = this.pending.get(id);
     if (!request) return;
@@ -169,7 +183,11 @@ class Requests {
     this.check(request);
   }
 
-  /** Waits no longer for these servers. @param {string[]} uids */
+  /**
+   * Stops waiting for servers that have left or died.
+   *
+   * @param {string[]} uids
+   */
   gone(uids) {
     for (const request of [...this.pending.values()]) {
       for (const uid of uids) request.open.delete(uid);
@@ -177,7 +195,10 @@ class Requests {
     }
   }
 
-  /** Messages to this server are lost: a request that they concern must fail, and not end with a part of its answers. */
+  /**
+   * Handles a loss of messages to this server. Roll calls can no longer complete the pending requests, so an affected
+   * request times out and does not return partial results.
+   */
   lost() {
     this.silentUntil = performance.now() + this.fleet.settings.requestTimeoutMs;
     for (const request of this.pending.values()) request.hasLoss = true;

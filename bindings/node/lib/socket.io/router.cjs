@@ -1,8 +1,12 @@
-// Brings each request of a client to the process that has its Engine.IO session, so that a balancer need not be sticky.
-// Invariants: a session's id names its node and server, so routing reads no state; a request is forwarded at most once.
+// Forwards each client request to the process that owns its Engine.IO session, so that the load balancer need not be
+// sticky.
 //
-// A WebSocket takes a byte stream of its own. Polls are HTTP requests on a pool of streams, which saves the round trip that opens one.
-// If the owner cannot be reached, the local engine answers. It does not know the session, so the client reconnects.
+// Each WebSocket gets its own byte stream between the nodes. Long polling uses HTTP over pooled streams, which saves
+// the round trip of opening one. If the owner is unreachable, the local engine rejects the unknown session, and the
+// client reconnects.
+//
+// Invariants: a session id contains the ids of its node and server, so routing needs no lookup. A request is forwarded
+// at most once.
 "use strict";
 
 const http = require("node:http");
@@ -17,7 +21,10 @@ const {
 } = require("../forwarded.cjs");
 const { connect, listen } = require("../stream.cjs");
 
-/** Carries the client's own request line, headers and address. Only requests on byte streams are searched for it. */
+/**
+ * The header that carries the client's original request line, headers and address. It is read only from requests that
+ * another node has forwarded, so clients cannot spoof it.
+ */
 const DESCRIPTION = "quorate-request";
 /** How many idle streams are kept to one server, and how often they are closed. */
 const [IDLE_MAX, SWEEP_INTERVAL_MS] = [128, 30_000];
@@ -28,7 +35,9 @@ const NODE_ID_LENGTH = 13;
 /** @typedef {import("node:stream").Duplex} Duplex */
 
 class Router {
-  /** The ids of this node and this server, once it listens. */
+  /**
+   * The prefix of this server's session ids: the node id followed by the server id. Empty until `#listen` completes.
+   */
   #name = "";
   /** @type {Set<Duplex>} */
   #streams = new Set();
@@ -78,7 +87,7 @@ class Router {
       await (this.#listening ??= this.#listen().catch((error) => this.fleet.fail(error)));
       return `${this.#name}_${await generate.call(engine, request)}`;
     };
-    // A program may set its own generator before or after this.
+    // Use an accessor, so that ids get the prefix even if the application sets its own `generateId` later.
     let generateId = named(engine.generateId);
     Object.defineProperty(engine, "generateId", {
       configurable: true,
@@ -183,7 +192,8 @@ class Router {
       maxHeaderSize: HEAD_MAX,
     });
     let isOver = false;
-    // The owner must see that the client has hung up. This does nothing to a stream that is back in the pool.
+    // Abort the forwarded request, so that the owner sees the client hang up. This has no effect once the stream is
+    // back in the pool.
     response.once("close", () => {
       isOver = true;
       onward.destroy();

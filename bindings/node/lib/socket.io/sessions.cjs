@@ -1,13 +1,15 @@
-// With connection state recovery: the sessions of one namespace, and the packets that a returning client has missed.
-// The packets are kept in `log.cjs`.
-// Invariants: a session is written while its socket lives, so it outlives a crash; missed packets are sent in the turn
-// in which the socket begins to get new ones.
+// Connection state recovery for one namespace: stores sessions, and replays from `log.cjs` the packets that a
+// reconnecting client has missed.
 //
-// A session is a hash with one field for each time that it was taken over. The highest field counts, so a former holder that writes
-// late changes nothing. An empty field ends the session.
+// A session is stored as a hash with one field per generation, and each recovery starts a new generation. Only the
+// highest field counts, so a late write from the previous server has no effect. An empty value ends the session.
 //
-// A client knows only the offset of its last packet, which the log may have left far behind. So a session also has its quiet spans:
-// for an offset, up to which position the socket was sent nothing more.
+// A client knows only the offset of its last packet, which for an idle client may long be trimmed from the log. So a
+// session also stores quiet spans. Each maps an offset to a later log position up to which the socket was sent nothing,
+// and replay can start there.
+//
+// Invariants: a session is written while its socket is connected, so it survives a crash. Missed packets are sent in
+// the same event loop turn in which the socket starts to receive new ones.
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
@@ -24,24 +26,26 @@ const OVERHEAD = 550;
 
 /** @typedef {import("./log.cjs").Position} Position */
 /**
+ * The recovery state of one socket.
+ *
  * @typedef {object} Session
  * @property {string} key
  * @property {number} generation
  * @property {Position} since when it first connected
- * @property {Map<string, Position>} rooms with when it joined each
+ * @property {Map<string, Position>} rooms its current rooms, each with the log position of the join
  * @property {Array<[room: string, joined: Position, left: Position]>} past
- * @property {number} floor below this index its rooms are no longer known
+ * @property {number} floor the lowest log index for which its room membership is known
  * @property {Array<{ offset: string, until: Position, ticks: number }>} spans
- * @property {string} [offset] that of the last packet that it was sent
- * @property {boolean} [isQuiet] whether it was sent none since the last tick
+ * @property {string} [offset] the offset of the last packet sent to it
+ * @property {boolean} [isQuiet] whether it was sent no packet since the last tick
  * @property {boolean} [hasMissed] whether it is being disconnected for a loss
- * @property {number} [bytes] what it takes in the state
- * @property {Position} [from] what a returning client had received
+ * @property {number} [bytes] its size in the replicated state
+ * @property {Position} [from] for a recovered session, the position from which to replay
  * @property {any} [socket] once it is connected
  * @property {string} [data] `socket.data` as it was last written
  * @property {number} [savedAt]
  * @property {number} [touchedAt] the time of its last event
- * @property {boolean} [isSettled] whether it has had its last write here
+ * @property {boolean} [isSettled] whether this server has stopped updating it
  */
 /** @typedef {Pick<Session, "key" | "generation" | "bytes">} Stored */
 
@@ -51,21 +55,34 @@ class Sessions {
     this.adapter = adapter;
     this.fleet = log.fleet;
     this.log = log;
-    /** By the socket's id. @type {Map<string, Session>} */
+    /**
+     * The sessions of this server's sockets, by socket id.
+     *
+     * @type {Map<string, Session>}
+     */
     this.held = new Map();
     /** The keys of the sessions that are being restored. @type {Set<string>} */
     this.restoring = new Set();
-    /** By a former holder: sockets that it has sent packets which may yet come through the log. @type {Map<string, Map<string, number>>} */
+    /**
+     * For recovered sockets, the last sequence number that each received from its previous server, by server id and
+     * socket id. A server delivers its own packets before it logs them, so they may still arrive through the log.
+     * Without this record, the socket would get them twice.
+     *
+     * @type {Map<string, Map<string, number>>}
+     */
     this.ahead = new Map();
     /** Sessions whose clients may come back, oldest first. @type {Map<string, { record: Stored, text: string, end: number }>} */
     this.away = new Map();
-    // Socket.IO does not try to recover a client that has never had a packet, and so has no offset.
+    // Default the offset to "". Otherwise Socket.IO would not try to recover a client that has never received a packet.
     const nsp = /** @type {any} */ (adapter.nsp);
     const create = Object.getPrototypeOf(nsp)._createSocket;
     nsp._createSocket = (/** @type {unknown} */ client, /** @type {any} */ auth) =>
       create.call(nsp, client, auth?.pid ? { offset: "", ...auth } : auth);
     this.refreshMs = Math.max(log.durationMs / 2, TICK_MS);
-    /** After a crash a session must last for the whole duration, however long ago it was written. */
+    /**
+     * The TTL of a connected socket's session. It includes the refresh interval, so that the full recovery duration
+     * remains after a crash.
+     */
     this.liveMs = Math.ceil(log.durationMs + this.refreshMs + TICK_MS);
     /** Runs while there are sessions. @type {NodeJS.Timeout | undefined} */
     this.timer = undefined;
@@ -76,7 +93,12 @@ class Sessions {
     return `${this.fleet.key}:session:${pid}`;
   }
 
-  /** Notes a socket that connects, before it is told so. @param {any} socket */
+  /**
+   * Starts tracking a connecting socket, and replays its missed packets if it was recovered. Runs before the CONNECT
+   * packet is sent.
+   *
+   * @param {any} socket
+   */
   connected(socket) {
     this.timer ??= setInterval(() => this.tick(), TICK_MS).unref();
     const since = this.log.position;
@@ -103,7 +125,7 @@ class Sessions {
     if (typeof offset === "string" && offset.length <= OFFSET_MAX) session.offset = offset;
     this.extend(session, session.from ?? since);
     if (session.from) {
-      // A middleware can take so long that the session has moved on, or its packets are gone.
+      // Check again: during a slow middleware, the session may have been taken over or its packets trimmed.
       const missed = session.isSettled ? undefined : this.missed(session, session.from);
       session.hasMissed = !missed;
       if (!missed) return void socket.conn.close();
@@ -112,7 +134,12 @@ class Sessions {
     this.save(session, session.generation === 0);
   }
 
-  /** Notes the offset of a packet to a socket, or without one that a packet is missing. @param {string} id @param {string | undefined} offset */
+  /**
+   * Records the offset of a packet sent to a socket. An undefined offset means that the socket has missed a packet.
+   *
+   * @param {string} id
+   * @param {string | undefined} offset
+   */
   sent(id, offset) {
     const session = this.held.get(id);
     if (!session) return;
@@ -121,13 +148,20 @@ class Sessions {
     session.hasMissed ||= offset === undefined;
   }
 
-  /** Notes that a client with the session's offset has all its packets up to a position. @param {Session} session @param {Position} until */
+  /**
+   * Creates or extends the quiet span for the session's current offset: a client with that offset has all its packets
+   * up to `until`.
+   *
+   * @param {Session} session
+   * @param {Position} until
+   */
   extend(session, until) {
     const { offset } = session;
     if (offset === undefined || session.hasMissed) return;
     const span = session.spans.find((each) => each.offset === offset);
     if (span) return void Object.assign(span, { until, ticks: span.ticks + 1 });
-    // The later packets may have gone into a dead connection, so earlier spans still count, and the longest most.
+    // Later packets may have been written to a dead connection, so the client may return with an earlier offset. Keep
+    // the longest earlier spans too.
     const earlier = session.spans
       .filter((each) => each.until.index >= this.log.floor)
       .sort((a, b) => b.ticks - a.ticks);
@@ -169,7 +203,14 @@ class Sessions {
     return `${session.key} ${session.generation}`;
   }
 
-  /** Removes a session that does not fit, because its older text must not be recovered. @param {Stored} session @param {number} ttlMs @param {string} text */
+  /**
+   * Stores a session. If there is no space for it, deletes the stored version, so that a client cannot recover stale
+   * data.
+   *
+   * @param {Stored} session
+   * @param {number} ttlMs
+   * @param {string} text
+   */
   async write(session, ttlMs, text) {
     const { shares, writer } = this.fleet;
     this.charge(session, text ? Buffer.byteLength(text) + OVERHEAD : 0);
@@ -187,7 +228,11 @@ class Sessions {
     }
   }
 
-  /** Drops the sessions that have been away longest. Returns whether this one fits then. @param {Stored} session */
+  /**
+   * Evicts the longest-disconnected sessions until this server is within its memory budget. Returns whether it is.
+   *
+   * @param {Stored} session
+   */
   makeSpace(session) {
     const { shares, writes } = this.fleet;
     for (const [id, { record }] of this.away) {
@@ -218,15 +263,25 @@ class Sessions {
     session.bytes = bytes;
   }
 
-  /** Forgets a session that was away. @param {string} id */
+  /**
+   * Forgets a disconnected session, and stops counting it against the memory budget.
+   *
+   * @param {string} id
+   */
   release(id) {
     const kept = this.away.get(id);
     if (kept && this.away.delete(id)) this.charge(kept.record, 0);
   }
 
-  /** Returns the empty text if the data cannot be encoded: old data must not be recovered. @param {Session} session */
+  /**
+   * Serializes a session. If `socket.data` cannot be encoded, returns "", which ends the session so that stale data is
+   * not recovered.
+   *
+   * @param {Session} session
+   */
   textOf(session) {
-    // A server that still has older entries must not replay them without these rooms.
+    // Forget rooms that were left before the log begins, and raise `floor`. Otherwise a server with a longer log could
+    // replay from there and skip those rooms' packets.
     for (; session.past[0]?.[2].index < this.log.floor; session.past.shift())
       session.floor = session.past[0][2].index + 1;
     const { since, rooms, past, floor, spans, socket } = session;
@@ -274,7 +329,14 @@ class Sessions {
     }
   }
 
-  /** A client that has had no packet here may still be ahead of the log by those of its former holder. @param {Session} session @param {Position} position */
+  /**
+   * Returns the position up to which an idle client has all its packets. Until a recovered client gets an offset from
+   * this server, the position keeps the previous server's id and sequence number, because that server's packets may not
+   * all be logged yet.
+   *
+   * @param {Session} session
+   * @param {Position} position
+   */
   reachOf({ from, offset }, position) {
     return from && positionOf(offset ?? "")?.uid !== position.uid ? { ...from, index: position.index } : position;
   }
@@ -317,10 +379,16 @@ class Sessions {
     session.socket?._onclose("transport close");
   }
 
-  /** Takes a session over, or gives null. @param {string} pid @param {string} offset both as the client has sent them */
+  /**
+   * Takes over a stored session for a reconnecting client. Returns null if it cannot be recovered. Both arguments are
+   * untrusted client input.
+   *
+   * @param {string} pid
+   * @param {string} offset
+   */
   async restore(pid, offset) {
     const key = this.keyOf(pid);
-    // Two sockets with one id would share their rooms.
+    // Refuse concurrent restores of one session, because two sockets with the same id would share their rooms.
     if (!/^[\w-]{1,64}$/.test(pid) || this.restoring.has(key)) return null;
     this.restoring.add(key);
     const restored = await this.claim(key, offset).catch((error) =>
@@ -351,7 +419,7 @@ class Sessions {
     this.takenOver(sid, generation);
     const told = log.append({ type: "takeover", nsp, data: { sid, generation } });
     const [index] = await Promise.all([told, fleet.writer.command(["HDEL", key, ...names], 0)]);
-    // The former holder may have read further than this server.
+    // Catch up with the log first, because the client's previous server may have read further than this one.
     await log.reached(index);
     /** @type {Session} */
     const session = { key, generation, since, rooms: new Map(rooms), past, floor, spans: [], from };
@@ -362,7 +430,12 @@ class Sessions {
     return { sid, rooms: rooms.map((/** @type {[string]} */ [room]) => room), data: decode(data)[0] };
   }
 
-  /** Returns the entries that a client has missed, unless one of them is not here. @param {Session} session @param {Position} from */
+  /**
+   * Returns the log entries that a client has missed since `from`, or undefined if any may be unavailable.
+   *
+   * @param {Session} session
+   * @param {Position} from
+   */
   missed({ since, rooms, past, floor }, from) {
     if (from.index < floor || !this.log.covers(from)) return undefined;
     const entries = [];
@@ -398,7 +471,13 @@ class Sessions {
       this.ahead.set(from.uid, (this.ahead.get(from.uid) ?? new Map()).set(socket.id, from.seq));
   }
 
-  /** Returns the sockets that had this message from its sender before they came here. @param {string} uid @param {number} seq */
+  /**
+   * Returns the ids of the recovered sockets that already received message `seq` while they were connected to server
+   * `uid`.
+   *
+   * @param {string} uid
+   * @param {number} seq
+   */
   haveSeen(uid, seq) {
     const ahead = this.ahead.get(uid);
     if (!ahead) return [];

@@ -1,4 +1,5 @@
-// How much of the cluster's state recovery may take. The shares follow the limit of the state, which can change at any time.
+// The memory budgets for the recovery log and sessions. They are fractions of the replicated state's size limit, which
+// can change at runtime.
 "use strict";
 
 const [LOG_SHARE, SESSIONS_SHARE] = [1 / 16, 1 / 8];
@@ -24,13 +25,13 @@ class Shares {
     this.#refreshAt = performance.now() + REFRESH_INTERVAL_MS;
   }
 
-  /** The most bytes of the stream. */
+  /** The maximum size of the recovery log's stream, in bytes. */
   get log() {
     this.refresh();
     return Math.min(this.fleet.settings.recoveryBytesMax, this.#limit * LOG_SHARE);
   }
 
-  /** The most bytes of this server's sessions. */
+  /** The maximum total size of this server's sessions, in bytes. Servers with recovery get equal parts. */
   get sessions() {
     return Math.floor((this.#limit * SESSIONS_SHARE) / (this.fleet.readers + 1));
   }

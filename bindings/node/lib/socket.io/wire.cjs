@@ -1,10 +1,11 @@
-// How messages of the adapter, and names of rooms, become text.
-// Invariant: an encoded value is one line, and no text of a client is decoded as binary data.
+// Encodes adapter messages and room names as text.
+//
+// Invariant: an encoded value is a single line, and a string from a client is never decoded as binary data.
 "use strict";
 
 const { createHash, randomBytes } = require("node:crypto");
 
-/** Stands before binary data, which is written as Base64. No client can know it. */
+/** The prefix of Base64-encoded binary data. Random, so that clients cannot forge it. */
 const MARK = `#${randomBytes(12).toString("base64")}`;
 /** A longer name is hashed, so that it fits a channel or a key. */
 const NAME_MAX = 256;
@@ -29,7 +30,12 @@ function marked(value) {
   return copy ?? value;
 }
 
-/** Writes an object as JSON, behind the mark if it has binary data. Throws where JSON does. @param {object} value */
+/**
+ * Encodes a value as JSON. If it contains binary data, the text starts with `MARK`, which tells the receiver this
+ * process' prefix. Throws if JSON cannot represent the value.
+ *
+ * @param {object} value
+ */
 function encode(value) {
   const changed = marked(value);
   return changed === value ? JSON.stringify(value) : MARK + JSON.stringify(changed);

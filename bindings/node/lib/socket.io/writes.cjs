@@ -1,6 +1,8 @@
-// Keeps parts of the cluster's state as this server wants them.
-// Invariants: each part has at most one write that waits, its latest; what begins and ends before it is written costs
-// nothing, so an outage piles up no history. Each may be done twice.
+// A queue of writes to the replicated state, which coalesces and retries them. Each write is keyed by its `part`: the
+// record that it replaces, such as one session. Writes must be idempotent, because a retry may apply one twice.
+//
+// Invariants: only the latest write for each part is queued. A record that is created and ended while still queued is
+// never written. So an outage builds up no backlog of outdated writes.
 "use strict";
 
 const { setImmediate: nextTurn } = require("node:timers/promises");
@@ -16,15 +18,22 @@ class Writes {
     this.fleet = fleet;
     /** @type {Map<string, Entry>} */
     this.waiting = new Map();
-    /** Resolves when nothing waits. @type {Promise<void> | undefined} */
+    /**
+     * The write loop while it runs. Resolves when the queue is empty.
+     *
+     * @type {Promise<void> | undefined}
+     */
     this.running = undefined;
     this.flushes = 0;
   }
 
   /**
-   * Resolves when the write is done or the cluster has failed to take one, and never rejects.
+   * Queues a write, replacing any queued one for the same part. Resolves after its first attempt, or as soon as the
+   * queue has to back off. Never rejects.
    *
-   * @param {string} part @param {Entry["write"]} write @param {boolean} [isNew] whether the state does not have this part
+   * @param {string} part
+   * @param {Entry["write"]} write
+   * @param {boolean} [isNew] whether the write creates the record
    */
   put(part, write, isNew = false) {
     let entry = this.waiting.get(part);
@@ -39,7 +48,13 @@ class Writes {
     return entry.tried;
   }
 
-  /** The last write of a part, which is not needed if the first has not begun. @param {string} part @param {Entry["write"]} write */
+  /**
+   * Queues the final write for a part. If the write that creates the record is still queued, drops both and returns
+   * undefined.
+   *
+   * @param {string} part
+   * @param {Entry["write"]} write
+   */
   end(part, write) {
     const entry = this.waiting.get(part);
     if (!entry?.isNew) return this.put(part, write);
@@ -69,7 +84,12 @@ class Writes {
     this.running = undefined;
   }
 
-  /** Returns false if it must be tried again. @param {string} part @param {Entry} entry */
+  /**
+   * Runs one write. After a transient error, requeues it and returns false.
+   *
+   * @param {string} part
+   * @param {Entry} entry
+   */
   async attempt(part, entry) {
     try {
       await entry.write();
