@@ -1,6 +1,6 @@
 // Checks the arguments of a `Node`, so that a mistake fails at the call and not later in a callback or in stored data.
 // A presence is not checked: it takes whatever `RedisPresence` takes.
-// Invariant: a value with a text of its own, such as a number or a date, passes.
+// Invariant: a value with a meaningful `toString`, such as a number or a date, is accepted.
 "use strict";
 
 /** @param {unknown} value */
@@ -54,7 +54,8 @@ const warned = new Set();
 const WARNED_MAX = 100;
 
 /**
- * Returns the options of a call. An unknown one is only a warning, because a program may pass a larger object.
+ * Validates and returns the options object of `call`. An unknown option only causes a warning, because a program may
+ * pass a larger object.
  *
  * @param {string} call
  * @param {unknown} options

@@ -1,15 +1,16 @@
-// The writes by which Colyseus keeps its listings and counts, which must outlast a halt of the cluster.
-// They are retried here, because Colyseus does not catch their errors, and an uncaught one ends the process with all
-// its rooms.
-// Invariant: only the newest write for one subject is made again, so none overwrites a later one.
+// Retries Colyseus' writes of room listings and statistics while the cluster is unavailable. Colyseus does not catch
+// errors from these writes, and an uncaught error ends the process with all its rooms.
+//
+// Each write has a subject: the record that it replaces, such as one room's listing. Invariant: only the newest write
+// for a subject is retried, so a retry never overwrites newer data.
 "use strict";
 
-/** The codes of a cluster that has no leader now. */
+/** The error codes that calls fail with while the cluster has no leader. */
 const OUTAGES = new Set(["TRYAGAIN", "UNKNOWN", "CLUSTERDOWN"]);
 const AGAIN_MS = 500;
 
 /**
- * Returns whether a call may succeed later as it is.
+ * Returns whether an error comes from a cluster outage, so that the same call may succeed later.
  *
  * @param {unknown} error
  * @returns {boolean}

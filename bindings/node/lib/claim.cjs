@@ -1,6 +1,6 @@
-// A claim: the ownership of a name, with the state that its last owner saved.
-// Invariant: of one claim, one call is under way and one save waits at most; a later save takes the place of the one
-// that waits.
+// A claim: exclusive, cluster-wide ownership of a name, together with the state that its last owner saved.
+//
+// Invariant: each claim has at most one call in flight and one queued save. A newer save replaces the queued one.
 "use strict";
 
 const { QuorateError } = require("./error.cjs");
@@ -20,7 +20,8 @@ function data(what, value) {
 }
 
 /**
- * Asks the addon. A platform without one has no cluster, and so no byte streams.
+ * Calls an asynchronous method of the native addon. Rejects if the method is missing, as those for byte streams are in
+ * the fallback for platforms without an addon.
  *
  * @param {any} shared
  * @param {string} method
@@ -145,7 +146,7 @@ class Claim {
 }
 
 /**
- * A state that the caller cannot change while it waits.
+ * Validates a state and copies its bytes, so that the caller cannot modify it while the save is queued.
  *
  * @param {unknown} state
  */
@@ -180,7 +181,8 @@ async function claim(shared, name, keepMs) {
 }
 
 /**
- * Has the addon call `listener` until the function that this returns is called.
+ * Registers `listener` with the addon, for claims that lose their owner (`vacant`) or for incoming streams (`listen`).
+ * Returns a function that unregisters it.
  *
  * @param {any} shared
  * @param {"vacant" | "listen"} method

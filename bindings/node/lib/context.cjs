@@ -10,13 +10,21 @@ const { runInThisContext } = require("node:vm");
 const { isMainThread } = require("node:worker_threads");
 
 const VARIABLE = "QUORATE_TEST_RUN";
-/** Marks the global object that has made the id. Jest runs several files in one process, each with its own global object. */
+/**
+ * The global property that holds the test run id, if the id was generated under this global object. Jest runs several
+ * files in one process, each with its own global object, and each file needs its own id.
+ */
 const OWN_RUN = Symbol.for("quorate.testRun");
 
 /** @type {Record<string | symbol, any>} */
 const globals = globalThis;
 
-/** Jest gives tests a copy of `process`. Child processes inherit from the real one. @returns {NodeJS.Process} */
+/**
+ * Returns the real `process` object. Jest gives tests a copy, but child processes inherit the environment of the real
+ * one.
+ *
+ * @returns {NodeJS.Process}
+ */
 const realProcess = () => runInThisContext("process");
 
 /** Whether a test framework runs in this very process. */
@@ -71,7 +79,11 @@ function isDebugged() {
   );
 }
 
-/** All of it, for the addon. @param {{ cluster?: unknown }} options those of the node */
+/**
+ * Collects what the addon needs to know about this process to choose and configure its cluster.
+ *
+ * @param {{ cluster?: unknown }} options the node's options
+ */
 function context({ cluster }) {
   let folder;
   try {
@@ -101,7 +113,7 @@ function removeAtExit(folder) {
   folders.add(folder);
 }
 
-// Now, because a test may start its servers before it makes a presence.
+// Set the id at load time. A test may spawn its servers before it creates a presence, and they must inherit the id.
 testRun();
 
 module.exports = { context, removeAtExit, runsTests };

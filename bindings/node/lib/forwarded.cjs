@@ -10,7 +10,9 @@ const { join } = require("./stream.cjs");
 
 /** @typedef {import("node:stream").Duplex} Duplex */
 
-/** Node.js takes 16 KiB of headers by default. */
+/**
+ * Maximum size of a serialized request head, in bytes. Far above the 16 KiB of headers that Node.js accepts by default.
+ */
 const HEAD_MAX = 1024 * 1024;
 const OF_REQUEST = ["method", "url", "headers", "rawHeaders", "httpVersion", "httpVersionMajor", "httpVersionMinor"];
 const OF_SOCKET = [
@@ -26,7 +28,7 @@ const OF_SOCKET = [
   "alpnProtocol",
   "bytesRead",
 ];
-/** These tune the player's own socket, which the forwarder has. */
+/** Socket methods that do nothing on a forwarded stream, because the real TCP socket is in the forwarding process. */
 const TUNING = ["setTimeout", "setNoDelay", "setKeepAlive", "ref", "unref"];
 
 /** @param {any} object @param {string[]} names */
@@ -60,7 +62,12 @@ function disguise(stream) {
   );
 }
 
-/** Makes a request and its socket look as described. @param {Buffer} description @param {IncomingMessage} request */
+/**
+ * Copies the request line, headers and addresses that `describeRequest` serialized onto `request` and its socket.
+ *
+ * @param {Buffer} description
+ * @param {IncomingMessage} request
+ */
 function restoreRequest(description, request) {
   const [fields, address] = JSON.parse(description.toString());
   // The stream may have carried the request of another player before.
@@ -74,9 +81,13 @@ function restoreRequest(description, request) {
 }
 
 /**
- * Joins a player's connection to a stream. Returns false if the other end does not take it.
+ * Sends an HTTP upgrade request over `stream`, then pipes the player's socket and the stream together. Returns false if
+ * either closes before the first response byte, which is how the other process declines the request.
  *
- * @param {Duplex} stream @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head
+ * @param {Duplex} stream
+ * @param {IncomingMessage} request
+ * @param {Duplex} socket
+ * @param {Buffer} head
  */
 async function forwardUpgrade(stream, request, socket, head) {
   stream.on("error", () => {}).write(Buffer.concat([frame(describeRequest(request)), head]));

@@ -1,10 +1,10 @@
-// Frames on a byte stream: a length of 4 bytes, then so many bytes.
+// Length-prefixed frames on a byte stream: a 4-byte big-endian length, then the payload.
 "use strict";
 
 /** @typedef {import("node:stream").Duplex} Duplex */
 
 /**
- * Waits for so many bytes of a stream, or for any. Returns null if it ends before.
+ * Reads `count` bytes, or without `count` whatever arrives first. Resolves to null if the stream ends before that.
  *
  * @param {Duplex} stream
  * @param {number} [count]

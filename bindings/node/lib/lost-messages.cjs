@@ -1,11 +1,15 @@
-// Warns when messages to a presence are lost.
-// A node reports a loss of unknown size whenever a peer is killed, because it cannot know what that had not sent yet. Such messages
-// end with their process under Redis too, so they get no warning. Invariant: a counted loss always warns.
+// Warns when pub/sub messages to a presence are lost.
+//
+// A node reports a loss of unknown size whenever a peer is killed, because it cannot know what the peer had yet to
+// send. Such messages are lost with Redis too, so they cause a warning only if the peer turns out to be alive.
+// Invariant: a loss with a known count always warns.
 "use strict";
 
-/** How long a peer must outlive its broken link to count as alive. By then the others have noticed a death. */
+/** How long after a link breaks to check whether the peer is alive. By then the cluster has detected a dead peer. */
 const DEATH_MS = 10_000;
-/** One event loses the messages of many subscriptions and peers. */
+/**
+ * Losses of unknown size within this time share one warning, because one failure affects many subscriptions and peers.
+ */
 const QUIET_MS = 1_000;
 
 /** @type {Record<string, string>} */

@@ -10,18 +10,31 @@ const { fileURLToPath, pathToFileURL } = require("node:url");
 const { isOutage } = require("./bookkeeping.cjs");
 const { QuorateError } = require("./error.cjs");
 
-/** The lines of `@colyseus/core` that the presence and the driver are tested with. */
+/** The release lines (major.minor) of `@colyseus/core` that the presence and the driver are tested with. */
 const LINES = ["0.15", "0.16", "0.17", "0.18"];
-/** These send an error's code in the body of a response, where a game may use any word. Later ones make it the HTTP status. */
+/**
+ * The release lines that send an error's code in the response body, so that it may be any string. Later ones use the
+ * code as the HTTP status.
+ */
 const LINES_WITH_WORDS = ["0.15", "0.16"];
 const CORE_FILE = /@colyseus[\\/]core[\\/]/;
 const FRAMES_MAX = 16;
-/** The codes of calls that fail again however often they are made. All others say that the fleet is unavailable. */
+/**
+ * The error codes for which a retry cannot help (HTTP 500). All others mean that the cluster is unavailable (HTTP 503).
+ */
 const LASTING = new Set(["CONFIG", "ERR", "TOOLARGE", "WRONGTYPE"]);
 
-/** The controllers of Colyseus that report numbers. @type {WeakSet<object>} */
+/**
+ * The matchmaker controllers that `guardErrors` has already wrapped.
+ *
+ * @type {WeakSet<object>}
+ */
 const guarded = new WeakSet();
-/** The files of Colyseus that have been looked at, with their lines. @type {Map<string, string>} */
+/**
+ * Caches the release line of each Colyseus seen so far, by the path of its `MatchMaker` module.
+ *
+ * @type {Map<string, string>}
+ */
 const known = new Map();
 
 /** Returns the files of the callers, as they were loaded and not as source maps name them. @returns {string[]} */
@@ -48,8 +61,8 @@ function versionOf(file) {
 const statusOf = (code) => (LASTING.has(code) ? 500 : 503);
 
 /**
- * Throws an error of this package with an HTTP status as its code, and the original as its cause.
- * Colyseus answers with status 200 if the code is a word, and its client then takes the error for a seat.
+ * Rethrows an error. A `QuorateError` is wrapped in an error whose `code` is an HTTP status. With a string as the code,
+ * Colyseus would respond with status 200, and its client would mistake the error for a seat reservation.
  *
  * @param {unknown} error
  * @returns {never}
@@ -59,7 +72,13 @@ function throwWithStatus(error) {
   throw Object.assign(new Error(error.message, { cause: error }), { code: statusOf(error.code) });
 }
 
-/** Does the same for errors that pass through the game's code, such as those of a presence in `onCreate`. @param {any} controller @param {string} line */
+/**
+ * Wraps a matchmaker controller so that string error codes become HTTP statuses. This covers errors that bypass
+ * `throwWithStatus` by passing through the game's code, such as a failed presence call in `onCreate`.
+ *
+ * @param {any} controller
+ * @param {string} line
+ */
 function guardErrors(controller, line) {
   if (guarded.has(controller)) return;
   guarded.add(controller);
@@ -83,7 +102,8 @@ function guardErrors(controller, line) {
 }
 
 /**
- * Looks at the Colyseus that is calling, and warns if its line is unknown. Returns the line, such as "0.18".
+ * Finds the calling Colyseus in the stack trace and returns its release line, such as "0.18". The first time, it also
+ * warns if that line is untested, and applies `guardErrors`.
  *
  * @returns {string | undefined}
  */

@@ -1,5 +1,7 @@
-// `node.ports`: the page for the game's own HTTP server, and options for the Redis clients of this process.
-// Invariant: the handler only reads, and no other site can read its answers.
+// `node.ports`: a handler that serves the status page from the game's own HTTP server, and connection options for Redis
+// clients in this process.
+//
+// Invariant: the handler is read-only, and pages from other origins cannot read its responses.
 "use strict";
 
 const { QuorateError } = require("./error.cjs");
@@ -46,7 +48,8 @@ function below(mount, url) {
 }
 
 /**
- * The page's relative URLs need a slash at the end of its own. Returns the location with it, if it is missing.
+ * Returns a redirect location if the status page was requested without a trailing slash. The page's relative URLs
+ * resolve correctly only with that slash.
  *
  * @param {Request} request
  * @param {string} path

@@ -1,13 +1,16 @@
-// Warns when different games meet under one name of a cluster.
-// One sign is that Colyseus asks a process for a type of room that it lacks. The other is a process of another folder on this
-// machine, which `src/project.rs` reports.
-// Invariant: a process warns once.
+// Warns when different games appear to share a cluster because they use the same cluster name.
+//
+// There are two signs: Colyseus asks a process for a room type that it does not define, or `src/project.rs` reports a
+// process on this machine that runs from another folder. Invariant: each process warns at most once.
 "use strict";
 
 const { readFileSync } = require("node:fs");
 const { isAbsolute, join } = require("node:path");
 
-/** Source: `@colyseus/core` 0.15 to 0.18, `getHandler` in `MatchMaker.ts`. */
+/**
+ * Matches Colyseus' error for an undefined room type. Source: `getHandler` in `MatchMaker.ts` of `@colyseus/core` 0.15
+ * to 0.18.
+ */
 const NO_HANDLER = /provided room name \\?"(.{1,100}?)\\?" not defined/;
 const OWN_NAME = 'Give each game its own name, as in { cluster: "chess" }';
 
@@ -48,7 +51,8 @@ function areReleases(own, other) {
 }
 
 /**
- * Looks at the project of another process of this machine. Each is a folder, or what the option `project` says.
+ * Warns that another process on this machine belongs to a different project, unless the cluster has a custom name and
+ * the two look like releases of one game. `own` and `other` are folders, or values of the `project` option.
  *
  * @param {string} own
  * @param {string} other
@@ -60,7 +64,7 @@ function checkProject(own, other, hasDefaultName) {
 }
 
 /**
- * Looks at a message that a presence sends or receives.
+ * Warns if a presence message is an IPC error reply about an undefined room type: two games may share a cluster.
  *
  * @param {unknown} topic
  * @param {unknown} data

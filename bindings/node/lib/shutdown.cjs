@@ -1,14 +1,17 @@
-// Notices that the process begins to shut down: by SIGTERM or SIGINT, or after an uncaught exception.
-// Invariant: it never changes what the first signal does. A listener would switch a signal's default action off, so this one exists
-// only beside a listener of the program. It runs first and removes itself, because some libraries count the listeners.
-// While a long hand-over holds the shutdown up, a second signal ends the process with a message and the exit code 1.
+// Detects the start of a process shutdown: SIGTERM, SIGINT or an uncaught exception.
+//
+// Invariant: the effect of the first signal never changes. Adding a listener disables a signal's default action, so
+// this module listens only while the application does too. Its listener runs first and removes itself, because some
+// libraries count listeners.
+//
+// While a node is still draining or leaving, a second signal prints a message and exits with code 1.
 "use strict";
 
 const { writeSync } = require("node:fs");
 
 /** @type {NodeJS.Signals[]} */
 const SIGNALS = ["SIGTERM", "SIGINT"];
-/** A leave within this time after an uncaught exception counts as a crash. */
+/** If a node leaves the cluster within this time after an uncaught exception, the process counts as crashed. */
 const CRASH_MS = 60_000;
 /** A signal that follows the first sooner than this is left to the program: npm, for one, passes Ctrl-C on a second time. */
 const SECOND_SIGNAL_MS = 500;
@@ -114,9 +117,14 @@ class Shutdown {
 /** @type {Record<symbol, any>} */
 const globals = globalThis;
 
-/** One for all copies of the package, which would otherwise take each other's listeners for the program's. @type {Shutdown} */
+/**
+ * The instance shared by all copies of this package in the process. Separate instances would mistake each other's
+ * signal listeners for the application's.
+ *
+ * @type {Shutdown}
+ */
 const shutdown = (globals[Symbol.for("quorate.shutdown")] ??= new Shutdown());
-// A copy of an earlier release may have made it.
+// An older copy of the package may have created the shared instance without this method.
 shutdown.beginHandOver ??= () => () => {};
 
 module.exports = { shutdown };

@@ -144,7 +144,14 @@ async function connect(shared, node, service) {
   return new ByteStream(shared, number, peer);
 }
 
-/** Returns the function that ends the listening. @param {any} shared @param {unknown} service @param {(stream: ByteStream) => unknown} listener */
+/**
+ * Calls `listener` with each stream that is opened to `service` on this node. Resolves to a function that stops
+ * listening.
+ *
+ * @param {any} shared
+ * @param {unknown} service
+ * @param {(stream: ByteStream) => unknown} listener
+ */
 function listen(shared, service, listener) {
   return follow(shared, "listen", data("a service", service), (number, peer) =>
     listener(new ByteStream(shared, number, peer)),

@@ -1,5 +1,7 @@
-// Claims within one process, for platforms without an addon. `src/claims.rs` answers the same calls where there is one.
-// Invariant: a name has one owner at most, and each epoch is above all earlier ones.
+// An in-memory implementation of claims (exclusive ownership of a name, with a saved state), for platforms without the
+// native addon. It answers the same calls as `src/claims.rs`.
+//
+// Invariant: a name has at most one owner, and each new claim gets a higher epoch than all earlier ones.
 "use strict";
 
 const KEEP_MS = 3_600_000;
