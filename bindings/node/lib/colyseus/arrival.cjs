@@ -12,8 +12,10 @@ const { signal, until, within } = require("./wait.cjs");
 
 /** How long a restored room stays paused for players that are not back yet. */
 const RETURN_MS = 1_000;
-/** How long a restore waits for calls that `onCreate` has not awaited, and the longest timer that it lets them await. */
-const [LOADING_MS, NAP_MS] = [3_000, 200];
+/** How long a restore waits for async calls that `onCreate` has started without awaiting them. */
+const LOADING_MS = 3_000;
+/** If such a call awaits a longer timer than this, the restore stops waiting and cancels the timer. */
+const NAP_MS = 200;
 const STEP_MAX_MS = 60_000;
 /** The error message for a temporary refusal. It does not mean that the room is unable to move. */
 const BUSY = "the next process cannot take it now";

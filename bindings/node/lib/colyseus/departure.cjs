@@ -196,7 +196,8 @@ class Departure {
       checkCopy?.(heir.match);
       this.#checkUndisturbed();
       match.isHandedOver = true;
-      const [claim, tail] = [/** @type {import("../../index.js").Claim} */ (match.claim), await this.#disconnect()];
+      const claim = /** @type {import("../../index.js").Claim} */ (match.claim);
+      const tail = await this.#disconnect();
       const opened = match.stop({ isListed: true, hasLocalTwin: true }).then(() => heir.open(claim));
       await fleet.listings
         .holdCalls(roomId, opened)

@@ -8,8 +8,10 @@ const { sleep, until } = require("./wait.cjs");
 
 const CHANNEL = "colyseus:detours:";
 const LOOK_MS = 25;
-/** The time between two players, and for all of them. */
-const [PACE_MS, PACED_MAX_MS] = [80, 1_500];
+/** The interval between rerouting two players. */
+const PACE_MS = 80;
+/** The longest time over which one node's players are spread. With many players, the interval shrinks to fit. */
+const PACED_MAX_MS = 1_500;
 const WAIT_MAX_MS = 15_000;
 
 /** @typedef {import("./internals.cjs").Room} Room */

@@ -12,8 +12,9 @@ const { messageOf, warn } = require("./warn.cjs");
 
 const SERVER_SHUTDOWN = 4001;
 const RETRY_MS = 250;
-/** Each refusal costs that process an `onCreate`, so the time until it is asked again doubles. */
-const [REFUSED_MS, REFUSED_MAX_MS] = [1_000, 60_000];
+/** The initial backoff before asking a process that has refused the room. Each attempt can cost it an `onCreate`. */
+const REFUSED_MS = 1_000;
+const REFUSED_MAX_MS = 60_000;
 /**
  * How long a room may be unable to move before it is locked and its `onBeforeShutdown` runs. Many causes, such as a
  * pending timer, clear sooner.
@@ -105,7 +106,8 @@ async function drain(match, onBeforeShutdown) {
   }
   /** @type {Refusals} */
   const refusals = new Map();
-  let [blockedAt, hasStayed] = [Infinity, false];
+  let blockedAt = Infinity;
+  let hasStayed = false;
   // Stop trying once the game's `onBeforeShutdown` has run. It starts to end the match, which must not continue in
   // another process.
   for (; isHere() && performance.now() < fleet.deadline && !(hasStayed && onBeforeShutdown); await sleep(RETRY_MS)) {

@@ -41,7 +41,8 @@ const HALT_MIN_MS = 500;
 const ACCEPTED_MS = 100;
 /** How long a shutdown waits for the joins in flight. */
 const JOINS_MS = 2_000;
-const [RELEASE_TRIES, RELEASE_PAUSE_MS] = [5, 100];
+const RELEASE_TRIES = 5;
+const RELEASE_PAUSE_MS = 100;
 /** Forwarded players are rerouted at least this long before the drain deadline. */
 const REROUTE_MS = 3_000;
 

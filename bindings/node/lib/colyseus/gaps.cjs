@@ -10,7 +10,8 @@ const { PREFIX, hasSeats, unpack } = require("./saves.cjs");
 const { sleep, timeSlice, until, within } = require("./wait.cjs");
 
 const WAIT_MAX_MS = 5_000;
-const [POLL_MS, POLL_MAX_MS] = [25, 500];
+const POLL_MS = 25;
+const POLL_MAX_MS = 500;
 /**
  * The poll interval per process in the fleet. All processes may poll at once, so the interval grows with their number.
  */

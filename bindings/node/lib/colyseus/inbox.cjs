@@ -4,8 +4,10 @@
 
 const { warnOnce } = require("./warn.cjs");
 
-/** For each player. A message counts with `OVERHEAD` bytes more. */
-const [BYTES_MAX, OVERHEAD] = [1024 * 1024, 100];
+/** The maximum number of buffered bytes per player. */
+const BYTES_MAX = 1024 * 1024;
+/** The bytes added to each message's size, so that the limit also bounds the number of small messages. */
+const OVERHEAD = 100;
 const EVENTS_MAX = 100_000;
 const CODE_MASK = 31;
 

@@ -72,7 +72,8 @@ const timerByName =
     // The clock of a movable room takes the name. It is not ready for that during the room's construction.
     return room.clock[name](matches.has(room) ? method : room[method].bind(room), ms, ...args);
   };
-const [after, every] = [timerByName("after", "setTimeout"), timerByName("every", "setInterval")];
+const after = timerByName("after", "setTimeout");
+const every = timerByName("every", "setInterval");
 
 /**
  * @param {any} core the module `@colyseus/core`

@@ -79,7 +79,8 @@ class Ring {
    * @param {string} roomId
    */
   earliestPlace(id, roomId) {
-    const [at, { length }] = [this.indexes.get(id), this.ids];
+    const at = this.indexes.get(id);
+    const { length } = this.ids;
     if (at === undefined) return length;
     const place = length > FRONT ? (at - this.#start(roomId) + length) % length : 0;
     return place < FRONT ? 0 : place;

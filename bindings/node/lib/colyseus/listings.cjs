@@ -8,9 +8,13 @@ const { Gaps } = require("./gaps.cjs");
 const { until } = require("./wait.cjs");
 
 const ROOMS = "roomcaches";
-/** The channel on which a process names a paused room that gets calls, and how long calls to that room then do not time out. */
-const [PAUSES, PAUSE_MAX_MS] = ["colyseus:pauses", 8_000];
-const [TWIN_WAIT_MS, POLL_MS, POLL_MAX_MS] = [5_000, 25, 500];
+/** The channel on which processes announce the ids of paused rooms that are receiving calls. */
+const PAUSES = "colyseus:pauses";
+/** How long the timeouts of calls to a moving room are extended. */
+const PAUSE_MAX_MS = 8_000;
+const TWIN_WAIT_MS = 5_000;
+const POLL_MS = 25;
+const POLL_MAX_MS = 500;
 
 class Listings {
   /** @type {Gaps} */

@@ -7,7 +7,9 @@
 
 const { INDEX_MASK, SWITCH_TO_STRUCTURE, TYPE_ID, sectionsOf } = require("./patches.cjs");
 
-const [CODE_MASK, TIMED, TIMED_BYTES] = [31, 128, 8];
+const CODE_MASK = 31;
+const TIMED = 128;
+const TIMED_BYTES = 8;
 
 /** @typedef {import("./internals.cjs").Room} Room */
 /** @typedef {import("./internals.cjs").Client} Client */

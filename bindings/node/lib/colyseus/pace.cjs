@@ -6,10 +6,14 @@
 
 const { sleep, until } = require("./wait.cjs");
 
-/** The time for each player, and for all of them together, if the fleet keeps up. */
-const [PLAYER_MS, ALL_MS] = [20, 3_000];
-/** While so many moves are under way, the next one waits, up to `STRETCH_MAX` times its planned delay. */
-const [UNDER_WAY_MAX, STRETCH_MAX] = [2, 4];
+/** The time slot per disconnected player, if moves finish on schedule. */
+const PLAYER_MS = 20;
+/** The maximum total of all time slots. With many players, the slots shrink to fit. */
+const ALL_MS = 3_000;
+/** While this many moves are in progress, the next one waits beyond its scheduled time. */
+const UNDER_WAY_MAX = 2;
+/** The longest total wait of a move, as a multiple of its scheduled delay. */
+const STRETCH_MAX = 4;
 const RESERVE_MS = 4_000;
 
 class Pace {

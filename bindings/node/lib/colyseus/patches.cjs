@@ -1,8 +1,13 @@
 // Splits a state or patch that this process has just encoded into its operations. It reads no bytes from clients.
 "use strict";
 
-const [SWITCH_TO_STRUCTURE, TYPE_ID] = [255, 213];
-const [ADD, DELETE, CLEAR, REVERSE, DELETE_BY_ID] = [128, 64, 10, 15, 33];
+const SWITCH_TO_STRUCTURE = 255;
+const TYPE_ID = 213;
+const ADD = 128;
+const DELETE = 64;
+const CLEAR = 10;
+const REVERSE = 15;
+const DELETE_BY_ID = 33;
 const INDEX_MASK = 63;
 
 /**

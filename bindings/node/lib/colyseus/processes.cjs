@@ -6,13 +6,18 @@
 
 /** The key of the hash with one row per process. The cluster deletes a row when its process dies. */
 const KEY = "colyseus:processes";
-/** How long a copy of the table is used: at least, and for each of its rows. */
-const [FRESH_MIN_MS, FRESH_PER_ROW_MS] = [100, 3];
+/** The minimum time for which the table is cached. */
+const FRESH_MIN_MS = 100;
+/** The cache time per row, so that a larger table is read less often. */
+const FRESH_PER_ROW_MS = 3;
 const COUNT_FRESH_MS = 1_000;
-/** How long a large and a small change of the number of rooms wait for more changes. */
-const [LARGE_CHANGE_MS, SMALL_CHANGE_MS] = [100, 10_000];
-/** A change is small up to so many rooms plus this share. */
-const [SMALL_CHANGE_ROOMS, SMALL_CHANGE_SHARE] = [3, 1 / 8];
+/** How long the write of this process' row is delayed after a large change in its room count, to batch changes. */
+const LARGE_CHANGE_MS = 100;
+/** The corresponding delay after a small change. */
+const SMALL_CHANGE_MS = 10_000;
+/** A change is small up to this many rooms plus `SMALL_CHANGE_SHARE` of the last published count. */
+const SMALL_CHANGE_ROOMS = 3;
+const SMALL_CHANGE_SHARE = 1 / 8;
 const RETRY_MS = 500;
 
 /** @typedef {import("./line.cjs").Row} Row */

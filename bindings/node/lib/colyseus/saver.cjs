@@ -94,7 +94,8 @@ class Saver {
     // Save even an unchanged room after a new claim or a failover. The cluster counts a takeover as successful only
     // once the new owner saves, and a recovered cluster may have lost the last save.
     const version = plan.saveEveryMs > 0 ? `${claim?.epoch} ${fleet.failovers} ${digestWithoutClock(bytes)}` : "";
-    const [stored, at] = [this.#stored, performance.now()];
+    const stored = this.#stored;
+    const at = performance.now();
     if (maySkip && stored?.version === version && at - stored.at < UNCHANGED_MAX_MS) {
       const usesClock = contents.classes.program.readsClock || internals.sendsTime(room);
       if (!usesClock || stored.elapsed === elapsed) return;

@@ -6,9 +6,12 @@
 const { EventEmitter } = require("node:events");
 const { outside } = require("./ambient.cjs");
 
-/** Close codes: a connection that broke, and Colyseus' "try again". */
-const [BROKEN, MAY_RECONNECT] = [1006, 4010];
-const [OPEN, CLOSED] = [1, 3];
+/** The WebSocket close code for a connection that ended without a close frame. */
+const BROKEN = 1006;
+/** The Colyseus close code that tells a client to reconnect. */
+const MAY_RECONNECT = 4010;
+const OPEN = 1;
+const CLOSED = 3;
 /** How long a player has to reconnect. The Colyseus SDK retries at least every 5 s. */
 const GRACE_MS = 8_000;
 /**
@@ -16,8 +19,10 @@ const GRACE_MS = 8_000;
  * exempt from the limit.
  */
 const QUEUED_S = 10;
-/** What a player may send before its reconnection is complete. A message counts with `OVERHEAD` bytes more. */
-const [EARLY_BYTES_MAX, OVERHEAD] = [1024 * 1024, 100];
+/** How many bytes a player may send before its reconnection is complete. */
+const EARLY_BYTES_MAX = 1024 * 1024;
+/** The bytes added to each message's size, so that the limit also bounds the number of small messages. */
+const OVERHEAD = 100;
 
 /** @typedef {import("./internals.cjs").Room} Room */
 /** @typedef {import("./internals.cjs").Client} Client */

@@ -2,8 +2,10 @@
 // `internals.cjs` does the same for the core. Invariant: no other file names a private field of the schema library.
 "use strict";
 
-/** Bytes of the schema protocol. */
-const [SWITCH_TO_STRUCTURE, CLEAR, DELETE] = [255, 10, 64];
+// Bytes of the schema protocol.
+const SWITCH_TO_STRUCTURE = 255;
+const CLEAR = 10;
+const DELETE = 64;
 const COLLECTIONS = { map: "MapSchema", array: "ArraySchema", set: "SetSchema", collection: "CollectionSchema" };
 
 /** @typedef {any} Ref A schema object or collection. */
@@ -79,7 +81,8 @@ class Trees {
     const { Schema, ChangeTree, $changes, $refId } = this.schema;
     ref[$refId] = undefined;
     if (Base === Schema) return Schema.initialize(ref);
-    const [empty, { refTarget }] = [new Base(), ref[$changes]];
+    const empty = new Base();
+    const { refTarget } = ref[$changes];
     for (const key of Object.getOwnPropertyNames(empty)) ref[key] = empty[key];
     ref[$changes] = new ChangeTree(ref, refTarget);
     if (empty[$changes].indexes) ref[$changes].indexes = {};

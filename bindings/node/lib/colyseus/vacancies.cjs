@@ -17,7 +17,8 @@ const { messageOf, warn, warnOnce } = require("./warn.cjs");
 const TURN_MS = 250;
 /** How long other processes wait for the target of a planned move (`saved.heir`) to claim the room. */
 const HEIR_MS = 6_000;
-const [RETRY_MS, RETRY_MAX_MS] = [500, 2_000];
+const RETRY_MS = 500;
+const RETRY_MAX_MS = 2_000;
 /** A room's save is deleted after this many consecutive owners have crashed or failed to restore it. */
 const FAILURES_MAX = 5;
 /**

@@ -4,7 +4,8 @@
 
 const { setTimeout: sleep } = require("node:timers/promises");
 
-const [FIRST_MS, LONGEST_MS] = [100, 2_000];
+const FIRST_MS = 100;
+const LONGEST_MS = 2_000;
 
 /** The codes of transient errors, which are worth retrying. */
 const PASSING = new Set(["TRYAGAIN", "CLUSTERDOWN", "UNKNOWN", "OOM"]);

@@ -15,8 +15,10 @@ const UID_LENGTH = 12;
  * in the recovery log, for servers that do not read the log.
  */
 const Kind = { PLAIN: "m", REQUEST: "q", RESPONSE: "r", MIRROR: "l" };
-/** How many characters of messages to one channel share a payload, and how many payloads wait for the end of the turn. */
-const [BATCH_MAX, WAITING_MAX] = [64 * 1024, 256];
+/** Consecutive messages to one channel are batched into payloads of up to this many characters. */
+const BATCH_MAX = 64 * 1024;
+/** With this many payloads queued, they are published without waiting for the end of the event loop turn. */
+const WAITING_MAX = 256;
 /** The maximum number of senders whose last sequence number is kept for detecting duplicates. */
 const SENDERS_MAX = 4096;
 

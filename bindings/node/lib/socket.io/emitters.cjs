@@ -11,8 +11,12 @@ const { unpack } = require("./msgpack.cjs");
 const { Relay } = require("./relay.cjs");
 
 const SENDER = "emitter";
-const [EVENT, BINARY_EVENT] = [2, 5];
-const [JOIN, LEAVE, DISCONNECT, SERVER_SIDE_EMIT] = [2, 3, 4, 6];
+const EVENT = 2;
+const BINARY_EVENT = 5;
+const JOIN = 2;
+const LEAVE = 3;
+const DISCONNECT = 4;
+const SERVER_SIDE_EMIT = 6;
 
 /** @typedef {import("./fleet.cjs").Message} Message */
 

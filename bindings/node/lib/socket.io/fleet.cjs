@@ -21,8 +21,10 @@ const { Writes } = require("./writes.cjs");
 
 /** How long the other servers have to write themselves into a table that was deleted. */
 const REFILL_MS = 5_000;
-/** After a broken link, the servers of a larger fleet than this spread their reads of the table, by so much for each server. */
-const [SMALL_FLEET_MAX, SPREAD_MS] = [32, 10];
+/** With at least this many peers, a server waits a random time before it rereads the table after losing messages. */
+const SMALL_FLEET_MAX = 32;
+/** The maximum of that random delay, per peer. It keeps all servers from reading at once. */
+const SPREAD_MS = 10;
 /** How long `whenStarted`, and thus a connecting client, waits for this server to join the cluster. */
 const START_MAX_MS = 10_000;
 /** How long a close waits for requests and writes. */
@@ -162,7 +164,8 @@ class Fleet {
 
   /** @param {Map<string, Peer>} peers */
   setPeers(peers) {
-    const [before, hadOlder] = [this.peers, this.hasOlder(false)];
+    const before = this.peers;
+    const hadOlder = this.hasOlder(false);
     this.peers = peers;
     this.readers = [...peers.values()].filter(({ hasLog }) => hasLog).length;
     if (this.readers > 0) this.hasNotedUnlogged = false;

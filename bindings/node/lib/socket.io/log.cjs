@@ -173,7 +173,8 @@ class Log {
    * @param {Message} [message]
    */
   expect(line, message) {
-    const [seq, audience] = [parseInt(line, 10), audienceOf(message)];
+    const seq = parseInt(line, 10);
+    const audience = audienceOf(message);
     if (audience) this.unread.set(seq, { index: Infinity, uid: this.fleet.uid, seq, line, time: 0, audience });
   }
 
@@ -245,7 +246,8 @@ class Log {
     const { fleet } = this;
     const previous = previousOf(index, text);
     if (previous !== this.cursor || index !== previous + 1) this.cross(previous, index);
-    const [uid, line] = [text.slice(0, UID_LENGTH), text.slice(UID_LENGTH)];
+    const uid = text.slice(0, UID_LENGTH);
+    const line = text.slice(UID_LENGTH);
     const seq = parseInt(line, 10);
     const own = uid === fleet.uid ? this.unread.get(seq) : undefined;
     const message = own?.line === line ? undefined : fleet.read(line);

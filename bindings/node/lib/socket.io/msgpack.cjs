@@ -39,7 +39,8 @@ class Reader {
 
   /** Type -1 is a timestamp. Older emitters use type 0 for `undefined`, a `Date` and an `ArrayBuffer`. @param {number} length @param {boolean} isFixed */
   extension(length, isFixed) {
-    const [type, data] = [this.take(1).readInt8(), this.take(length)];
+    const type = this.take(1).readInt8();
+    const data = this.take(length);
     if (type === 0 && !isFixed) return data;
     if (type === 0) return length === 8 ? new Date(Number(data.readBigInt64BE())) : undefined;
     if (type !== -1) throw new RangeError(`the MessagePack has the unknown extension ${type}`);

@@ -17,8 +17,10 @@ const BATCH_BYTES_MAX = 1024 * 1024;
 const QUEUE_BYTES_MAX = 64 * 1024 * 1024;
 /** How many bytes of written entries stay in memory, so that readers can fetch them if the stream is deleted. */
 const WRITTEN_BYTES_MAX = 4 * 1024 * 1024;
-/** A message of this size that has not fitted so many times is given up, so that smaller ones can follow. */
-const [LARGE_BYTES, ATTEMPTS_MAX] = [4096, 4];
+/** A larger message is given up if it keeps failing with OOM, so that it does not block smaller ones. */
+const LARGE_BYTES = 4096;
+/** The number of retries after which an OOM error splits a batch, or gives up a large message. */
+const ATTEMPTS_MAX = 4;
 
 /** @typedef {{ text: string, refused?: (error: Error) => void }} Item */
 
@@ -73,7 +75,8 @@ class Outbox {
     await fleet.started;
     while (this.#queue.length > 0) {
       const max = Math.min(BATCH_BYTES_MAX, fleet.shares.log / 4);
-      let [count, bytes] = [0, 0];
+      let count = 0;
+      let bytes = 0;
       for (const { text } of this.#queue) {
         if (count > 0 && bytes + text.length > max) break;
         count += 1;

@@ -10,8 +10,10 @@
 const { setImmediate: nextTurn } = require("node:timers/promises");
 const { OVERHEAD, indexOf } = require("./log.cjs");
 
-/** How far the index rises over a resumption, and over a gap. Both are further than one reader can be ahead of another. */
-const [RESUME_JUMP, GAP_JUMP] = [1e7, 1e9];
+/** How many indexes a recreated stream skips. This is more than one reader can be ahead of another. */
+const RESUME_JUMP = 1e7;
+/** How many indexes are skipped to make every reader see a gap. */
+const GAP_JUMP = 1e9;
 /**
  * How long to wait for the other servers' highest indexes. If a late server knew a higher one, it reports the loss when
  * it reads the `resume` entry.

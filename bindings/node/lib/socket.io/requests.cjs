@@ -14,8 +14,10 @@
 const { QuorateError } = require("../error.cjs");
 const { Kind } = require("./channels.cjs");
 
-/** The time before a roll call and between two, and what each server adds to it. */
-const [ROLL_CALL_MS, PER_SERVER_MS] = [100, 5];
+/** The minimum age of a request before its roll call, and the base interval between roll calls. */
+const ROLL_CALL_MS = 100;
+/** How much each peer adds to the interval between roll calls. */
+const PER_SERVER_MS = 5;
 
 /** @typedef {import("./fleet.cjs").Fleet} Fleet */
 /** @typedef {import("./fleet.cjs").Message} Message */

@@ -26,8 +26,10 @@ const { connect, listen } = require("../stream.cjs");
  * another node has forwarded, so clients cannot spoof it.
  */
 const DESCRIPTION = "quorate-request";
-/** How many idle streams are kept to one server, and how often they are closed. */
-const [IDLE_MAX, SWEEP_INTERVAL_MS] = [128, 30_000];
+/** The maximum number of idle pooled streams to one server. */
+const IDLE_MAX = 128;
+/** How often idle streams are closed. */
+const SWEEP_INTERVAL_MS = 30_000;
 const HOP_HEADERS = new Set(["connection", "keep-alive", "transfer-encoding"]);
 const OWNER = /[?&]sid=([0-9a-f]{13}[\w-]{12})_/;
 const NODE_ID_LENGTH = 13;
@@ -80,7 +82,8 @@ class Router {
   #takeOver(engine) {
     if (!engine.onWebSocket)
       throw new TypeError("attach needs an HTTP server of Node.js, and does not work with uWebSockets.js");
-    const [serve, upgrade] = [engine.handleRequest.bind(engine), engine.handleUpgrade.bind(engine)];
+    const serve = engine.handleRequest.bind(engine);
+    const upgrade = engine.handleUpgrade.bind(engine);
     this.#engines.push({ engine, serve, upgrade });
     const named = (/** @type {Function} */ generate) => async (/** @type {unknown} */ request) => {
       if (!(await this.fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the node has not joined its cluster");
@@ -143,7 +146,8 @@ class Router {
   /** @param {string} owner @param {"poll" | "upgrade"} service */
   async #connect(owner, service) {
     if (!(await this.fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the node has not joined its cluster");
-    const [node, uid] = [owner.slice(0, NODE_ID_LENGTH), owner.slice(NODE_ID_LENGTH)];
+    const node = owner.slice(0, NODE_ID_LENGTH);
+    const uid = owner.slice(NODE_ID_LENGTH);
     const stream = await connect(this.fleet.handle.shared, node, `socket.io:${service}:${uid}`).catch((error) => {
       if (this.fleet.peers.has(uid) && !/nobody listens/.test(error.message))
         this.fleet.report("a request was not forwarded", error);

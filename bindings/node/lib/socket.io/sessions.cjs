@@ -16,10 +16,14 @@ const { QuorateError } = require("../error.cjs");
 const { isAfter, offsetOf, positionOf } = require("./log.cjs");
 const { decode, encode } = require("./wire.cjs");
 
-/** How often changes of `socket.data` are looked for, and for how long after an event, whose handler may take a while. */
-const [TICK_MS, WATCH_MS] = [1_000, 3_000];
-/** How many quiet spans, and how many rooms that it has left, a session keeps. */
-const [SPANS_MAX, PAST_MAX] = [3, 32];
+/** How often sessions are checked for changes of `socket.data`. */
+const TICK_MS = 1_000;
+/** How long after a socket's last event its data is still checked, because the handler may be asynchronous. */
+const WATCH_MS = 3_000;
+/** The maximum number of quiet spans per session. */
+const SPANS_MAX = 3;
+/** How many of the rooms that a socket has left its session remembers. */
+const PAST_MAX = 32;
 const OFFSET_MAX = 64;
 /** Bytes that a session takes in the state beyond its text. */
 const OVERHEAD = 550;
@@ -458,7 +462,8 @@ class Sessions {
 
   /** @param {Session} session @param {Position} from @param {import("./log.cjs").Entry[]} entries */
   replay(session, from, entries) {
-    const [{ log }, { socket }] = [this, session];
+    const { log } = this;
+    const { socket } = session;
     for (const entry of entries) {
       const { packet } = /** @type {import("./fleet.cjs").Message} */ (this.fleet.read(entry.line)).data;
       session.offset = offsetOf(

@@ -2,7 +2,8 @@
 // can change at runtime.
 "use strict";
 
-const [LOG_SHARE, SESSIONS_SHARE] = [1 / 16, 1 / 8];
+const LOG_SHARE = 1 / 16;
+const SESSIONS_SHARE = 1 / 8;
 const REFRESH_INTERVAL_MS = 2_000;
 
 class Shares {

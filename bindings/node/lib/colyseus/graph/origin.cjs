@@ -22,7 +22,8 @@ let origins = 0;
  * @param {unknown} key
  */
 function labelOf(parent, key) {
-  let [low, high] = [(parent >>> 0) ^ 0x9e3779b9, Math.floor(parent / 2 ** 32) ^ 0x7f4a7c15];
+  let low = (parent >>> 0) ^ 0x9e3779b9;
+  let high = Math.floor(parent / 2 ** 32) ^ 0x7f4a7c15;
   for (const letter of `${String(key)}/`) {
     low = Math.imul(low ^ (low >>> 15) ^ letter.charCodeAt(0), 0x01000193);
     high = Math.imul(high ^ (high >>> 13) ^ low, 0x2545f491);

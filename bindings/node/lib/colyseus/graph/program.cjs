@@ -17,8 +17,11 @@ const { firstScopesOf, partsOfBound, scopeWith, scopesOf, scriptOf } = require("
 const { bareWordsIn, digestOf, isNative, methodsOf, textOf, wordsIn } = require("./source.cjs");
 const { dataOf, entriesOf, hasIdentity, listAt } = require("./values.cjs");
 
-/** The search is breadth first, so these limits cut off the depths of libraries and not the game. */
-const [FUNCTIONS_MAX, LIBRARY_FUNCTIONS_MAX, VALUES_MAX, DEPTH_MAX] = [3_000, 300, 100_000, 8];
+// The search is breadth first, so these limits cut off the depths of libraries and not the game.
+const FUNCTIONS_MAX = 3_000;
+const LIBRARY_FUNCTIONS_MAX = 300;
+const VALUES_MAX = 100_000;
+const DEPTH_MAX = 8;
 const ID_FIELD = /^_*((next|last)\w*(Id|ID|_id)|\w*[iI][dD]_?([cC]ounter|COUNTER|[sS]eq))$/;
 const LATE_MAX = 16;
 const GLOBALS = {

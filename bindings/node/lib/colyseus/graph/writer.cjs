@@ -176,7 +176,8 @@ class Writer {
     const written = this.#graph.rows;
     // Limit the table to twice the number of objects, so that it does not stay sparse after the room shrinks.
     const rows = Array.from({ length: 2 * written.length }, () => /** @type {any} */ (null));
-    let [free, length] = [0, 0];
+    let free = 0;
+    let length = 0;
     const place = (/** @type {number} */ from, /** @type {number} */ to) => {
       rows[to] = written[from];
       // All references to an object share one array, so this updates them all.
@@ -294,7 +295,8 @@ class Writer {
   /** @param {any} value @param {unknown} key */
   #note(value, key) {
     const { origin, classes, host } = this;
-    const [info, parent] = [classes.infoOf(value), this.values[this.#at]];
+    const info = classes.infoOf(value);
+    const parent = this.values[this.#at];
     origin.add(value, labelOf(origin.labels.get(parent) ?? 0, key), info);
     if (typeof key === "number" || origin.positional.has(parent)) origin.positional.add(value);
     if (info.kind !== OBJECT) return;
@@ -435,7 +437,8 @@ class Writer {
   #path() {
     const steps = [];
     for (let at = this.#at; at >= 0; at = this.#parents[at]) {
-      const [title, key] = [this.host.titleOf?.(this.values[at]), this.#keys[at]];
+      const title = this.host.titleOf?.(this.values[at]);
+      const key = this.#keys[at];
       steps.push(
         title ??
           (this.#parents[at] < 0 ? key : typeof key === "number" ? `[${key}]` : key && `.${String(key).slice(0, 40)}`),
