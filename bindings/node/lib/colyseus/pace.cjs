@@ -1,13 +1,19 @@
-// Spreads the moves of a process that leaves. All at once would queue at the other processes, and each would pause for longer.
-// Invariant: a busy fleet gets more time, but the last move begins well before the deadline.
+// Rate-limits room moves during a shutdown. Simultaneous moves would queue at the receiving processes, and each room
+// would be paused for longer.
+//
+// Invariant: the schedule stretches when moves are slow, but not into the last `RESERVE_MS` before the deadline.
 "use strict";
 
 const { sleep, until } = require("./wait.cjs");
 
-/** The time for each player, and for all of them together, if the fleet keeps up. */
-const [PLAYER_MS, ALL_MS] = [20, 3_000];
-/** While so many moves are under way, the next one waits, up to `STRETCH_MAX` times its planned delay. */
-const [UNDER_WAY_MAX, STRETCH_MAX] = [2, 4];
+/** The time slot per disconnected player, if moves finish on schedule. */
+const PLAYER_MS = 20;
+/** The maximum total of all time slots. With many players, the slots shrink to fit. */
+const ALL_MS = 3_000;
+/** While this many moves are in progress, the next one waits beyond its scheduled time. */
+const UNDER_WAY_MAX = 2;
+/** The longest total wait of a move, as a multiple of its scheduled delay. */
+const STRETCH_MAX = 4;
 const RESERVE_MS = 4_000;
 
 class Pace {
@@ -24,7 +30,13 @@ class Pace {
     this.#deadline = deadline;
   }
 
-  /** Runs something that disconnects players when its turn has come. @param {number} players @param {() => unknown} work */
+  /**
+   * Waits for the next time slot, then runs `work`. The slot's length is proportional to `players`, the number that
+   * `work` disconnects.
+   *
+   * @param {number} players
+   * @param {() => unknown} work
+   */
   async inTurn(players, work) {
     const now = performance.now();
     const delay = Math.max(0, this.#nextAt - now);

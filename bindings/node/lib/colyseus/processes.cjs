@@ -1,16 +1,23 @@
-// The table of game processes: this process' row, and reads of the others. On a light node each read crosses the network,
-// so a large table is read whole only by a process that hands rooms over.
+// The replicated table of game processes: writes this process' row, and caches reads of the others.
+//
+// On a light node, which has no copy of the state, every read crosses the network. So callers avoid reading a large
+// table in full, unless they are handing rooms over.
 "use strict";
 
-/** The hash with a row for each process, which goes with that process. */
+/** The key of the hash with one row per process. The cluster deletes a row when its process dies. */
 const KEY = "colyseus:processes";
-/** How long a copy of the table is used: at least, and for each of its rows. */
-const [FRESH_MIN_MS, FRESH_PER_ROW_MS] = [100, 3];
+/** The minimum time for which the table is cached. */
+const FRESH_MIN_MS = 100;
+/** The cache time per row, so that a larger table is read less often. */
+const FRESH_PER_ROW_MS = 3;
 const COUNT_FRESH_MS = 1_000;
-/** How long a large and a small change of the number of rooms wait for more changes. */
-const [LARGE_CHANGE_MS, SMALL_CHANGE_MS] = [100, 10_000];
-/** A change is small up to so many rooms plus this share. */
-const [SMALL_CHANGE_ROOMS, SMALL_CHANGE_SHARE] = [3, 1 / 8];
+/** How long the write of this process' row is delayed after a large change in its room count, to batch changes. */
+const LARGE_CHANGE_MS = 100;
+/** The corresponding delay after a small change. */
+const SMALL_CHANGE_MS = 10_000;
+/** A change is small up to this many rooms plus `SMALL_CHANGE_SHARE` of the last published count. */
+const SMALL_CHANGE_ROOMS = 3;
+const SMALL_CHANGE_SHARE = 1 / 8;
 const RETRY_MS = 500;
 
 /** @typedef {import("./line.cjs").Row} Row */
@@ -35,7 +42,11 @@ class Processes {
     () => this.#readTable(),
     ({ size }) => Math.max(FRESH_MIN_MS, size * FRESH_PER_ROW_MS),
   );
-  /** Returns a recent number of rows. @type {() => Promise<number>} */
+  /**
+   * Returns the number of processes, cached for `COUNT_FRESH_MS`.
+   *
+   * @type {() => Promise<number>}
+   */
   count = cached(
     () => this.fleet.node.hlen(KEY),
     () => COUNT_FRESH_MS,
@@ -66,7 +77,11 @@ class Processes {
     return text === null ? undefined : JSON.parse(text);
   }
 
-  /** Returns the other processes that stay and host rooms. @returns {Promise<Map<string, Row>>} */
+  /**
+   * Returns the other processes that can host rooms and are not shutting down.
+   *
+   * @returns {Promise<Map<string, Row>>}
+   */
   async others() {
     const table = await this.table();
     const { processId } = this.fleet.matchMaker;
@@ -103,7 +118,7 @@ class Processes {
     }
   }
 
-  /** Notes that a room has come or gone. */
+  /** Schedules an update of this process' row after its room count has changed. */
   noteLoad() {
     const change = Math.abs(this.fleet.matches.size - this.#announcedRooms);
     const isSmall = change <= SMALL_CHANGE_ROOMS + this.#announcedRooms * SMALL_CHANGE_SHARE;
@@ -118,7 +133,7 @@ class Processes {
     this.#dueAt = performance.now() + ms;
     clearTimeout(this.#timer);
     this.#timer = setTimeout(async () => {
-      // A slow cluster gets fewer writes, not a queue of them.
+      // Wait for the previous write, so that writes do not pile up when the cluster is slow.
       await this.#announced;
       this.#dueAt = Infinity;
       if (!this.fleet.hasEnded) this.#announced = this.announce();

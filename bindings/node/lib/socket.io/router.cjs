@@ -1,8 +1,12 @@
-// Brings each request of a client to the process that has its Engine.IO session, so that a balancer need not be sticky.
-// Invariants: a session's id names its node and server, so routing reads no state; a request is forwarded at most once.
+// Forwards each client request to the process that owns its Engine.IO session, so that the load balancer need not be
+// sticky.
 //
-// A WebSocket takes a byte stream of its own. Polls are HTTP requests on a pool of streams, which saves the round trip that opens one.
-// If the owner cannot be reached, the local engine answers. It does not know the session, so the client reconnects.
+// Each WebSocket gets its own byte stream between the nodes. Long polling uses HTTP over pooled streams, which saves
+// the round trip of opening one. If the owner is unreachable, the local engine rejects the unknown session, and the
+// client reconnects.
+//
+// Invariants: a session id contains the ids of its node and server, so routing needs no lookup. A request is forwarded
+// at most once.
 "use strict";
 
 const http = require("node:http");
@@ -17,10 +21,15 @@ const {
 } = require("../forwarded.cjs");
 const { connect, listen } = require("../stream.cjs");
 
-/** Carries the client's own request line, headers and address. Only requests on byte streams are searched for it. */
+/**
+ * The header that carries the client's original request line, headers and address. It is read only from requests that
+ * another node has forwarded, so clients cannot spoof it.
+ */
 const DESCRIPTION = "quorate-request";
-/** How many idle streams are kept to one server, and how often they are closed. */
-const [IDLE_MAX, SWEEP_INTERVAL_MS] = [128, 30_000];
+/** The maximum number of idle pooled streams to one server. */
+const IDLE_MAX = 128;
+/** How often idle streams are closed. */
+const SWEEP_INTERVAL_MS = 30_000;
 const HOP_HEADERS = new Set(["connection", "keep-alive", "transfer-encoding"]);
 const OWNER = /[?&]sid=([0-9a-f]{13}[\w-]{12})_/;
 const NODE_ID_LENGTH = 13;
@@ -28,7 +37,9 @@ const NODE_ID_LENGTH = 13;
 /** @typedef {import("node:stream").Duplex} Duplex */
 
 class Router {
-  /** The ids of this node and this server, once it listens. */
+  /**
+   * The prefix of this server's session ids: the node id followed by the server id. Empty until `#listen` completes.
+   */
   #name = "";
   /** @type {Set<Duplex>} */
   #streams = new Set();
@@ -71,14 +82,15 @@ class Router {
   #takeOver(engine) {
     if (!engine.onWebSocket)
       throw new TypeError("attach needs an HTTP server of Node.js, and does not work with uWebSockets.js");
-    const [serve, upgrade] = [engine.handleRequest.bind(engine), engine.handleUpgrade.bind(engine)];
+    const serve = engine.handleRequest.bind(engine);
+    const upgrade = engine.handleUpgrade.bind(engine);
     this.#engines.push({ engine, serve, upgrade });
     const named = (/** @type {Function} */ generate) => async (/** @type {unknown} */ request) => {
       if (!(await this.fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the node has not joined its cluster");
       await (this.#listening ??= this.#listen().catch((error) => this.fleet.fail(error)));
       return `${this.#name}_${await generate.call(engine, request)}`;
     };
-    // A program may set its own generator before or after this.
+    // Use an accessor, so that ids get the prefix even if the application sets its own `generateId` later.
     let generateId = named(engine.generateId);
     Object.defineProperty(engine, "generateId", {
       configurable: true,
@@ -134,7 +146,8 @@ class Router {
   /** @param {string} owner @param {"poll" | "upgrade"} service */
   async #connect(owner, service) {
     if (!(await this.fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the node has not joined its cluster");
-    const [node, uid] = [owner.slice(0, NODE_ID_LENGTH), owner.slice(NODE_ID_LENGTH)];
+    const node = owner.slice(0, NODE_ID_LENGTH);
+    const uid = owner.slice(NODE_ID_LENGTH);
     const stream = await connect(this.fleet.handle.shared, node, `socket.io:${service}:${uid}`).catch((error) => {
       if (this.fleet.peers.has(uid) && !/nobody listens/.test(error.message))
         this.fleet.report("a request was not forwarded", error);
@@ -183,7 +196,8 @@ class Router {
       maxHeaderSize: HEAD_MAX,
     });
     let isOver = false;
-    // The owner must see that the client has hung up. This does nothing to a stream that is back in the pool.
+    // Abort the forwarded request, so that the owner sees the client hang up. This has no effect once the stream is
+    // back in the pool.
     response.once("close", () => {
       isOver = true;
       onward.destroy();
