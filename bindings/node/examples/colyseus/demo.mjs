@@ -20,7 +20,7 @@ if (!Number.isInteger(port) || port < 0 || port > 65535) {
   process.exit(2);
 }
 
-const library = process.env.NAPI_RS_NATIVE_LIBRARY_PATH ?? build(...SHARED);
+const library = process.env.NAPI_RS_NATIVE_LIBRARY_PATH ?? (await build(...SHARED));
 execSync("npm install --prefix . --no-audit --no-fund --loglevel=error", { cwd: here, stdio: "inherit" });
 
 // Each run is a cluster of its own, and leaves nothing behind.
