@@ -86,6 +86,7 @@ use self::requests::session_clocks::SessionClocks;
 use self::requests::shared::Requests;
 use self::requests::speculative::Sequencer;
 pub use self::requests::speculative::Settings as ScriptSettings;
+use self::requests::timed_out::TimedOut;
 use self::session::batch::Submission;
 pub use self::session::clients::{BOUND_MAX, Client, Clients};
 use self::session::notices;
@@ -281,6 +282,7 @@ impl Consensus {
             observers: Arc::new(Observers::new(Arc::clone(&replica))),
             replica,
             session_clocks: SessionClocks::default(),
+            timed_out: TimedOut::default(),
             clients,
             read_indexes,
             order: Sequencer::default(),

@@ -19,5 +19,6 @@ pub(super) mod sessions;
 pub(super) mod shared;
 pub(super) mod speculative;
 pub(super) mod submit;
+pub(super) mod timed_out;
 pub(super) mod unix_time;
 pub(super) mod writer;

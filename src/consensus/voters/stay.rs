@@ -5,6 +5,7 @@
 //! the leave began. In the last case the last copy in reach of a light node stays too.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -46,6 +47,10 @@ pub(super) enum Reason {
         "no other node has taken over its vote yet; the successor may still be receiving the state"
     )]
     HandOver,
+    #[error(
+        "only the silent node at {0} could take over the state, and DNS still lists it; remove that container if it is dead"
+    )]
+    SilentSuccessor(SocketAddr),
     #[error("the voters are electing a leader, which needs its vote")]
     Election,
     #[error("contact was lost during the hand-over, and the cluster cannot go on without its vote")]
@@ -109,8 +114,38 @@ impl Voters {
 
     /// Returns `true` if a node that stays has a vote or can get one, or is awaited.
     pub(super) fn has_successor(&self) -> bool {
+        self.has_active_successor() || self.silent_successor().is_some()
+    }
+
+    fn has_active_successor(&self) -> bool {
         let is_awaiting = self.departure.lock().as_ref().is_some_and(|it| !it.awaited.is_empty());
         is_awaiting || self.candidates().into_keys().any(|node| !self.has_exited(node))
+    }
+
+    /// Returns a silent node that could take the state, if its container still exists.
+    ///
+    /// Its session has ended, but silence does not prove that it is dead. If the last replicas gave
+    /// up on it, the state would vanish with their containers. The wait ends when the node returns,
+    /// or when its supervisor takes it out of DNS.
+    fn silent_successor(&self) -> Option<SocketAddr> {
+        let mut silent = self.requests.timed_out.nodes();
+        {
+            let gossip = &self.tracker.lock().gossip;
+            silent.extend(&gossip.silent);
+            silent.retain(|(_, address)| gossip.listed_containers.contains(&address.ip()));
+        }
+        if silent.is_empty() {
+            return None;
+        }
+        let leaving = self.leaving();
+        let sessions = self.replica.state.roster.all.borrow().clone();
+        let found = silent.into_iter().find(|(node, address)| {
+            !leaving.contains(node)
+                && self.replica.links.peers.may_vote(*node)
+                && !self.has_exited(*node)
+                && sessions.values().all(|peer| peer.placement.address != *address)
+        });
+        found.map(|(_, address)| address)
     }
 
     /// Returns the other nodes that stay and may vote, each with whether it is meant to have a copy.
@@ -160,7 +195,8 @@ impl Voters {
         let is_silence_fatal = self.observe(has_leader)?;
         let votes = self.replica.votes();
         let reason = match (has_leader, votes) {
-            (true, true) => self.can_hand_over().then_some(Reason::HandOver),
+            (true, true) if self.can_hand_over() => Some(Reason::HandOver),
+            (true, true) => self.silent_successor().map(Reason::SilentSuccessor),
             (true, false) => self.is_sending_copy().then_some(Reason::Sending),
             (false, _) if !self.has_successor() => None,
             (false, true) if self.can_elect() => Some(Reason::Election),
@@ -216,7 +252,7 @@ impl Voters {
     /// A follower leaves the decision to its leader, which knows of more nodes that leave.
     fn can_hand_over(&self) -> bool {
         !self.replica.is_leader()
-            || self.has_successor()
+            || self.has_active_successor()
             || self.plan().is_some_and(|plan| plan.step != Step::Idle)
     }
 

@@ -3,6 +3,7 @@
 //! Timers restart with each leader. Every collection is bounded in age or size.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -41,12 +42,17 @@ pub(crate) struct LeaderTimers {
     pub(crate) sessionless_since: OrdMap<NodeId, Instant>,
 }
 
-/// What gossip says about the nodes that come and go.
+/// What gossip and DNS say about the nodes that come and go.
 #[derive(Debug, Default)]
 pub(crate) struct Turnover {
     /// The live nodes that are receiving this cluster's state, and have no session yet.
     pub(crate) fetching: BTreeSet<NodeId>,
     pub(crate) leaving: BTreeSet<NodeId>,
+    /// The members of this formation that have fallen silent without draining or leaving.
+    pub(crate) silent: Vec<(NodeId, SocketAddr)>,
+    /// The containers that a DNS name among the seeds lists. Empty unless the fleet runs in
+    /// containers, whose journals vanish with them.
+    pub(crate) listed_containers: Vec<IpAddr>,
 }
 
 #[derive(Debug, Default)]

@@ -3,12 +3,15 @@
 //! Invariant: a node without the `disk` fact runs release 0.2.0.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use super::seeds::Origin;
 use crate::consensus::{NodeTraits, Turnover, with_hysteresis};
 use crate::membership::{Facts, Member, SEEDLESS, State, View};
 use crate::node::lifecycle::Phase;
 use crate::node::{Config, Node};
+use crate::ordered::OrdMap;
 use crate::time::beat;
 
 const DISK: &str = "disk";
@@ -87,10 +90,40 @@ fn turnover(node: &Node, view: &View) -> Turnover {
             && !matches!(it.facts.state, State::Ready | State::Leaving)
             && it.facts.others.get(FETCHES).is_some_and(|it| Some(it) == formation.as_ref())
     };
+    let is_silent = |it: &&Member| {
+        let is_replaced_by = |other: &Member| {
+            other.facts.address == it.facts.address && (other.alive || is_leaving(&other))
+        };
+        !it.alive
+            && it.facts.state == State::Ready
+            && it.facts.formation == node.0.consensus.formation()
+            && !crate::node::drain::is_draining(&it.facts)
+            && !view.values().any(is_replaced_by)
+    };
     Turnover {
         fetching: view.values().filter(is_fetching).map(|it| it.id).collect(),
         leaving: view.values().filter(is_leaving).map(|it| it.id).collect(),
+        silent: view.values().filter(is_silent).map(|it| (it.id, it.facts.address)).collect(),
+        listed_containers: listed_containers(node, view),
     }
+}
+
+/// Returns the addresses of the DNS names among the seeds, if the nodes are containers without
+/// data folders. Two nodes with one kernel and different addresses show that.
+fn listed_containers(node: &Node, view: &View) -> Vec<IpAddr> {
+    let mut by_kernel = OrdMap::new();
+    let has_containers = view.values().filter(|it| is_in_memory(&it.facts)).any(|member| {
+        let ip = member.facts.address.ip();
+        let kernel = read::<u64>(&member.facts, BOOT);
+        kernel.is_some_and(|kernel| *by_kernel.entry(kernel).or_insert(ip) != ip)
+    });
+    if !has_containers {
+        return Vec::new();
+    }
+    let is_from_dns = |origin: &Origin| matches!(origin, Origin::Seed(seed) if seed.parse::<SocketAddr>().is_err());
+    let table = node.0.fleet.contacts.lock();
+    let listed = table.resolved.iter().flatten().filter(|(_, origin)| is_from_dns(origin));
+    listed.map(|(address, _)| address.ip()).collect()
 }
 
 /// Forwards traits to consensus and gossips this node's distance, until the node leaves.
@@ -109,6 +142,8 @@ pub(super) async fn run(node: &Node) {
                 forward_traits(node, &view);
             }
             _ = ticks.tick() => {
+                // DNS can change while gossip does not.
+                node.0.consensus.set_turnover(turnover(node, &node.0.membership.view()));
                 if let Some(formation) = node.0.consensus.fetched_formation()
                     && fetched.replace(formation) != Some(formation)
                 {

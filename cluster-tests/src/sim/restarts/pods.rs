@@ -28,6 +28,10 @@ const GRACE_MIN: Duration = Duration::from_secs(30);
 /// How many times as long as one copy a hand-over may take. Copies can share a link, or follow
 /// each other.
 const COPIES_PER_HAND_OVER: u32 = 3;
+/// Long enough to end a session.
+const CUT_BEFORE_SIGNAL: Duration = Duration::from_secs(8);
+/// Longer than any timeout of a link, or the record of a leave.
+const CUT_AFTER_SIGNAL: Duration = Duration::from_secs(70);
 
 /// What a supervisor does to pods.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +42,8 @@ pub(super) enum PodStep {
     Retire(Vec<usize>, u64),
     /// Retires all pods but this many, and spares those that hold the least.
     ScaleDown(usize, u64),
+    /// Like `ScaleDown`, but the pods that stay are cut off from before the signal until long after.
+    ScaleDownDuringCut(usize, u64),
     /// Removes the pods of all replicas without a signal.
     RemoveReplicas,
     /// Removes the pods of the real machine that has the most votes.
@@ -61,8 +67,8 @@ fn swap(plan: Plan, old: Vec<usize>, new: Vec<usize>, grace: u64) -> Plan {
 }
 
 /// Returns the plans with their names.
-pub(super) fn named() -> [(&'static str, Plan); 6] {
-    use PodStep::{Grow, LoseBusiestKernel, RemoveReplicas, ScaleDown};
+pub(super) fn named() -> [(&'static str, Plan); 9] {
+    use PodStep::{Grow, LoseBusiestKernel, RemoveReplicas, ScaleDown, ScaleDownDuringCut};
     use Step::{Pod, Settle, Wait};
 
     let scale_down = |count| fleet(count, 0, None).then([Pod(Grow(300)), Pod(ScaleDown(3, 120))]);
@@ -72,6 +78,15 @@ pub(super) fn named() -> [(&'static str, Plan); 6] {
     [
         ("twelve-pods-scale-down", scale_down(12)),
         ("eight-pods-scale-down", scale_down(8)),
+        ("silent-replica-survives", fleet(4, 0, None).then([Pod(ScaleDownDuringCut(1, 30))])),
+        ("silent-light-nodes-survive", fleet(6, 0, Some(3)).then([Pod(ScaleDownDuringCut(2, 30))])),
+        (
+            "full-stop-after-a-lost-pod",
+            fleet(4, 0, None)
+                .then([Step::Remove(3), Wait(3_000)])
+                .then([Step::Stop(vec![0, 1, 2])])
+                .start(&[0, 1, 2]),
+        ),
         ("blue-green", swap(large(5, 5), (0..5).collect(), (5..10).collect(), 120)),
         ("grace-period-ends", large(6, 0).then([Pod(ScaleDown(2, 5)), Settle])),
         (
@@ -123,10 +138,12 @@ impl Fleet {
         let mut pods: Vec<_> = self.present.borrow().iter().copied().collect();
         match step {
             PodStep::Grow(megabytes) => self.grow(*megabytes),
-            PodStep::Retire(pods, grace) => self.retire(pods, Duration::from_secs(*grace)),
-            PodStep::ScaleDown(kept, grace) => {
+            PodStep::Retire(pods, grace) => self.retire(pods, &[], Duration::from_secs(*grace)),
+            PodStep::ScaleDown(kept, grace) | PodStep::ScaleDownDuringCut(kept, grace) => {
                 pods.sort_by_key(|pod| (self.pod_has_copy(*pod), self.votes(pod * SLOTS)));
-                self.retire(pods.get(*kept..).unwrap_or_default(), Duration::from_secs(*grace))
+                let (staying, surplus) = pods.split_at(pods.len().min(*kept));
+                let cut_off = if matches!(step, PodStep::ScaleDown(..)) { &[] } else { staying };
+                self.retire(surplus, cut_off, Duration::from_secs(*grace))
             }
             PodStep::RemoveReplicas => {
                 pods.retain(|pod| self.pod_has_copy(*pod));
@@ -165,11 +182,20 @@ impl Fleet {
     }
 
     /// Ends `pods` as a supervisor does. That excuses a loss or a wait only if the fleet was in
-    /// trouble before, or if a pod had to be killed after too short a grace period.
-    fn retire(&mut self, pods: &[usize], grace: Duration) -> Outcome {
+    /// trouble before, or if a pod had to be killed after too short a grace period. The pods `cut_off`
+    /// lose their sessions before the signal, and return before the grace period begins.
+    fn retire(&mut self, pods: &[usize], cut_off: &[usize], grace: Duration) -> Outcome {
         let was_healthy = self.is_healthy();
         let processes = self.processes(pods);
+        if !cut_off.is_empty() {
+            self.cut(cut_off);
+            self.wait(CUT_BEFORE_SIGNAL)?;
+        }
         processes.iter().for_each(|it| self.hosts[it].leave());
+        if !cut_off.is_empty() {
+            self.wait(CUT_AFTER_SIGNAL)?;
+            self.cut(&[]);
+        }
         let have_left = self
             .wait_until(grace, TICK, |fleet| !fleet.running().any(|it| processes.contains(&it)))?;
         let is_long_enough = grace >= needed_grace(self.copy_time);
