@@ -63,7 +63,7 @@ pub(super) struct Write {
     pub(super) voters: Voters,
     /// Whether any folder was lost since the write, other than that of a pod that left in order.
     pub(super) any_folder_lost: bool,
-    /// Whether any disk was full when the write was acknowledged.
+    /// Whether a voter's disk was full when the write was acknowledged.
     pub(super) was_disk_full: bool,
     pub(super) is_delete: bool,
     acknowledged: u64,
@@ -86,7 +86,8 @@ pub(super) struct Checker {
     pub(super) uncarried: Vec<Item>,
     /// The voters of the node of each process, when its last client began.
     pub(super) voters: BTreeMap<usize, Voters>,
-    pub(super) is_any_disk_full: bool,
+    /// The machines whose journals may lack entries because of a full disk.
+    pub(super) full_disks: BTreeSet<usize>,
     /// Whether a node has reported that the fleet may have gone back to an older state.
     pub(super) is_rollback_reported: bool,
     /// The names and contents of the files in which merges have saved conflicts.
@@ -136,13 +137,15 @@ impl Checker {
             }
         }
         let (copies, acknowledged) = (BTreeSet::from_iter(round.holder), self.clock);
+        let voters = self.voters.get(&round.process).cloned().unwrap_or_default();
+        let was_disk_full = voters.running.iter().any(|it| self.full_disks.contains(&(it / SLOTS)));
         self.writes.push(Write {
             item,
             round,
             copies,
-            voters: self.voters.get(&round.process).cloned().unwrap_or_default(),
+            voters,
             any_folder_lost: false,
-            was_disk_full: self.is_any_disk_full,
+            was_disk_full,
             is_delete,
             acknowledged,
         });

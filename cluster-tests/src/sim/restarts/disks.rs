@@ -58,7 +58,7 @@ impl Plan {
 impl Fleet {
     pub(super) fn fill_disks(&mut self, machines: &[usize]) {
         self.full_disks.extend(machines.iter().map(|machine| (*machine, None)));
-        self.checker.lock().is_any_disk_full |= !machines.is_empty();
+        self.checker.lock().full_disks.extend(machines);
     }
 
     pub(super) fn free_disks(&mut self) {
@@ -79,13 +79,13 @@ impl Fleet {
         seeded::set_disk_full(self.full_disks.get(&(process / SLOTS)) == Some(&None));
     }
 
-    /// Tells the checker whether a disk is full, and whether a node reports a rollback.
+    /// Tells the checker which disks are full, and whether a node reports a rollback.
     pub(super) fn watch_disks(&self) {
         if self.full_disks.is_empty() {
             return;
         }
         let mut checker = self.checker.lock();
-        checker.is_any_disk_full = self.full_disks.keys().any(|it| self.may_lack_journal(*it));
+        checker.full_disks.retain(|it| self.may_lack_journal(*it));
         let mut problems =
             self.hosts.values().filter_map(|it| it.status()).flat_map(|it| it.problems);
         checker.is_rollback_reported = checker.is_rollback_reported

@@ -11,8 +11,8 @@ pub(super) enum Excuse {
     /// served it has lost its folder, every other process that served it has ended, and so have
     /// half of its voters. The folder of a pod that has left in order excuses nothing.
     EveryCopyDestroyed,
-    /// The same, but a disk was full when the write was acknowledged, and the processes ended
-    /// before they could journal it. A node must report that the fleet has gone back.
+    /// The same, but a voter's disk was full when the write was acknowledged, and the processes
+    /// ended before they could journal it. A node must report that the fleet has gone back.
     DiskFull,
     /// A machine serves an empty state because it cannot distinguish its start from the fleet's
     /// first. It never stored the fleet's state, and it reached no machine that has it. Its URL
