@@ -13,7 +13,6 @@ use tokio::time::Instant;
 use super::{http, resp};
 use crate::node::config::{self, Extended, File};
 use crate::node::{Config, Node, PortNumber};
-use crate::task;
 use crate::time::beat;
 
 const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -137,7 +136,7 @@ impl Ports {
                     Port::Http(_) => node.set_http_address(address),
                     Port::Resp(_) => node.set_redis_address(address),
                 }
-                task::spawn(port.serve(node.clone(), server));
+                node.spawn("private Redis port", port.serve(node.clone(), server));
             }
             Ok(())
         })

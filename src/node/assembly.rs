@@ -31,8 +31,7 @@ use super::lifecycle::Phase;
 use super::meter::Meter;
 use super::overview::History;
 use super::{
-    Config, Inner, Node, StartError, events, features, gossip, lifecycle, messages, notify,
-    overview,
+    Config, Inner, Node, StartError, events, features, gossip, lifecycle, messages, overview,
 };
 use crate::command::Level;
 use crate::consensus::witness::Witness;
@@ -295,23 +294,7 @@ fn spawn_tasks(node: &Node, incoming: Incoming, backup: Option<Backup>) {
         machine.attach(node);
     }
     super::queries::serve(node);
-    let accept_task = task::spawn(accept(node.clone(), incoming));
-    let lifecycle_task = task::spawn(lifecycle::run(node.clone(), backup));
-    let event_task = task::spawn(events::run(node.clone(), node.consensus().notices()));
-    let tasks = (accept_task, lifecycle_task, event_task, task::spawn(notify::run(node.clone())));
-    task::spawn(lifecycle::watch_failures(node.clone(), tasks));
-    task::spawn(gossip::report_links(node.clone()));
-    task::spawn(super::local_claims::run(node.clone()));
-    task::spawn(super::drain::run(node.clone()));
-    task::spawn(super::tunnels::run(node.clone()));
-    task::spawn(overview::serve(node.clone()));
-    task::spawn(super::memory::watch(node.clone()));
-    task::spawn(super::users::run(node.clone()));
-    task::spawn(super::idle_time::run(node.clone()));
-    task::spawn(super::ports::run(node.clone()));
-    task::spawn(super::fleet::capacity::run(node.clone()));
-    task::spawn(super::cache::run(node.clone()));
-    super::operator::start(node);
+    super::tasks::start(node, incoming, backup);
 }
 
 fn lock_location(config: &Config) -> Place {
@@ -431,7 +414,7 @@ fn submission_max(config: &Config) -> usize {
     usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
-async fn accept(node: Node, mut incoming: Incoming) {
+pub(super) async fn accept(node: Node, mut incoming: Incoming) {
     while let Some(inbound) = incoming.accept().await {
         task::spawn(serve(node.clone(), inbound));
     }

@@ -11,7 +11,6 @@ use super::Node;
 use super::lifecycle::Phase;
 use crate::command::{ClusterCommand, Command, Operation, Request};
 use crate::consensus::Tracker;
-use crate::task;
 use crate::time::beat;
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,7 +25,7 @@ impl Node {
     pub(crate) fn track(&self) -> Tracker {
         let (tracker, is_first) = self.consensus().trackers().open();
         if is_first {
-            task::spawn(watch_staleness(self.clone()));
+            self.spawn("client caches", watch_staleness(self.clone()));
         }
         tracker
     }

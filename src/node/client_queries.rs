@@ -58,7 +58,7 @@ impl Node {
         let mut ports = self.0.ports.query_handlers.0.lock();
         let ports = ports.get_or_insert_with(|| {
             match self.listen(SERVICE) {
-                Ok(listener) => drop(task::spawn(accept(self.clone(), listener))),
+                Ok(listener) => self.spawn("client queries", accept(self.clone(), listener)),
                 Err(error) => tracing::warn!(%error, "other nodes cannot list this node's clients"),
             }
             Vec::new()

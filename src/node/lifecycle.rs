@@ -4,15 +4,12 @@
 
 use futures_util::future::BoxFuture;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::task::JoinHandle;
 
 use super::Event;
 use super::fleet::{self, BootstrapMode};
 use super::{Config, Node, peer_links};
 use crate::consensus::{Backup, Recovered, Refusal};
 use crate::membership::State;
-
-type Task = JoinHandle<()>;
 
 /// A node's lifecycle phase, in chronological order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -190,20 +187,4 @@ async fn sync_addresses(node: &Node) {
             return;
         }
     }
-}
-
-/// Fails the node if gossip, consensus or one of the given tasks stops unexpectedly.
-pub(super) async fn watch_failures(
-    node: Node,
-    (accept_task, lifecycle_task, event_task, notify_task): (Task, Task, Task, Task),
-) {
-    let reason = tokio::select! {
-        error = node.0.membership.stopped() => error.to_string(),
-        error = node.0.consensus.failed() => error.to_string(),
-        _ = accept_task => "the transport has ended".to_owned(),
-        _ = lifecycle_task => "the task that keeps this node in its cluster has ended".to_owned(),
-        _ = event_task => "the task that reports events has ended".to_owned(),
-        _ = notify_task => "the task that sends keyspace notifications has ended".to_owned(),
-    };
-    node.fail(&reason);
 }

@@ -47,6 +47,7 @@ mod stall;
 pub mod status;
 mod streams;
 pub(crate) mod system;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod tunnels;

@@ -113,7 +113,7 @@ pub(crate) fn recovery_json(recovery: &Recovery) -> Value {
 
 pub(super) fn start(node: &Node) {
     let listener = node.listen(SERVICE).expect("a new node has no services");
-    task::spawn(accept(node.clone(), listener));
+    node.spawn("operator", accept(node.clone(), listener));
 }
 
 async fn accept(node: Node, mut listener: Listener) {

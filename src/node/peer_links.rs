@@ -63,7 +63,7 @@ pub(super) async fn maintain_links(node: Node) {
         {
             is_attaching = true;
             // Spawned, so that this loop keeps unlinking peers whose sessions end meanwhile.
-            task::spawn(become_ready(node.clone(), session));
+            node.spawn("readiness", become_ready(node.clone(), session));
         }
         if node.phase() == Phase::Leaving && session.is_none() {
             return;

@@ -66,7 +66,7 @@ pub(super) async fn start(
     folder.attach(&node);
     tracing::info!(fleet = %url, address = %node.address(), "seeking the fleet");
     if has_direct_ports && first.port() != 0 && first != listen {
-        task::spawn(take_over_seed_port(node.clone(), first));
+        node.spawn("seed port", take_over_seed_port(node.clone(), first));
     }
     Ok(node)
 }

@@ -227,7 +227,7 @@ impl Journal {
 
     /// Maintains the journal until the node leaves. Entries are still written after that.
     pub(super) fn spawn(self: Arc<Self>, node: Node) {
-        task::spawn(async move {
+        node.clone().spawn("journal", async move {
             tokio::select! {
                 biased;
                 () = node.ends() => {}

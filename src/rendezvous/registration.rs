@@ -21,7 +21,6 @@ use crate::host::{Place, Share, Turn};
 use crate::ids::NodeId;
 use crate::keyspace::Keyspace;
 use crate::node::{LeaveHook, Node};
-use crate::task;
 use crate::transport::Secret;
 
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -86,7 +85,7 @@ impl Registration {
         let inner = Inner { dir, locks, node: id, address, secret, journal, stage };
         let registration = Self(Arc::new(inner));
         node.set_leave_hook(registration.clone());
-        task::spawn(registration.maintain_files(node.clone()));
+        node.spawn("registration", registration.maintain_files(node.clone()));
         Ok(())
     }
 

@@ -17,7 +17,6 @@ use crate::host::{Folder, Share, Turn};
 use crate::ids::Label;
 use crate::node::Node;
 use crate::ordered::ColdSort;
-use crate::task;
 use crate::transport::Secret;
 
 const LINK_PREFIX: &str = "tag.";
@@ -118,7 +117,7 @@ impl FleetFolder {
             return;
         }
         let node = node.clone();
-        task::spawn(async move {
+        node.clone().spawn("secrets", async move {
             let mut has_ended = false;
             while !has_ended {
                 has_ended = tokio::time::timeout(REWRITE_INTERVAL, node.ends()).await.is_ok();

@@ -44,7 +44,7 @@ pub(super) async fn start(node: &Node, branch: DivergedState) {
     let position = format!("{} {}", branch.formation, branch.applied);
     node.0.membership.put(MERGE_PROGRESS, &format!("{position} open")).await;
     let node = node.clone();
-    task::spawn(async move {
+    node.clone().spawn("merge", async move {
         let work = async {
             if wait_for_turn(&node, &branch).await {
                 merge(&node, &branch).await;

@@ -1,0 +1,102 @@
+//! Starts the background tasks of a node, and stops the node when one of them fails.
+//!
+//! A node whose task has died would stay ready, while for example its claims or its journal go
+//! stale. Invariant: a panic in a task that is started here fails the node, with the task's name.
+
+use std::panic::AssertUnwindSafe;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+
+use super::{
+    Node, assembly, cache, drain, events, fleet, gossip, idle_time, lifecycle, local_claims,
+    memory, notify, operator, overview, ports, tunnels, users,
+};
+use crate::consensus::Backup;
+use crate::task;
+use crate::transport::Incoming;
+
+/// Starts the tasks that every node has.
+pub(super) fn start(node: &Node, incoming: Incoming, backup: Option<Backup>) {
+    node.spawn_endless("inbound streams", assembly::accept(node.clone(), incoming));
+    node.spawn_endless("lifecycle", lifecycle::run(node.clone(), backup));
+    node.spawn_endless("events", events::run(node.clone(), node.consensus().notices()));
+    node.spawn_endless("keyspace notifications", notify::run(node.clone()));
+    node.spawn("failures", watch_lower_layers(node.clone()));
+    node.spawn("links", gossip::report_links(node.clone()));
+    node.spawn("claims", local_claims::run(node.clone()));
+    node.spawn("drain", drain::run(node.clone()));
+    node.spawn("tunnels", tunnels::run(node.clone()));
+    node.spawn("overview", overview::serve(node.clone()));
+    node.spawn("memory", memory::watch(node.clone()));
+    node.spawn("users", users::run(node.clone()));
+    node.spawn("idle times", idle_time::run(node.clone()));
+    node.spawn("ports", ports::run(node.clone()));
+    node.spawn("capacity", fleet::capacity::run(node.clone()));
+    node.spawn("cache", cache::run(node.clone()));
+    operator::start(node);
+}
+
+/// Fails the node if gossip or consensus stops. Each of them watches its own tasks.
+async fn watch_lower_layers(node: Node) {
+    let reason = tokio::select! {
+        error = node.0.membership.stopped() => error.to_string(),
+        error = node.0.consensus.failed() => error.to_string(),
+        () = node.ends() => return,
+    };
+    node.fail(&reason);
+}
+
+impl Node {
+    /// Runs `work` in the background, and fails the node if it panics.
+    pub(crate) fn spawn(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.supervise(name, Box::pin(work));
+    }
+
+    /// Like [`Self::spawn`], but also fails the node if `work` returns before the node leaves.
+    fn spawn_endless(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+        let node = self.clone();
+        self.spawn(
+            name,
+            work.map(move |()| {
+                // Tasks also return because the node has failed, which is logged already.
+                if node.0.failure.borrow().is_none() {
+                    node.fail(&format!("the task '{name}' has ended"));
+                }
+            }),
+        );
+    }
+
+    fn supervise(&self, name: &'static str, work: BoxFuture<'static, ()>) {
+        let node = self.clone();
+        task::spawn(async move {
+            // The node stops, so nothing relies on state that the panic has left half changed.
+            if AssertUnwindSafe(work).catch_unwind().await.is_err() {
+                node.fail(&format!("the task '{name}' has panicked"));
+            }
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::node::status::State;
+    use crate::node::tests::three_nodes;
+    use crate::transport::MemoryNetwork;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_task_stops_its_node_and_is_named() {
+        let [panicking, ending, healthy] = three_nodes(&MemoryNetwork::new(1)).await;
+        healthy.spawn("brief", async {});
+        panicking.spawn("claims", async { panic!("planted") });
+        ending.spawn_endless("events", async {});
+        assert_eq!(panicking.stopped().await, "the task 'claims' has panicked");
+        assert_eq!(ending.stopped().await, "the task 'events' has ended");
+        assert_ne!(panicking.status().node.state, State::Ready);
+        assert_eq!(healthy.status().node.state, State::Ready);
+    }
+}
