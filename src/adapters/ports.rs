@@ -240,7 +240,8 @@ impl Port {
                 bound.await.map(Server::Http).map_err(Into::into)
             }
             Self::Resp(Extended { base, extension }) => {
-                let (config, access) = (base.clone(), extension.clone());
+                let config = base.clone();
+                let access = extension.clone();
                 let bound = resp::Server::bind_with_access(node.clone(), None, config, access);
                 bound.await.map(Server::Resp).map_err(Into::into)
             }
@@ -280,8 +281,11 @@ impl Port {
     }
 
     async fn wait_until_free(&self, node: &Node) -> Server {
-        let (name, address) = (self.name(), self.address());
-        let (mut checked_at, mut was_missing, mut is_logged) = (Instant::now(), false, false);
+        let name = self.name();
+        let address = self.address();
+        let mut checked_at = Instant::now();
+        let mut was_missing = false;
+        let mut is_logged = false;
         let mut sessions = node.consensus().sessions();
         loop {
             if node.consensus().is_light() {
@@ -393,7 +397,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let first = start(&folder, None).await;
         Ports::default().http(ANY_PORT).redis(ANY_PORT).open(&first).await.unwrap();
-        let (http, redis) = (first.http_address().unwrap(), first.redis_address().unwrap());
+        let http = first.http_address().unwrap();
+        let redis = first.redis_address().unwrap();
         let second = start(&folder, Some(&first)).await;
         let ports = Ports::default().http(http).redis(redis);
         ports.open(&second).await.unwrap();
@@ -428,7 +433,8 @@ mod tests {
     async fn private_port_asks_for_its_password_and_is_not_announced() {
         let folder = tempfile::tempdir().unwrap();
         let private = PrivateRedis::bind().unwrap();
-        let (address, login) = (private.address(), format!("AUTH {}", private.password()));
+        let address = private.address();
+        let login = format!("AUTH {}", private.password());
         let early = tokio::spawn(async move { reply(address, &[&login, "INCR visits"]).await });
         let node = start(&folder, None).await;
         let serving = tokio::spawn(private.serve(node.clone(), resp::Config::default()));

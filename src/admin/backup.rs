@@ -90,7 +90,8 @@ fn verify(temp_path: &Path) -> Result<usize, Failure> {
 fn verify_rdb(temp_path: &Path) -> Result<(usize, bool), Failure> {
     let to_failure = |error: rdb::Error| file_error(temp_path, &error);
     let file = open_foreign(temp_path).map_err(|error| Failure::Fatal(error.to_string()))?;
-    let (mut reader, mut keys) = (FileReader::new(file).map_err(to_failure)?, 0_usize);
+    let mut reader = FileReader::new(file).map_err(to_failure)?;
+    let mut keys = 0_usize;
     let mut has_expiring_fields = false;
     while let Some(entry) = reader.next_key().map_err(to_failure)? {
         keys = keys.saturating_add(1);

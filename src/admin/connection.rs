@@ -38,7 +38,8 @@ impl Connection {
         }
         let target = match target::find(url.as_deref(), cluster.as_ref(), environment) {
             Err(failure) if !is_explicit => {
-                let (port, reason) = (&environment.http, failure.text());
+                let port = &environment.http;
+                let reason = failure.text();
                 return Err(Failure::Fatal(format!("nothing listens at {port}, and {reason}")));
             }
             result => result?,

@@ -119,7 +119,9 @@ impl Client {
         let mut dialled: OrdSet<_> = seeds.into_iter().collect();
         let mut in_flight: FuturesUnordered<_> =
             dialled.iter().map(|it| self.status(*it)).collect();
-        let (mut answers, mut failures, mut deadline) = (Vec::new(), Vec::new(), None);
+        let mut answers = Vec::new();
+        let mut failures = Vec::new();
+        let mut deadline = None;
         let mut has_light = false;
         loop {
             let next = match deadline {
@@ -185,7 +187,8 @@ impl Client {
             let reached = reached.ok_or_else(|| format!("no node runs at {address}"))?;
             is_alive = true;
             let node = Remote { address, ..reached.remote };
-            let (stream, mut bytes) = (self.request(&node, Request::Status).await?, Vec::new());
+            let stream = self.request(&node, Request::Status).await?;
+            let mut bytes = Vec::new();
             let read = stream.take(STATUS_BYTES_MAX).read_to_end(&mut bytes).await;
             read.map_err(|error| error.to_string())?;
             let not_json = |error| format!("{address} did not return JSON: {error}");

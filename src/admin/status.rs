@@ -211,7 +211,8 @@ ID             NAME    ADDRESS          ROLE    ALIVE  BOUND
     #[test]
     fn a_thousand_members_are_summarized_by_host() {
         let member = |n: u32| {
-            let (id, host) = (format!("n{n}"), format!("h{:02}", n / 10));
+            let id = format!("n{n}");
+            let host = format!("h{:02}", n / 10);
             serde_json::json!({"id": id, "host": host, "zone": "", "copy": n < 5, "alive": n != 777})
         };
         let answer = serde_json::json!({

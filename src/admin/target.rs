@@ -81,7 +81,8 @@ fn find_fleet(
             "--cluster is '{name}', but the URL names '{url_name}'"
         )));
     }
-    let (name, tags) = (url.cluster.as_ref().or(name).cloned(), url.secret.tags());
+    let name = url.cluster.as_ref().or(name).cloned();
+    let tags = url.secret.tags();
     let has_secret = |it: &&LocalCluster| matches!(&it.secret, SecretInfo::Tags(stored) if stored.iter().any(|tag| tags.contains(tag)));
     let matches_name = |it: &&LocalCluster| name.as_ref().is_none_or(|name| *name == it.name);
     let matching: Vec<_> = clusters.iter().filter(has_secret).filter(matches_name).collect();

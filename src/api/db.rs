@@ -40,7 +40,8 @@ impl Node {
     /// Returns a typed handle to the shared state.
     #[must_use]
     pub fn db(&self) -> Db {
-        let (consistency, binding) = (Consistency::Linearizable, Binding::None);
+        let consistency = Consistency::Linearizable;
+        let binding = Binding::None;
         Db { node: self.clone(), database: 0, consistency, binding }
     }
 }
@@ -105,7 +106,8 @@ impl Db {
     /// transaction, the message is sent only if the transaction takes effect.
     pub fn publish(&self, channel: impl Arg, payload: impl Arg) -> Call<()> {
         let command = || {
-            let (channel, payload) = (channel.to_bytes()?, payload.to_bytes()?);
+            let channel = channel.to_bytes()?;
+            let payload = payload.to_bytes()?;
             let draft = Draft { kind: Kind::Channel, channel, payload };
             self.node.pubsub().check(&draft)?;
             let Draft { channel, payload, .. } = draft;

@@ -104,7 +104,8 @@ async fn execute_one(node: &Node, request: Request) -> Result<Reply> {
 }
 
 async fn wait(node: &Node, operation: Operation) -> Result<(Reply, Option<Receipt>)> {
-    let (time, is_write) = (operation.command.timeout(), operation.command.is_write());
+    let time = operation.command.timeout();
+    let is_write = operation.command.is_write();
     let interrupt = async move {
         match time {
             Some(time) => sleep(time).await,

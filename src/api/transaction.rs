@@ -75,7 +75,8 @@ impl Db {
     /// # Errors
     /// Fails if a key is too long or the cluster does not respond.
     pub async fn watch(&self, keys: impl Args) -> Result<Watch> {
-        let (keys, database) = (encode_args(&keys)?, self.database);
+        let keys = encode_args(&keys)?;
+        let database = self.database;
         self.check_database()?;
         let words = encode_args(&("EXISTS", &keys))?;
         Command::check_keys(&words, self.node.key_max())?;
@@ -102,8 +103,8 @@ impl Db {
             };
             split(&mut replies.into_iter()).map(Some).map_err(|error| error.with_effect(effect))
         });
-        let (request, consistency) =
-            (Request::Transaction { watched, operations }, self.consistency);
+        let request = Request::Transaction { watched, operations };
+        let consistency = self.consistency;
         Ok((Job { request, consistency }, read))
     }
 }

@@ -53,7 +53,9 @@ fn split_value(value: Value) -> (Value, Vec<Value>) {
 }
 
 fn chunk<T>(all: Vec<T>, size: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
-    let (mut parts, mut part, mut bytes) = (Vec::new(), Vec::new(), 0_usize);
+    let mut parts = Vec::new();
+    let mut part = Vec::new();
+    let mut bytes = 0_usize;
     for element in all {
         bytes = bytes.saturating_add(size(&element));
         if !part.is_empty() && (part.len() >= CHUNK_LEN_MAX || bytes > CHUNK_BYTES_MAX) {
@@ -118,7 +120,8 @@ fn split_stream(key: &Bytes, mut stream: Stream) -> (Value, Vec<Vec<Bytes>>) {
         commands.push(words(&format!("XADD KEY {}", id(entry.id)), &fields));
     }
     let Stream { last, deleted_max, added, groups, .. } = stream;
-    let (last, deleted) = (id(last), id(deleted_max));
+    let last = id(last);
+    let deleted = id(deleted_max);
     commands.push(words(
         &format!("XSETID KEY {last} ENTRIESADDED {added} MAXDELETEDID {deleted}"),
         &[],

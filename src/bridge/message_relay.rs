@@ -91,7 +91,8 @@ async fn run(shared: Arc<Shared>, mut flushes: FlushRequests) -> Infallible {
     let mut is_reported = false;
     loop {
         let relay = async {
-            let (mut listener, publisher) = (shared.connect().await?, shared.connect().await?);
+            let mut listener = shared.connect().await?;
+            let publisher = shared.connect().await?;
             listener.request(&[b"PSUBSCRIBE", b"*"]).await?;
             let subscriber = shared.node.subscriber();
             subscriber.subscribe(Kind::Pattern, b"*").map_err(io::Error::other)?.in_effect().await;

@@ -140,7 +140,8 @@ impl Proxy {
 
     async fn unblock(&self, upstream: &mut Upstream, mode: Interrupt) -> Result<BytesMut, Error> {
         let mode: &[u8] = if mode == Interrupt::Error { b"ERROR" } else { b"TIMEOUT" };
-        let (mut control, id) = (self.shared.connect().await?, upstream.id.to_string());
+        let mut control = self.shared.connect().await?;
+        let id = upstream.id.to_string();
         loop {
             control.request(&[b"CLIENT", b"UNBLOCK", id.as_bytes(), mode]).await?;
             if let Ok(reply) = timeout(UNBLOCK_INTERVAL, upstream.link.frame()).await {
@@ -154,7 +155,9 @@ impl Proxy {
             Ok(upstream) => upstream,
             Err(reply) => return vec![reply; pipeline.count],
         };
-        let (mut replies, mut size, limit) = (Vec::new(), 0_u64, self.replies_max);
+        let mut replies = Vec::new();
+        let mut size = 0_u64;
+        let limit = self.replies_max;
         while replies.len() < pipeline.count {
             let reply = match with_timeout(IO_TIMEOUT, upstream.link.frame()).await {
                 Ok(reply) => reply,
@@ -212,7 +215,8 @@ impl Proxy {
                 [name, sub, body] if is(name, "script") && is(sub, "load") => body.clone(),
                 _ => continue,
             };
-            let (node, name) = (&self.shared.node, ScriptName::of(&body));
+            let node = &self.shared.node;
+            let name = ScriptName::of(&body);
             if !node.consensus().with_state(|state| state.has_script(name)) {
                 // On failure, the client later gets `NOSCRIPT` and resends the script.
                 let _loaded = node.command(ScriptCommand::Load { body }.into()).await;

@@ -97,7 +97,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_refused_key_is_reported_and_retried_until_redis_takes_it() {
-        let (mut refusals, key) = (Refusals::default(), (3, Bytes::from("k\n")));
+        let mut refusals = Refusals::default();
+        let key = (3, Bytes::from("k\n"));
         refusals.record(key.clone(), Some("OOM".to_owned()));
         assert_eq!(
             refusals.report().unwrap(),

@@ -128,13 +128,16 @@ struct Stream<'a> {
 
 impl Stream<'_> {
     async fn run(mut self, mut link: Link) -> Result<Infallible, Error> {
-        let (bulk_max, arguments_max, request_max) = (COMMAND_MAX, COMMAND_MAX, COMMAND_MAX);
+        let bulk_max = COMMAND_MAX;
+        let arguments_max = COMMAND_MAX;
+        let request_max = COMMAND_MAX;
         let mut decoder =
             Decoder::new(Limits { bulk_max, arguments_max, request_max, ..Limits::default() });
         decoder.set_authenticated(true);
         let mut ticks = interval(ACK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut length, mut last_read) = (0_usize, Instant::now());
+        let mut length = 0_usize;
+        let mut last_read = Instant::now();
         loop {
             let before = link.buffer.len();
             let words = decoder.decode(&mut link.buffer).map_err(io::Error::other)?;
@@ -184,7 +187,8 @@ impl Stream<'_> {
                 self.position.database = String::from_utf8_lossy(number).parse().unwrap_or(u8::MAX);
             }
             (b"spublish", [channel, payload]) => {
-                let (channel, payload) = (channel.clone(), payload.clone());
+                let channel = channel.clone();
+                let payload = payload.clone();
                 self.batch.messages.push(Draft { kind: Kind::Sharded, channel, payload });
             }
             (b"eval" | b"evalsha", _) => {
@@ -227,7 +231,8 @@ fn without_comparison(words: &[Bytes]) -> Option<Vec<Bytes>> {
     if !is(&fixed[0], "set") || !options.iter().any(compares) {
         return None;
     }
-    let (mut plain, mut options) = (fixed.to_vec(), options.iter());
+    let mut plain = fixed.to_vec();
+    let mut options = options.iter();
     while let Some(word) = options.next() {
         if compares(word) {
             options.next();

@@ -68,8 +68,9 @@ impl Shared {
 
 impl fmt::Display for Shared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (redis, keys, activity) =
-            (&self.address, self.key_count(), self.activity.lock().clone());
+        let redis = &self.address;
+        let keys = self.key_count();
+        let activity = self.activity.lock().clone();
         let mark = self.mark();
         let offset = mark.as_ref().and_then(|mark| mark.place.as_ref()).map_or(0, |it| it.offset);
         match activity {

@@ -110,7 +110,8 @@ fn decode(
     drop(before);
     let send =
         |batch| to.blocking_send(batch).map_err(|_| io::Error::other("snapshot load aborted"));
-    let (mut pending, mut bytes) = (Vec::new(), 0_usize);
+    let mut pending = Vec::new();
+    let mut bytes = 0_usize;
     let mut push = |operation: Operation| {
         let size = codec::size_of(&operation);
         bytes = bytes.saturating_add(size);

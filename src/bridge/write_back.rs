@@ -121,7 +121,8 @@ impl WriteBack {
             self.refusals.record_gap(reason);
         }
         let (outbox, mut batches) = mpsc::channel(2);
-        let (state, retries) = (Arc::clone(&current), self.refusals.due(is_urgent));
+        let state = Arc::clone(&current);
+        let retries = self.refusals.due(is_urgent);
         let encoder = task::spawn_blocking(move || {
             let retries = retries.into_iter().map(|(database, key)| state.change_of(database, key));
             encode(state.changes(before.as_deref()).chain(retries), server, &outbox);

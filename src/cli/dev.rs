@@ -56,7 +56,8 @@ async fn run_until_failure(nodes: &[RunningNode]) -> Failure {
 
 fn welcome(nodes: &[RunningNode]) -> Option<String> {
     let (first, page) = nodes.first()?.addresses()?;
-    let (first, last) = (first.port(), nodes.last()?.addresses()?.0.port());
+    let first = first.port();
+    let last = nodes.last()?.addresses()?.0.port();
     let size = match nodes.len() {
         1 => "one node".to_owned(),
         count => format!("{count} nodes"),

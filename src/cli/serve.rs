@@ -114,7 +114,8 @@ impl RunningNode {
     async fn open_ports(&mut self, resp: resp::Table, http: http::Table) -> Result<(), Failure> {
         let usage = |error: &dyn fmt::Display| Failure::Usage(error.to_string());
         self.bridge = Bridge::start(&self.node).map_err(|error| usage(&error))?;
-        let (node, bridge) = (&self.node, &self.bridge);
+        let node = &self.node;
+        let bridge = &self.bridge;
         let is_fleet = node.config().cluster.is_fleet();
         // The Redis port goes first, because its password also guards the HTTP port.
         if resp.enabled {
@@ -168,7 +169,8 @@ impl RunningNode {
             |address: Option<SocketAddr>| address.map_or("-".to_owned(), |a| a.to_string());
         let resp = or_dash(self.resp.as_ref().map(resp::Server::address));
         let http = or_dash(self.http.as_ref().map(http::Server::address));
-        let (id, cluster) = (node.id, node.address);
+        let id = node.id;
+        let cluster = node.address;
         super::answer(&format!("ready node={id} cluster={cluster} resp={resp} http={http}\n"))
     }
 

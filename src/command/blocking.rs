@@ -185,7 +185,8 @@ fn pop_first(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn move_element(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (source, destination) = (arguments.take()?, arguments.take()?);
+    let source = arguments.take()?;
+    let destination = arguments.take()?;
     let (from, to) = match arguments.name() {
         "brpoplpush" => (End::Right, End::Left),
         _ => (end(arguments)?, end(arguments)?),

@@ -294,7 +294,8 @@ fn flush(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn list(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (mut pattern, mut with_code) = (None, false);
+    let mut pattern = None;
+    let mut with_code = false;
     while !arguments.is_empty() {
         if !with_code && arguments.keyword("withcode") {
             with_code = true;

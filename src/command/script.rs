@@ -345,7 +345,9 @@ pub(super) fn parse_run(
         return Err(Error::text("ERR Number of keys can't be greater than number of args"));
     }
     let argv = rest.split_off(count);
-    let (keys, arguments, bindings) = (rest, argv, Vec::new());
+    let keys = rest;
+    let arguments = argv;
+    let bindings = Vec::new();
     let run = Run { name, body, keys, arguments, is_read_only, bindings };
     Ok(Command::Script(ScriptCommand::Run(Box::new(run))))
 }

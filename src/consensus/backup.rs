@@ -123,7 +123,8 @@ impl Backup {
     /// Reads the log position from a saved state's header. Lists no holders for a sole voter.
     pub(crate) fn position_of(path: &Path) -> Option<Position> {
         let meta: SnapshotMeta = codec::decode(&BackupFile::open(path).ok()?.next()?.ok()?).ok()?;
-        let (last, members) = (meta.last_log_id?, meta.last_membership.membership());
+        let last = meta.last_log_id?;
+        let members = meta.last_membership.membership();
         let position = match members.voter_ids().count() {
             2.. => Position::new(last, members, &super::SessionPeers::new()),
             _ => Position::at(last),
@@ -167,7 +168,8 @@ impl Backup {
             place: format!("{} ({})", place(), reader.origin()),
             source,
         })? {
-            let (database, key) = (entry.database, entry.key.clone());
+            let database = entry.database;
+            let key = entry.key.clone();
             keyspace.load(entry).map_err(|source| BackupError::Key {
                 place: place(),
                 database,

@@ -27,7 +27,8 @@ impl Consensus {
         mirrored: impl FnOnce(&Excerpt) -> R,
         local: impl FnOnce(&Claims, SessionId) -> R,
     ) -> Option<R> {
-        let (state, session) = (&self.shared.replica.state, self.session()?);
+        let state = &self.shared.replica.state;
+        let session = self.session()?;
         // The role cannot change while the mirror is locked.
         let mirror = state.mirror.lock();
         if !state.is_light() {

@@ -41,7 +41,8 @@ impl Consensus {
 pub(super) async fn run(shared: Arc<Replica>) {
     let mut levels = shared.state.level.subscribe();
     let mut changes = shared.state.settings.subscribe();
-    let (mut level, mut settings) = (shared.state.level(), shared.local.configured);
+    let mut level = shared.state.level();
+    let mut settings = shared.local.configured;
     loop {
         shared.publish_settings();
         let current = (*levels.borrow_and_update(), changes.borrow_and_update().in_effect);
@@ -49,7 +50,8 @@ pub(super) async fn run(shared: Arc<Replica>) {
             tracing::info!(from = %level, to = %current.0, "the feature level has changed");
         }
         for setting in settings.differences(current.1) {
-            let (key, value) = (setting.key(), current.1.show(setting));
+            let key = setting.key();
+            let value = current.1.show(setting);
             if current.1.get(setting) == shared.local.configured.get(setting) {
                 tracing::info!("{key} is {value} now, as in this node's configuration");
             } else {

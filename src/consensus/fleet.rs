@@ -54,7 +54,8 @@ impl Consensus {
 
     /// Returns the median round-trip time to the nodes with a session.
     pub(crate) fn distance(&self) -> Duration {
-        let (sessions, peers) = (self.replicas(), &self.shared.replica.links.peers);
+        let sessions = self.replicas();
+        let peers = &self.shared.replica.links.peers;
         let mut all: Vec<_> =
             sessions.borrow().values().map(|it| peers.distance(it.node)).collect();
         all.cold_sort();

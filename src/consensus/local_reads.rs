@@ -107,7 +107,8 @@ impl Consensus {
 
 /// Builds the replies in order. A reply that takes the total over `elements_max` becomes an error.
 async fn complete(answers: Vec<Answer>, elements_max: usize) -> Vec<Reply> {
-    let (mut replies, mut elements) = (Vec::with_capacity(answers.len()), 0_usize);
+    let mut replies = Vec::with_capacity(answers.len());
+    let mut elements = 0_usize;
     for mut answer in answers {
         let reply = loop {
             let so_far = answer.elements();

@@ -85,7 +85,8 @@ impl Consensus {
 
     /// Waits until this node has a copy, which it keeps while the guard exists.
     pub(crate) async fn require_copy(&self) -> Result<CopyGuard, String> {
-        let (wish, deadline) = (self.shared.replica.copy.wish(), Instant::now() + COPY_TIMEOUT);
+        let wish = self.shared.replica.copy.wish();
+        let deadline = Instant::now() + COPY_TIMEOUT;
         loop {
             if let Some(mut guard) = self.hold_copy() {
                 guard.wish = Some(wish);
@@ -158,7 +159,8 @@ impl Consensus {
 
     /// Asks `peer` which role this node should take. Returns `None` without an answer.
     pub(crate) async fn look_up(&self, peer: &Peer) -> Option<Directions> {
-        let (replica, call) = (&self.shared.replica, Call::Lookup(self.light.lookup()));
+        let replica = &self.shared.replica;
+        let call = Call::Lookup(self.light.lookup());
         let answer =
             replica.links.call_unformed(peer, &call, replica.stretched(LOOKUP_TIMEOUT)).await;
         if let Answer::Directed(directions) = answer.ok()? { Some(*directions) } else { None }

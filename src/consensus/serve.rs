@@ -36,7 +36,8 @@ const CALLS_MAX: usize = 256;
 const APPENDS_MAX: usize = 64;
 
 pub(super) async fn serve(light: Arc<Light>, inbound: Inbound) {
-    let (shared, formation) = (Arc::clone(&light.survival), inbound.purpose.formation);
+    let shared = Arc::clone(&light.survival);
+    let formation = inbound.purpose.formation;
     if inbound.is_calls {
         let serving = serve_calls(inbound, CALLS_MAX, move |_, request| {
             let light = Arc::clone(&light);
@@ -51,7 +52,8 @@ pub(super) async fn serve(light: Arc<Light>, inbound: Inbound) {
         tracing::debug!(peer = %inbound.remote.address, %formation, "stream of another formation");
         return;
     }
-    let (class, is_light) = (inbound.purpose.class, inbound.purpose.group == LIGHT_GROUP);
+    let class = inbound.purpose.class;
+    let is_light = inbound.purpose.group == LIGHT_GROUP;
     let serving = async {
         // An empty node must not switch formations while this stream writes to its engine.
         let _guard = if matches!(class, Class::Append | Class::Snapshot) {
@@ -260,7 +262,9 @@ async fn serve_append(
         // Commit only after the append has succeeded: the engine trusts `leader_commit` even in a
         // request that it rejects.
         if let (Ok(Some(vote)), Ok(last)) = (commits.try_recv(), &result) {
-            let (prev_log_id, leader_commit, entries) = (*last, *last, Vec::new());
+            let prev_log_id = *last;
+            let leader_commit = *last;
+            let entries = Vec::new();
             let committed = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
             // If the engine has stopped, `results` ends too.
             let _stopped = raft.append_entries(committed).await;

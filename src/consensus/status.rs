@@ -175,9 +175,11 @@ impl Consensus {
 
     /// Like [`Consensus::status`], but does not count the bound state of every session.
     pub(crate) fn brief_status(&self) -> Status {
-        let (status, replica) = (self.replica_status(), &self.shared.replica);
+        let status = self.replica_status();
+        let replica = &self.shared.replica;
         let Some(trace) = replica.light_trace() else { return status };
-        let (gateway, position) = (replica.uplink.status(), trace.position);
+        let gateway = replica.uplink.status();
+        let position = trace.position;
         let bound = replica.with_mirror(|it| it.excerpt.bound_len()).filter(|count| *count > 0);
         let is_halted = !self.is_in_contact() || gateway.halted.is_some();
         let reason = || {

@@ -166,7 +166,8 @@ mod tests {
         let exclusive = try_lock(Share::Alone).unwrap();
         assert!(try_lock(Share::Alone).is_none() && try_lock(Share::Together).is_none());
         drop(exclusive);
-        let (one, two) = (try_lock(Share::Together).unwrap(), try_lock(Share::Together).unwrap());
+        let one = try_lock(Share::Together).unwrap();
+        let two = try_lock(Share::Together).unwrap();
         assert!(try_lock(Share::Alone).is_none());
         drop((one, two));
         assert!(try_lock(Share::Alone).is_some());

@@ -58,7 +58,8 @@ impl LockFile {
             let _ignored = fs::remove_file(&temporary);
             return Err(io_error(source));
         }
-        let (file, unshared_claim) = (Mutex::new(Some(file)), Mutex::default());
+        let file = Mutex::new(Some(file));
+        let unshared_claim = Mutex::default();
         Ok(Self { node, folder: folder.to_owned(), path, boot, file, unshared_claim })
     }
 

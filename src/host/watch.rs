@@ -80,7 +80,8 @@ mod imp {
                 if self.0.readable().await.is_err() {
                     return sleep(POLL_INTERVAL).await;
                 }
-                let (mut buffer, mut is_relevant) = ([0; BUFFER_LEN], false);
+                let mut buffer = [0; BUFFER_LEN];
+                let mut is_relevant = false;
                 while let Ok(count @ 1..) = self.0.try_read(&mut buffer) {
                     let contains =
                         |mark: &[u8]| buffer[..count].windows(mark.len()).any(|it| it == mark);

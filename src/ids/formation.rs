@@ -229,8 +229,10 @@ mod tests {
 
     #[test]
     fn the_older_cluster_and_the_side_with_the_majority_rank_higher() {
-        let (old, young) = (FormationId::founded(1_000, u64::MAX), FormationId::founded(2_000, 1));
-        let (small, large) = (old.branch_off(1, u64::MAX), old.branch_off(4, 0));
+        let old = FormationId::founded(1_000, u64::MAX);
+        let young = FormationId::founded(2_000, 1);
+        let small = old.branch_off(1, u64::MAX);
+        let large = old.branch_off(4, 0);
         let order = [
             FormationId::first(7),
             FormationId::restored(4_000, u64::MAX),

@@ -151,7 +151,8 @@ impl Answer {
     }
 
     pub(super) fn transaction(answers: impl Iterator<Item = Self>) -> Self {
-        let (mut replies, mut rest) = (Vec::new(), Vec::new());
+        let mut replies = Vec::new();
+        let mut rest = Vec::new();
         for answer in answers {
             if rest.is_empty()
                 && let State::Ready(reply) = answer.0

@@ -286,7 +286,8 @@ impl Keyspace {
         } else {
             None
         };
-        let (now, changed) = (self.now, self.revision);
+        let now = self.now;
+        let changed = self.revision;
         if matches!(command, ClaimCommand::Finish { .. })
             && let Some(claim) = self.claims.get(name).filter(|it| it.saved.is_some())
         {
@@ -340,7 +341,8 @@ impl Keyspace {
             Some(_) => {}
             None => self.check_claim_growth(name, cost_of(1, CLAIM_COST, name.len()))?,
         }
-        let (now, clocks) = (self.now, self.clocks().steady_and_unix());
+        let now = self.now;
+        let clocks = self.clocks().steady_and_unix();
         let claims = Arc::make_mut(&mut self.claims);
         let before = claims.remove(name).map(|(_, claim)| claim);
         let before =

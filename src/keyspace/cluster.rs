@@ -94,7 +94,8 @@ impl Keyspace {
         let before = self.shared.ok_or(Error::text("ERR only a cluster has shared settings"))?;
         let in_effect = before.in_effect.with(changes.iter().copied());
         in_effect.check().map_err(|error| refused(error.to_string()))?;
-        let (requested, max) = (in_effect.get(Setting::ValueMax), before.capacity.value_max);
+        let requested = in_effect.get(Setting::ValueMax);
+        let max = before.capacity.value_max;
         if requested > max.max(before.in_effect.get(Setting::ValueMax)) {
             return Err(refused(format!(
                 "cluster.value_max of {requested} bytes exceeds the {max} bytes that the frames of all nodes carry; raise transport.frame_max on every node first"
@@ -110,7 +111,8 @@ impl Keyspace {
     /// Returns an error if `command` needs a higher feature level. Nodes check this earlier, but
     /// scripts and direct callers may not.
     pub(super) fn level_error(&self, command: &Command) -> Option<Error> {
-        let (needed, level) = (command.level(), self.level);
+        let needed = command.level();
+        let level = self.level;
         (needed > level).then(|| {
             let text = format!(
                 "ERR this command needs feature level {needed}, and the cluster is at level {level}; run QUORATE.UPGRADE"

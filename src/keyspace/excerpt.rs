@@ -41,7 +41,9 @@ impl Excerpt {
     pub(crate) fn bound(&self) -> Vec<(Owner, Vec<Taken>)> {
         let mut owners = OrdMap::<_, Vec<_>>::new();
         for ((owner, path), what) in &self.values {
-            let (database, key, what) = (path.database, path.key.clone(), what.clone());
+            let database = path.database;
+            let key = path.key.clone();
+            let what = what.clone();
             owners.entry(*owner).or_default().push(Taken { database, key, what, left: Left::All });
         }
         owners.into_iter().collect()
@@ -151,9 +153,11 @@ impl Keyspace {
             return run(self);
         }
         let held = |state: &Self| state.claims.held(session, name?);
-        let (before, epoch_before) = (held(self), self.claims.last_epoch());
+        let before = held(self);
+        let epoch_before = self.claims.last_epoch();
         let result = run(self);
-        let (after, epoch) = (held(self), self.claims.last_epoch());
+        let after = held(self);
+        let epoch = self.claims.last_epoch();
         let claim = name.filter(|_| after != before);
         let claim = claim.map(|name| ExcerptChange::Claim(name.clone(), after));
         // A session that asks to raise the epochs learns the result even if they were high enough.

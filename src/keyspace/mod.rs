@@ -396,7 +396,8 @@ impl Keyspace {
         self.serve_waits(&mut effects.served);
         for (wait, reply) in &effects.served {
             if let Some(session) = self.sessions.get_mut(&wait.session) {
-                let (after, reply) = (session.last_serial(), reply.clone());
+                let after = session.last_serial();
+                let reply = reply.clone();
                 session.cache_served(ServedWait { wait: *wait, after, reply });
             }
         }

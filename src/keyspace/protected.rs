@@ -196,7 +196,8 @@ impl Keyspace {
         {
             return false;
         }
-        let (added, reserve) = (growth_of_all(operations).total, limit / RESERVE_DIVISOR);
+        let added = growth_of_all(operations).total;
+        let reserve = limit / RESERVE_DIVISOR;
         let after = self.footprint().total.saturating_add(added);
         // The claims of rooms have a reserve of their own.
         let rooms = self.claims.room_bytes.min(reserve);
@@ -309,8 +310,10 @@ impl Keyspace {
         };
         // The command that wraps the writes has a revision of its own.
         self.revision = self.revision.saturating_add(1);
-        let (position, revision) = (self.changes.request.unwrap_or(0), self.revision);
-        let (mut writes, mut reply) = (Vec::new(), Reply::Ok);
+        let position = self.changes.request.unwrap_or(0);
+        let revision = self.revision;
+        let mut writes = Vec::new();
+        let mut reply = Reply::Ok;
         for step in steps {
             let result = self.record_write(session, step, (revision, &mut writes), effects);
             if is_granted {

@@ -44,7 +44,8 @@ impl Keyspace {
         operation: &Operation,
         context: Option<&ReadContext>,
     ) -> Answer {
-        let (database, at) = (operation.database, at.max(self.now));
+        let database = operation.database;
+        let at = at.max(self.now);
         if usize::from(operation.database) >= self.databases.len() {
             return Reply::from(crate::command::Error::DatabaseOutOfRange).into();
         }
@@ -97,14 +98,16 @@ impl Keyspace {
         let mut random = Random::new(rng_seed);
         let mut read = |operation: &Operation| {
             let wants_misses = seen.misses.is_some();
-            let (misses, rng_seed) = (wants_misses.then(RefCell::default), random.bits());
+            let misses = wants_misses.then(RefCell::default);
+            let rng_seed = random.bits();
             let is_access = is_access(&operation.command);
             let context = ReadContext { misses, rng_seed, is_access, ..ReadContext::default() };
             let answer = self.answer_one(at, operation, Some(&context));
             seen.is_overdue |= context.is_overdue.get();
             *stats += context.stats.get();
             if let Some((misses, missed)) = seen.misses.as_mut().zip(context.misses) {
-                let (database, what) = (operation.database, What::Miss);
+                let database = operation.database;
+                let what = What::Miss;
                 let missed = missed.into_inner().into_iter();
                 misses.extend(missed.map(|key| Notification { database, key, what }));
             }

@@ -89,7 +89,8 @@ impl chitchat::transport::Transport for GossipTransport {
     ) -> anyhow::Result<Box<dyn chitchat::transport::Socket>> {
         let inbox = self.inbox.lock().take();
         let inbox = inbox.ok_or_else(|| anyhow::anyhow!("{listen_addr} is open already"))?;
-        let (digests, signals) = (Arc::clone(&self.digests), Arc::clone(&self.signals));
+        let digests = Arc::clone(&self.digests);
+        let signals = Arc::clone(&self.signals);
         Ok(Box::new(GossipSocket {
             wire: self.wire.clone(),
             digests,

@@ -195,7 +195,8 @@ impl Membership {
         }
         let own = local.own.clone();
         local.own.generation = own.generation.saturating_add(1);
-        let (config, seeds) = (&self.config, &self.seeds);
+        let config = &self.config;
+        let seeds = &self.seeds;
         let engine_config = engine_config(config, &own, seeds);
         let roster = Roster::new(config, engine_config.chitchat_id.clone(), self.id);
         let addresses = seeds.addresses.iter().copied().collect();
@@ -224,7 +225,8 @@ impl Membership {
             ));
             tasks.spawn(report_termination(engine.clone(), self.stop_reason.clone()));
             if !seeds.names.is_empty() {
-                let (view, interval) = (self.view.clone(), config.resolve_interval);
+                let view = self.view.clone();
+                let interval = config.resolve_interval;
                 tasks.spawn(contact_seeds(engine, seeds.clone(), own.address, view, interval));
             }
         }

@@ -145,7 +145,8 @@ pub(super) async fn run(
     view_tx: watch::Sender<Arc<View>>,
     signals: Arc<Signals>,
 ) {
-    let (chitchat, interval) = (engine.0.chitchat(), rounds.config.gossip_interval);
+    let chitchat = engine.0.chitchat();
+    let interval = rounds.config.gossip_interval;
     let mut ticks = beat::every(interval);
     // The version of this node's facts, and the round in which it last changed.
     let mut local_change = (0, 0);
@@ -171,7 +172,8 @@ pub(super) async fn run(
                 // News of this node, such as its leave, does not wait for a slowed round.
                 skipped = roster.slowdown;
             }
-            let (linked, now) = (signals.linked.lock(), Instant::now());
+            let linked = signals.linked.lock();
+            let now = Instant::now();
             let withdrawn = std::mem::take(&mut *signals.withdrawn.lock());
             withdrawn.iter().for_each(|id| roster.withdraw(*id, now));
             let has_changed =

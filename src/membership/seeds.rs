@@ -46,7 +46,8 @@ impl PartialEq for Resolver {
 /// Calls the system resolver on a detached thread. A lookup cannot be cancelled, so with
 /// `spawn_blocking` it would delay the runtime's shutdown.
 async fn lookup_host(seed: &str) -> io::Result<std::vec::IntoIter<SocketAddr>> {
-    let (seed, (done, result)) = (seed.to_owned(), oneshot::channel());
+    let seed = seed.to_owned();
+    let (done, result) = oneshot::channel();
     std::thread::Builder::new().spawn(move || done.send(seed.to_socket_addrs()))?;
     result.await.map_err(io::Error::other)?
 }
@@ -71,7 +72,8 @@ pub(crate) async fn resolve(
 
 /// Resolves the seeds concurrently. Returns their addresses, and a message for each failure.
 pub(crate) async fn resolve_all(seeds: &[String]) -> (Vec<SocketAddr>, Vec<String>) {
-    let (mut addresses, mut failures) = (Vec::new(), Vec::new());
+    let mut addresses = Vec::new();
+    let mut failures = Vec::new();
     let results = join_all(seeds.iter().map(|seed| resolve(seed, None))).await;
     for (seed, resolved) in seeds.iter().zip(results) {
         match resolved {

@@ -150,7 +150,8 @@ pub(super) struct Roster {
 
 impl Roster {
     pub(super) fn new(config: &Config, local: ChitchatId, id: NodeId) -> Self {
-        let (timeout, dead_grace) = (config.heartbeat_timeout(), config.dead_grace);
+        let timeout = config.heartbeat_timeout();
+        let dead_grace = config.dead_grace;
         Self { local, id, timeout, slowdown: 1, dead_grace, instances: OrdMap::new() }
     }
 
@@ -195,7 +196,8 @@ impl Roster {
                 );
             }
         }
-        let (count, dead_grace) = (self.instances.len(), self.dead_grace);
+        let count = self.instances.len();
+        let dead_grace = self.dead_grace;
         self.instances.retain(|name, instance| match instance.status {
             Status::Alive => true,
             Status::Dead(since) if now - since < dead_grace => true,
@@ -222,7 +224,8 @@ impl Roster {
     }
 
     pub(super) fn candidates(&self, linked: &BTreeSet<NodeId>, now: Instant) -> Candidates {
-        let (mut peers, mut linked_alive) = (Candidates::default(), 0);
+        let mut peers = Candidates::default();
+        let mut linked_alive = 0;
         for (name, instance) in self.instances.iter().filter(|(name, _)| **name != self.local) {
             let address = name.gossip_advertise_addr;
             if instance.status == Status::Alive {

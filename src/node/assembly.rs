@@ -125,15 +125,18 @@ impl Node {
         machine: Option<Arc<dyn Machine>>,
         copy: CopyMode,
     ) -> Result<Self, StartError> {
-        let (mut rng, wall) = (StdRng::from_seed(rng_seed), clock.clone());
+        let mut rng = StdRng::from_seed(rng_seed);
+        let wall = clock.clone();
         let mut next_seed = || draw_seed(&mut rng);
         let new_id = NodeId::from_random(u64::from_le_bytes(first_eight(next_seed())));
         let store = open_store(disk, new_id).await?;
         let backup = read_backup(&config).await?;
         let generation = store.begin(clock.now().as_millis()).await?;
-        let (id, is_durable) = (store.node(), store.is_durable());
+        let id = store.node();
+        let is_durable = store.is_durable();
         let name = config.node.name.as_ref().map_or_else(|| id.to_string(), ToString::to_string);
-        let (credentials, users) = (config.credentials(next_seed())?, config.cluster.load_users()?);
+        let credentials = config.credentials(next_seed())?;
+        let users = config.cluster.load_users()?;
         let identity = identity(&config, id, &name);
         let is_simulated = matches!(socket, Socket::Simulated(_));
         let offer =
@@ -240,7 +243,8 @@ async fn start_gossip(
     generation: u64,
     facts: Facts,
 ) -> Result<Membership, StartError> {
-    let (cluster, node) = (config.cluster.id.clone(), transport.identity().node);
+    let cluster = config.cluster.id.clone();
+    let node = transport.identity().node;
     let local = Own { cluster, node, generation, address: transport.advertised() };
 
     Ok(Membership::start_inactive(
@@ -278,7 +282,8 @@ fn init_fleet(
 }
 
 fn identity(config: &Config, node: NodeId, name: &str) -> Identity {
-    let (cluster, settings) = (config.cluster.id.clone(), config.cluster.settings());
+    let cluster = config.cluster.id.clone();
+    let settings = config.cluster.settings();
     Identity { cluster, node, name: name.to_owned(), advertise: config.node.advertise, settings }
 }
 
@@ -381,7 +386,8 @@ fn describe_node(
     others: BTreeMap<String, String>,
 ) -> (Placement, Facts) {
     let address = transport.advertised();
-    let (host, zone) = (config.node.host.clone().unwrap_or_default(), config.node.zone.clone());
+    let host = config.node.host.clone().unwrap_or_default();
+    let zone = config.node.zone.clone();
     let state = lifecycle::initial_state(config);
     let facts = Facts {
         host: host.clone(),

@@ -39,7 +39,8 @@ impl Bind {
         if bytes.is_empty() || bytes.len() as u64 > key_max {
             return Some("a pattern of 1 to cluster.key_max bytes");
         }
-        let (mut index, mut in_brackets) = (0usize, false);
+        let mut index = 0usize;
+        let mut in_brackets = false;
         while let Some(byte) = bytes.get(index) {
             match byte {
                 b'\\' => index = index.saturating_add(1),
@@ -107,7 +108,8 @@ mod tests {
             rule("room*", BindTo::Node),
             rule("n:[0-9]", BindTo::Node),
         ]);
-        let (connection, node) = (Some(BindTo::Connection), Some(BindTo::Node));
+        let connection = Some(BindTo::Connection);
+        let node = Some(BindTo::Node);
         for (request, expected) in [
             ("HSET roomcaches f v", connection),
             ("HSETNX roomcaches f v", connection),

@@ -33,9 +33,11 @@ impl Node {
 
 /// Flushes the clients' caches whenever this node loses the leader or falls behind.
 async fn watch_staleness(node: Node) {
-    let (consensus, mut fresh_at) = (node.consensus(), Instant::now());
+    let consensus = node.consensus();
+    let mut fresh_at = Instant::now();
     while consensus.trackers().keep_watching() {
-        let (started, deadline) = (Instant::now(), fresh_at + STALENESS_MAX);
+        let started = Instant::now();
+        let deadline = fresh_at + STALENESS_MAX;
         if let Ok(Ok(_)) = timeout_at(deadline, consensus.confirm_read_by(deadline)).await {
             fresh_at = started;
         } else {

@@ -147,7 +147,8 @@ impl Claim {
         if let Some(state) = state {
             return self.store(state, true).await;
         }
-        let (name, epoch) = (self.name.clone(), Some(self.epoch));
+        let name = self.name.clone();
+        let epoch = Some(self.epoch);
         self.submit(ClaimCommand::Release { name, epoch, state: None }).await.map(drop)
     }
 
@@ -175,7 +176,8 @@ impl Claim {
             (base.state.take(), base.saves)
         };
         let base = base.filter(|_| self.node.level() >= Level::V0_4);
-        let (name, epoch) = (self.name.clone(), self.epoch);
+        let name = self.name.clone();
+        let epoch = self.epoch;
         let is_patched = match base.and_then(|base| Delta::between(&base, &state)) {
             Some(delta) => {
                 self.submit(ClaimCommand::Patch { name: name.clone(), epoch, delta, releases })
@@ -266,7 +268,8 @@ impl Node {
             return Err(Error::Unknown.into());
         };
         let saved = if let Reply::Bulk(saved) = saved { Some(saved.clone()) } else { None };
-        let (epoch, is_given_up) = (epoch.cast_unsigned(), *given_up == Reply::Integer(1));
+        let epoch = epoch.cast_unsigned();
+        let is_given_up = *given_up == Reply::Integer(1);
         if epoch <= highest_epoch {
             // This node has moved to a cluster whose epochs are still lower. Dropping `pending`
             // releases the name.
@@ -338,7 +341,9 @@ impl Node {
     }
 
     fn check_size(&self, label: &str, bytes: &[u8], setting: Setting) -> Result<(), ClaimError> {
-        let (size, limit, key) = (bytes.len(), self.settings().count(setting), setting.key());
+        let size = bytes.len();
+        let limit = self.settings().count(setting);
+        let key = setting.key();
         if size <= limit {
             return Ok(());
         }

@@ -76,8 +76,11 @@ impl Node {
         bytes_max: usize,
     ) -> Vec<u8> {
         let mut answers = self.query_local_ports(words, Some(origin)).await.into_bytes();
-        let (query, budget) = (codec::encode(&words), AtomicUsize::new(bytes_max));
-        let (query, budget, others) = (&query, &budget, self.peers_with_clients().await);
+        let query = codec::encode(&words);
+        let budget = AtomicUsize::new(bytes_max);
+        let query = &query;
+        let budget = &budget;
+        let others = self.peers_with_clients().await;
         let send = |node| async move {
             timeout(QUERY_TIMEOUT, self.query_node(node, SERVICE, query, budget)).await
         };

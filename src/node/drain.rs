@@ -71,7 +71,8 @@ impl Node {
 
     /// Returns `true` if another member may vote and is neither draining nor leaving.
     fn has_staying_peer(&self) -> bool {
-        let (view, sessions) = (self.0.membership.view(), self.0.consensus.replicas());
+        let view = self.0.membership.view();
+        let sessions = self.0.consensus.replicas();
         let others: Vec<_> = sessions.borrow().values().map(|peer| peer.node).collect();
         view.values().filter(|it| it.id != self.0.id && others.contains(&it.id)).any(|member| {
             let facts = &member.facts;
@@ -83,7 +84,8 @@ impl Node {
 
 /// Reports draining members to consensus until the node leaves.
 pub(super) async fn run(node: Node) {
-    let (mut views, mut sessions) = (node.0.membership.changes(), node.0.consensus.replicas());
+    let mut views = node.0.membership.changes();
+    let mut sessions = node.0.consensus.replicas();
     let mut offers_vote = true;
     loop {
         let view = views.borrow_and_update().clone();

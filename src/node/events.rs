@@ -124,7 +124,8 @@ pub(super) async fn run(node: Node, mut notices: mpsc::Receiver<Notice>) {
     let mut ticks = beat::every(LEADER_POLL_INTERVAL);
     let mut following = node.consensus().watch_following();
     following.mark_changed();
-    let (mut leader, mut is_halted) = (None, false);
+    let mut leader = None;
+    let mut is_halted = false;
     while node.phase() < Phase::Leaving {
         tokio::select! {
             biased;

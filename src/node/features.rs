@@ -45,7 +45,8 @@ impl Node {
 
 /// Returns the settings, capacity and feature level that this node offers its cluster.
 pub(super) fn local_offer(config: &Config, is_simulated: bool, copy: CopyMode) -> LocalSettings {
-    let (cluster, frames) = (&config.cluster, &config.transport.frame_max);
+    let cluster = &config.cluster;
+    let frames = &config.transport.frame_max;
     let frame = frames.append.min(frames.forward).min(frames.snapshot).min(frames.follow);
     let log = config.consensus.snapshot_log_bytes.as_u64();
     // A simulation must not depend on the machine that runs it.

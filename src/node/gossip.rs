@@ -48,10 +48,12 @@ pub(super) async fn report_links(node: Node) {
 
 /// Reports the connected nodes, the light nodes and the load to membership.
 async fn inform_membership(node: &Node) {
-    let (transport, membership, consensus) =
-        (&node.0.transport, &node.0.membership, &node.0.consensus);
-    let (mut linked, mut sessions, mut replicas) =
-        (transport.linked(), consensus.sessions(), consensus.replicas());
+    let transport = &node.0.transport;
+    let membership = &node.0.membership;
+    let consensus = &node.0.consensus;
+    let mut linked = transport.linked();
+    let mut sessions = consensus.sessions();
+    let mut replicas = consensus.replicas();
     let mut ticks = beat::every(node.0.config.membership.gossip_interval);
     let mut had_leader = None;
     linked.mark_changed();

@@ -57,7 +57,8 @@ impl Node {
         if times.iter().flatten().all(|seconds| *seconds == 0) {
             return times;
         }
-        let (query, others) = (codec::encode(&keys), self.live_replicas());
+        let query = codec::encode(&keys);
+        let others = self.live_replicas();
         let ask = |node: &NodeId| timeout(QUERY_TIMEOUT, self.idle_times_at(*node, &query));
         for (node, answer) in others.iter().zip(join_all(others.iter().map(ask)).await) {
             match answer.unwrap_or_else(|elapsed| Err(elapsed.into())) {

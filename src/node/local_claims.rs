@@ -100,7 +100,8 @@ pub(super) struct PendingClaim<'a> {
 impl<'a> PendingClaim<'a> {
     /// Waits for other local operations on `name`. Returns `None` if this process holds it.
     pub(super) async fn begin(node: &'a Node, name: &'a Bytes) -> Result<Option<Self>, Error> {
-        let (local, deadline) = (&node.0.local_claims, node.consensus().deadline());
+        let local = &node.0.local_claims;
+        let deadline = node.consensus().deadline();
         loop {
             // Create the future before checking, so that no wakeup is missed.
             let settled = local.settled.notified();
@@ -166,7 +167,8 @@ impl Node {
 
     /// Releases the claims on probation, so that ending the session does not count as a crash.
     pub(super) async fn release_claims(&self) {
-        let (local, consensus) = (&self.0.local_claims, self.consensus());
+        let local = &self.0.local_claims;
+        let consensus = self.consensus();
         let is_clean = !local.has_crashed.load(Ordering::Relaxed);
         if !is_clean || consensus.session().is_none() {
             return;
@@ -215,7 +217,8 @@ pub(super) async fn run(node: Node) {
 
 /// Reconciles the claims whenever a session ends or a snapshot replaces the state.
 async fn reconcile_loop(node: &Node) {
-    let (mut sessions, mut events) = (node.consensus().sessions(), node.events());
+    let mut sessions = node.consensus().sessions();
+    let mut events = node.events();
     loop {
         tokio::select! {
             biased;

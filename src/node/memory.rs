@@ -60,7 +60,8 @@ impl Node {
 
 /// Warns while the state is nearly full, and when its limit is more than a member can hold.
 pub(super) async fn watch(node: Node) {
-    let (mut warned_at, mut last_configured) = (None::<Instant>, 0);
+    let mut warned_at = None::<Instant>;
+    let mut last_configured = 0;
     let mut was_short = false;
     while node.phase() != Phase::Leaving && node.0.failure.borrow().is_none() {
         beat::next(POLL_INTERVAL).await;
@@ -71,10 +72,11 @@ pub(super) async fn watch(node: Node) {
         };
         let usage = node.usage();
         let Some(limit) = usage.limit.filter(|_| node.phase() == Phase::Ready) else { continue };
-        let (state_max, capacity) =
-            (node.settings().get(Setting::StateMax), node.consensus().state_capacity());
+        let state_max = node.settings().get(Setting::StateMax);
+        let capacity = node.consensus().state_capacity();
         if std::mem::replace(&mut last_configured, state_max) != state_max && capacity < state_max {
-            let (state_max, capacity) = (ByteSize(state_max), ByteSize(capacity));
+            let state_max = ByteSize(state_max);
+            let capacity = ByteSize(capacity);
             tracing::warn!(
                 "cluster.state_max is {state_max}, but the smallest member has memory for a state of {capacity}; it may run out of memory"
             );
@@ -82,7 +84,8 @@ pub(super) async fn watch(node: Node) {
         let own = node.consensus().own_capacity();
         let is_short = own < usage.used.min(capacity);
         if !std::mem::replace(&mut was_short, is_short) && is_short {
-            let (used, own) = (ByteSize(usage.used), ByteSize(own));
+            let used = ByteSize(usage.used);
+            let own = ByteSize(own);
             let text = format!("the state has {used}, but this process has memory for {own}");
             tracing::warn!("{text}; it may run out of memory");
             node.record_trouble("state size", text);

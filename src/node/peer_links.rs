@@ -39,10 +39,14 @@ pub(super) async fn report_deaths(node: &Node) {
 /// Keeps pub/sub's roster current until this node has left. Also marks the node as ready.
 pub(super) async fn maintain_links(node: Node) {
     let consensus = node.consensus();
-    let (mut sessions, mut replicas) = (consensus.sessions(), consensus.replicas());
-    let (mut light, mut gateway) = (consensus.watch_light(), consensus.gateway());
-    let (mut level, mut hand_overs) = (consensus.watch_level(), hand_over_requests(&node));
-    let (mut is_attaching, mut last_session) = (false, None);
+    let mut sessions = consensus.sessions();
+    let mut replicas = consensus.replicas();
+    let mut light = consensus.watch_light();
+    let mut gateway = consensus.gateway();
+    let mut level = consensus.watch_level();
+    let mut hand_overs = hand_over_requests(&node);
+    let mut is_attaching = false;
+    let mut last_session = None;
     node.pin_for_notifications();
     loop {
         // State loaded from disk may still contain the previous process's session.
@@ -141,7 +145,8 @@ async fn attach_all(node: &Node, session: SessionId) {
     let has_light_nodes = node.consensus().sessions().borrow().len() > replicas.len();
     let peers = replicas.iter().filter(|(id, _)| **id < session || has_light_nodes);
     let attach = |(_, peer): (&SessionId, &SessionPeer)| {
-        let (id, address) = (peer.node, peer.placement.address);
+        let id = peer.node;
+        let address = peer.placement.address;
         async move {
             if let Err(error) = node.0.pubsub.attach_linked(id).await {
                 tracing::warn!(%address, %error, "no messages from a node yet");

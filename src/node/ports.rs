@@ -116,7 +116,8 @@ impl Node {
     /// Returns the members of gossip, and the light nodes that pass `is_wanted` and have a port.
     /// The caller must hold the copy.
     pub(super) fn view_of_ports(&self, is_wanted: impl Fn(&Placement) -> bool) -> View {
-        let (mut view, replicas) = (View::clone(&self.0.membership.view()), self.replica_ids());
+        let mut view = View::clone(&self.0.membership.view());
+        let replicas = self.replica_ids();
         self.visit_claimed(CLAIM_PREFIX, |id, placement, ports: OpenPorts| {
             if is_wanted(placement) && !(replicas.contains(&id) && view.contains_key(&id)) {
                 view.insert(id, ports.member(id, placement));

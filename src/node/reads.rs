@@ -101,7 +101,8 @@ impl Query for Watch {
     type Answer = u64;
 
     async fn run(&self, node: &Node, deadline: Instant) -> Result<u64, Error> {
-        let (consensus, mut at) = (node.consensus(), node.confirm(deadline).await?);
+        let consensus = node.consensus();
+        let mut at = node.confirm(deadline).await?;
         while consensus.has_overdue(at, self.database, &self.keys) {
             // Each entry expires the longest-overdue keys first, so several may be needed.
             consensus.pass(consensus.deadline()).await.map_err(|error| node.read_error(error))?;

@@ -150,7 +150,8 @@ impl Node {
         if self.is_leaving() {
             excluded.insert(self.0.id);
         }
-        let (sessions, directory) = (self.0.consensus.sessions(), self.0.ports.directory.borrow());
+        let sessions = self.0.consensus.sessions();
+        let directory = self.0.ports.directory.borrow();
         let Some(directory) = &*directory else {
             let view = self.0.membership.view();
             return serving_endpoints(self.0.id, &sessions.borrow(), &excluded, &view);

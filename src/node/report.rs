@@ -165,8 +165,10 @@ impl Node {
     }
 
     fn cluster_status(&self, raft: &consensus::Status) -> ClusterStatus {
-        let (config, formation) = (&self.0.config.cluster, self.0.consensus.formation());
-        let (settings, configured) = (self.settings(), config.shared());
+        let config = &self.0.config.cluster;
+        let formation = self.0.consensus.formation();
+        let settings = self.settings();
+        let configured = config.shared();
         ClusterStatus {
             id: config.id.clone(),
             epoch: formation.map_or(0, |formation| formation.epoch),

@@ -98,7 +98,8 @@ impl Query for RoomSessions {
         Ok(rows.map(|Rows(rows)| {
             let row = rows.iter().find(|row| row.text("processId") == Some(&self.process_id));
             let Some(row) = row else { return Vec::new() };
-            let (key, field) = (ROOMS_KEY.as_bytes(), row.room_id().to_owned().into());
+            let key = ROOMS_KEY.as_bytes();
+            let field = row.room_id().to_owned().into();
             let owners = node.consensus().with_state(|state| state.element_owners(0, key, field));
             owners.iter().filter(|owner| owner.client == 0).map(|owner| owner.session).collect()
         }))

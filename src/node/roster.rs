@@ -98,9 +98,11 @@ impl Node {
         group: &BTreeMap<NodeId, Placement>,
         read: impl FnOnce(&Roster<'_>) -> T,
     ) -> T {
-        let (view, replicas) = (self.0.membership.view(), self.replica_nodes());
+        let view = self.0.membership.view();
+        let replicas = self.replica_nodes();
         let dead = self.consensus().dead().borrow().clone();
-        let (is_light, sessions) = (self.consensus().is_light(), self.consensus().sessions());
+        let is_light = self.consensus().is_light();
+        let sessions = self.consensus().sessions();
         let sessions = sessions.borrow();
         let mut roster = Roster::new();
         for (id, member) in view.iter() {

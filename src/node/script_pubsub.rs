@@ -129,7 +129,9 @@ impl PubSubExchange {
         replies: &mut Vec<Result<Reply, Error>>,
         deadline: Instant,
     ) {
-        let (_end, mut reply, begin) = (replies.pop(), replies.pop(), replies.pop());
+        let _end = replies.pop();
+        let mut reply = replies.pop();
+        let begin = replies.pop();
         if let Some(Ok(Reply::Bulk(questions))) = begin {
             let Err(reason) = self.gather_answers(node, &questions, deadline).await else {
                 rest.splice(..0, self.in_flight.take());
@@ -209,7 +211,8 @@ impl Node {
         &self,
         questions: &[Question],
     ) -> Option<Vec<(Question, Reply)>> {
-        let (mut answers, mut to_count) = (Vec::new(), [Vec::new(), Vec::new()]);
+        let mut answers = Vec::new();
+        let mut to_count = [Vec::new(), Vec::new()];
         for question in questions {
             let answer = match question {
                 Question::Count { is_sharded, channel } => {

@@ -86,8 +86,8 @@ impl Node {
         // Register before the first read, so that no later entry is missed.
         let wait = self.watch_streams(&operation);
         let wants_misses = self.notify_flags().has_misses();
-        let (first, deadline) =
-            (ReadStreams { operation, wants_misses }, self.consensus().deadline());
+        let first = ReadStreams { operation, wants_misses };
+        let deadline = self.consensus().deadline();
         let (operation, found) = match self.hold_or_ask(&first, Some(deadline)).await? {
             Source::Copy(_copy) => first.read(self, deadline).await?,
             Source::Gateway(answer) => answer,

@@ -20,8 +20,8 @@ pub(crate) struct Memory {
 
 impl Memory {
     pub(crate) fn read() -> Self {
-        let (status, machine) =
-            (read_or_empty("/proc/self/status"), read_or_empty("/proc/meminfo"));
+        let status = read_or_empty("/proc/self/status");
+        let machine = read_or_empty("/proc/meminfo");
         Self {
             resident: parse_size(&status, "VmRSS"),
             resident_peak: parse_size(&status, "VmHWM"),
@@ -97,7 +97,8 @@ fn parse_cpu_times(stat: &str) -> Option<[Duration; 2]> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_whitespace().skip(11);
     let mut time = || Some(Duration::from_secs(fields.next()?.parse().ok()?) / TICKS_PER_SECOND);
-    let (user, system) = (time()?, time()?);
+    let user = time()?;
+    let system = time()?;
     Some([system, user])
 }
 
@@ -137,7 +138,8 @@ mod tests {
         assert_eq!(parse_size(lines, "VmRSS"), Some(2_097_152));
         assert_eq!((parse_size(lines, "VmHWM"), parse_size(lines, "MemTotal")), (None, None));
         let stat = "7 (a) b) S 1 7 7 0 -1 4194560 1 0 0 0 250 50 0 0 20";
-        let (system, user) = (Duration::from_millis(500), Duration::from_millis(2_500));
+        let system = Duration::from_millis(500);
+        let user = Duration::from_millis(2_500);
         assert_eq!(parse_cpu_times(stat), Some([system, user]));
         assert_eq!((parse_cpu_times(""), parse_cpu_times("7 (a) S 1")), (None, None));
     }

@@ -160,7 +160,8 @@ async fn keep_current(node: &Node) {
         // Until then, the machine may turn out to have a copy with other users.
         node.ready().await;
     }
-    let (mut changes, mut warning) = (node.users(), None);
+    let mut changes = node.users();
+    let mut warning = None;
     let mut guard = PortGuard { confirmed_in: node.consensus().formation(), withheld_since: None };
     loop {
         guard.step(node).await;

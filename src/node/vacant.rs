@@ -61,7 +61,8 @@ impl Query for AwaitVacancies {
     type Answer = Batch;
 
     async fn run(&self, node: &Node, _deadline: Instant) -> Result<Batch, Error> {
-        let (mut vacancies, mut cursor) = (node.consensus().vacancies(), self.cursor);
+        let mut vacancies = node.consensus().vacancies();
+        let mut cursor = self.cursor;
         loop {
             let generation = vacancies.borrow_and_update().generation;
             let batch = node.read_vacancies(&self.prefix, cursor, generation, BATCH_LEN_MAX);
@@ -94,7 +95,8 @@ impl Node {
         let copy = Some((self.id(), self.0.started, generation));
         let after = if from.copy == copy { from.last } else { 0 };
         self.consensus().with_claims(|claims, _| {
-            let (mut names, mut last) = (VecDeque::new(), claims.last_vacancy());
+            let mut names = VecDeque::new();
+            let mut last = claims.last_vacancy();
             for (number, name) in claims.vacant(after) {
                 if name.starts_with(prefix) && !is_marker(name) {
                     names.push_back(name.clone());
@@ -148,8 +150,8 @@ impl Vacant {
             self.batch = self.node.read_vacancies(&self.prefix, cursor, generation, 1);
             return;
         }
-        let (node, query) =
-            (self.node.clone(), AwaitVacancies { prefix: self.prefix.clone(), cursor });
+        let node = self.node.clone();
+        let query = AwaitVacancies { prefix: self.prefix.clone(), cursor };
         self.query.spawn(async move {
             match node.hold_or_ask(&query, None).await {
                 Ok(Source::Gateway(batch)) => return Some(batch),

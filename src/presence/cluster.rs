@@ -56,7 +56,8 @@ struct ClusterUpstream {
 
 impl Upstream for ClusterUpstream {
     fn subscribe(&self, _topic: &Bytes, local: Local) -> BoxFuture<'static, Result<(), Error>> {
-        let (node, limit) = (self.node.clone(), self.retry_timeout);
+        let node = self.node.clone();
+        let limit = self.retry_timeout;
         async move {
             ready(&node, &mut RetryBudget::new(limit)).await?;
             local.in_effect().await;

@@ -112,7 +112,8 @@ impl Calls {
         };
         let target = Bytes::copy_from_slice(topic);
         let reach = self.pubsub.publish_call(topic, payload, reply.clone())?;
-        let (calls, since) = (self.clone(), Instant::now());
+        let calls = self.clone();
+        let since = Instant::now();
         task::spawn(async move {
             let (reach, receiver) = reach.await;
             if reach.is_nobody() {
@@ -319,8 +320,9 @@ mod tests {
     async fn pending_call_fails_when_its_target_unsubscribes() {
         let pubsub = PubSub::local(Config::default());
         let calls = Calls::new(pubsub.clone());
-        let (room, caller, other) =
-            (subscribe(&pubsub, "$room"), subscribe(&pubsub, "ipc:1"), subscribe(&pubsub, "ipc:2"));
+        let room = subscribe(&pubsub, "$room");
+        let caller = subscribe(&pubsub, "ipc:1");
+        let other = subscribe(&pubsub, "ipc:2");
         for id in ["1", "2"] {
             let payload = format!(r#"["m","{id}",[]]"#);
             calls.publish(b"$room", Bytes::from(payload)).unwrap();
@@ -343,7 +345,8 @@ mod tests {
     async fn pending_calls_are_bounded() {
         let pubsub = PubSub::local(Config::default());
         let calls = Calls::new(pubsub.clone());
-        let (_room, _caller) = (subscribe(&pubsub, "$room"), subscribe(&pubsub, "ipc:1"));
+        let _room = subscribe(&pubsub, "$room");
+        let _caller = subscribe(&pubsub, "ipc:1");
         for _ in 0..PENDING_MAX + 10 {
             calls.publish(b"$room", Bytes::from_static(br#"["m","1",[]]"#)).unwrap();
         }
@@ -359,7 +362,8 @@ mod tests {
             let network = crate::transport::MemoryNetwork::new(3);
             let nodes = nodes(&network, 3).await;
             let calls = Calls::new(nodes[0].clone());
-            let (caller, room) = (subscribe(&nodes[0], "ipc:1"), subscribe(&nodes[1], "$room"));
+            let caller = subscribe(&nodes[0], "ipc:1");
+            let room = subscribe(&nodes[1], "$room");
             calls.publish(b"$room", Bytes::from_static(br#"["m","1",[]]"#)).unwrap();
             tokio::time::sleep(Duration::from_secs(2)).await;
             if dies {

@@ -101,7 +101,8 @@ pub trait Leaderboard: Presence {
         start: i64,
         stop: i64,
     ) -> Result<Vec<(Bytes, f64)>, Error> {
-        let (start, stop) = (start.to_string(), stop.to_string());
+        let start = start.to_string();
+        let stop = stop.to_string();
         query(self, "ZREVRANGE", &[key, &start, &stop, "WITHSCORES"]).await?.scored()
     }
 

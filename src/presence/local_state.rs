@@ -72,7 +72,8 @@ impl State {
     }
 
     fn write(&mut self, now: Timestamp, request: Request) -> Reply {
-        let (session, acknowledged) = (self.session, self.serial);
+        let session = self.session;
+        let acknowledged = self.serial;
         self.serial = acknowledged.saturating_add(1);
         let requests: Arc<[Request]> = [request].into();
         let action = Action::Batch { session, serial: self.serial, acknowledged, requests };

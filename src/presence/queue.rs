@@ -186,7 +186,8 @@ async fn execute_batch(
     (first, reply_tx, called): (Asked, ReplySender<Reply>, Instant),
 ) -> Option<Job> {
     let mut bytes = first.size();
-    let (mut batch, mut senders) = (vec![first], vec![reply_tx]);
+    let mut batch = vec![first];
+    let mut senders = vec![reply_tx];
     let mut next_job = None;
     while batch.len() < BATCH_LEN_MAX {
         match inbox.try_recv() {

@@ -63,7 +63,8 @@ impl ParsedRequest {
             Ok(Operation { database: 0, binding, command })
         };
         let is_idempotent = call.commands.iter().all(|words| is_idempotent(words));
-        let (mut operations, mut parse_errors) = (Vec::new(), Vec::new());
+        let mut operations = Vec::new();
+        let mut parse_errors = Vec::new();
         if !call.is_transaction {
             let words = call.commands.first().map_or(&[][..], Vec::as_slice);
             let request = Request::One(operation(words)?);

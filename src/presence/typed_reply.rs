@@ -121,7 +121,9 @@ impl TypedReply {
         else {
             return Ok(None);
         };
-        let (key, member, score) = (key.value()?, member.value()?, score.score()?);
+        let key = key.value()?;
+        let member = member.value()?;
+        let score = score.score()?;
         Ok(key.zip(member).zip(score).map(|((key, member), score)| (text(&key), member, score)))
     }
 

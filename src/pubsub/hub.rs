@@ -113,7 +113,8 @@ impl Hub {
             logged_position: 0,
             is_stopped: false,
         };
-        let (state, stopped) = (Mutex::new(state), watch::Sender::new(false));
+        let state = Mutex::new(state);
+        let stopped = watch::Sender::new(false);
         Self { config, links, positions, totals: Arc::default(), state, stopped }
     }
 

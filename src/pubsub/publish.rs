@@ -46,14 +46,16 @@ impl State {
             });
             wire::messages(kind, id, channel, messages)
         });
-        let (mut sums, publisher) = (vec![0; run.len()], stamp.and_then(Stamp::publisher));
+        let mut sums = vec![0; run.len()];
+        let publisher = stamp.and_then(Stamp::publisher);
         self.downlinks.send(kind, channel, publisher, || frames.to_vec(), &mut sums);
         let receiver = sums.iter().any(|sum| *sum > 0).then_some(self.node);
         let reply_to = reply.map(|reply| {
             if self.fleet.has_light_nodes() && self.listeners(kind, channel) > 0 {
                 self.replies.expect(reply, self.node);
             }
-            let (channel, reply) = (Bytes::copy_from_slice(channel), reply.clone());
+            let channel = Bytes::copy_from_slice(channel);
+            let reply = reply.clone();
             wire::control(&Control::ReplyTo { channel, reply })
         });
         let Self { node, fleet, interest, peer_streams, logged_position, replies, .. } = self;
@@ -62,7 +64,8 @@ impl State {
             .filter(|peer| run.len() == 1 && (peer == node || peer_streams.contains_key(peer)));
         // `pruners` is a sorted subset of `peer_streams`, so one pass merges the two.
         let mut pruners = interest.pruners(kind, channel);
-        let (mut pending, mut is_complete) = (Vec::new(), fleet.is_complete());
+        let mut pending = Vec::new();
+        let mut is_complete = fleet.is_complete();
         for (peer, peer_stream) in peer_streams {
             if let [first, rest @ ..] = pruners
                 && first == peer
@@ -129,7 +132,8 @@ impl Hub {
         drafts: &[Draft],
         want_count: bool,
     ) -> Vec<Result<Counts, Error>> {
-        let (mut counts, mut run) = (Vec::new(), Vec::with_capacity(drafts.len().min(RUN_MAX)));
+        let mut counts = Vec::new();
+        let mut run = Vec::with_capacity(drafts.len().min(RUN_MAX));
         let mut drafts = drafts.iter().peekable();
         while let Some(Draft { kind, channel, payload }) = drafts.next() {
             if let Err(error) = self.check(channel, payload) {
@@ -174,7 +178,8 @@ impl Hub {
         // Read under the lock, so that positions only grow along a peer stream.
         let position = self.positions.written();
         run.iter_mut().for_each(|post| post.position = position);
-        let (number, resumed_at) = (state.traffic.published + 1, state.uplink.resumed_at());
+        let number = state.traffic.published + 1;
+        let resumed_at = state.uplink.resumed_at();
         state.traffic.published += run.len() as u64;
         if !state.intake.is_direct() {
             let mut sums = vec![0; run.len()];
@@ -184,10 +189,11 @@ impl Hub {
                 Run { kind, channel, payloads, position, number, resumed_at, want_count, reply };
             return Ok(Counts::relayed(sums, self.publish_up(&mut state, run)));
         }
-        let (publisher, generation) = (state.node, state.generation);
+        let publisher = state.node;
+        let generation = state.generation;
         let stamp = Stamp::Direct { publisher, generation, number, resumed_at };
-        let (id, stamp) =
-            (state.count_id(want_count), state.fleet.roster.has_stamps.then_some(stamp));
+        let id = state.count_id(want_count);
+        let stamp = state.fleet.roster.has_stamps.then_some(stamp);
         let mut tally = state.forward((kind, channel), id, run, stamp, reply.as_ref());
         state.deliver_run(kind, run, &mut tally.sum.sums);
         Ok(Counts::begin(self, &mut state, id, tally))
@@ -210,7 +216,9 @@ impl Hub {
         }
         let first = Stamp::Direct { publisher, generation, number, resumed_at };
         let message = |(at, payload): (usize, &Bytes)| {
-            let (stamp, channel, payload) = (Some(first.nth(at)), channel.clone(), payload.clone());
+            let stamp = Some(first.nth(at));
+            let channel = channel.clone();
+            let payload = payload.clone();
             Publication { stamp, kind, count_id: 0, position, channel, payload }
         };
         let messages: Vec<_> = run.payloads.iter().enumerate().map(message).collect();
@@ -224,7 +232,8 @@ impl Hub {
     }
 
     pub(super) fn check(&self, channel: &[u8], payload: &[u8]) -> Result<(), Error> {
-        let (size, limit) = (channel.len() as u64, self.config.name_limit());
+        let size = channel.len() as u64;
+        let limit = self.config.name_limit();
         if size > limit {
             return Err(Error::NameTooLong { size, limit });
         }

@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn a_channel_is_used_once_and_the_oldest_are_forgotten() {
-        let (mut replies, peer) = (ReplyRoutes::default(), NodeId::from_random(1));
+        let mut replies = ReplyRoutes::default();
+        let peer = NodeId::from_random(1);
         (0..=CHANNELS_MAX).for_each(|number| replies.expect(number.to_string().as_bytes(), peer));
         assert_eq!(replies.take(b"0"), None);
         assert_eq!(replies.take((CHANNELS_MAX / 2).to_string().as_bytes()), Some(peer));

@@ -109,7 +109,9 @@ impl<R: Read> FileReader<R> {
         let digits = digits.and_then(|digits| std::str::from_utf8(digits).ok());
         let version = digits.and_then(|digits| digits.parse().ok()).filter(|version| *version > 0);
         let version = version.ok_or_else(|| input.damaged("no RDB header"))?;
-        let (left_out, server, failed_key) = (BTreeSet::new(), None, None);
+        let left_out = BTreeSet::new();
+        let server = None;
+        let failed_key = None;
         Ok(Self {
             input,
             version,
@@ -185,7 +187,8 @@ impl<R: Read> FileReader<R> {
     }
 
     fn auxiliary(&mut self) -> Result<(), Error> {
-        let (name, value) = (self.input.text()?, self.input.text()?);
+        let name = self.input.text()?;
+        let value = self.input.text()?;
         match &*name {
             b"valkey-ver" => self.server = Some(format!("Valkey {}", excerpt(&value))),
             b"redis-ver" if self.server.is_none() => {

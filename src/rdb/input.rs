@@ -130,7 +130,8 @@ impl<R: Read> Input<R> {
     }
 
     fn io_error(&self, source: io::Error) -> Error {
-        let (offset, is_end) = (self.offset, source.kind() == ErrorKind::UnexpectedEof);
+        let offset = self.offset;
+        let is_end = source.kind() == ErrorKind::UnexpectedEof;
         if is_end { Error::Short { offset } } else { Error::Io { offset, source } }
     }
 
@@ -223,7 +224,8 @@ impl<R: Read> Input<R> {
 
     fn compressed(&mut self) -> Result<Bytes, Error> {
         const DAMAGED: &str = "a compressed string that cannot be read";
-        let (packed_len, raw_len) = (self.length()?, self.length()?);
+        let packed_len = self.length()?;
+        let raw_len = self.length()?;
         self.charge_bytes(raw_len)?;
         let packed = self.bytes(packed_len)?;
         // Reject impossible ratios before `decompress` allocates the declared length.

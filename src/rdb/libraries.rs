@@ -30,7 +30,8 @@ pub(crate) fn dump_libraries<'a>(codes: impl IntoIterator<Item = &'a [u8]>) -> V
 /// Parses a `FUNCTION DUMP` payload. `limits` applies to all libraries together.
 pub(crate) fn restore_libraries(payload: &[u8], limits: Limits) -> Result<Vec<Bytes>, Error> {
     let (content, _) = unseal(payload)?;
-    let (mut input, mut codes) = (Input::new(content, limits), Vec::new());
+    let mut input = Input::new(content, limits);
+    let mut codes = Vec::new();
     while input.offset() < content.len() as u64 {
         let kind = input.byte()?;
         if kind != LIBRARY {

@@ -11,7 +11,8 @@ pub(super) fn decompress(input: &[u8], length: usize) -> Option<Vec<u8>> {
     let mut output = Vec::with_capacity(length);
     let mut input = input.iter().copied();
     while let Some(control) = input.next() {
-        let (high, low) = (usize::from(control >> 5), usize::from(control & 0x1f));
+        let high = usize::from(control >> 5);
+        let low = usize::from(control & 0x1f);
         if high == 0 {
             let end = output.len().checked_add(low)?.checked_add(1)?;
             output.extend(input.by_ref().take(low + 1));

@@ -108,7 +108,8 @@ fn fields<R: Read>(input: &mut Input<R>, has_deadlines: bool) -> Result<Vec<Fiel
     let mut fields = Vec::new();
     for _ in 0..input.length()? {
         input.charge_elements(2)?;
-        let (name, value) = (input.text()?, input.text()?);
+        let name = input.text()?;
+        let value = input.text()?;
         let deadline = has_deadlines.then(|| input.number()).transpose()?;
         fields.push(Field { name, value, deadline: deadline.filter(|at| *at != u64::MAX) });
     }
@@ -126,7 +127,8 @@ fn expiring_fields<R: Read>(input: &mut Input<R>, first: Option<u64>) -> Result<
             Some(first) => first.saturating_add(encoded).saturating_sub(1),
             None => encoded,
         });
-        let (name, value) = (input.text()?, input.text()?);
+        let name = input.text()?;
+        let value = input.text()?;
         fields.push(Field { name, value, deadline });
     }
     Ok(fields)

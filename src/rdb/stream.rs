@@ -157,14 +157,17 @@ pub(super) fn read<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream, Er
 
 /// Skips the deduplication records of `XADD … IDMP` (Redis 8.6), which is not supported.
 fn skip_producers<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
-    let (_duration, _size_max) = (input.length()?, input.length()?);
+    let _duration = input.length()?;
+    let _size_max = input.length()?;
     for _ in 0..input.length()? {
         let _producer = input.text()?;
         for _ in 0..input.length()? {
-            let (_request, _entry) = (input.text()?, id(input)?);
+            let _request = input.text()?;
+            let _entry = id(input)?;
         }
     }
-    let (_added, _repeated) = (input.length()?, input.length()?);
+    let _added = input.length()?;
+    let _repeated = input.length()?;
     Ok(())
 }
 
@@ -194,18 +197,21 @@ fn read_released<R: Read>(
 }
 
 fn group<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Group, Error> {
-    let (name, last) = (input.text()?, id(input)?);
+    let name = input.text()?;
+    let last = id(input)?;
     let read = if kind >= 19 { unless_unset(input.length()?) } else { None };
     let mut unassigned = BTreeMap::new();
     for _ in 0..input.length()? {
         input.charge_elements(1)?;
-        let (id, at) = (raw_id(input.array()?), input.number()?);
+        let id = raw_id(input.array()?);
+        let at = input.number()?;
         unassigned.insert(id, Pending { id, at, deliveries: input.length()? });
     }
     let mut consumers = Vec::new();
     for _ in 0..input.length()? {
         input.charge_elements(1)?;
-        let (name, seen) = (input.text()?, input.number()?);
+        let name = input.text()?;
+        let seen = input.number()?;
         let active = if kind >= 21 { unless_unset(input.number()?) } else { Some(seen) };
         let mut pending = Vec::new();
         for _ in 0..input.length()? {
@@ -244,8 +250,10 @@ impl<'a> Node<'a> {
     fn open(packed: &'a [u8], base: StreamId, elements_max: usize) -> Result<Self, PackError> {
         let mut cursor = Cursor(packed);
         cursor.take(listpack::HEADER_LEN)?;
-        let (_count, _deleted) = (integer(&mut cursor)?, integer(&mut cursor)?);
-        let (field_count, fields_max) = (integer(&mut cursor)?, elements_max.div_ceil(2));
+        let _count = integer(&mut cursor)?;
+        let _deleted = integer(&mut cursor)?;
+        let field_count = integer(&mut cursor)?;
+        let fields_max = elements_max.div_ceil(2);
         let mut fields = Vec::new();
         for _ in 0..field_count {
             let name = listpack::element(&mut cursor)?;
@@ -261,13 +269,16 @@ impl<'a> Node<'a> {
     fn next(&mut self) -> Result<Option<StreamEntry>, PackError> {
         while self.cursor.0 != [0xff] {
             let cursor = &mut self.cursor;
-            let (flags, millis, sequence) = (integer(cursor)?, integer(cursor)?, integer(cursor)?);
+            let flags = integer(cursor)?;
+            let millis = integer(cursor)?;
+            let sequence = integer(cursor)?;
             let id = StreamId {
                 millis: self.base.millis.wrapping_add_signed(millis),
                 sequence: self.base.sequence.wrapping_add_signed(sequence),
             };
             let mut fields = Vec::new();
-            let (has_same_fields, mut names) = (flags & SAME_FIELDS != 0, self.fields.iter());
+            let has_same_fields = flags & SAME_FIELDS != 0;
+            let mut names = self.fields.iter();
             let count = if has_same_fields { self.field_count } else { integer(cursor)? };
             for _ in 0..count {
                 let name = match has_same_fields {
@@ -312,7 +323,8 @@ impl Stream {
 
     /// Packs the entries into listpacks, each with its base ID.
     fn nodes(&self) -> Vec<(StreamId, Vec<u8>)> {
-        let (mut nodes, mut rest) = (Vec::new(), self.entries.as_slice());
+        let mut nodes = Vec::new();
+        let mut rest = self.entries.as_slice();
         while let Some(first) = rest.first() {
             let mut size = 0_usize;
             let fits = rest.iter().take(ENTRIES_MAX).take_while(|entry| {

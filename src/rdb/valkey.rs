@@ -38,7 +38,8 @@ pub(crate) fn payload_for_valkey(payload: Vec<u8>) -> Vec<u8> {
 /// Fails if `from` cannot be read or `to` cannot be written.
 pub fn file_for_valkey<R: Read>(mut from: FileReader<R>, to: &mut impl Write) -> io::Result<()> {
     let damaged = |error: Error| io::Error::new(io::ErrorKind::InvalidData, error);
-    let (mut writer, mut selected) = (FileWriter::default(), None);
+    let mut writer = FileWriter::default();
+    let mut selected = None;
     let mut out = format!("VALKEY{VERSION:03}").into_bytes();
     loop {
         writer.add(&out);

@@ -72,10 +72,12 @@ impl StoredCopies {
         if self.keep_state.is_zero() {
             return Vec::new();
         }
-        let (dir, age_max) = (&self.dir, self.keep_state.saturating_add(self.started.elapsed()));
+        let dir = &self.dir;
+        let age_max = self.keep_state.saturating_add(self.started.elapsed());
         // Check for deaths first, so that a dead node's files cannot change after they are read.
         let nodes: Vec<_> = self.nodes().into_iter().map(|it| (it, self.is_dead(it))).collect();
-        let (journals, mut records) = (dir.usable_journals(age_max), Vec::new());
+        let journals = dir.usable_journals(age_max);
+        let mut records = Vec::new();
         for (node, is_dead) in nodes {
             let completeness =
                 if is_dead { self.completeness_of(node) } else { Completeness::Complete };
@@ -137,10 +139,9 @@ impl StoredCopies {
         for record in &mut records {
             let Some(name) = self.journal_of(record) else { continue };
             let length = self.dir.path().join(name.entries()).metadata().map_or(0, |it| it.len());
-            let (copies, cached) = (
-                self.clone(),
-                self.last_indexes.try_lock().and_then(|it| it.get(&(name, length)).copied()),
-            );
+            let copies = self.clone();
+            let cached =
+                self.last_indexes.try_lock().and_then(|it| it.get(&(name, length)).copied());
             let end = match cached {
                 Some(end) => Some(end),
                 None => task::spawn_blocking(move || copies.last_index(name, length))
@@ -173,7 +174,9 @@ impl StoredCopies {
 
     /// Reads a stored copy with its sessions, on another thread.
     pub(super) async fn load(&self, copy: &Record, limits: Limits) -> Result<Backup, Error> {
-        let (copies, journal, end) = (self.clone(), self.journal_of(copy), copy.position.index);
+        let copies = self.clone();
+        let journal = self.journal_of(copy);
+        let end = copy.position.index;
         let base = self.dir.path().join(journal.map_or(STATE_FILE.to_owned(), JournalName::base));
         let read = move || {
             let state = Backup::read_with_sessions(&base, limits);
@@ -226,7 +229,8 @@ impl StoredCopies {
 
 /// Decodes an entry whose checksum has been verified.
 fn decode(chunk: &Bytes) -> Result<(u64, Entry), String> {
-    let (version, newest) = (env!("CARGO_PKG_VERSION"), Level::NEWEST);
+    let version = env!("CARGO_PKG_VERSION");
+    let newest = Level::NEWEST;
     let (index, entry): (u64, Entry) = codec::decode(chunk).map_err(|error| {
         format!("it has an entry that quorate {version} does not know ({error})")
     })?;

@@ -57,7 +57,8 @@ const fn finding(verdict: Verdict, text: String) -> Finding {
 /// # Errors
 /// Fails if no port can be bound for the check.
 pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
-    let (mut findings, mut addresses) = (Vec::new(), Vec::new());
+    let mut findings = Vec::new();
+    let mut addresses = Vec::new();
     for (seed, resolved) in
         url.seeds.iter().zip(join_all(url.seeds.iter().map(|it| resolve(it, None))).await)
     {
@@ -135,7 +136,8 @@ pub(crate) async fn guest_transport(
     let credentials = config.credentials(rng_seed).map_err(crate::node::StartError::Config)?;
     let parts = Parts { socket: Socket::Real(socket), rng_seed };
     let started = Transport::start(config.transport, credentials, identity, parts).await?;
-    let (release, supported) = (env!("CARGO_PKG_VERSION").to_owned(), Level::NEWEST.number());
+    let release = env!("CARGO_PKG_VERSION").to_owned();
+    let supported = Level::NEWEST.number();
     started.0.set_capabilities(Capabilities {
         release,
         supported,
@@ -151,13 +153,8 @@ async fn check_seed(transport: &Transport, address: SocketAddr) -> (Vec<Finding>
     let reached = match transport.reach(address).await {
         Ok(Some(reached)) => reached,
         Ok(None) => {
-            return (
-                vec![seed_finding(
-                    Verdict::Doubtful,
-                    "no node runs at this seed, which is this machine".to_owned(),
-                )],
-                None,
-            );
+            let text = "no node runs at this seed, which is this machine";
+            return (vec![seed_finding(Verdict::Doubtful, text.to_owned())], None);
         }
         Err(transport::Error::Refused { reason, .. }) => {
             return (
@@ -170,14 +167,17 @@ async fn check_seed(transport: &Transport, address: SocketAddr) -> (Vec<Finding>
             return (vec![seed_finding(Verdict::Bad, text.to_owned())], None);
         }
     };
-    let (peer, local) = (Peer { id: Some(reached.remote.id), address }, transport.advertised());
+    let peer = Peer { id: Some(reached.remote.id), address };
+    let local = transport.advertised();
     let (report, ()) = tokio::join!(
         probe(transport, &peer, local, PROBE_TIMEOUT),
         tokio::time::sleep(MTU_DISCOVERY_WAIT)
     );
     let LinkInfo { remote, capabilities, round_trip, packet_max } =
         transport.reach(address).await.ok().flatten().unwrap_or(reached);
-    let (name, release, level) = (remote.name, capabilities.release, capabilities.level);
+    let name = remote.name;
+    let release = capabilities.release;
+    let level = capabilities.level;
     let is_far = round_trip > ROUND_TRIP_MAX;
     let mut findings = vec![
         seed_finding(

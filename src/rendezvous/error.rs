@@ -77,7 +77,8 @@ pub enum Error {
 
 impl Error {
     pub(super) fn unreadable(file: &Path, cause: &dyn Display) -> Self {
-        let (cause, prefix) = (cause.to_string(), format!("{}: ", file.display()));
+        let cause = cause.to_string();
+        let prefix = format!("{}: ", file.display());
         let cause = cause.strip_prefix(&prefix).unwrap_or(&cause).to_owned();
         Self::Unreadable { file: file.to_owned(), cause }
     }

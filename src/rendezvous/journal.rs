@@ -48,8 +48,7 @@ pub(super) struct Journal {
     dir: ClusterDir,
     copies: StoredCopies,
     node: NodeId,
-    /// Whether the node has a data folder. Such a node writes no journal, but reads those of
-    /// others.
+    /// Whether the node has a data folder. It then writes no journal, but reads those of others.
     is_durable: bool,
     history: watch::Receiver<History>,
     inner: Mutex<Inner>,
@@ -347,7 +346,8 @@ impl Journal {
     /// Touches the journal's files, and schedules a rewrite if any was removed.
     pub(super) async fn refresh(&self, node: &Node) {
         let _guard = self.io_lock.lock().await;
-        let (level, mut inner) = (node.consensus().with_state(Keyspace::level), self.inner.lock());
+        let level = node.consensus().with_state(Keyspace::level);
+        let mut inner = self.inner.lock();
         inner.writers.retain(|writer| writer.touch(&self.dir).is_ok());
         if inner.record.is_some()
             && self.dir.touch(&JournalName::records_only(self.node).file(RECORDS_SUFFIX)).is_err()
@@ -472,7 +472,8 @@ impl Journal {
 
     /// Returns this node's journals that it no longer writes.
     fn closed_journals(&self) -> Vec<JournalName> {
-        let (journals, inner) = (self.dir.journals(), self.inner.lock());
+        let journals = self.dir.journals();
+        let inner = self.inner.lock();
         let is_open =
             |name| inner.writers.iter().chain(&inner.adopted).any(|it| it.name().is_same(name));
         journals.into_iter().filter(|name| name.node == self.node && !is_open(*name)).collect()
@@ -480,8 +481,8 @@ impl Journal {
 
     /// Removes the closed journals of the current branch. Those of another one may await a merge.
     async fn remove_older(&self) {
-        let (mut closed, branch) =
-            (self.closed_journals(), self.history.borrow().formation.branch());
+        let mut closed = self.closed_journals();
+        let branch = self.history.borrow().formation.branch();
         let formation_of = |name| self.copies.record_of(name).formation();
         closed.retain(|name| formation_of(*name).branch() == branch);
         self.dir.remove_journals(|name| closed.contains(&name)).await;
@@ -501,7 +502,8 @@ impl Journal {
                 return;
             }
         }
-        let (consensus, mut dead) = (node.consensus(), self.copies.nodes());
+        let consensus = node.consensus();
+        let mut dead = self.copies.nodes();
         dead.retain(|it| self.copies.is_dead(*it));
         let has_saved = matches!(self.dir.saved_state(Duration::MAX), Ok(Some(_)));
         let has_journal = !self.inner.lock().writers.is_empty();
@@ -558,7 +560,8 @@ impl Journal {
     /// Starts merging the newest copy of each diverged branch. Returns `false` if one is
     /// unreadable.
     async fn merge_foreign_copies(&self, node: &Node) -> bool {
-        let (history, mut offered) = (node.consensus().history(), self.offered.lock().await);
+        let history = node.consensus().history();
+        let mut offered = self.offered.lock().await;
         let is_foreign = |it: &Record| is_diverged(it, &history);
         let mut copies =
             if self.records().iter().any(is_foreign) { self.scan().await } else { Vec::new() };

@@ -81,7 +81,8 @@ impl JournalName {
     /// Returns the journal that a file belongs to, even if the file is incomplete.
     pub(super) fn from_file_name(file: &str) -> Option<Self> {
         let mut parts = file.split('.');
-        let (node, generation) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let node = parts.next()?.parse().ok()?;
+        let generation = parts.next()?.parse().ok()?;
         let is_fenced = match parts.next()? {
             "base" | "entries" | "epoch" | BRANCH_SUFFIX => false,
             "snapshot" | "log" => true,
@@ -215,7 +216,8 @@ impl JournalWriter {
         dir: &ClusterDir,
         level: Level,
     ) -> io::Result<Option<JournalName>> {
-        let (old, new) = (self.name, JournalName::new(self.name.node, self.name.generation, level));
+        let old = self.name;
+        let new = JournalName::new(self.name.node, self.name.generation, level);
         if old.is_fenced || !new.is_fenced {
             return Ok(None);
         }
@@ -229,7 +231,8 @@ impl JournalWriter {
 
     /// Updates the files' modification times. Fails if a file is missing.
     pub(super) fn touch(&self, dir: &ClusterDir) -> io::Result<()> {
-        let (name, epoch) = (self.name, self.formation.epoch);
+        let name = self.name;
+        let epoch = self.formation.epoch;
         let files = [
             name.base(),
             name.entries(),

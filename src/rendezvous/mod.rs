@@ -100,7 +100,8 @@ pub async fn start(name: &str, config: Config) -> Result<Node, Error> {
 /// # Cancel safety
 /// See [`start`].
 pub async fn connect(url: &str, config: Config) -> Result<Node, Error> {
-    let (url, name) = (url.parse().map_err(StartError::Config)?, config.cluster.id.clone());
+    let url = url.parse().map_err(StartError::Config)?;
+    let name = config.cluster.id.clone();
     Options::default().url(url).start(name.as_str(), config).await
 }
 

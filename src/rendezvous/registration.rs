@@ -78,8 +78,10 @@ impl Registration {
         secret: Option<Secret>,
         journal: Option<Arc<Journal>>,
     ) -> Result<(), Error> {
-        let (dir, locks) = (copies.dir.clone(), copies.locks.clone());
-        let (id, address) = (node.id(), node.address());
+        let dir = copies.dir.clone();
+        let locks = copies.locks.clone();
+        let id = node.id();
+        let address = node.address();
         dir.write_member(id, address, secret.as_ref())?;
         let stage = Mutex::new(Stage::Member);
         let inner = Inner { dir, locks, node: id, address, secret, journal, stage };

@@ -65,7 +65,9 @@ impl FleetFolder {
         secret: &Secret,
         keep_state: Duration,
     ) -> Result<Self, Error> {
-        let (folder, tags, prefix) = (Folder::open(root)?, secret.tags(), format!("{cluster}."));
+        let folder = Folder::open(root)?;
+        let tags = secret.tags();
+        let prefix = format!("{cluster}.");
         // Processes with the two secrets in different orders must not create two folders.
         let _lock =
             if tags.len() > 1 { Some(lock_cluster_name(&folder, cluster).await?) } else { None };

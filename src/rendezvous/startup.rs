@@ -103,7 +103,8 @@ impl Startup<'_> {
     }
 
     fn timeout_error(&self) -> Result<Error, Error> {
-        let (folder, members) = (self.dir.path().to_owned(), self.members()?.len());
+        let folder = self.dir.path().to_owned();
+        let members = self.members()?.len();
         Ok(Error::Late { folder, members, waited: self.started.elapsed() })
     }
 
@@ -158,8 +159,8 @@ impl Startup<'_> {
         if self.dir.saved_state(self.keep_state)?.is_some() {
             return Ok(None);
         }
-        let (copies, limits) =
-            (self.copies(), Limits { value_max: self.config.cluster.value_max.as_u64() });
+        let copies = self.copies();
+        let limits = Limits { value_max: self.config.cluster.value_max.as_u64() };
         // No member is left, so each journal is final even if its process still holds its lock.
         let copies = copies.assume_all_dead();
         let records = copies.scan().await;

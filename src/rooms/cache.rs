@@ -81,7 +81,8 @@ impl Block {
         if part.is_at(&self.version) {
             return 0;
         }
-        let (len, mut parsed) = (part.elements.len(), 0);
+        let len = part.elements.len();
+        let mut parsed = 0;
         self.entries.resize_with(len, Entry::default);
         self.valid.resize(len, 0);
         self.columns.iter_mut().for_each(|column| column.resize(len));
@@ -206,7 +207,8 @@ impl Cache {
         let fingerprints = search.conditions.iter().map(|(_, it)| it.fingerprint()).collect();
         let mut scan =
             Scan { search, fingerprints, candidates: Vec::new(), rows: Vec::new(), work: 0 };
-        let (mut number, mut bytes) = (0, 0);
+        let mut number = 0;
+        let mut bytes = 0;
         while !scan.is_done()
             && let Some(part) = hash.part(number)
         {
@@ -249,7 +251,8 @@ mod tests {
 
     #[tokio::test]
     async fn searches_agree_with_filtering_and_sorting_every_row() {
-        let (mut cache, mut hash) = (Cache::default(), Hash::default());
+        let mut cache = Cache::default();
+        let mut hash = Hash::default();
         let rng = &mut StdRng::seed_from_u64(1);
         for round in 0..90 {
             // The hash grows to several parts, and shrinks to one again.
@@ -267,8 +270,8 @@ mod tests {
                     (0..rng.random_range(0..3)).map(|_| random_field(rng)).collect();
                 format!("{{{}}}", fields.join(","))
             };
-            let (conditions, sort) =
-                (Conditions::parse(&object()).unwrap(), Sort::parse(&object()).unwrap());
+            let conditions = Conditions::parse(&object()).unwrap();
+            let sort = Sort::parse(&object()).unwrap();
             let rows = hash.iter().filter_map(|(_, json)| Row::from_json(json.clone()).ok());
             let mut rows: Vec<_> = rows.filter(|row| conditions.matches(row)).collect();
             let first = cache.search(&hash, &Search::first(&conditions, &sort)).await;
@@ -281,7 +284,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_outdates_one_row_of_one_block() {
-        let (mut cache, mut hash) = (Cache::default(), Hash::default());
+        let mut cache = Cache::default();
+        let mut hash = Hash::default();
         (0..2000).for_each(|id| put(&mut hash, id, r#""clients":1"#));
         let search =
             Search::first(&Conditions::none(), &Sort::none().by("clients", Order::Descending));

@@ -174,7 +174,8 @@ fn strict_eq(one: &Scalar, other: &Scalar) -> bool {
 
 /// Compares like JavaScript's `<` and `>`. Returns `None` for unordered values.
 fn compare(one: Option<&Scalar>, other: Option<&Scalar>) -> Option<Ordering> {
-    let (one, other) = (one?, other?);
+    let one = one?;
+    let other = other?;
     match (as_text(one), as_text(other)) {
         (Some(one), Some(other)) if one.is_ascii() => Some(one.cmp(other)),
         // JavaScript orders strings by UTF-16 code units, not by code points.
@@ -234,7 +235,8 @@ pub(super) fn merge_sorted<T>(mut rows: Vec<T>, is_after: &impl Fn(&T, &T) -> bo
     let left = merge_sorted(rows, is_after);
     let right = merge_sorted(right, is_after);
     let mut merged = Vec::with_capacity(left.len().saturating_add(right.len()));
-    let (mut left, mut right) = (left.into_iter().peekable(), right.into_iter().peekable());
+    let mut left = left.into_iter().peekable();
+    let mut right = right.into_iter().peekable();
     while let (Some(one), Some(other)) = (left.peek(), right.peek()) {
         let next = if is_after(one, other) { right.next() } else { left.next() };
         merged.extend(next);

@@ -278,7 +278,9 @@ fn replace_lone_surrogates(text: &str) -> Option<String> {
         let digits = escape.strip_prefix("\\u")?;
         u16::from_str_radix(digits, 16).ok()
     };
-    let (mut repaired, mut at, mut copied) = (String::new(), 0usize, 0usize);
+    let mut repaired = String::new();
+    let mut at = 0usize;
+    let mut copied = 0usize;
     while let Some(offset) = text.get(at..).and_then(|rest| rest.find('\\')) {
         at = at.saturating_add(offset);
         let is_low = |unit: u16| (0xdc00..0xe000).contains(&unit);

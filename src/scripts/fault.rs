@@ -69,7 +69,8 @@ pub(super) fn location(lua: &Lua) -> Option<(String, String, usize)> {
     for level in 1.. {
         let frame = lua.inspect_stack(level, |debug| {
             let source = debug.source();
-            let (name, short) = (source.source?.into_owned(), source.short_src?.into_owned());
+            let name = source.source?.into_owned();
+            let short = source.short_src?.into_owned();
             let is_script = source.what != "C" && name != PRELUDE && name != NO_LOCATION;
             Some((name, short, debug.current_line()?)).filter(|_| is_script)
         });

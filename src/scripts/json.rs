@@ -92,7 +92,8 @@ impl Json {
         }
         let json = self.clone();
         let invalid = move |lua: &Lua, arguments: MultiValue| {
-            let (name, mut settings) = ("encode_invalid_numbers", json.0.lock());
+            let name = "encode_invalid_numbers";
+            let mut settings = json.0.lock();
             let mut is_allowed = settings.writes_invalid == NonFinite::Allow;
             if let Some(Value::String(text)) = arguments.front()
                 && *text == "null"
@@ -235,7 +236,9 @@ impl Writer<'_> {
 
     /// Returns the array length, or `None` if the table is empty or encodes as an object.
     fn array_len(&self, value: &Value, table: &Table) -> mlua::Result<Option<i64>> {
-        let (mut last, mut count, mut is_array) = (0, 0, true);
+        let mut last = 0;
+        let mut count = 0;
+        let mut is_array = true;
         table.for_each(|key: Value, _: Value| {
             match key {
                 Value::Integer(key @ 1..) => (last, count) = (last.max(key), count + 1),

@@ -71,7 +71,8 @@ impl<'a> Reader<'a> {
     }
 
     fn unexpected(&self, expected: &str, found: &Token) -> mlua::Error {
-        let (found, position) = (found.name(), self.token_start + 1);
+        let found = found.name();
+        let position = self.token_start + 1;
         let text = format!("Expected {expected} but found {found} at character {position}");
         ScriptError::at_call(self.lua, text)
     }

@@ -105,7 +105,8 @@ impl Writer {
 
     #[expect(clippy::cast_possible_truncation, reason = "what is lost is looked at")]
     fn number(&mut self, number: f64) {
-        let (integer, float) = (number as i64, number as f32);
+        let integer = number as i64;
+        let float = number as f32;
         if integer as f64 == number && integer != i64::MAX {
             self.integer(integer);
         } else if f64::from(float) == number {
@@ -119,7 +120,9 @@ impl Writer {
 
     /// Writes a table as an array if its keys are exactly `1..=n`, and otherwise as a map.
     fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
-        let (mut count, mut last, mut is_array) = (0_usize, 0_usize, true);
+        let mut count = 0_usize;
+        let mut last = 0_usize;
+        let mut is_array = true;
         table.for_each(|key: Value, _: Value| {
             count += 1;
             match key {
@@ -264,7 +267,8 @@ impl<'a> Reader<'a> {
     fn map(&mut self, len: usize, depth: usize) -> mlua::Result<Value> {
         let table = self.lua.create_table()?;
         for _ in 0..len {
-            let (key, value) = (self.value(depth + 1)?, self.value(depth + 1)?);
+            let key = self.value(depth + 1)?;
+            let value = self.value(depth + 1)?;
             table.raw_set(key, value)?;
         }
         Ok(Value::Table(table))

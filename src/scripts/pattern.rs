@@ -55,7 +55,8 @@ impl<'a, E> Matcher<'a, E> {
         // As in Lua 5.1, a pattern ends at its first NUL byte.
         let pattern = pattern.split(|byte| *byte == 0).next().unwrap_or_default();
         let anchored = pattern.strip_prefix(b"^").filter(|_| may_anchor);
-        let (pattern, is_anchored) = (anchored.unwrap_or(pattern), anchored.is_some());
+        let pattern = anchored.unwrap_or(pattern);
+        let is_anchored = anchored.is_some();
         Self { text, pattern, is_anchored, captures: Vec::new(), depth: 0, steps: 0, check }
     }
 
@@ -255,7 +256,8 @@ impl<'a, E> Matcher<'a, E> {
             Len::Position => return Ok(None),
             Len::Bytes(len) => *len,
         };
-        let (captured, rest) = (self.text.get(*start..start + len), self.text.get(s..s + len));
+        let captured = self.text.get(*start..start + len);
+        let rest = self.text.get(s..s + len);
         Ok((captured.is_some() && captured == rest).then_some(s + len))
     }
 

@@ -43,7 +43,8 @@ impl Random {
                 let at = arguments.len();
                 return Err(ScriptError::bad_argument(lua, at, "random", "interval is empty"));
             }
-            let (from, to) = (from as f64, to as f64);
+            let from = from as f64;
+            let to = to as f64;
             Ok((fraction * (to - from + 1.0)).floor() + from)
         };
         math.raw_set("random", lua.create_function(draw)?)?;

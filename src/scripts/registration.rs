@@ -133,7 +133,10 @@ fn callable(value: &Value, context: &str) -> Result<mlua::Function, Error> {
 }
 
 fn parse_named_arguments(table: &Table) -> Result<(Function, mlua::Function), Error> {
-    let (mut name, mut callback, mut description, mut flags) = (None, None, None, 0);
+    let mut name = None;
+    let mut callback = None;
+    let mut description = None;
+    let mut flags = 0;
     for pair in table.pairs::<Value, Value>() {
         let (key, value) =
             pair.map_err(|error| error_quoting("", error.to_string().as_bytes(), ""))?;

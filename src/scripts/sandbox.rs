@@ -51,12 +51,14 @@ impl Sandbox {
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
         lua.set_memory_limit(limits.memory_max)?;
         lua.set_app_data(value::MemoryMax(limits.memory_max));
-        let (stop, protocol, random) =
-            (StopFlag::default(), Protocol::default(), Random::default());
+        let stop = StopFlag::default();
+        let protocol = Protocol::default();
+        let random = Random::default();
         let json = Json::default();
         let run = build_env(&lua, limits, &stop, &protocol, &random, &json)?;
         let functions = lua.create_table()?;
-        let (watch, hook_stop) = (Arc::clone(&limits.watch), stop.clone());
+        let watch = Arc::clone(&limits.watch);
+        let hook_stop = stop.clone();
         let is_running = Arc::new(AtomicBool::new(false));
         let is_watched = Arc::clone(&is_running);
         let hook = move |_: &Lua, debug: &mlua::debug::Debug<'_>| {
@@ -179,7 +181,8 @@ impl Sandbox {
                 all.iter().map(|one| lua.create_string(one)).collect::<mlua::Result<Vec<_>>>()?,
             )
         };
-        let (keys, arguments) = (list(&run.keys)?, list(&run.arguments)?);
+        let keys = list(&run.keys)?;
+        let arguments = list(&run.arguments)?;
         let slot = self.slots.get(&run.name).copied().unwrap_or(0);
         let script: Function = self.functions.raw_get(slot)?;
         let calls = RefCell::new(calls);

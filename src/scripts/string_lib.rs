@@ -47,8 +47,8 @@ pub(super) fn install(
         move |lua: &Lua, arguments: MultiValue| replace(lua, &arguments, &limiter, memory_max);
     host.raw_set("gsub", lua.create_function(replace)?)?;
     let repeat = move |lua: &Lua, arguments: MultiValue| {
-        let (text, count) =
-            (string(lua, &arguments, 1, "rep")?, integer(lua, &arguments, 2, "rep")?);
+        let text = string(lua, &arguments, 1, "rep")?;
+        let count = integer(lua, &arguments, 2, "rep")?;
         let count = usize::try_from(count).unwrap_or(0);
         if text.is_empty() {
             return lua.create_string("");
@@ -93,7 +93,8 @@ fn search(
     is_find: bool,
 ) -> mlua::Result<MultiValue> {
     let name = if is_find { "find" } else { "match" };
-    let (text, pattern) = (string(lua, arguments, 1, name)?, string(lua, arguments, 2, name)?);
+    let text = string(lua, arguments, 1, name)?;
+    let pattern = string(lua, arguments, 2, name)?;
     let start = optional_integer(lua, arguments, 3, name)?.unwrap_or(1);
     // A negative start counts from the end.
     let len = i64::try_from(text.len()).unwrap_or(i64::MAX);
@@ -130,7 +131,8 @@ fn search(
 /// Returns the start, exclusive end and captures of the next match. The prelude uses this for
 /// `gmatch` and the callback form of `gsub`.
 fn scan(lua: &Lua, arguments: &MultiValue, limiter: &Limiter) -> mlua::Result<MultiValue> {
-    let (text, pattern) = (string(lua, arguments, 1, "scan")?, string(lua, arguments, 2, "scan")?);
+    let text = string(lua, arguments, 1, "scan")?;
+    let pattern = string(lua, arguments, 2, "scan")?;
     let from = usize::try_from(integer(lua, arguments, 3, "scan")?).unwrap_or(1).max(1) - 1;
     let may_anchor = arguments.get(3) == Some(&Value::Boolean(true));
     let mut values = MultiValue::new();
@@ -155,8 +157,8 @@ fn replace(
     limiter: &Limiter,
     memory_max: usize,
 ) -> mlua::Result<(Value, i64)> {
-    let (subject, pattern) =
-        (string(lua, arguments, 1, "gsub")?, string(lua, arguments, 2, "gsub")?);
+    let subject = string(lua, arguments, 1, "gsub")?;
+    let pattern = string(lua, arguments, 2, "gsub")?;
     let replacement = arguments.get(2);
     let template = replacement.and_then(text);
     if template.is_none() && !matches!(replacement, Some(Value::Table(_))) {
@@ -167,7 +169,9 @@ fn replace(
     let max_count = optional_integer(lua, arguments, 4, "gsub")?.unwrap_or(i64::MAX);
     let mut check = |steps| limiter.check(steps);
     let mut matcher = Matcher::new(&subject, &pattern, true, &mut check);
-    let (mut out, mut at, mut count) = (Vec::new(), 0, 0);
+    let mut out = Vec::new();
+    let mut at = 0;
+    let mut count = 0;
     while count < max_count
         && at <= subject.len()
         && let Some(span) = matcher.find(at).map_err(|error| raise(lua, error))?

@@ -133,7 +133,8 @@ const fn to_f32(number: f64) -> f32 {
 
 fn pack(lua: &Lua, arguments: MultiValue) -> mlua::Result<mlua::LuaString> {
     let mut format = Format::new(lua, &arguments, "pack")?;
-    let (mut out, mut at) = (Vec::new(), 1);
+    let mut out = Vec::new();
+    let mut at = 1;
     while let Some(Item { option, size, padding }) = format.next(out.len())? {
         out.resize(out.len() + padding, 0);
         if option == b'x' {

@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn finish_only_completes_an_interrupted_move() {
-        let (disk, names) = (SimDisk::new(), ["snapshot-1", "yielded-log-1"]);
+        let disk = SimDisk::new();
+        let names = ["snapshot-1", "yielded-log-1"];
         names.iter().for_each(|name| drop(disk.create(name).unwrap()));
         finish(&disk).unwrap();
         assert_eq!(disk.list().unwrap(), names);

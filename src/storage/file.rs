@@ -58,7 +58,8 @@ impl Encoder {
     /// Returns a new encoder and the first bytes of the file, which include `head`.
     #[must_use]
     pub fn begin(head: &[u8]) -> (Self, Bytes) {
-        let (mut encoder, mut out) = (Self::default(), BytesMut::new());
+        let mut encoder = Self::default();
+        let mut out = BytesMut::new();
         out.put_slice(&MAGIC);
         out.put_u32_le(VERSION);
         encoder.put_piece(HEAD, head, &mut out);
@@ -76,7 +77,8 @@ impl Encoder {
     /// Encodes the end marker.
     #[must_use]
     pub fn end(mut self) -> Bytes {
-        let (mut out, pieces) = (BytesMut::new(), self.pieces);
+        let mut out = BytesMut::new();
+        let pieces = self.pieces;
         self.put_piece(END, &pieces.to_le_bytes(), &mut out);
         out.freeze()
     }
@@ -119,7 +121,8 @@ impl Decoder {
             }
             let version = head.get(MAGIC.len()..).and_then(<[u8]>::first_chunk::<4>);
             let version = version.ok_or_else(|| self.damaged("cut short"))?;
-            let (found, known) = (u32::from_le_bytes(*version), VERSION);
+            let found = u32::from_le_bytes(*version);
+            let known = VERSION;
             if found != known {
                 return Err(Error::Version { place: self.path.clone(), found, known });
             }
@@ -277,7 +280,8 @@ impl Iterator for Contents {
 
     fn next(&mut self) -> Option<Self::Item> {
         let decoder = self.decoder.as_mut()?;
-        let (file, path) = (&self.file, decoder.path.clone());
+        let file = &self.file;
+        let path = decoder.path.clone();
         let piece = decoder.next(|offset, count| {
             let mut buffer = vec![0; count];
             let read = file.read_at(offset, &mut buffer);
@@ -325,7 +329,9 @@ impl SnapshotWriter {
             disk.create(&temp_name).map_err(Error::io(disk.place(&temp_name), "create it"))?;
         let (encoder, bytes) = Encoder::begin(&head);
         let file = file.into();
-        let (offset, synced, is_renamed) = (0, 0, false);
+        let offset = 0;
+        let synced = 0;
+        let is_renamed = false;
         let mut writer = Self { disk, file, temp_name, head, encoder, offset, synced, is_renamed };
         writer.write(&bytes)?;
         Ok(writer)
@@ -363,7 +369,8 @@ impl SnapshotWriter {
         let bytes = std::mem::take(&mut self.encoder).end();
         self.write(&bytes)?;
         self.file.sync_data().map_err(self.io_error("sync it"))?;
-        let (name, folder) = (file_name(number), self.disk.place(""));
+        let name = file_name(number);
+        let folder = self.disk.place("");
         self.disk.rename(&self.temp_name, &name).map_err(self.io_error("rename it"))?;
         self.is_renamed = true;
         // The new name must be durable before the older snapshots are removed.

@@ -121,7 +121,8 @@ impl<E: Clone> MemoryLog<E> {
             let offset = index.clamp(self.first, self.end()).saturating_sub(self.first);
             usize::try_from(offset).unwrap_or(usize::MAX)
         };
-        let (from, to) = (offset_of(start), offset_of(end).max(offset_of(start)));
+        let from = offset_of(start);
+        let to = offset_of(end).max(offset_of(start));
         let mut total = 0usize;
         let entries = self.entries.range(from..to).take_while(|(_, bytes)| {
             let fits = total == 0 || total.saturating_add(*bytes) <= bytes_max;

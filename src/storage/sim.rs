@@ -100,7 +100,8 @@ impl State {
 
     /// Drops files that have no name and cannot be open any more.
     fn drop_unlinked(&mut self) {
-        let (names, synced) = (&self.names, &self.names_synced);
+        let names = &self.names;
+        let synced = &self.names_synced;
         self.files.retain(|id, _| names.values().chain(synced.values()).any(|named| named == id));
     }
 }

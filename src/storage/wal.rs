@@ -309,7 +309,8 @@ impl<E> Wal<E> {
         // A killed process may have left its last frame unsynced, and that frame counts from now
         // on.
         self.file.sync_data().map_err(io_error("sync it"))?;
-        let (path, first) = (self.disk.place(""), self.segments.front().map(|(number, _)| *number));
+        let path = self.disk.place("");
+        let first = self.segments.front().map(|(number, _)| *number);
         let names = self.disk.list().map_err(Error::io(path.clone(), "list the folder"))?;
         for name in names {
             let is_stray = parse_file_name(&name).is_some_and(|number| {

@@ -155,7 +155,8 @@ fn record_failure(failure: &OnceLock<Error>, result: &Result<(), Error>) {
 }
 
 fn run<E>(mut wal: Wal<E>, mut inbox: mpsc::Receiver<WriteBatch<E>>, failure: &OnceLock<Error>) {
-    let (mut writes, mut callbacks) = (Vec::new(), Vec::new());
+    let mut writes = Vec::new();
+    let mut callbacks = Vec::new();
     while let Some(first) = inbox.blocking_recv() {
         let mut next = Some(first);
         while let Some(WriteBatch { writes: batch, done, reset }) = next {

@@ -58,8 +58,8 @@ fn golden_bytes_change_only_with_a_new_level() {
 #[test]
 fn a_changed_line_changes_the_digest_of_its_level_alone() {
     let digest = |text: &str| digests(&[text.to_owned()]);
-    let (before, after) =
-        (digest("a\n# Level 3\nb\n"), digest("# A comment\na\n# Level 3\nb\nc\n"));
+    let before = digest("a\n# Level 3\nb\n");
+    let after = digest("# A comment\na\n# Level 3\nb\nc\n");
     assert_eq!(before[0], after[0]);
     assert_ne!(before[1], after[1]);
 }

@@ -37,7 +37,8 @@ mod tests {
 
     #[test]
     fn beats_align_regardless_of_start_time() {
-        let (origin, millis) = (Instant::now(), Duration::from_millis);
+        let origin = Instant::now();
+        let millis = Duration::from_millis;
         for (now, period) in [(200, 50), (249, 50), (217, 100), (399, 200)] {
             assert_eq!(
                 last_beat(origin, origin + millis(now), millis(period)),

@@ -83,7 +83,8 @@ impl Clock {
         let mut steady = self.elapsed();
         // Retry if the thread was preempted between the two readings.
         for _ in 1..READ_ATTEMPTS_MAX {
-            let (unix, after) = (self.now(), self.elapsed());
+            let unix = self.now();
+            let after = self.elapsed();
             if after.saturating_sub(steady) <= READ_GAP_MAX {
                 return Reading { unix, steady: after };
             }

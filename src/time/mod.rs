@@ -157,7 +157,8 @@ mod tests {
     #[test]
     fn offset_converts_between_clocks_both_ways() {
         for (unix, steady) in [(5_000, 2_000), (2_000, 5_000), (7, 7)] {
-            let (unix, steady) = (Timestamp::from_millis(unix), Timestamp::from_millis(steady));
+            let unix = Timestamp::from_millis(unix);
+            let steady = Timestamp::from_millis(steady);
             let offset = UnixOffset::between(unix, steady);
             assert_eq!((offset.to_unix(steady), offset.to_steady(unix)), (unix, steady));
         }

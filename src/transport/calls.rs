@@ -78,7 +78,8 @@ pub(super) async fn call(
 ) -> Result<Bytes, Error> {
     let limit = shared.config.frame_max.of(purpose.class);
     if request.len() > limit {
-        let (size, limit) = (request.len() as u64, limit as u64);
+        let size = request.len() as u64;
+        let limit = limit as u64;
         return Err(Error::TooLarge { class: purpose.class, size, limit });
     }
     let caller = caller(shared, (*peer, purpose));

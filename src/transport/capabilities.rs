@@ -40,7 +40,8 @@ impl Capabilities {
 
     /// Returns the reason why two nodes are incompatible, if any. Each is paired with its name.
     pub(super) fn conflict(dialling: (&str, &Self), dialled: (&str, &Self)) -> Option<String> {
-        let ((local_name, local), (other_name, other)) = (dialling, dialled);
+        let (local_name, local) = dialling;
+        let (other_name, other) = dialled;
         // At higher levels the settings are replicated through the log.
         let must_be_equal =
             local.is_settled && other.is_settled && local.level.min(other.level) <= LEGACY_PEER.0;
@@ -91,7 +92,8 @@ mod tests {
 
     #[test]
     fn outdated_node_is_refused_with_both_versions_in_either_direction() {
-        let (old, new) = (caps(3, 3, "2s"), caps(4, 4, "2s"));
+        let old = caps(3, 3, "2s");
+        let new = caps(4, 4, "2s");
         for (reason, name) in [(conflict(&old, &new), "node a"), (conflict(&new, &old), "node b")] {
             let words = [name, "0.3.0", "level 3", "0.4.0", "level 4"];
             assert!(words.iter().all(|word| reason.contains(word)), "{reason}");
@@ -101,7 +103,8 @@ mod tests {
 
     #[test]
     fn settings_must_be_equal_only_where_neither_node_can_follow_the_other() {
-        let (one, other) = (caps(2, 3, "2s"), caps(2, 3, "3s"));
+        let one = caps(2, 3, "2s");
+        let other = caps(2, 3, "3s");
         assert!(conflict(&one, &other).contains("'session_timeout' is '2s'"));
         assert_eq!(conflict(&Capabilities { is_settled: false, ..one }, &other), "");
         assert_eq!(conflict(&caps(3, 3, "2s"), &caps(3, 3, "3s")), "");

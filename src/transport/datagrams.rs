@@ -177,7 +177,8 @@ pub(super) fn send(
     mut body: BytesMut,
 ) -> Result<(), Error> {
     if body.len() > DATAGRAM_MAX {
-        let (size, limit) = (body.len() as u64, DATAGRAM_MAX as u64);
+        let size = body.len() as u64;
+        let limit = DATAGRAM_MAX as u64;
         return Err(Error::TooLarge { class, size, limit });
     }
     let Some(link) = sender_to(shared, peer) else {

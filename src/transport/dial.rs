@@ -240,7 +240,8 @@ async fn maintain(shared: &Shared, link: &Link) {
 /// Sleeps until the dial times out, and returns the timeout. Frees `slot` early if the peer has not
 /// answered.
 async fn deadline(shared: &Shared, mut slot: Option<Slot>, is_answered: &AtomicBool) -> Duration {
-    let (start, limit) = (Instant::now(), shared.stretched(shared.config.handshake_timeout));
+    let start = Instant::now();
+    let limit = shared.stretched(shared.config.handshake_timeout);
     // Not scaled by load: QUIC retransmits with backoff, so a fresh dial connects sooner.
     let answer_limit = shared.config.idle_timeout.min(limit);
     if let Some(slot_limit) = slot.as_ref().map(|(_, limit)| *limit) {

@@ -97,7 +97,8 @@ impl FrameSender {
         }
         let too_large = frames.iter().find(|frame| frame.len() > self.limit);
         if let Some(frame) = too_large {
-            let (size, limit) = (frame.len() as u64, self.limit as u64);
+            let size = frame.len() as u64;
+            let limit = self.limit as u64;
             return Err(Error::TooLarge { class: self.class, size, limit });
         }
         let mut chunks = encode_frames(frames);
@@ -281,7 +282,8 @@ impl FrameReceiver {
             // Fails only if the stream is already closed.
             let _closed = self.stream.stop(MALFORMED);
             self.is_ended = true;
-            let (size, limit) = (u64::from(length), self.limit as u64);
+            let size = u64::from(length);
+            let limit = self.limit as u64;
             return Err(Error::TooLarge { class: self.class, size, limit });
         }
         if self.buffer.len() - PREFIX_LEN < size {

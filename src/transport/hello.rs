@@ -201,8 +201,8 @@ mod tests {
 
     #[test]
     fn old_release_is_refused_with_both_versions_after_level_rises() {
-        let (local, theirs) =
-            (identity("game", 1, &[]), old_hello(&identity("game", 2, &[]), None));
+        let local = identity("game", 1, &[]);
+        let theirs = old_hello(&identity("game", 2, &[]), None);
         let mut caps =
             Capabilities { release: "0.3.0".into(), supported: 3, ..capabilities(&local) };
         assert_eq!(super::validate(&local, &caps, &theirs).unwrap().1, 3);

@@ -63,8 +63,8 @@ pub(crate) struct RoundTrips {
 
 impl Link {
     pub(super) fn info(&self) -> LinkInfo {
-        let (round_trip, packet_max) =
-            (self.connection.min_rtt(), self.connection.stats().path.current_mtu);
+        let round_trip = self.connection.min_rtt();
+        let packet_max = self.connection.stats().path.current_mtu;
         LinkInfo {
             remote: self.remote.clone(),
             capabilities: self.capabilities.clone(),

@@ -106,7 +106,8 @@ impl Liveness {
         health: &Arc<Health>,
         dialler: Dialler,
     ) {
-        let (now, mut state) = (Instant::now(), self.state.lock());
+        let now = Instant::now();
+        let mut state = self.state.lock();
         // A peer that reconnects may have abandoned its other connections.
         state.peers.get_mut(&peer).into_iter().flatten().for_each(|other| other.probe(now));
         let monitor =
@@ -137,7 +138,8 @@ impl Liveness {
     /// Handles a probe or an alarm from `peer`. Returns `false` for any other datagram.
     pub(super) fn receive(&self, peer: NodeId, datagram: &[u8]) -> bool {
         let Some((&PROBE_TAG, body)) = datagram.split_last() else { return false };
-        let (now, mut state) = (Instant::now(), self.state.lock());
+        let now = Instant::now();
+        let mut state = self.state.lock();
         // Release 0.3.0 sends no flags, and ignores them.
         let (ids, rest) = body.as_chunks::<8>();
         if let [flags] = rest {
@@ -222,7 +224,8 @@ impl Liveness {
     }
 
     fn check_peers(&self, state: &mut State, round: &Round) -> CheckOutcome {
-        let (interval, mut outcome) = (check_interval(&self.config), CheckOutcome::default());
+        let interval = check_interval(&self.config);
+        let mut outcome = CheckOutcome::default();
         let stall = round.now.saturating_duration_since(round.before).saturating_sub(interval * 2);
         // Allow for timer jitter, which would otherwise postpone a probe by a whole check.
         let fast_period = self.config.keep_alive.saturating_sub(interval / 2);

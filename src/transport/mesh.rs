@@ -74,7 +74,8 @@ impl HelloStream {
         let mut local = shared.in_mesh.subscribe();
         local.mark_changed();
         let first = self.receiver.receive_ready(1).unwrap_or_default();
-        let (mut is_peer_outside, mut is_open) = (first.iter().any(|it| *it == OUTSIDE), true);
+        let mut is_peer_outside = first.iter().any(|it| *it == OUTSIDE);
+        let mut is_open = true;
         health.set_on_demand(is_peer_outside || !self.is_in_mesh);
         shared.liveness.add(peer, connection, health, dialler);
         loop {

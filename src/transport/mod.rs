@@ -201,7 +201,8 @@ impl Transport {
         config.check()?;
         let fingerprint = renewal::hash_files(&credentials);
         let tls = tls::configure(&credentials, &identity, &parts.rng_seed)?;
-        let (name, expiry) = (tls.name.clone(), tls.expiry);
+        let name = tls.name.clone();
+        let expiry = tls.expiry;
         let (endpoint, advertised, configs) =
             endpoint::build(&config, tls, parts, identity.advertise)?;
         let local = endpoint
@@ -339,11 +340,13 @@ impl Transport {
     /// mesh omits the nodes outside it.
     pub(crate) fn round_trips(&self) -> Vec<(NodeId, RoundTrips)> {
         let rtts = |link: &Arc<links::Link>| {
-            let (shortest, smoothed) = (link.connection.min_rtt(), link.connection.rtt());
+            let shortest = link.connection.min_rtt();
+            let smoothed = link.connection.rtt();
             let is_loaded = link.health.is_loaded.load(Ordering::Relaxed);
             (link.remote.id, RoundTrips { shortest, smoothed, is_loaded })
         };
-        let (links, is_outside) = (self.0.0.links.up_links(), !self.0.0.is_in_mesh());
+        let links = self.0.0.links.up_links();
+        let is_outside = !self.0.0.is_in_mesh();
         links.iter().filter(|link| is_outside || !link.health.is_on_demand()).map(rtts).collect()
     }
 
@@ -498,7 +501,8 @@ impl Shared {
         };
         let (stream, recv) = opened.map_err(|e| close::connection_error(&e, address))?;
         stream::prioritize(&stream, header);
-        let (class, limit) = (header.purpose.class, header.limit(&self.config));
+        let class = header.purpose.class;
+        let limit = header.limit(&self.config);
         let mut sender = FrameSender::new(stream, breaker.clone(), class, limit);
         let receiver = FrameReceiver::new(recv, breaker, class, limit);
         sender.send(header.encode()).await?;

@@ -142,7 +142,8 @@ impl Monitor {
 
     /// Checks the connection. While it is up, probes it once per `period`.
     pub(super) fn check(&mut self, round: &Round, period: Option<Duration>) -> Option<Change> {
-        let (sample, now) = (sample(&self.connection), round.now);
+        let sample = sample(&self.connection);
+        let now = round.now;
         self.silence.slowdown = round.load.slowdown();
         let verdict = self.silence.check(sample, round.before, now);
         let change = match (self.suspended_at, verdict) {

@@ -333,7 +333,8 @@ impl RecordLayer {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
-        let (mut count, mut reads) = (0, 0);
+        let mut count = 0;
+        let mut reads = 0;
         let result = loop {
             let mut reader = self.session.reader();
             match reader.fill_buf() {
@@ -411,7 +412,8 @@ mod tests {
 
     #[test]
     fn files_that_cannot_be_used_are_named_with_the_cause() {
-        let (folder, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         let tls = issue(folder.path());
         let key = std::fs::read_to_string(&tls.key_file).unwrap();
         std::fs::write(&tls.key_file, format!("\u{feff}{}", key.replace('\n', "\r\n"))).unwrap();
@@ -431,7 +433,8 @@ mod tests {
 
     #[test]
     fn a_certificate_of_version_1_serves_with_its_own_key_only() {
-        let (folder, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         let mut tls = issue(folder.path());
         for line in [
             "req -newkey rsa:2048 -nodes -keyout localhost.key -subj /CN=localhost -out request",

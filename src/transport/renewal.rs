@@ -130,7 +130,8 @@ impl ExpiryStage {
 
 /// Reloads changed files and warns about expiry until the transport is dropped.
 pub(super) async fn watch(shared: Weak<Shared>, clock: Clock) {
-    let (mut logged_stage, mut changed) = (ExpiryStage::Distant, None);
+    let mut logged_stage = ExpiryStage::Distant;
+    let mut changed = None;
     loop {
         let Some(shared) = shared.upgrade() else { return };
         let state = Arc::clone(&shared);
@@ -146,7 +147,8 @@ pub(super) async fn watch(shared: Weak<Shared>, clock: Clock) {
                 tracing::error!(%error, "the new certificate files cannot be used; keeping the previous certificate");
             }
         }
-        let (expiry, now) = (shared.certificates.expiry(), clock.now());
+        let expiry = shared.certificates.expiry();
+        let now = clock.now();
         let stage = ExpiryStage::of(expiry, now);
         if stage > logged_stage {
             stage.log(expiry, now);

@@ -93,7 +93,9 @@ async fn run(
 }
 
 async fn write(mut sender: FrameSender, queue_rx: &mut mpsc::Receiver<Bytes>) {
-    let (mut messages, timer, mut is_unused) = (Vec::new(), sender.idle_timer(), false);
+    let mut messages = Vec::new();
+    let timer = sender.idle_timer();
+    let mut is_unused = false;
     loop {
         tokio::select! {
             biased;

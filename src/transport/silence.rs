@@ -156,7 +156,8 @@ mod tests {
 
     impl Fixture {
         fn quiet() -> Self {
-            let (sample, now) = (Sample::default(), Instant::now());
+            let sample = Sample::default();
+            let now = Instant::now();
             let mut fixture =
                 Self { silence: SilenceDetector::new(TICK * 15, sample, now), sample, now };
             assert_eq!(fixture.run_checks(100), []);

@@ -154,7 +154,8 @@ mod tests {
 
     #[tokio::test]
     async fn every_datagram_arrives_whether_or_not_it_fills_a_batch() {
-        let (receiver, sender) = (socket(), UdpSocket::bind("127.0.0.1:0").unwrap());
+        let receiver = socket();
+        let sender = UdpSocket::bind("127.0.0.1:0").unwrap();
         let mut memory = vec![0; BATCH_SIZE * 1024];
         let mut buffers: Vec<_> = memory.chunks_mut(1024).map(IoSliceMut::new).collect();
         let mut meta = [RecvMeta::default(); BATCH_SIZE];

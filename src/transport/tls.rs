@@ -91,7 +91,8 @@ pub(super) fn renew(
 /// date in its error.
 fn not_after(certificate: &CertificateDer<'_>) -> Result<Timestamp, rustls::Error> {
     let parsed = ParsedCertificate::try_from(certificate)?;
-    let (no_roots, max_time) = (RootCertStore::empty(), Duration::from_secs(u64::MAX));
+    let no_roots = RootCertStore::empty();
+    let max_time = Duration::from_secs(u64::MAX);
     let max_time = UnixTime::since_unix_epoch(max_time);
     let result = verify_server_cert_signed_by_trust_anchor(&parsed, &no_roots, &[], max_time, &[]);
     match result {

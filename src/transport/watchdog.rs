@@ -25,7 +25,8 @@ pub(super) async fn watch(shared: Weak<Shared>, interval: Duration, mut in_mesh:
 async fn run(shared: &Weak<Shared>, interval: Duration, weight: u32) {
     let mut last_lag = Duration::ZERO;
     let mut ticks = beat::every(interval);
-    let (mut woke_at, mut checked_at) = (Instant::now(), Instant::now());
+    let mut woke_at = Instant::now();
+    let mut checked_at = Instant::now();
     loop {
         let due = ticks.tick().await;
         let Some(shared) = shared.upgrade() else {

@@ -128,7 +128,8 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn new(node: NodeId) -> Self {
-        let (table, failure) = (Mutex::default(), watch::Sender::new(None));
+        let table = Mutex::default();
+        let failure = watch::Sender::new(None);
         Self { node, table, send_ready: Notify::new(), failure }
     }
 
@@ -281,7 +282,8 @@ impl Link {
 
     fn next_batch(&self) -> Vec<Frame> {
         let table = &mut *self.table.lock();
-        let (mut frames, mut size) = (std::mem::take(&mut table.handshakes), 0);
+        let mut frames = std::mem::take(&mut table.handshakes);
+        let mut size = 0;
         while size < BATCH_MAX
             && let Some(id) = table.send_queue.pop_front()
         {
@@ -413,7 +415,8 @@ mod tests {
     #[test]
     fn protocol_violations_are_detected() {
         let link = Arc::new(Link::new(NodeId::from_random(1)));
-        let (services, (listener, _inbox)) = (Services::default(), tokio::sync::mpsc::channel(1));
+        let services = Services::default();
+        let (listener, _inbox) = tokio::sync::mpsc::channel(1);
         services.0.lock().insert("s".into(), listener);
         let handle = |id, message| link.handle_frame((id, message), Some(&services));
         let data = |size| Message::Data(vec![0; size].into());

@@ -109,7 +109,8 @@ fn check_service(service: &[u8]) -> Result<Bytes, Error> {
 
 impl Tunnels {
     pub(crate) fn new(transport: Transport) -> Self {
-        let (outbound, links) = (Mutex::default(), Mutex::default());
+        let outbound = Mutex::default();
+        let links = Mutex::default();
         Self { transport, services: Arc::default(), outbound, links }
     }
 
@@ -145,11 +146,13 @@ impl Tunnels {
             return Ok(link);
         }
         let link = if node == self.transport.identity().node {
-            let (near, far) = (self.new_link(node), self.new_link(node));
+            let near = self.new_link(node);
+            let far = self.new_link(node);
             task::spawn(link::run_loopback(Arc::clone(&near), far, Arc::clone(&self.services)));
             near
         } else {
-            let (group, formation) = (GroupId::default(), FormationId::NONE);
+            let group = GroupId::default();
+            let formation = FormationId::NONE;
             let opened =
                 self.transport.open(peer, Purpose { class: Class::Tunnel, group, formation });
             let (sender, receiver, _) = opened.await.map_err(|error| {

@@ -138,7 +138,8 @@ impl Limits {
 
     fn check(self, words: &[Bytes]) -> Result<(), command::Error> {
         Command::check_keys(words, self.key)?;
-        let (size, limit) = (words.iter().map(Bytes::len).max().unwrap_or_default(), self.value);
+        let size = words.iter().map(Bytes::len).max().unwrap_or_default();
+        let limit = self.value;
         if size <= limit {
             return Ok(());
         }
@@ -294,7 +295,9 @@ pub(crate) async fn batch(
     calls: Vec<Call>,
     waited: Duration,
 ) -> Vec<Value> {
-    let (mut presence_calls, mut requests, mut all_flags) = (Vec::new(), Vec::new(), Vec::new());
+    let mut presence_calls = Vec::new();
+    let mut requests = Vec::new();
+    let mut all_flags = Vec::new();
     for call in calls {
         if let Call::Presence { request, .. } = call {
             presence_calls.push(request);

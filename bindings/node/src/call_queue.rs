@@ -112,7 +112,9 @@ pub(crate) async fn run(
     let driver = ClusterDriver::new(node.clone());
     let subscriber = Arc::new(node.subscriber());
     let listening = tokio::spawn(listen::deliver(sink, Arc::clone(&subscriber)));
-    let (reads, writes, messages) = (0, 0, 0);
+    let reads = 0;
+    let writes = 0;
+    let messages = 0;
     let in_flight = FuturesUnordered::new();
     let running = Running::default();
     let mut queue = CallQueue {

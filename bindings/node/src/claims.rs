@@ -40,7 +40,9 @@ impl NativeNode {
     #[napi]
     pub fn claim(&self, call: u32, name: Word, keep_ms: Option<i64>, number: u32) -> Result<()> {
         let keep = keep_ms.map_or(Claim::KEEP, |ms| Duration::from_millis(ms.unsigned_abs()));
-        let (name, claims, port) = (bytes(name), Arc::clone(&self.claims), Arc::clone(&self.port));
+        let name = bytes(name);
+        let claims = Arc::clone(&self.claims);
+        let port = Arc::clone(&self.port);
         self.with_node(call, async move |node| {
             node.ready().await;
             let claim = match node.claim_keeping(&name, keep).await {
@@ -134,7 +136,8 @@ impl NativeNode {
     /// Reports vacant names under `number` until `end_respond`.
     #[napi]
     pub fn vacant(&self, call: u32, prefix: Word, number: u32) -> Result<()> {
-        let (prefix, port) = (bytes(prefix), Arc::clone(&self.port));
+        let prefix = bytes(prefix);
+        let port = Arc::clone(&self.port);
         let begin =
             self.spawn_listener(number, async move |mut vacant: quorate::node::Vacant| {
                 while let Some(name) = vacant.next().await {

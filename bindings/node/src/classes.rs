@@ -97,16 +97,20 @@ impl NativeNode {
         let has_default_name = context.has_default_name;
         let port = Arc::new(Port::new(&wake)?);
         let (stage_tx, stage) = watch::channel(Stage::Starting);
-        let (ports, shutdown) = (crate::ports::State::new(&setup.ports), Arc::default());
-        let (is_worker, test_folder) = (context.is_worker, context.test_folder.take());
+        let ports = crate::ports::State::new(&setup.ports);
+        let shutdown = Arc::default();
+        let is_worker = context.is_worker;
+        let test_folder = context.test_folder.take();
         let task = start(setup, context, stage_tx, Arc::clone(&port), Arc::clone(&shutdown));
         or_throw(runtime())?.spawn(task);
         if is_worker {
             leave_with_thread(env, stage.clone())?;
         }
         let test_folder = test_folder.map(|folder| folder.display().to_string());
-        let (requests, responders) = (Arc::default(), Mutex::default());
-        let (claims, streams) = (Claims::default(), Arc::default());
+        let requests = Arc::default();
+        let responders = Mutex::default();
+        let claims = Claims::default();
+        let streams = Arc::default();
         Ok(Self {
             port,
             ports,
@@ -159,7 +163,8 @@ impl NativeNode {
     #[napi(js_name = "lane")]
     pub fn call_queue(&self, number: u32, as_buffers: bool) -> Result<NativeCallQueue> {
         let (outbox, inbox) = mpsc::channel(call_queue::QUEUE_LEN_MAX);
-        let (port, stage) = (Arc::clone(&self.port), self.stage.clone());
+        let port = Arc::clone(&self.port);
+        let stage = self.stage.clone();
         let sink = MessageSink { call_queue: number, as_buffers, port: Arc::clone(&port) };
         let writing = watch::Sender::new(None);
         or_throw(runtime())?.spawn(call_queue::run(sink, stage, inbox, writing.subscribe()));
@@ -251,7 +256,8 @@ impl NativeNode {
     #[napi]
     pub fn respond(&self, call: u32, channel: Word, number: u32) -> Result<()> {
         let channel = bytes(channel);
-        let (requests, port) = (Arc::clone(&self.requests), Arc::clone(&self.port));
+        let requests = Arc::clone(&self.requests);
+        let port = Arc::clone(&self.port);
         let begin =
             self.spawn_listener(number, move |it| listen::respond(number, it, requests, port))?;
         self.with_node(call, async move |node| match node.respond(&channel) {
@@ -314,7 +320,8 @@ impl NativeNode {
         call: u32,
         action: impl FnOnce(Node) -> Fut + Send + 'static,
     ) -> Result<()> {
-        let (port, mut stage) = (Arc::clone(&self.port), self.stage.clone());
+        let port = Arc::clone(&self.port);
+        let mut stage = self.stage.clone();
         or_throw(runtime())?.spawn(async move {
             let reached = stage.wait_for(|stage| !matches!(stage, Stage::Starting)).await;
             let reached = reached.map(|stage| stage.clone());
@@ -494,7 +501,8 @@ impl NativeCallQueue {
     /// Publishes a message.
     #[napi]
     pub fn publish(&self, call: u32, channel: Word, payload: Word, is_counted: bool) -> Result<()> {
-        let (channel, payload) = (bytes(channel), bytes(payload));
+        let channel = bytes(channel);
+        let payload = bytes(payload);
         let size = channel.len() + payload.len();
         self.enqueue(call, size, Call::Publish { channel, payload, is_counted })
     }
@@ -530,9 +538,11 @@ impl NativeCallQueue {
         timeout_ms: u32,
         manner: u32,
     ) -> Result<()> {
-        let (channel, payload) = (bytes(channel), bytes(payload));
+        let channel = bytes(channel);
+        let payload = bytes(payload);
         let timeout = Duration::from_millis(u64::from(timeout_ms));
-        let (as_buffers, size) = (CallFlags(manner).as_buffers(), channel.len() + payload.len());
+        let as_buffers = CallFlags(manner).as_buffers();
+        let size = channel.len() + payload.len();
         self.enqueue(call, size, Call::Request { channel, payload, timeout, as_buffers })
     }
 
@@ -551,7 +561,8 @@ impl NativeCallQueue {
         let size = u32::try_from(size.min(call_queue::QUEUE_BYTES_MAX)).unwrap_or(u32::MAX);
         let share = Arc::clone(&self.free_bytes).try_acquire_many_owned(size);
         let (Ok(share), Ok(slot)) = (share, self.outbox.try_reserve()) else {
-            let (calls, mebibytes) = (call_queue::QUEUE_LEN_MAX, call_queue::QUEUE_BYTES_MAX >> 20);
+            let calls = call_queue::QUEUE_LEN_MAX;
+            let mebibytes = call_queue::QUEUE_BYTES_MAX >> 20;
             let text = format!(
                 "{calls} calls or {mebibytes} MiB wait already, or this node has stopped; it had no effect; await earlier calls first"
             );

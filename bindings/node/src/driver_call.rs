@@ -54,12 +54,14 @@ impl DriverCall {
         Ok(match self {
             Self::Has(room) => Value::Boolean(driver.has(&room).await?),
             Self::Query { conditions, sort } => {
-                let (conditions, sort) = (Conditions::parse(&conditions)?, parse_sort(&sort)?);
+                let conditions = Conditions::parse(&conditions)?;
+                let sort = parse_sort(&sort)?;
                 let rows = driver.query(&conditions, &sort).await?;
                 Value::Text(json_array(rows.iter().map(Some)))
             }
             Self::FindOne { conditions, sort } => {
-                let (conditions, sort) = (Conditions::parse(&conditions)?, parse_sort(&sort)?);
+                let conditions = Conditions::parse(&conditions)?;
+                let sort = parse_sort(&sort)?;
                 driver.find_one(&conditions, &sort).await?.as_ref().map_or(Value::Null, text)
             }
             Self::FindByIds(rooms) => {

@@ -40,7 +40,8 @@ pub(crate) fn publish(
     is_counted: bool,
 ) -> Result<Value, PendingValue> {
     if let (Ok(topic), false) = (str::from_utf8(channel), is_counted) {
-        let (presence, topic) = (presence.clone(), topic.to_owned());
+        let presence = presence.clone();
+        let topic = topic.to_owned();
         // Opt out of Tokio's cooperative budget: a forced yield would reorder messages.
         let mut future = unconstrained(async move {
             match presence.publish(&topic, payload).await {

@@ -143,7 +143,8 @@ pub(crate) fn read(json: &str, context: &mut Context) -> Result<Setup, Failure> 
 }
 
 fn apply_options(config: &mut Config, options: &Options) -> Result<(), Failure> {
-    let (cluster, node) = (&mut config.cluster, &mut config.node);
+    let cluster = &mut config.cluster;
+    let node = &mut config.node;
     if let Some(name) = &options.cluster {
         cluster.id = parse_option("cluster", name)?;
     }

@@ -77,7 +77,8 @@ impl Port {
             .weak::<true>()
             .callee_handled::<false>()
             .build()?;
-        let (pending, liveness) = (Mutex::default(), Liveness::of_this_thread());
+        let pending = Mutex::default();
+        let liveness = Liveness::of_this_thread();
         Ok(Self { pending, wake, drained: Notify::new(), liveness })
     }
 

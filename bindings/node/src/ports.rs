@@ -83,7 +83,8 @@ impl NativeNode {
     #[napi]
     pub fn addresses(&self, call: u32) -> Result<()> {
         self.with_node(call, async |node| {
-            let (http, redis) = (node.http_address(), node.redis_address());
+            let http = node.http_address();
+            let redis = node.redis_address();
             Value::text(json!({ "http": http, "redis": redis }).to_string())
         })
     }
@@ -117,8 +118,10 @@ impl NativeNode {
     /// Fails if no port can be bound.
     #[napi]
     pub fn open_private_redis(&self, call: u32) -> Result<String> {
-        let (private, limits) = (or_throw(PrivateRedis::bind())?, self.ports.limits.clone());
-        let (host, port) = (private.address().ip(), private.address().port());
+        let private = or_throw(PrivateRedis::bind())?;
+        let limits = self.ports.limits.clone();
+        let host = private.address().ip();
+        let port = private.address().port();
         let login = json!({ "host": host, "port": port, "password": private.password() });
         self.with_node(call, async move |node| {
             if let Err(error) = private.serve(node, limits).await {

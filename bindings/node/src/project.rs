@@ -30,7 +30,8 @@ pub(crate) async fn compare(node: Node, project: String, port: Arc<Port>) {
     // Fails only if the node has stopped.
     let Ok(responder) = node.respond(channel(node.id()).as_bytes()) else { return };
     let query = |id| {
-        let (node, local) = (node.clone(), local.clone());
+        let node = node.clone();
+        let local = local.clone();
         async move { node.request(channel(id).as_bytes(), local, REQUEST_TIMEOUT).await }
     };
     let members = node.status().members.into_iter().map(|member| member.id);

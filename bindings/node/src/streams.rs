@@ -41,7 +41,8 @@ pub(crate) struct Streams(Mutex<(i64, OpenStreams)>);
 impl Streams {
     /// Registers a stream and returns `[id, peer node]`.
     fn add(&self, stream: ByteStream) -> Value {
-        let (peer, (last, open)) = (stream.peer().to_string(), &mut *self.0.lock());
+        let peer = stream.peer().to_string();
+        let (last, open) = &mut *self.0.lock();
         *last += 1;
         open.insert(*last, (Some(Arc::new(Mutex::new(stream))), watch::Sender::new(())));
         Value::Array(vec![Value::Number(*last), Value::text(peer)])
@@ -144,7 +145,8 @@ impl NativeNode {
     /// Reports incoming streams for `service` under `number`, until `end_respond`.
     #[napi]
     pub fn listen(&self, call: u32, service: Word, number: u32) -> Result<()> {
-        let (service, port) = (bytes(service), Arc::clone(&self.port));
+        let service = bytes(service);
+        let port = Arc::clone(&self.port);
         let streams = Arc::clone(&self.streams);
         let begin = self.spawn_listener(number, async move |mut listener: Listener| {
             while let Some(stream) = listener.accept().await {
@@ -160,7 +162,8 @@ impl NativeNode {
     /// Opens a stream to a service of a node.
     #[napi]
     pub fn connect(&self, call: u32, to: String, service: Word) -> Result<()> {
-        let (service, streams) = (bytes(service), Arc::clone(&self.streams));
+        let service = bytes(service);
+        let streams = Arc::clone(&self.streams);
         self.with_node(call, async move |node| {
             node.ready().await;
             let to = to.parse::<NodeId>().map_err(|error| Error::Refused(error.to_string()));

@@ -56,7 +56,8 @@ impl Liveness {
     }
 
     fn usage(&self) -> Option<Usage> {
-        let (mut file, mut buffer) = (self.stat.as_ref()?, [0; 512]);
+        let mut file = self.stat.as_ref()?;
+        let mut buffer = [0; 512];
         let count = file.rewind().and_then(|()| file.read(&mut buffer)).ok()?;
         let text = String::from_utf8_lossy(buffer.get(..count)?);
         // The name in parentheses may contain anything. Then come the state, ten other fields, and
@@ -106,10 +107,13 @@ pub(crate) async fn run(node: Node, port: Arc<Port>) {
 
 async fn check(node: &Node, port: &Port) {
     let liveness = &port.liveness;
-    let (mut since, mut missed, mut hung) = (Instant::now(), 0u32, Duration::ZERO);
+    let mut since = Instant::now();
+    let mut missed = 0u32;
+    let mut hung = Duration::ZERO;
     loop {
         let interval = node.settings().duration(Setting::SessionTimeout) / CHECKS_PER_TIMEOUT;
-        let (begun, before) = (Instant::now(), liveness.usage());
+        let begun = Instant::now();
+        let before = liveness.usage();
         port.ping();
         tokio::select! {
             () = beat::next(interval) => {}

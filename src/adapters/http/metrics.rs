@@ -109,7 +109,8 @@ fn log(out: &mut String, status: &Status) {
     let name = "quorate_follow_delay_p99_seconds";
     let delay = "Delay from the leader's timestamp on a log entry until this observer applies it: 99th percentile, in seconds.";
     header(out, "gauge", name, delay);
-    let (seconds, millis) = (follow.delay_p99_ms / 1_000, follow.delay_p99_ms % 1_000);
+    let seconds = follow.delay_p99_ms / 1_000;
+    let millis = follow.delay_p99_ms % 1_000;
     sample(out, name, format_args!("{seconds}.{millis:03}"));
     let help = "Observers to which this node relays the log.";
     gauge(out, "quorate_followers", help, follow.feeds);

@@ -116,7 +116,8 @@ impl Server {
         config: &Config,
         access: Access,
     ) -> BoxFuture<'_, Result<Self, Error>> {
-        let (source, recover_node) = (Arc::new(node.clone()), node.clone());
+        let source = Arc::new(node.clone());
+        let recover_node = node.clone();
         let recover: RecoverFn = Arc::new(move |mode| {
             let node = recover_node.clone();
             Box::pin(async move { node.consensus().recover_with(mode).await })

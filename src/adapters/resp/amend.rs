@@ -75,7 +75,8 @@ impl Shared {
         amendments: Vec<Amendment>,
         replies: &mut [Result<Reply, node::Error>],
     ) {
-        let (mut idle, mut keys) = (Vec::new(), Vec::new());
+        let mut idle = Vec::new();
+        let mut keys = Vec::new();
         for amendment in &amendments {
             let Some(reply) = amendment.reply(replies) else { continue };
             match &amendment.kind {

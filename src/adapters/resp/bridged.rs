@@ -48,7 +48,8 @@ impl Driver {
         }
         self.flush().await?;
         let connection = &mut self.connection;
-        let (command, permit) = (connection.verbatim(words), connection.permit().await);
+        let command = connection.verbatim(words);
+        let permit = connection.permit().await;
         let Some(redis) = connection.redis(permit.as_ref()) else { return Ok(false) };
         let reply = redis.execute(command.as_slice()).await.pop();
         drop(permit);

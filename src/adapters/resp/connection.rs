@@ -140,8 +140,10 @@ impl Connection {
             self.error(&text);
             return before;
         }
-        let (mark, start) = (self.out.mark(), self.out.len());
-        let (outer, began) = (std::mem::replace(&mut self.command, row.name), Instant::now());
+        let mark = self.out.mark();
+        let start = self.out.len();
+        let outer = std::mem::replace(&mut self.command, row.name);
+        let began = Instant::now();
         row.run(self, words).await;
         self.shared.stats.count(row.name, |it| it.add_time(began.elapsed()));
         self.command = outer;
@@ -323,7 +325,8 @@ impl Connection {
     /// Publishes the connection's state for CLIENT LIST.
     pub(super) fn update_info(&self) {
         let queued = self.transaction.as_ref().map(Transaction::len);
-        let (channels, patterns) = (self.pubsub.channels, self.pubsub.patterns);
+        let channels = self.pubsub.channels;
+        let patterns = self.pubsub.patterns;
         self.handle.update(|info| {
             info.database = self.database;
             info.version = self.version;

@@ -267,7 +267,8 @@ mod tests {
 
     #[test]
     fn names_of_masters_are_remembered_up_to_a_limit() {
-        let (masters, any) = (MasterNames::default(), Config::default());
+        let masters = MasterNames::default();
+        let any = Config::default();
         for number in 0..NAMES_MAX * 2 {
             assert!(masters.is_known(&any, &Bytes::from(number.to_string())));
         }

@@ -279,7 +279,8 @@ impl Driver {
             self.first_command.set(&words);
         }
         let verbatim = self.connection.verbatim(&words);
-        let (key, (parsed, words)) = (key_before_payload(&words), parse_owned(spec, words).await);
+        let key = key_before_payload(&words);
+        let (parsed, words) = parse_owned(spec, words).await;
         let admitted = self.connection.keep_if_queued(RawRequest { words, version });
         if let (Some(key), Err(error)) = (key, &parsed) {
             return self
@@ -465,20 +466,22 @@ impl Driver {
         if self.batch.is_empty() {
             return Ok(());
         }
-        let (has_bulk_reads, mut size) = (self.batch.has_bulk_reads(), 0usize);
+        let has_bulk_reads = self.batch.has_bulk_reads();
+        let mut size = 0usize;
         let CommandBatch { drafts, requests, admitted, verbatim, slots, command: latest, .. } =
             std::mem::take(&mut self.batch);
         let mut per_request = Duration::ZERO;
         let mut counts = self.publish_all(drafts).await;
-        let (mut replies, mut redis_replies) = (Vec::new().into_iter(), Vec::new().into_iter());
+        let mut replies = Vec::new().into_iter();
+        let mut redis_replies = Vec::new().into_iter();
         if !requests.is_empty() {
-            let (began, more) = (Instant::now(), requests.len().saturating_sub(1));
+            let began = Instant::now();
+            let more = requests.len().saturating_sub(1);
             let permit = self.connection.permit().await;
-            match self.connection.redis(permit.as_ref()) {
-                Some(redis) => redis_replies = Box::pin(redis.execute(&verbatim)).await.into_iter(),
-                None => {
-                    replies = self.connection.execute_admitted(requests, admitted).await.into_iter()
-                }
+            if let Some(redis) = self.connection.redis(permit.as_ref()) {
+                redis_replies = Box::pin(redis.execute(&verbatim)).await.into_iter();
+            } else {
+                replies = self.connection.execute_admitted(requests, admitted).await.into_iter();
             }
             per_request = self.record_duration(began.elapsed(), more);
         }
@@ -499,19 +502,10 @@ impl Driver {
                 }
                 ReplySource::Restore(error) => {
                     let exists = replies.next().unwrap_or(Err(node::Error::Stopped));
-                    self.write_reply(exists.map(|it| restore::refusal(&it, error)), is_silent)
-                        .await;
+                    let reply = exists.map(|it| restore::refusal(&it, error));
+                    self.write_reply(reply, is_silent).await;
                 }
-                ReplySource::Published => match counts.next().await {
-                    Ok(count) => {
-                        self.fan_out = usize::try_from(count).unwrap_or(usize::MAX).max(1);
-                        if !is_silent {
-                            self.connection.reply().unsigned(count);
-                        }
-                    }
-                    Err(error) if !is_silent => self.connection.error(&format!("ERR {error}")),
-                    Err(_) => {}
-                },
+                ReplySource::Published => self.write_receiver_count(counts.next().await, is_silent),
                 ReplySource::Error(text) if !is_silent => self.connection.error(&text),
                 ReplySource::Queued if !is_silent => self.connection.reply().status("QUEUED"),
                 ReplySource::Error(_) | ReplySource::Queued => {}
@@ -525,6 +519,24 @@ impl Driver {
             self.bulk_limit.adjust(size);
         }
         self.push_pending()
+    }
+
+    /// Writes the reply to a `PUBLISH`, and remembers how many subscribers it has reached.
+    fn write_receiver_count(
+        &mut self,
+        count: Result<u64, impl std::fmt::Display>,
+        is_silent: bool,
+    ) {
+        match count {
+            Ok(count) => {
+                self.fan_out = usize::try_from(count).unwrap_or(usize::MAX).max(1);
+                if !is_silent {
+                    self.connection.reply().unsigned(count);
+                }
+            }
+            Err(error) if !is_silent => self.connection.error(&format!("ERR {error}")),
+            Err(_) => {}
+        }
     }
 
     /// Writes the node's reply unless `is_silent`, and returns its size.

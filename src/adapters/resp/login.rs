@@ -114,7 +114,8 @@ fn allows_stale_users(spec: &Spec) -> bool {
 impl Connection {
     /// Logs the client in. A failure changes nothing.
     pub(super) async fn log_in(&mut self, name: &[u8], password: &[u8]) -> Result<(), String> {
-        let (password, port) = (Some(PasswordHash::of(password)), self.shared.port_password(name));
+        let password = Some(PasswordHash::of(password));
+        let port = self.shared.port_password(name);
         let is_internal = self.shared.is_private && password == port;
         let known = self.login.changes.borrow().clone();
         let is_local = !known.users.is_customized() && (known.is_current || password == port);
@@ -130,7 +131,8 @@ impl Connection {
             self.record_denial("auth", self.context(), b"AUTH", name);
             return Err(WRONG_PASSWORD.to_owned());
         };
-        let (name, login) = (Bytes::copy_from_slice(name), &mut self.login);
+        let name = Bytes::copy_from_slice(name);
+        let login = &mut self.login;
         self.handle.update(|info| info.user = name.clone());
         (login.name, login.user, login.is_internal) = (name, user, is_internal);
         login.unconfirmed = is_local.then_some(Credential(password));

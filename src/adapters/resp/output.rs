@@ -177,7 +177,8 @@ mod tests {
 
     /// Drains `out` in small steps. Returns the bytes and the size of the largest chunk.
     fn drain(out: &mut Output) -> (Vec<u8>, usize) {
-        let (mut drained, mut largest) = (Vec::new(), 0);
+        let mut drained = Vec::new();
+        let mut largest = 0;
         loop {
             let chunk = out.chunk();
             largest = largest.max(chunk.len());
@@ -204,7 +205,8 @@ mod tests {
         let pairs = Reply::Pairs(vec![Reply::Integer(7); 10_000]);
         let mixed = Reply::Array(vec![value.clone(), numbers(3), pairs, value.clone()]);
         let replies = [Reply::Ok, numbers(50_000), Reply::Nil, value, mixed, numbers(2), Reply::Ok];
-        let (mut out, mut whole) = (Output::default(), BytesMut::new());
+        let mut out = Output::default();
+        let mut whole = BytesMut::new();
         for reply in &replies {
             add(&mut out, reply);
             reply::write(reply, &mut Encoder::new(&mut whole, Version::Resp3));

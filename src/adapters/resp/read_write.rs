@@ -55,9 +55,11 @@ impl Driver {
         let is_listening = connection.pubsub.is_active();
         let has_space = !is_blocked || self.wire.buffered_len() < BLOCKED_INPUT_MAX;
         let reads = connection.out.len() < OUTPUT_HIGH_WATER && has_space;
-        let (writes, may_push) = (!connection.out.is_empty(), connection.may_push());
+        let writes = !connection.out.is_empty();
+        let may_push = connection.may_push();
         let may_invalidate = connection.out.len() < OUTPUT_HIGH_WATER;
-        let (idle, stall) = (config.timeout_idle, config.timeout_write);
+        let idle = config.timeout_idle;
+        let stall = config.timeout_write;
         let may_idle = idle.is_zero() || is_blocked || is_listening || connection.monitor.is_some();
         let idle_deadline = if may_idle { None } else { self.wire.last_read.checked_add(idle) };
         let stall_deadline = if is_listening { None } else { self.wire.stall_deadline(stall) };
@@ -116,7 +118,8 @@ impl Driver {
         }
         let count = self.wire.read()?;
         self.connection.shared.stats.count_read(count);
-        let (last_seen, last_command) = (self.wire.last_read, self.last_command);
+        let last_seen = self.wire.last_read;
+        let last_command = self.last_command;
         self.connection.handle.update(|info| {
             info.last_seen = last_seen;
             info.last_command = last_command;

@@ -92,7 +92,8 @@ impl Connection {
     }
 
     async fn execute_again(&mut self, admitted: &[RawRequest]) -> Replies {
-        let (mut requests, mut refusals) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
+        let mut refusals = Vec::new();
         for RawRequest { words, .. } in admitted {
             refusals.push(self.rebuild_operation(words).map(|it| requests.push(Request::One(it))));
         }

@@ -121,7 +121,8 @@ enum SlotFilter {
 
 /// Returns a filter for each operation, in order, rewriting DBSIZE where necessary.
 fn plan_filters(requests: &mut [Request], has_copy: bool) -> Vec<SlotFilter> {
-    let (mut filters, mut no_later_write) = (Vec::new(), true);
+    let mut filters = Vec::new();
+    let mut no_later_write = true;
     for request in requests.iter_mut().rev() {
         let is_single = matches!(request, Request::One(_));
         for Operation { database, command, .. } in request.as_mut_slice().iter_mut().rev() {

@@ -108,9 +108,11 @@ impl SlowLog {
         if more > 0 {
             words.push(format!("... ({more} more commands)").into());
         }
-        let (client, name) = (handle.address.to_string(), handle.info().name);
+        let client = handle.address.to_string();
+        let name = handle.info().name;
         let mut recent = self.recent.lock();
-        let (id, entries_max) = (recent.next_id, recent.entries_max);
+        let id = recent.next_id;
+        let entries_max = recent.entries_max;
         recent.next_id = recent.next_id.saturating_add(1);
         recent.entries.push_front(Entry { id, at, duration, words, client, name });
         recent.entries.truncate(entries_max);

@@ -72,7 +72,8 @@ impl Tracking {
         options: Options,
         registry: Arc<Registry>,
     ) -> Self {
-        let (keys, untracked) = (Vec::new(), Vec::new());
+        let keys = Vec::new();
+        let untracked = Vec::new();
         Self {
             tracker,
             options,
@@ -95,7 +96,8 @@ impl Tracking {
 
     /// Returns the keys to track. `CLIENT CACHING` applies to one command or one transaction.
     fn keys_of(&mut self, route: Route, words: &[Bytes], is_queued: bool) -> Vec<Bytes> {
-        let (name, mode) = (route.name(), self.options.mode);
+        let name = route.name();
+        let mode = self.options.mode;
         // A queued `CLIENT CACHING` runs only after the transaction's reads, so apply it now.
         self.has_caching |= is_queued && name == "client|caching" && mode == Mode::OptIn;
         let is_wanted = match mode {
@@ -190,7 +192,8 @@ impl Connection {
             redirected.filter(|_| self.version == Version::Resp3 || self.pubsub.is_active());
         let mut invalidated_all = false;
         for Invalidations { keys, is_all, .. } in direct.into_iter().chain(redirected) {
-            let (keys, mut to) = (Vec::from_iter(keys), self.reply());
+            let keys = Vec::from_iter(keys);
+            let mut to = self.reply();
             if is_all || is_broadcast {
                 write(&mut to, &keys);
             } else {

@@ -79,7 +79,8 @@ impl Transaction {
     /// messages. Does nothing if there is no log entry, if the feature level is too low, or if the
     /// transaction changes subscriptions, whose order relative to the messages matters.
     pub(super) fn log_messages(&mut self, is_watched: bool, backend: &dyn Backend) -> Vec<Draft> {
-        let (mut is_logged, mut publishes) = (is_watched, false);
+        let mut is_logged = is_watched;
+        let mut publishes = false;
         for queued in &self.queued {
             match queued {
                 QueuedCommand::Command(command, _) => is_logged |= command.is_write(),
@@ -139,8 +140,8 @@ impl Transaction {
         if self.is_refused {
             return Ok(());
         }
-        let (count, bytes) =
-            (self.queued.len().saturating_add(1), self.bytes.saturating_add(bytes));
+        let count = self.queued.len().saturating_add(1);
+        let bytes = self.bytes.saturating_add(bytes);
         let text = if count > limits.requests_max {
             let limit = limits.requests_max;
             format!(
@@ -168,7 +169,8 @@ impl Transaction {
         mut database: u8,
         binder: &Binder,
     ) -> (Vec<Slot>, Option<Request>, Vec<RawCommand>) {
-        let (mut operations, mut verbatim) = (Vec::new(), Vec::new());
+        let mut operations = Vec::new();
+        let mut verbatim = Vec::new();
         let mut bind_to = binder.bind_to;
         let slots = self
             .queued

@@ -62,7 +62,8 @@ impl Driver {
             return Ok(());
         }
         let wake_rx = self.connection.handle.begin_wait();
-        let (backend, mut reason) = (Arc::clone(&self.connection.shared.backend), None);
+        let backend = Arc::clone(&self.connection.shared.backend);
+        let mut reason = None;
         let stop = Box::pin(async { reason = Some(interrupt(time, wake_rx).await) });
         let count = self.pump_until(backend.await_copies(wanted, stop)).await?;
         self.connection.handle.end_wait();

@@ -42,11 +42,16 @@ impl Delta {
         if state.len() < STATE_MIN {
             return None;
         }
-        let (mut pieces, mut budget, mut index) = (Vec::new(), state.len() / 2, None);
+        let mut pieces = Vec::new();
+        let mut budget = state.len() / 2;
+        let mut index = None;
         // The pieces cover `state[..done]`, and the last one ends at `base[resume]`.
-        let (mut done, mut resume, mut at) = (0, 0, 0);
+        let mut done = 0;
+        let mut resume = 0;
+        let mut at = 0;
         while at < state.len() {
-            let (skipped, rest) = (&state[done..at], &state[at..]);
+            let skipped = &state[done..at];
+            let rest = &state[at..];
             let match_at = |start: usize| {
                 let len = common_len(base.get(start..)?.iter(), rest.iter());
                 (len >= MATCH_MIN).then_some((start, len))
@@ -149,7 +154,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_few_edits_give_a_small_delta(edits in vec((0..19_000_usize, 0..50_usize, vec(any::<u8>(), 0..50)), 0..8)) {
-            let (base, mut state) = (players(), players());
+            let base = players();
+            let mut state = players();
             for (at, removed, inserted) in &edits {
                 state.splice(*at..at + removed, inserted.iter().copied());
             }
@@ -162,7 +168,8 @@ mod tests {
         #[test]
         fn repetitive_states_are_rebuilt_exactly(runs in vec(vec((0..3_u8, 0..60_usize), 0..30), 2)) {
             let bytes = |runs: &[(u8, usize)]| runs.iter().flat_map(|(byte, len)| vec![*byte; *len]).collect::<Vec<_>>();
-            let (base, state) = (bytes(&runs[0]), bytes(&runs[1]));
+            let base = bytes(&runs[0]);
+            let state = bytes(&runs[1]);
             if let Some(delta) = Delta::between(&base, &state) {
                 prop_assert_eq!(delta.apply(&base).unwrap(), state);
             }

@@ -41,7 +41,8 @@ impl Compiled {
     pub(super) fn new(pattern: &[u8]) -> Self {
         let mut compiled =
             Self { pieces: Vec::new(), classes: Vec::new(), min_len: 0, never_matches: false };
-        let (mut piece, mut rest) = (Vec::new(), pattern);
+        let mut piece = Vec::new();
+        let mut rest = pattern;
         while let Some((element, tail)) = next_element(rest) {
             rest = tail;
             match element {
@@ -232,10 +233,12 @@ impl Candidates {
         shift: usize,
         ranges: impl Iterator<Item = Range<u16>>,
     ) -> bool {
-        let (from, bit) = (shift / WORD_BITS, shift % WORD_BITS);
+        let from = shift / WORD_BITS;
+        let bit = shift % WORD_BITS;
         self.matching.fill(0);
         for range in ranges {
-            let (low, high) = (index.row(range.start, from), index.row(range.end, from));
+            let low = index.row(range.start, from);
+            let high = index.row(range.end, from);
             for ((matching, low), high) in
                 self.matching.iter_mut().zip(low.windows(2)).zip(high.windows(2))
             {

@@ -185,10 +185,13 @@ fn expiry(name: &str, amount: &[u8], unit: Unit, is_absolute: bool) -> Result<Ex
 }
 
 fn expire(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, amount, name) = (arguments.take()?, arguments.take()?, arguments.name());
+    let key = arguments.take()?;
+    let amount = arguments.take()?;
+    let name = arguments.name();
     let unit = if name.starts_with("hp") { Unit::Milliseconds } else { Unit::Seconds };
     let expiry = expiry(name, &amount, unit, name.ends_with("at"))?;
-    let (mut fields, mut replace) = (None, None);
+    let mut fields = None;
+    let mut replace = None;
     while !arguments.is_empty() {
         if arguments.keyword("fields") {
             if fields.is_some() {
@@ -262,8 +265,10 @@ fn fields(arguments: &mut Arguments<'_>) -> Result<Vec<Bytes>, Error> {
 }
 
 fn key_fields(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, fields) = (arguments.take()?, fields(arguments)?);
-    let (seconds, millis) = (Unit::Seconds, Unit::Milliseconds);
+    let key = arguments.take()?;
+    let fields = fields(arguments)?;
+    let seconds = Unit::Seconds;
+    let millis = Unit::Milliseconds;
     wrap(match arguments.name() {
         "hpersist" => FieldCommand::Persist { key, fields },
         "hgetdel" => FieldCommand::Take { key, fields },
@@ -349,8 +354,8 @@ fn options(arguments: &mut Arguments<'_>, is_set: bool) -> Result<Options, Error
 }
 
 fn get(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, Options { words: fields, time, .. }) =
-        (arguments.take()?, options(arguments, false)?);
+    let key = arguments.take()?;
+    let Options { words: fields, time, .. } = options(arguments, false)?;
     let expiry = match time {
         None => return Ok(Command::Hash(HashCommand::GetEach { key, fields })),
         Some(TtlOption::PersistOrKeep) => None,
@@ -360,7 +365,8 @@ fn get(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, options) = (arguments.take()?, options(arguments, true)?);
+    let key = arguments.take()?;
+    let options = options(arguments, true)?;
     let (pairs, _) = options.words.as_chunks::<2>();
     let pairs = pairs.iter().map(|[field, value]| (field.clone(), value.clone())).collect();
     let condition = options.condition.unwrap_or(Condition::Always);

@@ -341,18 +341,21 @@ const fn wrap(command: HashCommand) -> Result<Command, Error> {
 
 fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let reply_ok = arguments.name() == "hmset";
-    let (key, pairs) = (arguments.take()?, arguments.pairs()?);
+    let key = arguments.take()?;
+    let pairs = arguments.pairs()?;
     wrap(HashCommand::Set { key, pairs, reply_ok })
 }
 
 fn set_if_absent(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, field) = (arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let field = arguments.take()?;
     wrap(HashCommand::SetIfAbsent { key, field, value: arguments.take()? })
 }
 
 /// Parses the commands that take a key and one field.
 fn get(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, field) = (arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let field = arguments.take()?;
     wrap(match arguments.name() {
         "hexists" => HashCommand::Contains { key, field },
         "hstrlen" => HashCommand::ValueLength { key, field },
@@ -361,7 +364,8 @@ fn get(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn get_each(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, fields) = (arguments.take()?, arguments.remaining());
+    let key = arguments.take()?;
+    let fields = arguments.remaining();
     wrap(HashCommand::GetEach { key, fields })
 }
 
@@ -376,17 +380,21 @@ fn key_only(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn delete(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, fields) = (arguments.take()?, arguments.remaining());
+    let key = arguments.take()?;
+    let fields = arguments.remaining();
     wrap(HashCommand::Delete { key, fields })
 }
 
 fn increment(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, field) = (arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let field = arguments.take()?;
     wrap(HashCommand::Increment { key, field, increment: arguments.integer()? })
 }
 
 fn increment_float(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, field, increment) = (arguments.take()?, arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let field = arguments.take()?;
+    let increment = arguments.take()?;
     if Float::parse(&increment).ok_or(Error::NotFloat)?.is_infinite() {
         return Err(Error::ValueNotFinite);
     }
@@ -394,7 +402,8 @@ fn increment_float(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn scan(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, mut page) = (arguments.take()?, Page::new(Page::cursor(arguments)?));
+    let key = arguments.take()?;
+    let mut page = Page::new(Page::cursor(arguments)?);
     let mut with_values = true;
     while !arguments.is_empty() {
         if arguments.keyword("novalues") {

@@ -118,7 +118,8 @@ fn keys(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 fn scan(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let cursor = Page::cursor(arguments)?;
-    let (mut page, mut kind) = (Page::new(cursor), None);
+    let mut page = Page::new(cursor);
+    let mut kind = None;
     while !arguments.is_empty() {
         if arguments.keyword("type") {
             kind = Some(arguments.take().map_err(|_| Error::Syntax)?);
@@ -146,10 +147,12 @@ fn flush(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn swap(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (one, other) = (arguments.take()?, arguments.take()?);
+    let one = arguments.take()?;
+    let other = arguments.take()?;
     let number = |text: &[u8], message| parse_integer(text).ok_or(Error::text(message));
     let one = number(&one, "ERR invalid first DB index")?;
     let other = number(&other, "ERR invalid second DB index")?;
-    let (one, other) = (database_number(one)?, database_number(other)?);
+    let one = database_number(one)?;
+    let other = database_number(other)?;
     Ok(Command::Database(DatabaseCommand::Swap { one, other }))
 }

@@ -197,7 +197,8 @@ fn unit_of(name: &str) -> Unit {
 }
 
 fn expire(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, amount) = (arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let amount = arguments.take()?;
     let replace = replace(arguments)?;
     let amount = parse_integer(&amount).ok_or(Error::NotInteger)?;
     let name = arguments.name();

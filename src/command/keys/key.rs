@@ -187,13 +187,16 @@ fn kind(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 fn rename(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let only_new = arguments.name() == "renamenx";
-    let (from, to) = (arguments.take()?, arguments.take()?);
+    let from = arguments.take()?;
+    let to = arguments.take()?;
     Ok(Command::Key(KeyCommand::Rename { from, to, only_new }))
 }
 
 fn copy(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (from, to) = (arguments.take()?, arguments.take()?);
-    let (mut database, mut replace) = (None, false);
+    let from = arguments.take()?;
+    let to = arguments.take()?;
+    let mut database = None;
+    let mut replace = false;
     while !arguments.is_empty() {
         if arguments.keyword("replace") {
             replace = true;
@@ -236,7 +239,9 @@ pub(crate) const fn busy_key() -> Error {
 
 /// Parses the options of `RESTORE` into `(replace, is_absolute)`.
 fn restore_options(arguments: &mut Arguments<'_>) -> Result<(bool, bool), Error> {
-    let (mut replace, mut is_absolute, mut has_access_hint) = (false, false, false);
+    let mut replace = false;
+    let mut is_absolute = false;
+    let mut has_access_hint = false;
     while !arguments.is_empty() {
         if arguments.keyword("replace") {
             replace = true;
@@ -260,7 +265,9 @@ fn restore_options(arguments: &mut Arguments<'_>) -> Result<(bool, bool), Error>
 }
 
 fn restore(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, millis, payload) = (arguments.take()?, arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let millis = arguments.take()?;
+    let payload = arguments.take()?;
     let (replace, is_absolute) = restore_options(arguments)?;
     let millis = parse_integer(&millis).ok_or(Error::NotInteger)?;
     if millis < 0 {

@@ -79,7 +79,8 @@ pub(in crate::command) const SPECS: &[Spec] = &[
 
 /// Returns the key after the last `STORE` in a `SORT` request.
 pub(in crate::command) fn destination(words: &[Bytes]) -> Option<&Bytes> {
-    let (mut words, mut destination) = (words.iter().skip(2), None);
+    let mut words = words.iter().skip(2);
+    let mut destination = None;
     while let Some(word) = words.next() {
         let is = |option: &str| word.eq_ignore_ascii_case(option.as_bytes());
         if is("store") {
@@ -94,8 +95,12 @@ pub(in crate::command) fn destination(words: &[Bytes]) -> Option<&Bytes> {
 }
 
 fn sort(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, gets) = (arguments.take()?, Vec::new());
-    let (offset, count, is_descending, is_alphabetic) = (0, -1, false, false);
+    let key = arguments.take()?;
+    let gets = Vec::new();
+    let offset = 0;
+    let count = -1;
+    let is_descending = false;
+    let is_alphabetic = false;
     let mut query = SortQuery { key, by: None, offset, count, gets, is_descending, is_alphabetic };
     let mut destination = None;
     while !arguments.is_empty() {

@@ -48,7 +48,8 @@ pub(crate) fn pop_count(arguments: &mut Arguments<'_>) -> Result<u64, Error> {
 pub(crate) fn push(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let end = named_end(arguments);
     let only_existing = arguments.name().ends_with('x');
-    let (key, elements) = (arguments.take()?, arguments.remaining());
+    let key = arguments.take()?;
+    let elements = arguments.remaining();
     wrap(ListCommand::Push { key, elements, end, only_existing })
 }
 
@@ -68,7 +69,8 @@ pub(crate) fn pop_first(arguments: &mut Arguments<'_>) -> Result<Command, Error>
 }
 
 pub(crate) fn move_element(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (source, destination) = (arguments.take()?, arguments.take()?);
+    let source = arguments.take()?;
+    let destination = arguments.take()?;
     let (from, to) = match arguments.name() {
         "rpoplpush" => (End::Right, End::Left),
         _ => (end(arguments)?, end(arguments)?),
@@ -82,7 +84,9 @@ pub(crate) fn length(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 /// Parses `LRANGE` and `LTRIM`.
 pub(crate) fn range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, start, stop) = (arguments.take()?, arguments.integer()?, arguments.integer()?);
+    let key = arguments.take()?;
+    let start = arguments.integer()?;
+    let stop = arguments.integer()?;
     wrap(match arguments.name() {
         "ltrim" => ListCommand::Trim { key, start, stop },
         _ => ListCommand::Range { key, start, stop },
@@ -90,30 +94,37 @@ pub(crate) fn range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 pub(crate) fn index(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, index) = (arguments.take()?, parse_integer(&arguments.take()?));
+    let key = arguments.take()?;
+    let index = parse_integer(&arguments.take()?);
     wrap(ListCommand::Index { key, index })
 }
 
 pub(crate) fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, index) = (arguments.take()?, parse_integer(&arguments.take()?));
+    let key = arguments.take()?;
+    let index = parse_integer(&arguments.take()?);
     wrap(ListCommand::Set { key, index, element: arguments.take()? })
 }
 
 pub(crate) fn insert(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let key = arguments.take()?;
     let after = arguments.one_of([("after", true), ("before", false)]).ok_or(Error::Syntax)?;
-    let (pivot, element) = (arguments.take()?, arguments.take()?);
+    let pivot = arguments.take()?;
+    let element = arguments.take()?;
     wrap(ListCommand::Insert { key, after, pivot, element })
 }
 
 pub(crate) fn remove(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, count) = (arguments.take()?, arguments.integer()?);
+    let key = arguments.take()?;
+    let count = arguments.integer()?;
     wrap(ListCommand::Remove { key, count, element: arguments.take()? })
 }
 
 pub(crate) fn position(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, element) = (arguments.take()?, arguments.take()?);
-    let (mut rank, mut count, mut compared_max) = (1, None, 0);
+    let key = arguments.take()?;
+    let element = arguments.take()?;
+    let mut rank = 1;
+    let mut count = None;
+    let mut compared_max = 0;
     while !arguments.is_empty() {
         if arguments.len() < 2 {
             return Err(Error::Syntax);

@@ -192,12 +192,14 @@ pub(in crate::command) const SPECS: &[Spec] = &[
 ];
 
 fn add(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, members) = (arguments.take()?, arguments.remaining());
+    let key = arguments.take()?;
+    let members = arguments.remaining();
     Ok(Command::Set(SetCommand::Add { key, members }))
 }
 
 fn remove(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, members) = (arguments.take()?, arguments.remaining());
+    let key = arguments.take()?;
+    let members = arguments.remaining();
     Ok(Command::Set(SetCommand::Remove { key, members }))
 }
 
@@ -206,12 +208,14 @@ fn members(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn contains(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, member) = (arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let member = arguments.take()?;
     Ok(Command::Set(SetCommand::Contains { key, member }))
 }
 
 fn contains_each(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, members) = (arguments.take()?, arguments.remaining());
+    let key = arguments.take()?;
+    let members = arguments.remaining();
     Ok(Command::Set(SetCommand::ContainsEach { key, members }))
 }
 
@@ -238,11 +242,13 @@ fn random(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn move_member(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (source, destination) = (arguments.take()?, arguments.take()?);
+    let source = arguments.take()?;
+    let destination = arguments.take()?;
     Ok(Command::Set(SetCommand::Move { source, destination, member: arguments.take()? }))
 }
 
 fn scan(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, page) = (arguments.take()?, Page::parse(arguments)?);
+    let key = arguments.take()?;
+    let page = Page::parse(arguments)?;
     Ok(Command::Set(SetCommand::Scan { key, page }))
 }

@@ -122,13 +122,15 @@ fn combination(name: &str) -> Combination {
 }
 
 fn combine(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (how, keys) = (combination(arguments.name()), arguments.remaining());
+    let how = combination(arguments.name());
+    let keys = arguments.remaining();
     Ok(Command::Set(SetCommand::Algebra(AlgebraCommand::Combine { how, keys })))
 }
 
 fn store(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let how = combination(arguments.name());
-    let (destination, keys) = (arguments.take()?, arguments.remaining());
+    let destination = arguments.take()?;
+    let keys = arguments.remaining();
     Ok(Command::Set(SetCommand::Algebra(AlgebraCommand::Store { how, destination, keys })))
 }
 

@@ -261,12 +261,14 @@ fn add(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn positions(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, members) = (arguments.take()?, arguments.remaining());
+    let key = arguments.take()?;
+    let members = arguments.remaining();
     Ok(GeoCommand::Positions { key, members, as_geohash: arguments.name() == "geohash" }.into())
 }
 
 fn distance(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, members) = (arguments.take()?, [arguments.take()?, arguments.take()?]);
+    let key = arguments.take()?;
+    let members = [arguments.take()?, arguments.take()?];
     let unit = if arguments.len() == 1 { unit(arguments)? } else { Unit::Meters };
     arguments.end()?;
     Ok(GeoCommand::Distance { key, members, unit }.into())
@@ -345,7 +347,8 @@ fn search(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let name = arguments.name();
     let is_radius = name.starts_with("georadius");
     let destination = if name == "geosearchstore" { Some(arguments.take()?) } else { None };
-    let (key, mut options) = (arguments.take()?, Options { destination, ..Options::default() });
+    let key = arguments.take()?;
+    let mut options = Options { destination, ..Options::default() };
     if is_radius {
         options.center = Some(match name.contains("bymember") {
             true => Center::Member(arguments.take()?),

@@ -53,13 +53,16 @@ pub(crate) fn add(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 pub(crate) fn remove(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, members) = (arguments.take()?, arguments.remaining());
+    let key = arguments.take()?;
+    let members = arguments.remaining();
     wrap(SortedSetCommand::Remove { key, members })
 }
 
 /// Parses `ZCOUNT`, `ZLEXCOUNT` and `ZREMRANGEBY*`.
 pub(crate) fn span(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, min, max) = (arguments.take()?, arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let min = arguments.take()?;
+    let max = arguments.take()?;
     wrap(match arguments.name() {
         "zcount" => SortedSetCommand::Count { key, span: scores(&min, &max)? },
         "zlexcount" => SortedSetCommand::Count { key, span: members(&min, &max)? },
@@ -90,7 +93,8 @@ fn members(min: &Bytes, max: &Bytes) -> Result<Span, Error> {
         [b'[', ..] => Ok(Bound::Included(text.slice(1..))),
         _ => Err(Error::text("ERR min or max not valid string range item")),
     };
-    let (first, last) = (end(min)?, end(max)?);
+    let first = end(min)?;
+    let last = end(max)?;
     // A range that starts at `+` or ends at `-` is empty.
     let is_empty = min == "+" || max == "-";
     Ok(if is_empty { Span::Ranks(1, 0) } else { Span::Members(first, last) })
@@ -101,7 +105,8 @@ fn side(is_lowest: bool) -> Side {
 }
 
 pub(crate) fn pop(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, side) = (arguments.take()?, side(arguments.name() == "zpopmin"));
+    let key = arguments.take()?;
+    let side = side(arguments.name() == "zpopmin");
     if arguments.len() > 1 {
         return Err(Error::Syntax);
     }
@@ -133,13 +138,15 @@ pub(crate) fn bzpop(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 pub(crate) fn bzmpop(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let timeout = arguments.take()?;
     let (keys, side, count) = mpop_arguments(arguments)?;
-    let (count, timeout) = (Some(count), parse_timeout(&timeout)?);
+    let count = Some(count);
+    let timeout = parse_timeout(&timeout)?;
     let command = BlockingCommand::PopSorted { keys, side, count, timeout };
     Ok(Command::List(ListCommand::Blocking(command)))
 }
 
 pub(crate) fn store_range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (destination, source) = (arguments.take()?, arguments.take()?);
+    let destination = arguments.take()?;
+    let source = arguments.take()?;
     let (query, _) = query(arguments)?;
     wrap(SortedSetCommand::StoreRange { destination, source, query })
 }
@@ -160,16 +167,19 @@ enum RangeBy {
 /// Parses `min max [options]` into the query and the `WITHSCORES` flag. In the legacy forms of
 /// `ZRANGE`, the command name fixes the kind of bounds and the direction.
 fn query(arguments: &mut Arguments<'_>) -> Result<(Box<Query>, bool), Error> {
-    let (first, second) = (arguments.take()?, arguments.take()?);
+    let first = arguments.take()?;
+    let second = arguments.take()?;
     let name = arguments.name();
     let is_generic = matches!(name, "zrange" | "zrangestore");
-    let (mut is_reversed, mut with_scores) = (name.starts_with("zrev"), false);
+    let mut is_reversed = name.starts_with("zrev");
+    let mut with_scores = false;
     let (mut by, mut allows_by) = match name {
         _ if name.ends_with("byscore") => (RangeBy::Score, false),
         _ if name.ends_with("bylex") => (RangeBy::Member, false),
         _ => (RangeBy::Rank, is_generic),
     };
-    let (mut offset, mut limit) = (0, -1);
+    let mut offset = 0;
+    let mut limit = -1;
     while !arguments.is_empty() {
         if name != "zrangestore" && arguments.keyword("withscores") {
             with_scores = true;
@@ -212,12 +222,14 @@ fn query(arguments: &mut Arguments<'_>) -> Result<(Box<Query>, bool), Error> {
 }
 
 pub(crate) fn score(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, member) = (arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let member = arguments.take()?;
     wrap(SortedSetCommand::Score { key, member })
 }
 
 pub(crate) fn score_each(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, members) = (arguments.take()?, arguments.remaining());
+    let key = arguments.take()?;
+    let members = arguments.remaining();
     wrap(SortedSetCommand::ScoreEach { key, members })
 }
 
@@ -226,7 +238,8 @@ pub(crate) fn length(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 pub(crate) fn rank(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, member) = (arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let member = arguments.take()?;
     if arguments.len() > 1 {
         return Err(arguments.wrong_arity());
     }
@@ -249,6 +262,7 @@ pub(crate) fn random(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 pub(crate) fn scan(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, page) = (arguments.take()?, Page::parse(arguments)?);
+    let key = arguments.take()?;
+    let page = Page::parse(arguments)?;
     wrap(SortedSetCommand::Scan { key, page })
 }

@@ -139,7 +139,8 @@ fn combined(arguments: &mut Arguments<'_>) -> Result<(Combined, bool), Error> {
         _ => Combination::Intersection,
     };
     let keys = keys(arguments)?;
-    let (mut weights, mut aggregate) = (Vec::new(), Aggregate::Sum);
+    let mut weights = Vec::new();
+    let mut aggregate = Aggregate::Sum;
     let mut with_scores = false;
     let has_scores = how != Combination::Difference;
     while !arguments.is_empty() {

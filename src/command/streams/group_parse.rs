@@ -44,12 +44,15 @@ pub(crate) fn read(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 pub(crate) fn acknowledge(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, name, ids) = (arguments.take()?, arguments.take()?, ids(arguments)?);
+    let key = arguments.take()?;
+    let name = arguments.take()?;
+    let ids = ids(arguments)?;
     group(GroupCommand::Acknowledge { key, group: name, ids })
 }
 
 pub(crate) fn pending(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, name) = (arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let name = arguments.take()?;
     if arguments.is_empty() {
         return group(GroupCommand::Pending { key, group: name, query: None });
     }
@@ -63,9 +66,11 @@ pub(crate) fn pending(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
             return Err(Error::Syntax);
         }
     }
-    let (start, end) = (arguments.take()?, arguments.take()?);
+    let start = arguments.take()?;
+    let end = arguments.take()?;
     let count = u64::try_from(arguments.integer()?).unwrap_or(0);
-    let (start, end) = (StreamId::parse_start(&start)?, StreamId::parse_stop(&end)?);
+    let start = StreamId::parse_start(&start)?;
+    let end = StreamId::parse_stop(&end)?;
     let consumer = if arguments.is_empty() { None } else { Some(arguments.take()?) };
     let query = Some(PendingQuery { idle_min, start, end, count, consumer });
     group(GroupCommand::Pending { key, group: name, query })
@@ -80,7 +85,9 @@ fn number(text: &[u8], error: &'static str) -> Result<i64, Error> {
 }
 
 pub(crate) fn claim(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, name, consumer) = (arguments.take()?, arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let name = arguments.take()?;
+    let consumer = arguments.take()?;
     let invalid = "ERR Invalid min-idle-time argument for XCLAIM";
     let idle_min = duration(number(&arguments.take()?, invalid)?);
     let mut words = arguments.remaining().into_iter().peekable();
@@ -89,8 +96,11 @@ pub(crate) fn claim(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         ids.push(id);
         words.next();
     }
-    let (mut given, mut deliveries, mut last) = (Given::Now, None, StreamId::MIN);
-    let (mut is_forced, mut only_ids) = (false, false);
+    let mut given = Given::Now;
+    let mut deliveries = None;
+    let mut last = StreamId::MIN;
+    let mut is_forced = false;
+    let mut only_ids = false;
     while let Some(word) = words.next() {
         let option = word.to_ascii_lowercase();
         let mut value = || words.next().unwrap_or_default();
@@ -133,11 +143,14 @@ pub(crate) fn claim(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 pub(crate) fn claim_next(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     /// Source: Redis 7.2, `LONG_MAX / sizeof(streamID)`.
     const COUNT_MAX: u64 = (i64::MAX / 16).unsigned_abs();
-    let (key, name, consumer) = (arguments.take()?, arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let name = arguments.take()?;
+    let consumer = arguments.take()?;
     let invalid = "ERR Invalid min-idle-time argument for XAUTOCLAIM";
     let idle_min = duration(number(&arguments.take()?, invalid)?);
     let start = StreamId::parse_start(&arguments.take()?)?;
-    let (mut count, mut only_ids) = (100, false);
+    let mut count = 100;
+    let mut only_ids = false;
     while !arguments.is_empty() {
         if arguments.len() > 1 && arguments.keyword("count") {
             let parsed =
@@ -155,7 +168,8 @@ pub(crate) fn claim_next(arguments: &mut Arguments<'_>) -> Result<Command, Error
 
 fn unknown_option(name: &str) -> Error {
     let (container, name) = name.split_once('|').unwrap_or_default();
-    let (container, name) = (container.to_ascii_uppercase(), name.to_ascii_uppercase());
+    let container = container.to_ascii_uppercase();
+    let name = name.to_ascii_uppercase();
     let text = format!(
         "ERR unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP."
     );
@@ -165,7 +179,8 @@ fn unknown_option(name: &str) -> Error {
 /// Parses a group's start ID and the `MKSTREAM` and `ENTRIESREAD` options.
 fn start_position(arguments: &mut Arguments<'_>) -> Result<(After, bool, Option<u64>), Error> {
     let id = arguments.take()?;
-    let (mut make_stream, mut read) = (false, None);
+    let mut make_stream = false;
+    let mut read = None;
     while !arguments.is_empty() {
         if arguments.name() == "xgroup|create" && arguments.keyword("mkstream") {
             make_stream = true;
@@ -189,20 +204,23 @@ fn start_position(arguments: &mut Arguments<'_>) -> Result<(After, bool, Option<
 }
 
 pub(crate) fn create(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, name) = (arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let name = arguments.take()?;
     let (after, make_stream, read) = start_position(arguments)?;
     group(GroupCommand::Create { key, group: name, after, make_stream, read })
 }
 
 pub(crate) fn set_id(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, name) = (arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let name = arguments.take()?;
     let (after, _, read) = start_position(arguments)?;
     group(GroupCommand::SetId { key, group: name, after, read })
 }
 
 /// Parses `XGROUP DESTROY` and `XINFO CONSUMERS`.
 pub(crate) fn key_group(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, name) = (arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let name = arguments.take()?;
     group(match arguments.name() {
         "xgroup|destroy" => GroupCommand::Destroy { key, group: name },
         _ => GroupCommand::Consumers { key, group: name },
@@ -210,7 +228,9 @@ pub(crate) fn key_group(arguments: &mut Arguments<'_>) -> Result<Command, Error>
 }
 
 pub(crate) fn consumer(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, name, consumer) = (arguments.take()?, arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let name = arguments.take()?;
+    let consumer = arguments.take()?;
     group(match arguments.name() {
         "xgroup|createconsumer" => GroupCommand::CreateConsumer { key, group: name, consumer },
         _ => GroupCommand::DeleteConsumer { key, group: name, consumer },

@@ -46,7 +46,8 @@ pub(crate) fn add(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 pub(crate) fn delete(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, ids) = (arguments.take()?, ids(arguments)?);
+    let key = arguments.take()?;
+    let ids = ids(arguments)?;
     wrap(StreamCommand::Delete { key, ids })
 }
 
@@ -129,8 +130,10 @@ impl TrimOptions {
 }
 
 pub(crate) fn set_id(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, last) = (arguments.take()?, StreamId::parse(&arguments.take()?, 0)?);
-    let (mut added, mut deleted) = (None, None);
+    let key = arguments.take()?;
+    let last = StreamId::parse(&arguments.take()?, 0)?;
+    let mut added = None;
+    let mut deleted = None;
     while !arguments.is_empty() {
         if arguments.len() > 1 && arguments.keyword("entriesadded") {
             let count = u64::try_from(arguments.integer()?);
@@ -156,9 +159,12 @@ pub(crate) fn length(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 pub(crate) fn range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let is_reversed = arguments.name() == "xrevrange";
-    let (key, first, second) = (arguments.take()?, arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let first = arguments.take()?;
+    let second = arguments.take()?;
     let (start, end) = if is_reversed { (second, first) } else { (first, second) };
-    let (start, end) = (StreamId::parse_start(&start)?, StreamId::parse_stop(&end)?);
+    let start = StreamId::parse_start(&start)?;
+    let end = StreamId::parse_stop(&end)?;
     let mut count = None;
     while !arguments.is_empty() {
         if arguments.len() < 2 || !arguments.keyword("count") {
@@ -209,7 +215,8 @@ impl ReadArgs {
         }
         let mut keys = arguments.remaining();
         if !keys.len().is_multiple_of(2) {
-            let (name, symbol) = (arguments.name(), if is_group { '>' } else { '$' });
+            let name = arguments.name();
+            let symbol = if is_group { '>' } else { '$' };
             let text = format!(
                 "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{symbol}' must be specified."
             );

@@ -54,7 +54,8 @@ pub(in crate::command) const SPECS: &[Spec] = &[
 fn parse(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let key = arguments.take()?;
     let group = if arguments.name() == "xackdel" { Some(arguments.take()?) } else { None };
-    let (mut references, mut ids) = (None, Vec::new());
+    let mut references = None;
+    let mut ids = Vec::new();
     while !arguments.is_empty() {
         if arguments.len() > 1 && arguments.keyword("ids") {
             ids = counted_ids(arguments)?;

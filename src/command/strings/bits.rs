@@ -223,7 +223,8 @@ fn offset(text: &[u8], width: Option<u8>) -> Result<u64, Error> {
 }
 
 fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, offset) = (arguments.take()?, offset(&arguments.take()?, None)?);
+    let key = arguments.take()?;
+    let offset = offset(&arguments.take()?, None)?;
     let bit = match parse_integer(&arguments.take()?) {
         Some(0) => false,
         Some(1) => true,
@@ -233,7 +234,8 @@ fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn get(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, offset) = (arguments.take()?, offset(&arguments.take()?, None)?);
+    let key = arguments.take()?;
+    let offset = offset(&arguments.take()?, None)?;
     wrap(BitCommand::Get { key, offset })
 }
 
@@ -285,7 +287,8 @@ fn combine(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         ("not", BitOperation::Not),
     ];
     let how = arguments.one_of(operations).ok_or(Error::Syntax)?;
-    let (destination, keys) = (arguments.take()?, arguments.remaining());
+    let destination = arguments.take()?;
+    let keys = arguments.remaining();
     if how == BitOperation::Not && keys.len() != 1 {
         return Err(Error::text("ERR BITOP NOT must be called with a single source key."));
     }
@@ -294,7 +297,8 @@ fn combine(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 fn fields(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let key = arguments.take()?;
-    let (mut steps, mut overflow) = (Vec::new(), Overflow::Wrap);
+    let mut steps = Vec::new();
+    let mut overflow = Overflow::Wrap;
     while !arguments.is_empty() {
         if arguments.len() >= 2 && arguments.keyword("overflow") {
             overflow = overflow_mode(arguments)?;

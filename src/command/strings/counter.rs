@@ -53,7 +53,8 @@ impl CounterCommand {
 }
 
 const fn spec(name: &'static str, arity: i8, summary: &'static str, parse: Parse) -> Spec {
-    let (flags, keys) = ("write denyoom fast", (1, 1, 1));
+    let flags = "write denyoom fast";
+    let keys = (1, 1, 1);
     Spec { name, arity, flags, keys, group: "string", summary, parse: Some(parse) }
 }
 
@@ -74,18 +75,21 @@ fn decr(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn incrby(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, amount) = (arguments.take()?, arguments.integer()?);
+    let key = arguments.take()?;
+    let amount = arguments.integer()?;
     Ok(Command::Counter(CounterCommand::Add { key, amount }))
 }
 
 fn decrby(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, amount) = (arguments.take()?, arguments.integer()?);
+    let key = arguments.take()?;
+    let amount = arguments.integer()?;
     let amount = amount.checked_neg().ok_or(Error::DecrementOverflow)?;
     Ok(Command::Counter(CounterCommand::Add { key, amount }))
 }
 
 /// Leaves validation of the amount to `apply`, because Redis checks the key's type first.
 fn incrbyfloat(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, amount) = (arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let amount = arguments.take()?;
     Ok(Command::Counter(CounterCommand::AddFloat { key, amount }))
 }

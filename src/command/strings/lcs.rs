@@ -56,8 +56,10 @@ pub(in crate::command) const SPECS: &[Spec] = &[Rows("string").keyed(
 
 fn parse(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let keys = [arguments.take()?, arguments.take()?];
-    let (mut wants_len, mut wants_idx) = (false, false);
-    let (mut min_len, mut with_lengths) = (0, false);
+    let mut wants_len = false;
+    let mut wants_idx = false;
+    let mut min_len = 0;
+    let mut with_lengths = false;
     while !arguments.is_empty() {
         if arguments.keyword("idx") {
             wants_idx = true;

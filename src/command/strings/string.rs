@@ -263,7 +263,8 @@ pub(in crate::command) const SPECS: &[Spec] = &[
 ];
 
 fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, value) = (arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let value = arguments.take()?;
     let SetOptions { condition, comparison, lifetime, reply_old } = SetOptions::parse(arguments)?;
     Ok(match comparison {
         Some(comparison) => {
@@ -284,8 +285,10 @@ pub(super) struct SetOptions {
 impl SetOptions {
     pub(super) fn parse(arguments: &mut Arguments<'_>) -> Result<Self, Error> {
         let is_set = arguments.name() == "set";
-        let (mut condition, mut comparison) = (Condition::Always, None::<Comparison>);
-        let (mut lifetime, mut reply_old) = (None, false);
+        let mut condition = Condition::Always;
+        let mut comparison = None::<Comparison>;
+        let mut lifetime = None;
+        let mut reply_old = false;
         while !arguments.is_empty() {
             if arguments.keyword("nx") {
                 condition = merge(condition, Condition::Missing)?;
@@ -398,7 +401,8 @@ fn getset(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn setnx(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, value) = (arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let value = arguments.take()?;
     Ok(Command::String(StringCommand::SetNew { key, value }))
 }
 
@@ -444,7 +448,8 @@ fn mset(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn append(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, value) = (arguments.take()?, arguments.take()?);
+    let key = arguments.take()?;
+    let value = arguments.take()?;
     Ok(Command::String(StringCommand::Append { key, value }))
 }
 
@@ -461,7 +466,8 @@ fn getrange(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn setrange(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, offset) = (arguments.take()?, arguments.integer()?);
+    let key = arguments.take()?;
+    let offset = arguments.integer()?;
     let offset = u64::try_from(offset).map_err(|_| Error::text("ERR offset is out of range"))?;
     Ok(Command::String(StringCommand::SetRange { key, offset, value: arguments.take()? }))
 }

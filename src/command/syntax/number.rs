@@ -101,7 +101,8 @@ mod tests {
     use super::*;
 
     fn sum(one: &str, two: &str) -> String {
-        let (one, two) = (Float::parse(one.as_bytes()), Float::parse(two.as_bytes()));
+        let one = Float::parse(one.as_bytes());
+        let two = Float::parse(two.as_bytes());
         let sum = one.unwrap().checked_add(two.unwrap());
         sum.map_or_else(|| "not finite".to_owned(), |sum| format!("{:?}", sum.to_text()))
             .trim_matches(['b', '"'])

@@ -141,7 +141,8 @@ impl Rules {
         if size > USER_BYTES_MAX {
             return Err(RuleError::TooLarge(size));
         }
-        let (mut rules, mut words) = (Vec::new(), words.iter());
+        let mut rules = Vec::new();
+        let mut words = words.iter();
         while let Some(first) = words.next() {
             let mut text = first.to_vec();
             while text.starts_with(b"(") && !text.ends_with(b")") {

@@ -68,7 +68,8 @@ pub(crate) async fn run(shared: Arc<Light>) {
 async fn stay_attached(shared: &Light, formation: FormationId) {
     let mut offer = search(shared, formation, None).await;
     loop {
-        let (gateway, started) = (offer.gateway, Instant::now());
+        let gateway = offer.gateway;
+        let started = Instant::now();
         let ended = tokio::select! {
             biased;
             result = read_feed(shared, formation, offer) => Err(result),
@@ -87,8 +88,10 @@ async fn stay_attached(shared: &Light, formation: FormationId) {
 
 async fn read_feed(shared: &Light, formation: FormationId, offer: Offer) -> Result<(), Error> {
     let Offer { gateway, mut sender, mut reader } = offer;
-    let (replica, uplink) = (&shared.replica, &shared.replica.uplink);
-    let (_detach, before) = (Detach(uplink), replica.state.mirror.lock().history.formation);
+    let replica = &shared.replica;
+    let uplink = &shared.replica.uplink;
+    let _detach = Detach(uplink);
+    let before = replica.state.mirror.lock().history.formation;
     sender.send(codec::encode(&Up::Start(replica.cursor(formation)))).await?;
     let read = async {
         loop {
@@ -156,7 +159,8 @@ fn is_silent(shared: &Light, gateway: Peer) -> bool {
 }
 
 fn is_unfit(shared: &Light, gateway: Peer) -> bool {
-    let (replica, status) = (&shared.replica, shared.replica.uplink.status());
+    let replica = &shared.replica;
+    let status = shared.replica.uplink.status();
     // Leave time for an ordinary election, in which no replica has a leader.
     let election = replica.stretched(replica.timing().election_max * 3);
     let is_cut_off = status.leader.is_none() && replica.uplink.leaderless_for() > election;
@@ -166,8 +170,8 @@ fn is_unfit(shared: &Light, gateway: Peer) -> bool {
 
 async fn wait_until_unfit(shared: &Light, gateway: Peer, wanted: bool) {
     let replica = &shared.replica;
-    let (mut changes, mut dead) =
-        (replica.uplink.changed.subscribe(), shared.survival.dead.subscribe());
+    let mut changes = replica.uplink.changed.subscribe();
+    let mut dead = shared.survival.dead.subscribe();
     while is_unfit(shared, gateway) != wanted {
         tokio::select! {
             biased;
@@ -225,14 +229,16 @@ async fn find_nearer(shared: &Light, formation: FormationId, gateway: Peer) -> O
 
 /// Returns the replicas in the order in which this node tries them.
 fn candidates(shared: &Light) -> Vec<Peer> {
-    let (replica, roster) = (&shared.replica, &shared.replica.state.roster);
+    let replica = &shared.replica;
+    let roster = &shared.replica.state.roster;
     let mut all: OrdMap<NodeId, Placement> =
         replica.uplink.referrals.borrow().iter().cloned().collect();
     if replica.links.is_formation(replica.state.mirror.lock().history.formation) {
         all.extend(roster.replicas.borrow().values().map(|it| (it.node, it.placement.clone())));
     }
     all.retain(|node, _| *node != replica.node && !shared.survival.dead.borrow().contains(node));
-    let (own, previous) = (&replica.placement, *replica.uplink.gateway.borrow());
+    let own = &replica.placement;
+    let previous = *replica.uplink.gateway.borrow();
     let mut peers: Vec<_> = all
         .iter()
         .map(|(node, it)| (Peer { id: Some(*node), address: it.address }, *node, it))
@@ -256,9 +262,10 @@ fn candidates(shared: &Light) -> Vec<Peer> {
 /// Tries the replicas other than `current` until one accepts this node.
 async fn search(shared: &Light, formation: FormationId, current: Option<Peer>) -> Offer {
     let replica = &shared.replica;
-    let (mut referrals, mut replicas) =
-        (replica.uplink.referrals.subscribe(), replica.state.roster.replicas.subscribe());
-    let (mut backoff, mut is_urgent) = (BACKOFF_MIN, false);
+    let mut referrals = replica.uplink.referrals.subscribe();
+    let mut replicas = replica.state.roster.replicas.subscribe();
+    let mut backoff = BACKOFF_MIN;
+    let mut is_urgent = false;
     loop {
         let mut peers = candidates(shared).into_iter().filter(|it| Some(*it) != current);
         let mut attempts = FuturesUnordered::new();

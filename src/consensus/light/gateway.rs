@@ -53,7 +53,8 @@ impl Drop for Registration<'_> {
 /// Serves a light node's feed until it ends. To refuse the node, ends the stream.
 pub(crate) async fn serve(shared: &Light, inbound: Inbound) -> Result<(), Error> {
     let Inbound { mut sender, receiver, remote, purpose, .. } = inbound;
-    let (replica, mut reader) = (&shared.replica, MessageReader::new(receiver));
+    let replica = &shared.replica;
+    let mut reader = MessageReader::new(receiver);
     let start = async {
         let Up::Hello { is_urgent } = reader.next(|| ()).await? else { return Ok(None) };
         if !accepts(shared, is_urgent) {
@@ -78,7 +79,8 @@ pub(crate) async fn serve(shared: &Light, inbound: Inbound) -> Result<(), Error>
 }
 
 fn accepts(shared: &Light, is_urgent: bool) -> bool {
-    let (replica, survival) = (&shared.replica, &shared.survival);
+    let replica = &shared.replica;
+    let survival = &shared.survival;
     let can_serve = replica.is_member()
         && matches!(*replica.engines.phase.borrow(), Phase::Running(_))
         && !replica.state.is_light()
@@ -95,11 +97,14 @@ fn begin(
     formation: FormationId,
     cursor: Cursor,
 ) -> Option<Registration<'_>> {
-    let (state, history) = (&shared.replica.state, shared.replica.links.history());
-    let (feeds, position) = (&state.feeds, state.applied_position()?);
+    let state = &shared.replica.state;
+    let history = shared.replica.links.history();
+    let feeds = &state.feeds;
+    let position = state.applied_position()?;
     let index =
         Some(position.index).filter(|it| *it >= cursor.index && history.formation == formation)?;
-    let (excerpt, config) = (state.with(|it| it.excerpt(node)), state.cluster_config());
+    let excerpt = state.with(|it| it.excerpt(node));
+    let config = state.cluster_config();
     let session = excerpt.session.as_ref().map(|(id, _)| *id);
     let ended =
         cursor.session.filter(|it| Some(*it) != session).and_then(|it| feeds.recall(node, it));
@@ -125,8 +130,10 @@ async fn send_all(shared: &Light, feed: &Feed, sender: &mut FrameSender) -> Resu
 }
 
 async fn answer_all(shared: &Light, feed: &Feed, reader: &mut MessageReader) -> Result<(), Error> {
-    let (replica, mut running) = (&shared.replica, FuturesUnordered::new());
-    let (mut handles, mut sent_figures) = (OrdMap::<u64, AbortHandle>::new(), None);
+    let replica = &shared.replica;
+    let mut running = FuturesUnordered::new();
+    let mut handles = OrdMap::<u64, AbortHandle>::new();
+    let mut sent_figures = None;
     loop {
         let message = tokio::select! {
             biased;
@@ -166,7 +173,8 @@ async fn answer_all(shared: &Light, feed: &Feed, reader: &mut MessageReader) -> 
 }
 
 async fn answer(shared: &Light, feed: &Feed, question: Question) -> Option<Bytes> {
-    let (replica, state) = (&shared.replica, &shared.replica.state);
+    let replica = &shared.replica;
+    let state = &shared.replica.state;
     Some(match question {
         Question::Query(query) => shared.handler.get()?(query).await,
         Question::Confirm => {
@@ -184,7 +192,8 @@ async fn answer(shared: &Light, feed: &Feed, question: Question) -> Option<Bytes
 
 /// Sends the gateway's status to all light nodes, if it has changed.
 fn publish_status(shared: &Light) {
-    let (replica, survival) = (&shared.replica, &shared.survival);
+    let replica = &shared.replica;
+    let survival = &shared.survival;
     let leader = survival.observers.leader().filter(|_| survival.has_leader()).map(|(id, _)| id);
     let has_route = leader.is_some() && shared.route.borrow().is_some();
     let status = GatewayStatus {
@@ -217,9 +226,12 @@ fn figures(shared: &Light) -> Figures {
 
 /// Notifies the light nodes of changes in the status and the sessions, a few at a time.
 pub(crate) async fn send_news(shared: Arc<Light>) {
-    let (feeds, roster) = (&shared.replica.state.feeds, &shared.replica.state.roster);
-    let (mut open, mut replicas) = (feeds.open.subscribe(), roster.replicas.subscribe());
-    let (mut route, mut slow_at) = (shared.route.subscribe(), Instant::now());
+    let feeds = &shared.replica.state.feeds;
+    let roster = &shared.replica.state.roster;
+    let mut open = feeds.open.subscribe();
+    let mut replicas = roster.replicas.subscribe();
+    let mut route = shared.route.subscribe();
+    let mut slow_at = Instant::now();
     while open.wait_for(|open| !open.is_empty()).await.is_ok() {
         publish_status(&shared);
         let is_slow_round = Instant::now() >= slow_at;
@@ -232,7 +244,8 @@ pub(crate) async fn send_news(shared: Arc<Light>) {
         shared
             .replica
             .between_entries(|| {
-                let (all, last) = (feeds.all(), roster.last());
+                let all = feeds.all();
+                let last = roster.last();
                 let mut ended = feeds.ended.lock();
                 let tells_opened = is_slow_round || roster.len() <= CROWD;
                 for feed in all {

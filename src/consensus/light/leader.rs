@@ -107,7 +107,8 @@ fn admit_regional(shared: &Light) -> bool {
 /// The node has stopped its engine before it asks. So whatever it has acknowledged or voted for
 /// lies before this index, and no later leader relies on it.
 async fn release(shared: &Light, node: NodeId) -> Answer {
-    let (replica, state) = (&shared.replica, &shared.replica.state);
+    let replica = &shared.replica;
+    let state = &shared.replica.state;
     let confirmed = read_index::answer(&shared.requests, replica.node, None).await;
     let Answer::ReadIndex { index, at } = confirmed else { return confirmed };
     let is_applied =

@@ -48,7 +48,8 @@ impl Light {
 
     /// Describes this node to the one that it asks.
     pub(crate) fn lookup(&self) -> Lookup {
-        let (replica, records) = (&self.replica, self.records());
+        let replica = &self.replica;
+        let records = self.records();
         let top = newest(&records);
         let is_here = |(node, placement): &(NodeId, Placement)| {
             is_same_machine(placement, &replica.placement)
@@ -65,10 +66,12 @@ impl Light {
     }
 
     pub(crate) fn answer_lookup(&self, lookup: Lookup) -> Directions {
-        let (replica, survival) = (&self.replica, &self.survival);
+        let replica = &self.replica;
+        let survival = &self.survival;
         let has_leader =
             replica.light_leader().is_some() || survival.has_leader() && survival.is_current();
-        let (is_following, level) = (replica.copy.is_following(), replica.state.level());
+        let is_following = replica.copy.is_following();
+        let level = replica.state.level();
         let gateways = replica
             .state
             .roster
@@ -103,7 +106,8 @@ impl Light {
 
     /// Returns `true` if the node should join gossip, and counts it in.
     fn admit(&self, lookup: Lookup, has_leader: bool) -> bool {
-        let (replica, survival) = (&self.replica, &self.survival);
+        let replica = &self.replica;
+        let survival = &self.survival;
         let living = survival.living.lock().clone();
         let is_living =
             |node: NodeId| node == replica.node || living.iter().any(|it| it.node == node);
@@ -117,7 +121,8 @@ impl Light {
         let count = (living.len() + 1).max(if has_leader { replica.state.roster.len() } else { 0 });
         let has_room = count + admitted.len() < replica.local.policy.copy.small_fleet();
         let is_needed = || {
-            let (records, members) = (self.records(), self.requests.members());
+            let records = self.records();
+            let members = self.requests.members();
             let holders = newest(&records).into_iter().flat_map(|it| &it.position.holders);
             // A recovery may wait for the machine of any replica, not only those of the voters.
             let mut awaited = holders.map(|(_, it)| it).chain(members.values());

@@ -42,7 +42,8 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Light>) {
-    let (replica, mut switched_at) = (&shared.replica, Instant::now());
+    let replica = &shared.replica;
+    let mut switched_at = Instant::now();
     loop {
         let is_changing = replica.state.is_light() && replica.copy.is_following();
         tokio::select! {
@@ -50,8 +51,8 @@ pub(crate) async fn run(shared: Arc<Light>) {
             () = replica.copy.changed.notified() => {}
             () = beat::next(if is_changing { POLL_INTERVAL } else { IDLE_INTERVAL }) => {}
         }
-        let (was_light, is_settled) =
-            (replica.state.is_light(), switched_at.elapsed() >= SETTLE_TIME);
+        let was_light = replica.state.is_light();
+        let is_settled = switched_at.elapsed() >= SETTLE_TIME;
         step(&shared, is_settled).boxed().await;
         if was_light != replica.state.is_light() {
             switched_at = Instant::now();
@@ -60,8 +61,10 @@ pub(crate) async fn run(shared: Arc<Light>) {
 }
 
 async fn step(shared: &Light, is_settled: bool) {
-    let (replica, role) = (&shared.replica, shared.replica.role());
-    let (is_light, is_following) = (replica.state.is_light(), replica.copy.is_following());
+    let replica = &shared.replica;
+    let role = shared.replica.role();
+    let is_light = replica.state.is_light();
+    let is_following = replica.copy.is_following();
     let has_leader = replica.light_leader().is_some();
     let needs_no_copy = role.is_some_and(|(_, role)| !role.has_copy());
     if is_light
@@ -99,7 +102,8 @@ async fn step(shared: &Light, is_settled: bool) {
 }
 
 fn role_of_light_node(shared: &Light, recorded: SessionRole) -> SessionRole {
-    let (replica, uplink) = (&shared.replica, &shared.replica.uplink);
+    let replica = &shared.replica;
+    let uplink = &shared.replica.uplink;
     if let Some(Some(demand)) = replica.with_mirror(|it| Some(it.figures.as_ref()?.demand)) {
         check_memory(shared, demand);
     }
@@ -122,7 +126,8 @@ fn role_of_light_node(shared: &Light, recorded: SessionRole) -> SessionRole {
 }
 
 fn role_of_replica(shared: &Light, recorded: SessionRole, is_settled: bool) -> SessionRole {
-    let (replica, peers) = (&shared.replica, &shared.replica.links.peers);
+    let replica = &shared.replica;
+    let peers = &shared.replica.links.peers;
     // The oldest replica of a region without the leader stays, as that region's gateway.
     let serves_region = || {
         let is_far = shared.requests.observers.leader().is_some_and(|(id, _)| peers.is_far(id));
@@ -150,7 +155,8 @@ fn role_of_replica(shared: &Light, recorded: SessionRole, is_settled: bool) -> S
 
 /// Records whether this process has memory for a copy.
 pub(super) fn check_memory(shared: &Light, demand: Demand) {
-    let (replica, replicas) = (&shared.replica, shared.replica.state.roster.replicas.borrow());
+    let replica = &shared.replica;
+    let replicas = shared.replica.state.roster.replicas.borrow();
     let neighbours = replicas
         .values()
         .filter(|it| it.node != replica.node && it.placement.host == replica.placement.host);
@@ -220,13 +226,15 @@ pub(crate) fn stand_by(shared: &Light) -> bool {
 }
 
 async fn switch_to_copy(shared: &Light) {
-    let (replica, state) = (&shared.replica, &shared.replica.state);
+    let replica = &shared.replica;
+    let state = &shared.replica.state;
     // A snapshot does not show which values an ended session still owned, but a feed does.
     let deadline = Instant::now() + SESSION_END_TIMEOUT;
     while replica.has_missed_session_end() && !replica.votes() && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;
     }
-    let (formation, before) = (replica.links.formation(), state.mirror.lock().history.formation);
+    let formation = replica.links.formation();
+    let before = state.mirror.lock().history.formation;
     if replica.cursor(formation).index > state.applied_index().saturating_add(SWITCH_LAG_MAX) {
         return;
     }
@@ -255,7 +263,8 @@ async fn switch_to_copy(shared: &Light) {
 }
 
 async fn demote(shared: &Light) {
-    let (replica, feeds) = (&shared.replica, &shared.replica.state.feeds);
+    let replica = &shared.replica;
+    let feeds = &shared.replica.state.feeds;
     replica.copy.is_demoting.store(true, Ordering::SeqCst);
     let _are_late =
         timeout(SETTLE_TIME, feeds.open.subscribe().wait_for(|it| it.is_empty())).await.is_err();

@@ -30,8 +30,10 @@ const TRAILING_REPORTS: u32 = 12;
 
 /// Keeps a stream to the leader while this node has light nodes.
 pub(crate) async fn run(shared: Arc<Light>) {
-    let (replica, observers) = (&shared.replica, &shared.requests.observers);
-    let (mut feeds, mut backoff) = (replica.state.feeds.open.subscribe(), BACKOFF_MIN);
+    let replica = &shared.replica;
+    let observers = &shared.requests.observers;
+    let mut feeds = replica.state.feeds.open.subscribe();
+    let mut backoff = BACKOFF_MIN;
     while feeds.wait_for(|open| !open.is_empty()).await.is_ok() {
         let purpose = replica.links.purpose(Class::Forward);
         let Some((leader, placement)) = observers.leader().filter(|_| shared.survival.has_leader())
@@ -39,7 +41,8 @@ pub(crate) async fn run(shared: Arc<Light>) {
             sleep(BACKOFF_MIN).await;
             continue;
         };
-        let ((outbox, mut inbox), started) = (mpsc::channel(QUEUE_MAX), Instant::now());
+        let (outbox, mut inbox) = mpsc::channel(QUEUE_MAX);
+        let started = Instant::now();
         shared.route.send_replace(Some((purpose.formation, outbox)));
         let send = async {
             if leader == replica.node {
@@ -88,7 +91,8 @@ pub(crate) async fn serve(shared: &Light, inbound: Inbound) -> Result<(), Error>
     let Inbound { mut sender, mut receiver, remote, purpose, .. } = inbound;
     let route =
         shared.route.borrow().clone().filter(|(formation, _)| *formation == purpose.formation);
-    let (state, mut refused_from) = (&shared.replica.state, Some(0));
+    let state = &shared.replica.state;
+    let mut refused_from = Some(0);
     while let Some((_, outbox)) = &route {
         let frame = tokio::select! {
             biased;
@@ -114,9 +118,10 @@ pub(crate) async fn serve(shared: &Light, inbound: Inbound) -> Result<(), Error>
 
 /// Reports to the leader which of this node's light nodes are alive.
 pub(crate) async fn renew(shared: Arc<Light>) {
-    let (replica, feeds) = (&shared.replica, &shared.replica.state.feeds);
-    let (mut open, mut ticks) =
-        (feeds.open.subscribe(), replica.ticker(|it| it.session_timeout / 10));
+    let replica = &shared.replica;
+    let feeds = &shared.replica.state.feeds;
+    let mut open = feeds.open.subscribe();
+    let mut ticks = replica.ticker(|it| it.session_timeout / 10);
     while open.wait_for(|open| !open.is_empty()).await.is_ok() {
         let mut empty_reports = 0;
         while empty_reports < TRAILING_REPORTS && !replica.state.is_light() {

@@ -47,7 +47,8 @@ pub(crate) struct Light {
 impl Light {
     pub(crate) fn new(survival: Arc<Survival>, reads: mpsc::Sender<PendingRead>) -> Self {
         let (handler, route, status, figures, admitted, last_regional) = Default::default();
-        let (replica, requests) = (Arc::clone(&survival.replica), Arc::clone(&survival.requests));
+        let replica = Arc::clone(&survival.replica);
+        let requests = Arc::clone(&survival.requests);
         Self {
             replica,
             requests,

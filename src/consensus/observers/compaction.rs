@@ -46,8 +46,10 @@ impl Compaction {
         let Some(mut purge_to) = replica.log.index_before_last(limit / 4) else {
             return;
         };
-        let (members, snapshot_index) = (shared.match_indexes(), replica.snapshot_index());
-        let (twice, linked) = (limit.saturating_mul(2), replica.links.transport.linked());
+        let members = shared.match_indexes();
+        let snapshot_index = replica.snapshot_index();
+        let twice = limit.saturating_mul(2);
+        let linked = replica.links.transport.linked();
         let members =
             members.into_iter().filter(|(id, _)| size <= twice || linked.borrow().contains(id));
         let observers =

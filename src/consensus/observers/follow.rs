@@ -98,7 +98,8 @@ impl Observers {
         let leader = self.leader().map(|(id, _)| id);
         let others = known.into_iter().chain(open.clone()).filter(|id| *id != self.replica.node);
         let others: BTreeSet<_> = others.collect();
-        let (voters, peers) = (self.replica.voters(), &self.replica.links.peers);
+        let voters = self.replica.voters();
+        let peers = &self.replica.links.peers;
         let all = || voters.iter().chain(&others).copied();
         let far = all().filter(|id| peers.is_far(*id)).collect();
         let close = all().filter(|id| peers.is_close(*id) && open.contains(id)).collect();
@@ -121,10 +122,11 @@ enum FollowEnd {
 /// Follows a source whenever this node needs one, until the node is dropped.
 pub(crate) async fn run(shared: Arc<Observers>) {
     let mut partial = None;
-    let (mut lost, mut formation) = (None, shared.replica.links.formation());
+    let mut lost = None;
+    let mut formation = shared.replica.links.formation();
     loop {
-        let (timing, is_idle) =
-            (shared.replica.timing(), shared.has_live_leader() && !shared.must_follow());
+        let timing = shared.replica.timing();
+        let is_idle = shared.has_live_leader() && !shared.must_follow();
         beat::next(if is_idle { idle_timer::period(&timing) } else { timing.heartbeat }).await;
         if std::mem::replace(&mut formation, shared.replica.links.formation()) != formation {
             // A partial snapshot cannot be resumed in another formation.
@@ -376,8 +378,8 @@ impl SourceStream<'_> {
             tracing::info!(source = %self.source, committed = alive.committed, "following");
         }
         let formation = self.shared.replica.links.formation();
-        let (clock, applied) =
-            (self.shared.replica.clock.now(), self.shared.replica.state.applied_index());
+        let clock = self.shared.replica.clock.now();
+        let applied = self.shared.replica.state.applied_index();
         self.shared.upstream.record_status(formation, alive, clock, applied);
     }
 

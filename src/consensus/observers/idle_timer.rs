@@ -54,7 +54,8 @@ mod tests {
         for (heartbeat, election, expected) in
             [(50, 200, 100), (50, 150, 75), (50, 100, 50), (5, 200, 10)]
         {
-            let (heartbeat, election_min) = (millis(heartbeat), millis(election));
+            let heartbeat = millis(heartbeat);
+            let election_min = millis(election);
             let timing = Timing { heartbeat, election_min, ..Timing::default() };
             assert_eq!(period(&timing), millis(expected));
         }

@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn pending_announcements_are_bounded() {
-        let (mut tracker, now) = (LagTracker::default(), Instant::now());
+        let mut tracker = LagTracker::default();
+        let now = Instant::now();
         for index in 0..10_000 {
             tracker.announce(now, index, None);
         }

@@ -116,7 +116,8 @@ pub(crate) async fn run(shared: Arc<Observers>) {
     let followers = &shared.followers;
     let mut applied = shared.replica.state.applied();
     let mut count = followers.count.subscribe();
-    let (mut window_start, mut sent) = (Instant::now(), 0_usize);
+    let mut window_start = Instant::now();
+    let mut sent = 0_usize;
     loop {
         let waited = timeout(SNAPSHOT_TTL, count.wait_for(|count| *count > 0)).await;
         let waited = waited.map(|ended| ended.is_ok());
@@ -363,7 +364,8 @@ impl Feed<'_> {
             let latest = self.shared.replica.raft().get_snapshot().await;
             let latest = latest.map_err(|_| closed_error("the engine has stopped"))?;
             if let Some(latest) = latest.filter(|latest| is_usable(&latest.meta)) {
-                let (meta, snapshot) = (latest.meta, latest.snapshot);
+                let meta = latest.meta;
+                let snapshot = latest.snapshot;
                 let cached = SnapshotInUse { meta, snapshot, last_used: Instant::now() };
                 *self.shared.followers.snapshot.lock() = Some(cached);
                 continue;

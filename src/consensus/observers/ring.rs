@@ -89,7 +89,9 @@ impl Ring {
         if start.first < next {
             return Lookup::Log { until: start.last };
         }
-        let (mut frames, mut size, mut next) = (Vec::new(), 0usize, next);
+        let mut frames = Vec::new();
+        let mut size = 0usize;
+        let mut next = next;
         for frame in self.frames.range(position..).take(BATCH_FRAMES_MAX) {
             size = size.saturating_add(frame.bytes.len());
             if !frames.is_empty() && size > BATCH_BYTES_MAX {

@@ -29,7 +29,8 @@ pub(crate) struct Observers {
 
 impl Observers {
     pub(crate) fn new(replica: Arc<Replica>) -> Self {
-        let (contact, upstream) = (LeaderContact::default(), Upstream::default());
+        let contact = LeaderContact::default();
+        let upstream = Upstream::default();
         Self { replica, contact, upstream, followers: Followers::default() }
     }
 

@@ -69,7 +69,8 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
         (sender, receiver): (FrameSender, FrameReceiver),
     ) -> Self {
         let acked = first.prev_log_id.map_or(0, |id| id.index());
-        let (first, input) = (Some(first), Some(input));
+        let first = Some(first);
+        let input = Some(input);
         let in_flight_max = links.config.appends_in_flight_max.max(1);
         let flush_timer = Box::pin(sleep(Duration::ZERO));
         Self {
@@ -155,8 +156,8 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
         if let Some(first) = self.first.take() {
             return Some(NextStep::Send(Some(first)));
         }
-        let (is_holding, may_send) =
-            (self.outbox.is_holding(), self.in_flight < self.in_flight_max);
+        let is_holding = self.outbox.is_holding();
+        let may_send = self.in_flight < self.in_flight_max;
         if self.outbox.is_due() && may_send || self.input.is_none() && self.in_flight == 0 {
             return is_holding.then_some(NextStep::Flush);
         }

@@ -60,7 +60,8 @@ impl Budget {
         if with_headroom(self.state_max(nodes.div_ceil(2))) >= demand.used.min(demand.capacity) {
             return Ok(());
         }
-        let (used, own) = (ByteSize(demand.used), ByteSize(self.state_max(nodes)));
+        let used = ByteSize(demand.used);
+        let own = ByteSize(self.state_max(nodes));
         Err(format!(
             "the cluster's state has {used}, but this process has memory for a state of {own}; give it more memory, or delete keys"
         ))

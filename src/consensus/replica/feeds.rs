@@ -57,7 +57,8 @@ impl Feed {
     pub(crate) fn push(&self, message: &Down) {
         let mut frames = Vec::new();
         append_frames(&mut frames, message);
-        let (bytes, mut queue) = (frames.iter().map(Bytes::len).sum(), self.queue.lock());
+        let bytes = frames.iter().map(Bytes::len).sum();
+        let mut queue = self.queue.lock();
         queue.is_closed |=
             queue.bytes > BACKLOG_MIN && self.total.load(Ordering::Relaxed) > QUEUED_MAX;
         if !queue.is_closed {
@@ -329,7 +330,8 @@ mod tests {
 
     #[test]
     fn an_excerpt_stays_while_its_end_is_in_the_log_up_to_a_limit() {
-        let (feeds, node) = (Feeds::default(), NodeId::from_random(1));
+        let feeds = Feeds::default();
+        let node = NodeId::from_random(1);
         let name = Bytes::from(vec![0; REMEMBERED_MIN * 3 / 4]);
         for index in 1..=12 {
             let placement = Placement::new("light", ([10, 0, 0, 1], 7000).into());

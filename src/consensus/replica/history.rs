@@ -55,7 +55,8 @@ impl History {
 
     /// Returns the history of `next`, which begins with this history's state at `revision`.
     pub(crate) fn continued_as(&self, next: FormationId, revision: u64) -> Self {
-        let (mut history, parent) = (self.for_formation(next), self.formation.branch());
+        let mut history = self.for_formation(next);
+        let parent = self.formation.branch();
         if next.follows(self.formation) && next.branch() != parent {
             let kept = self.forks.iter().rev().take(FORKS_MAX - 1).rev().copied();
             history.forks = kept.chain([Fork { parent, revision }]).collect();
@@ -70,7 +71,8 @@ impl History {
     /// Returns `true` if `other` is obsolete: `self` is a later formation of the same branch, or
     /// was restored from a backup after `other` began.
     pub(crate) fn replaces(&self, other: &Self) -> bool {
-        let (ours, other) = (self.formation, other.formation);
+        let ours = self.formation;
+        let other = other.formation;
         if ours.lineage == other.lineage {
             return ours.branch() == other.branch() && ours.outranks(other);
         }
@@ -126,7 +128,8 @@ mod tests {
             from.continued_as(from.formation.branch_off(1, draw << 16), revision)
         };
         let trunk = History::new(FormationId::founded(1_000, 1), Origin::Established);
-        let (left, right) = (fork(&trunk, 1_u64, 10), fork(&trunk, 2, 20));
+        let left = fork(&trunk, 1_u64, 10);
+        let right = fork(&trunk, 2, 20);
         let twig = fork(&left, 3, 30);
         for (one, other, revision) in [(&trunk, &twig, 10), (&right, &twig, 10), (&left, &twig, 30)]
         {

@@ -64,7 +64,8 @@ impl Lease {
     ) {
         let LeaseStamp { at, version } = start;
         let time = promised / SAFETY_DIVISOR;
-        let (renew_at, until) = (at.saturating_add(time / 2), at.saturating_add(time));
+        let renew_at = at.saturating_add(time / 2);
+        let until = at.saturating_add(time);
         let mut lease = self.0.lock();
         let is_later = lease.current.is_none_or(|it| it.version != version || it.until < until);
         // Replies may arrive after a transfer has started, and must not revive the lease.

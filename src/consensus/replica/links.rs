@@ -61,9 +61,12 @@ impl Links {
         let is_provisional = log.provisional() == Some(formation.lineage);
         let origin = if is_provisional { Origin::Provisional } else { Origin::Unknown };
         let history = watch::Sender::new(History::new(formation, origin));
-        let (formation, addresses) = (watch::Sender::new(formation), Mutex::default());
-        let (committed, commits_wanted) = (AtomicU64::new(0), watch::Sender::default());
-        let (acks, peers) = (Acks::new(log.clone()), Peers::default());
+        let formation = watch::Sender::new(formation);
+        let addresses = Mutex::default();
+        let committed = AtomicU64::new(0);
+        let commits_wanted = watch::Sender::default();
+        let acks = Acks::new(log.clone());
+        let peers = Peers::default();
         Self {
             transport,
             config,

@@ -350,7 +350,8 @@ impl LogStore {
 
     /// Removes entries in batches, unlocking in between. Drops large amounts in the background.
     fn remove_entries(&self, mut take: impl FnMut(&mut MemoryLog<LogEntry>) -> Vec<LogEntry>) {
-        let (mut all, mut bytes) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut bytes = 0;
         loop {
             let mut memory = self.0.memory.lock();
             let before = memory.log.bytes();

@@ -92,7 +92,9 @@ impl StateMachine {
 
     /// Applies a long entry to a fork, which then replaces the state.
     async fn apply_long(&self, entry: &LogEntry, payload: Arc<Entry>) -> Result<(), io::Error> {
-        let (id, state, start) = (entry.log_id(), Arc::clone(&self.state), Instant::now());
+        let id = entry.log_id();
+        let state = Arc::clone(&self.state);
+        let start = Instant::now();
         self.gate.if_open(|| ())?;
         let cleared = state.clearance.request(id.index()).await;
         let forked = long_entry::run_blocking(move || state.apply_to_fork(id, &payload)).await?;

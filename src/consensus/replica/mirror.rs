@@ -145,7 +145,8 @@ impl Replica {
 
     fn apply_outcome(&self, mirror: &mut Mirror, outcome: EntryOutcome) {
         let EntryOutcome { index, event, served, taken, changes, role, has_messages } = outcome;
-        let (event, excerpt) = (event.unwrap_or(Event::Nothing), &mut mirror.excerpt);
+        let event = event.unwrap_or(Event::Nothing);
+        let excerpt = &mut mirror.excerpt;
         if ended_session(&event).is_some() {
             excerpt.clear();
         }

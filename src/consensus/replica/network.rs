@@ -64,7 +64,8 @@ pub(crate) struct Client {
 
 impl Network {
     fn client(&self, target: NodeId, node: &Placement, kind: ClientKind) -> Client {
-        let (links, state) = (Arc::clone(&self.links), Arc::clone(&self.state));
+        let links = Arc::clone(&self.links);
+        let state = Arc::clone(&self.state);
         Client { links, state, target, placement: node.clone(), kind, late_ack: Arc::default() }
     }
 }
@@ -122,8 +123,10 @@ impl Client {
     /// The engine waits only one `interval`, so busy followers would look like a lost quorum.
     /// Commits, leases and reads do not depend on this reply.
     async fn heartbeat(&self, call: Call, interval: Duration) -> Result<Answer, RpcError> {
-        let (links, late_ack) = (Arc::clone(&self.links), Arc::clone(&self.late_ack));
-        let (peer, (reply_tx, mut reply)) = (self.peer(), oneshot::channel());
+        let links = Arc::clone(&self.links);
+        let late_ack = Arc::clone(&self.late_ack);
+        let peer = self.peer();
+        let (reply_tx, mut reply) = oneshot::channel();
         task::spawn(async move {
             let answer = links.call(&peer, &call, interval * LATE_HEARTBEATS_MAX).await;
             let unread = reply_tx.send(answer);
@@ -181,12 +184,14 @@ impl RaftNetworkV2<Types> for Client {
             if let Some(last) = self.already_replicated(&first, option.hard_ttl()).await {
                 return Ok(futures_util::stream::iter([Ok(Ok(Some(last)))]).boxed());
             }
-            let (peer, purpose) = (self.peer(), self.links.purpose(Class::Append));
+            let peer = self.peer();
+            let purpose = self.links.purpose(Class::Append);
             let opened = self.links.transport.open(&peer, purpose).await;
             let (sender, receiver, _) = opened.map_err(|error| unreachable(&error))?;
             // A takeover claim must be marked as shared before any state leaves this node.
             self.links.host.share().map_err(|error| unreachable(&error))?;
-            let (links, state) = (Arc::clone(&self.links), Arc::clone(&self.state));
+            let links = Arc::clone(&self.links);
+            let state = Arc::clone(&self.state);
             let can_commit = links.supports_delegation(&peer);
             let outbox = Outbox::new(Arc::clone(&links), state, self.target, can_commit);
             Ok(AppendStream::new(&links, outbox, (first, input), (sender, receiver))

@@ -190,11 +190,13 @@ mod tests {
 
     #[test]
     fn a_round_trip_follows_the_distance_and_not_a_burst() {
-        let (peers, node, millis) =
-            (Peers::default(), NodeId::from_random(1), Duration::from_millis);
+        let peers = Peers::default();
+        let node = NodeId::from_random(1);
+        let millis = Duration::from_millis;
         let is_loaded = std::cell::Cell::new(false);
         let sample = |count, smoothed| {
-            let (shortest, smoothed) = (millis(10), millis(smoothed));
+            let shortest = millis(10);
+            let smoothed = millis(smoothed);
             let times = RoundTrips { shortest, smoothed, is_loaded: is_loaded.get() };
             (0..count).for_each(|_| peers.sample(vec![(node, times)]));
             peers.round_trip(node)

@@ -116,8 +116,8 @@ impl Record {
         formation: FormationId,
         index: u64,
     ) -> Self {
-        let (history, kind) =
-            (History::new(formation, Origin::Unknown), Kind::Stored { generation });
+        let history = History::new(formation, Origin::Unknown);
+        let kind = Kind::Stored { generation };
         Self::new(node, kind, history, Position { index, ..Position::default() })
     }
 
@@ -165,7 +165,8 @@ impl Record {
 
     /// Orders two copies. The greater one is the one to continue with.
     pub(crate) fn compare(&self, other: &Self) -> Ordering {
-        let (ours, theirs) = (self.formation(), other.formation());
+        let ours = self.formation();
+        let theirs = other.formation();
         let by_index = self.position.index.cmp(&other.position.index);
         if ours.branch() == theirs.branch() {
             // As in Raft, a later term beats a longer log.

@@ -143,7 +143,8 @@ impl Snapshots {
             return Ok(None);
         };
         let head: Header = (meta.clone(), formation);
-        let (disk, number) = (Arc::clone(&store.disk), store.take_number());
+        let disk = Arc::clone(&store.disk);
+        let number = store.take_number();
         let writer = SnapshotWriter::create(disk, number, codec::encode(&head))?;
         let starts_formation = formation != self.formation();
         Ok(Some(PendingFile {

@@ -300,8 +300,10 @@ impl State {
             != (keyspace.level(), keyspace.shared(), keyspace.notify_choice())
             || !Arc::ptr_eq(&users, keyspace.users());
         let deed = before.map(|before| witness::deed(entry, &outcome, before, keyspace));
-        let (removed, grown) = (keyspace.take_removed(), keyspace.take_grown());
-        let (published, offset) = (keyspace.take_published(), keyspace.offset());
+        let removed = keyspace.take_removed();
+        let grown = keyspace.take_grown();
+        let published = keyspace.take_published();
+        let offset = keyspace.offset();
         let tally = keyspace.take_stats();
         let changes = keyspace.take_changes();
         self.evicted.fetch_add(keyspace.take_evicted(), Ordering::Relaxed);

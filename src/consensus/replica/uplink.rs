@@ -115,7 +115,8 @@ impl Uplink {
     /// Waits for frames to send on the current feed.
     pub(crate) async fn take_frames(&self) -> Vec<Bytes> {
         self.filled.notified().await;
-        let (inner, mut frames) = (&mut *self.inner.lock(), Vec::new());
+        let inner = &mut *self.inner.lock();
+        let mut frames = Vec::new();
         let ping = inner.ping.take();
         let cancels = inner.cancelled.drain(..).map(|id| Up::Cancel { id });
         let unsent = inner.questions.range(inner.last_sent + 1..);

@@ -38,7 +38,8 @@ pub(crate) async fn run(shared: Arc<Requests>) {
 /// Replies `Done` once a peer may make the long entry at `index` visible.
 pub(crate) async fn answer(shared: &Requests, index: u64) -> Answer {
     let state = &shared.replica.state;
-    let (mut cleared, mut applied) = (state.clearance.cleared.subscribe(), state.applied());
+    let mut cleared = state.clearance.cleared.subscribe();
+    let mut applied = state.applied();
     let wait = async {
         tokio::select! {
             biased;

@@ -88,7 +88,8 @@ impl Evictions {
         requests: &[Request],
     ) -> Vec<Victim> {
         let Some(limit) = keyspace.eviction_limit() else { return Vec::new() };
-        let (expected, added) = (self.expected_size(keyspace), keyspace.growth_of(requests, limit));
+        let expected = self.expected_size(keyspace);
+        let added = keyspace.growth_of(requests, limit);
         let is_repeat = self.planned.iter().any(|it| (it.session, it.serial) == (session, serial));
         if added == 0 || is_repeat || is_resolved(keyspace, session, serial) {
             return Vec::new();
@@ -100,7 +101,8 @@ impl Evictions {
         };
         let rng_seed = self.next_seed(keyspace);
         let (victims, freed) = keyspace.choose_victims(wanted, rng_seed, &mut self.chosen);
-        let (since, copy) = (Instant::now(), victims.clone());
+        let since = Instant::now();
+        let copy = victims.clone();
         self.planned.push_back(PlannedBatch { session, serial, since, added, victims, freed });
         copy
     }
@@ -118,7 +120,9 @@ impl Evictions {
 
 /// Splits victims into entries of a bounded size.
 fn entries(victims: Vec<Victim>) -> Vec<Action> {
-    let (mut entries, mut chunk, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut chunk = Vec::new();
+    let mut bytes = 0;
     for victim in victims {
         if !chunk.is_empty()
             && (chunk.len() >= VICTIMS_MAX || bytes + victim.key.len() > KEY_BYTES_MAX)

@@ -69,7 +69,8 @@ impl Requests {
     pub(crate) async fn report_vote(&self) -> Answer {
         // Record the promise first, so that it survives a concurrent engine restart.
         self.replica.gate.promise();
-        let (vote, longest) = (self.given_vote(), self.replica.engines.timing().election_max);
+        let vote = self.given_vote();
+        let longest = self.replica.engines.timing().election_max;
         let query = |state: &RaftState<Types>| (*state.vote_ref(), state.vote_last_modified());
         let contact =
             match timeout(ENGINE_TIMEOUT, self.replica.raft().with_raft_state(query)).await {

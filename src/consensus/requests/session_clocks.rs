@@ -112,7 +112,8 @@ impl SessionClocks {
     }
 
     pub(crate) fn touch_through(&self, gateway: NodeId, sessions: &[(SessionId, bool)]) {
-        let (inner, now) = (&mut *self.0.lock(), Instant::now());
+        let inner = &mut *self.0.lock();
+        let now = Instant::now();
         inner.gateways.entry(gateway).or_insert((now, now)).1 = now;
         for (session, is_late) in sessions {
             if inner.touch(*session, now) {
@@ -133,8 +134,8 @@ impl SessionClocks {
     /// Returns the sessions that have timed out, and starts the clocks of new ones.
     pub(crate) fn timed_out(&self, replica: &Replica, is_reachable: bool) -> Vec<SessionId> {
         let now = Instant::now();
-        let (open, replicas) =
-            (replica.state.open_sessions(), replica.state.replicas().borrow().clone());
+        let open = replica.state.open_sessions();
+        let replicas = replica.state.replicas().borrow().clone();
         let mut inner = self.0.lock();
         // A new or stalled leader cannot know which sessions were silent, so restart all clocks.
         let is_fresh = inner.last_check.is_none_or(|at| now.duration_since(at) > STALL_THRESHOLD);
@@ -176,7 +177,9 @@ mod tests {
     /// Returns the second in which a dead orphan times out, if `returns` others come back one a
     /// second.
     fn expiry(sessions: u64, returns: u64) -> Option<u64> {
-        let (start, timeout, dead) = (Instant::now(), Duration::from_secs(2), SessionId(sessions));
+        let start = Instant::now();
+        let timeout = Duration::from_secs(2);
+        let dead = SessionId(sessions);
         let last_seen = (1..=sessions).map(|id| (SessionId(id), start)).collect();
         let mut inner = Inner { last_seen, timeout: Some((timeout, start)), ..Inner::default() };
         (1..60).find(|second| {

@@ -79,8 +79,10 @@ impl Requests {
 
 /// Compacts the log and, on the leader, expires sessions and keys. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Requests>) {
-    let (mut pause, mut compaction) = (POLL_INTERVAL_MIN, Compaction::default());
-    let (mut last_led, mut grace_end) = (Instant::now(), Instant::now());
+    let mut pause = POLL_INTERVAL_MIN;
+    let mut compaction = Compaction::default();
+    let mut last_led = Instant::now();
+    let mut grace_end = Instant::now();
     let is_search_slow =
         || shared.replica.pace() > 1 || shared.replica.links.transport.load().slowdown() > 1;
     let mut newest_session = SessionId::default();
@@ -90,7 +92,8 @@ pub(crate) async fn run(shared: Arc<Requests>) {
         compaction.trim_log(&shared.observers).await;
         shared.drop_idle_fork();
         forget_returned_nodes(&shared, &mut newest_session);
-        let (has_quorum, now) = (shared.observers.has_live_leader(), Instant::now());
+        let has_quorum = shared.observers.has_live_leader();
+        let now = Instant::now();
         if has_quorum {
             last_led = now;
         } else if now - last_led > LONG_HALT && is_search_slow() {

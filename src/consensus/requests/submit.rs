@@ -140,8 +140,8 @@ pub(crate) async fn settle_receipts(shared: Arc<Requests>, submissions: mpsc::Se
             tokio::time::sleep(CONFIRM_DELAY).await;
         }
         while let Some(report) = receipts.start_report(Duration::ZERO) {
-            let (requests, deadline) =
-                (vec![report.request()], Instant::now() + shared.replica.config.request_timeout);
+            let requests = vec![report.request()];
+            let deadline = Instant::now() + shared.replica.config.request_timeout;
             match submit(&shared, &submissions, requests, deadline).await {
                 Ok(_) => report.done(),
                 Err(Error::Stopped) => return,

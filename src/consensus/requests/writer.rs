@@ -185,7 +185,8 @@ impl Writer {
     }
 
     fn target(&self) -> Option<Target> {
-        let (replica, class) = (&self.shared.replica, Class::Forward);
+        let replica = &self.shared.replica;
+        let class = Class::Forward;
         if replica.state.is_light() {
             let route = replica.uplink.route()?;
             let purpose = Purpose { class, group: LIGHT_GROUP, formation: route.formation };
@@ -261,8 +262,10 @@ impl Writer {
         let nonce = shared.replica.state.pending.nonce();
         self.open_task = Some(task::spawn(async move {
             endings::recall_own(&shared, &replica).await;
-            let (node, placement) = (shared.replica.node, shared.replica.placement.clone());
-            let (replica, feed) = (&shared.replica, shared.replica.uplink.attachment());
+            let node = shared.replica.node;
+            let placement = shared.replica.placement.clone();
+            let replica = &shared.replica;
+            let feed = shared.replica.uplink.attachment();
             let opened = if replica.is_leader() {
                 Some(shared.open_session(nonce, node, placement, SessionRole::Pinned).await)
             } else if replica.copy.is_following() {
@@ -294,7 +297,8 @@ impl Writer {
     /// Sends the backlog in batches, while there is a stream with capacity.
     fn send(&mut self) {
         let shared = Arc::clone(&self.shared);
-        let (pending, config) = (&shared.replica.state.pending, &shared.replica.config);
+        let pending = &shared.replica.state.pending;
+        let config = &shared.replica.config;
         if pending.take_resend() {
             self.send_all(pending.resend_all());
         }
@@ -322,8 +326,8 @@ impl Writer {
 
     /// Returns `true` if several callers are in flight and the backlog is a small batch.
     fn should_linger(&self) -> bool {
-        let (in_flight, config) =
-            (self.shared.replica.state.pending.len(), &self.shared.replica.config);
+        let in_flight = self.shared.replica.state.pending.len();
+        let config = &self.shared.replica.config;
         let first = self.backlog.iter().take(FULL_BATCH_LEN);
         let requests: usize = first.clone().map(|it| it.requests.len()).sum();
         let bytes: u64 = first.map(|it| it.bytes as u64).sum();
@@ -335,7 +339,9 @@ impl Writer {
     fn next_batch(&mut self) -> Vec<Submission> {
         let config = &self.shared.replica.config;
         let bytes_max = usize::try_from(config.batch_bytes_max.as_u64()).unwrap_or(usize::MAX);
-        let (mut requests, mut bytes, mut batch) = (0usize, 0usize, Vec::new());
+        let mut requests = 0usize;
+        let mut bytes = 0usize;
+        let mut batch = Vec::new();
         let mut effort = 0usize;
         while let Some(next) = self.backlog.pop_front_if(|next| {
             // Do not combine requests into a long entry, which would delay reads.
@@ -416,7 +422,8 @@ pub(crate) async fn forward(
         // Nothing was sent, so every serial counts as refused.
         return Some(0);
     };
-    let (mut batches, mut frames) = (Vec::new(), Vec::new());
+    let mut batches = Vec::new();
+    let mut frames = Vec::new();
     loop {
         tokio::select! {
             answer = receiver.receive() => {

@@ -53,7 +53,8 @@ pub(crate) fn combine(submissions: Vec<Submission>) -> (Arc<[Request]>, Vec<Call
     let mut shares = Vec::<CallerShare>::with_capacity(submissions.len());
     let mut guard_at = 0;
     for Submission { requests, deadline, done, .. } in submissions {
-        let (caller, start) = (sole_caller(&requests).cloned(), all.len());
+        let caller = sole_caller(&requests).cloned();
+        let start = all.len();
         let is_merged = caller.is_some() && shares.last().is_some_and(|last| last.caller == caller);
         all.extend(requests.into_iter().skip(is_merged.into()));
         match &caller {
@@ -103,14 +104,16 @@ impl PendingBatch {
     /// Removes expired shares and fails them with `TryAgain`. The batch must not be in any log.
     pub(crate) fn remove_expired(&mut self, now: Instant) {
         let mut rest = &self.requests[..];
-        let (mut requests, mut shares) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
+        let mut shares = Vec::new();
         for mut share in std::mem::take(&mut self.shares) {
             let (head, tail) = rest.split_at(share.count.min(rest.len()));
             rest = tail;
             if share.deadline > now {
                 // Each caller gets its own guard back, because a shared one may be removed.
                 let has_guard = share.caller.is_some() && !share.is_merged;
-                let (start, own) = (requests.len(), head.iter().skip(has_guard.into()));
+                let start = requests.len();
+                let own = head.iter().skip(has_guard.into());
                 requests.extend(share.caller.as_ref().map(|caller| caller.guard(own.len())));
                 requests.extend(own.cloned());
                 (share.count, share.is_merged) = (requests.len() - start, false);

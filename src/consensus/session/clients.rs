@@ -137,7 +137,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_a_client_that_has_bound_a_write_is_released() {
         let clients = Clients::default();
-        let (quiet, one, two) = (clients.enter(), clients.enter(), clients.enter());
+        let quiet = clients.enter();
+        let one = clients.enter();
+        let two = clients.enter();
         assert_eq!((one.bind(), two.bind()), (Some(Binding::Client(2)), Some(Binding::Client(3))));
         assert_eq!(one.bind(), Some(Binding::Client(2)));
         drop(quiet);

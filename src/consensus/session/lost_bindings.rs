@@ -156,7 +156,8 @@ impl LostBindings {
         let mut plan: Vec<(Vec<Operation>, Vec<BoundItem>)> = Vec::new();
         // A full state refuses a whole transaction, so separate the keys that may use the reserve.
         items.sort_by_cached_key(|(_, item)| reserve_group(&item.key));
-        let (mut bytes, mut last_group) = (0usize, None);
+        let mut bytes = 0usize;
+        let mut last_group = None;
         for (client, item) in items {
             let group = Some(reserve_group(&item.key));
             let is_alike = last_group == group;
@@ -182,7 +183,8 @@ impl LostBindings {
 
     /// Like [`LostBindings::plan`], for items that were hidden when the current session began.
     pub(crate) fn plan_hidden(&mut self, bytes_max: usize) -> Vec<(Request, Vec<BoundItem>)> {
-        let (in_flight, restored) = (self.in_flight, self.restored);
+        let in_flight = self.in_flight;
+        let restored = self.restored;
         let plan = self.plan(|_| true, bytes_max);
         (self.in_flight, self.restored) = (in_flight.saturating_add(plan.len()), restored);
         plan
@@ -223,17 +225,20 @@ fn restore_operation(client: u64, item: &Taken) -> Operation {
         TakenWhat::Key { value, deadline } => {
             let at = deadline.map(|at| i64::try_from(at.as_millis()).unwrap_or(i64::MAX));
             let lifetime = at.map_or(Lifetime::Endless, |at| Lifetime::Until(Expiry::At(at)));
-            let (value, condition) = (value.clone(), Condition::Missing);
+            let value = value.clone();
+            let condition = Condition::Missing;
             let set = StringCommand::Set { key, value, condition, lifetime, reply_old: false };
             Command::String(set)
         }
         TakenWhat::Field { field, value } => {
-            let (field, value) = (field.clone(), value.clone());
+            let field = field.clone();
+            let value = value.clone();
             Command::Hash(HashCommand::SetIfAbsent { key, field, value })
         }
         TakenWhat::TimedField { field, value, deadline } => {
             let at = i64::try_from(deadline.as_millis()).unwrap_or(i64::MAX);
-            let (condition, lifetime) = (Condition::Missing, Lifetime::Until(Expiry::At(at)));
+            let condition = Condition::Missing;
+            let lifetime = Lifetime::Until(Expiry::At(at));
             let pairs = vec![(field.clone(), value.clone())];
             let set = FieldCommand::Set { key, pairs, condition, lifetime };
             Command::Hash(HashCommand::Timed(set))
@@ -252,7 +257,8 @@ fn restore_operation(client: u64, item: &Taken) -> Operation {
             Command::Counter(CounterCommand::Add { key, amount: *amount })
         }
         TakenWhat::FieldShare { field, amount } => {
-            let (field, increment) = (field.clone(), *amount);
+            let field = field.clone();
+            let increment = *amount;
             Command::Hash(HashCommand::Increment { key, field, increment })
         }
     };

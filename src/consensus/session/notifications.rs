@@ -167,7 +167,8 @@ impl Notifications {
             self.put(flags, notifications, index);
             return self.lose_messages(Some(published.len() as u64));
         }
-        let (mut notifications, mut queued) = (notifications.into_iter(), 0);
+        let mut notifications = notifications.into_iter();
+        let mut queued = 0;
         let mut published = published.into_iter().peekable();
         while let Some(after) = published.peek().map(|next| next.after) {
             self.put(
@@ -279,7 +280,8 @@ impl NotificationQueue {
 
     /// Returns the next announcement, and whether the queue is closed.
     fn pop(&mut self) -> (Option<(u64, Announcement)>, bool) {
-        let (item, mut index) = (self.queue.pop_front(), 0);
+        let item = self.queue.pop_front();
+        let mut index = 0;
         self.popped = self.popped.saturating_add(item.is_some().into());
         if let Some(Announcement::Noted { notifications, .. }) = &item {
             index = self.indices.pop_front().unwrap_or(0);

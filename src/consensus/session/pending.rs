@@ -63,7 +63,8 @@ pub(crate) struct PendingWrites {
 }
 
 fn restore_batch((request, restores): (Request, Vec<BoundItem>)) -> PendingBatch {
-    let (requests, shares) = ([request].into(), Vec::new());
+    let requests = [request].into();
+    let shares = Vec::new();
     PendingBatch { requests, shares, is_sent: false, may_be_logged: false, restores }
 }
 
@@ -206,7 +207,8 @@ impl PendingWrites {
     pub(crate) fn begin_session(&self, nonce: u64) {
         let mut inner = self.inner.lock();
         inner.nonce = nonce;
-        let (first, lost) = (inner.first_serial(), inner.session.take());
+        let first = inner.first_serial();
+        let lost = inner.session.take();
         if let Some(session) = lost {
             inner.lost_bindings.session_lost(session);
             inner.notices.put(Notice::SessionLost { session });
@@ -531,7 +533,9 @@ mod tests {
     use crate::command::{Command, HashCommand, Operation};
 
     fn hset(field: &str) -> Request {
-        let (key, field, value) = ("h".into(), field.to_owned().into(), "v".into());
+        let key = "h".into();
+        let field = field.to_owned().into();
+        let value = "v".into();
         let command = HashCommand::SetIfAbsent { key, field, value };
         Request::One(Operation::new(0, Command::Hash(command)))
     }
@@ -543,7 +547,9 @@ mod tests {
     }
 
     fn outcome(event: Event) -> Outcome {
-        let (served, taken, notifications) = (Vec::new(), Vec::new(), Vec::new());
+        let served = Vec::new();
+        let taken = Vec::new();
+        let notifications = Vec::new();
         Outcome { event, served, taken, notifications }
     }
 
@@ -552,14 +558,16 @@ mod tests {
         let node = NodeId::from_random(1);
         let pending = PendingWrites::new(node, Clients::default(), 1 << 20, outbox);
         pending.begin_session(7);
-        let (session, replaced) = (SessionId(3), None);
+        let session = SessionId(3);
+        let replaced = None;
         pending.settle(1, outcome(Event::Opened { session, node, nonce: 7, replaced }));
         pending
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_refused_resend_leaves_the_outcome_unknown() {
-        let (pending, now) = (with_open_session(), Instant::now());
+        let pending = with_open_session();
+        let now = Instant::now();
         let (write, mut answer) = submission("twice", now);
         let sent = pending.add(vec![write]).unwrap();
         assert_eq!(pending.resend_all().len(), 1);
@@ -570,7 +578,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn expired_requests_are_removed_only_from_unlogged_batches() {
-        let (pending, session) = (with_open_session(), SessionId(3));
+        let pending = with_open_session();
+        let session = SessionId(3);
         let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(1));
         let (first, mut late) = submission("late", now);
         let (second, mut early) = submission("early", later);

@@ -153,7 +153,8 @@ impl Drop for Receipt {
 impl ReceiptReport {
     pub(crate) fn request(&self) -> Request {
         let WaitOutcomes { confirmed, abandoned } = &self.outcomes;
-        let (confirmed, abandoned) = (confirmed.clone(), abandoned.clone());
+        let confirmed = confirmed.clone();
+        let abandoned = abandoned.clone();
         let command = Command::List(ListCommand::Settle { confirmed, abandoned });
         Request::One(Operation::new(0, command))
     }

@@ -184,7 +184,8 @@ impl Trackers {
     pub(crate) fn open(self: &Arc<Self>) -> (Tracker, bool) {
         let mut table = self.table.lock();
         table.last_id += 1;
-        let (id, inbox) = (table.last_id, Arc::<Inbox>::default());
+        let id = table.last_id;
+        let inbox = Arc::<Inbox>::default();
         table.inboxes.insert(id, Arc::clone(&inbox));
         self.has_clients.store(true, Ordering::SeqCst);
         let is_watched = std::mem::replace(&mut table.is_watched, true);

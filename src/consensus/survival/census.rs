@@ -128,8 +128,10 @@ pub(crate) async fn run(shared: Arc<Survival>) {
 
 /// Returns the nodes to ask, or `None` if there is nothing to decide.
 fn targets(shared: &Survival) -> Option<Vec<Candidate>> {
-    let (replica, has_leader) = (&shared.replica, shared.has_leader());
-    let (history, leaderless) = (replica.links.history(), shared.census.leaderless_for(has_leader));
+    let replica = &shared.replica;
+    let has_leader = shared.has_leader();
+    let history = replica.links.history();
+    let leaderless = shared.census.leaderless_for(has_leader);
     let living = || shared.living.lock().clone();
     if has_leader {
         shared.promises.clear_lineage(replica);
@@ -167,9 +169,11 @@ fn targets(shared: &Survival) -> Option<Vec<Candidate>> {
 
 /// Probes `targets` and builds the input of `decide`.
 pub(crate) async fn gather(shared: &Survival, targets: &[Candidate]) -> View {
-    let (replica, suspects) = (&shared.replica, proof::suspects(shared));
+    let replica = &shared.replica;
+    let suspects = proof::suspects(shared);
     let ask = async |other: &Candidate| {
-        let (node, placement) = (other.node, other.placement.clone());
+        let node = other.node;
+        let placement = other.placement.clone();
         let report = shared.probe((node, &placement), &suspects).await?;
         shared.complete_legacy(Peer { node, placement, report }, None).await
     };
@@ -177,8 +181,8 @@ pub(crate) async fn gather(shared: &Survival, targets: &[Candidate]) -> View {
     let local = shared.local_peer(&suspects).await;
     let dead = shared.proofs.update(replica, &suspects, others.iter().chain([&local]));
     let discovery = shared.census.discovery.lock().clone();
-    let (is_member, waited) =
-        (replica.is_member(), shared.census.leaderless_for(shared.has_leader()));
+    let is_member = replica.is_member();
+    let waited = shared.census.leaderless_for(shared.has_leader());
     // A member does not count the time in which it was stalled.
     let silence = if is_member { shared.loss.silence_so_far() } else { waited };
     let living = shared.living.lock().iter().map(|other| other.node).collect();

@@ -101,7 +101,8 @@ impl LockPoller {
             }
             return;
         }
-        let (sessions, nearby) = (&mut self.sessions, &mut self.nearby);
+        let sessions = &mut self.sessions;
+        let nearby = &mut self.nearby;
         let nearby_changed = async {
             while sessions.changed().await.is_ok()
                 && std::mem::replace(nearby, nearby_sessions(shared)) == *nearby
@@ -145,7 +146,9 @@ pub(crate) async fn run(shared: Arc<Survival>) {
 
 /// Protects this process's lock file from sweepers of temporary files.
 async fn keep_lock(shared: &Survival) {
-    let (host, mut renewed, mut has_warned) = (&shared.replica.links.host, Instant::now(), false);
+    let host = &shared.replica.links.host;
+    let mut renewed = Instant::now();
+    let mut has_warned = false;
     loop {
         beat::next(REPAIR_INTERVAL).await;
         if let Err(error) = host.repair(shared.replica.log.is_durable())
@@ -161,7 +164,8 @@ async fn keep_lock(shared: &Survival) {
 }
 
 async fn end_sessions(shared: Arc<Survival>) {
-    let (locks, sessions) = (shared.replica.links.host.watch(), shared.replica.state.sessions());
+    let locks = shared.replica.links.host.watch();
+    let sessions = shared.replica.state.sessions();
     let mut poller = LockPoller {
         locks,
         sessions,
@@ -172,7 +176,8 @@ async fn end_sessions(shared: Arc<Survival>) {
     let mut reported: OrdMap<SessionId, (NodeId, Instant)> = OrdMap::new();
     let mut attempt = None;
     let mut seen_alive = OrdSet::new();
-    let (mut last_vote, mut verified_vote) = (None, None);
+    let mut last_vote = None;
+    let mut verified_vote = None;
     loop {
         poller.next(&shared, last_vote, has_dead).await;
         // Read the vote before the lock, so the holder is the process that won it, or a later one.
@@ -219,8 +224,10 @@ async fn end_sessions(shared: Arc<Survival>) {
 
 /// Returns the sessions whose locks may be on this machine.
 fn nearby_sessions(shared: &Survival) -> SessionPeers {
-    let (state, host) = (&shared.replica.state, &shared.replica.placement.host);
-    let (voters, all) = (shared.replica.voters(), state.sessions());
+    let state = &shared.replica.state;
+    let host = &shared.replica.placement.host;
+    let voters = shared.replica.voters();
+    let all = state.sessions();
     let all = all.borrow();
     let is_near = |it: &SessionPeer| {
         all.len() <= SCAN_MAX || it.placement.host == *host || voters.contains(&it.node)

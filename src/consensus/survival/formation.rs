@@ -86,8 +86,8 @@ pub(crate) async fn restore(
     }
     let now = replica.clock.now().as_millis().max(latest.saturating_add(1_000));
     let formation = FormationId::restored(now, replica.random_u64());
-    let (history, position) =
-        (History::new(formation, Origin::Established), Position { index, ..Position::default() });
+    let history = History::new(formation, Origin::Established);
+    let position = Position { index, ..Position::default() };
     let copy = Record::new(replica.node, Kind::Memory, history, position);
     if !shared
         .rebase(replica.links.formation(), Basis::Loaded(Box::new((copy, keyspace))), formation)
@@ -192,7 +192,8 @@ async fn renew_promises(shared: &Survival, others: &[Candidate], expect: Expect)
     if shared.bootstrap_promise.holder().is_some() || others.len() + 1 < expect.nodes {
         return;
     }
-    let (initiator, formation) = (replica.node, replica.links.formation());
+    let initiator = replica.node;
+    let formation = replica.links.formation();
     let voters: Vec<_> =
         others.iter().filter(|other| replica.is_voter(other.node)).cloned().collect();
     if voters.len() + 1 != replica.voters().len() || !replica.votes() {
@@ -227,7 +228,8 @@ async fn gather_promises(
     others: &[Candidate],
     needed: &BTreeMap<NodeId, Placement>,
 ) -> Option<FormationId> {
-    let (initiator, formation) = (shared.replica.node, shared.new_formation());
+    let initiator = shared.replica.node;
+    let formation = shared.new_formation();
     if !matches!(
         shared.bootstrap_promise.promise(&shared.replica, initiator, formation),
         Answer::Done
@@ -252,8 +254,8 @@ async fn gather_promises(
     }
     tracing::info!(%formation, "not everybody promised; trying again");
     let withdraw = async |other: &Candidate| {
-        let (peer, call) =
-            (shared.replica.links.peer(other.node, &other.placement), Call::Withdraw { formation });
+        let peer = shared.replica.links.peer(other.node, &other.placement);
+        let call = Call::Withdraw { formation };
         shared.replica.links.call_unformed(&peer, &call, CALL_TIMEOUT).await.is_ok()
     };
     join_all(others.iter().map(withdraw)).await;
@@ -289,7 +291,8 @@ async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
 
 /// Registers this formation's members as sources, and learns its ancestry from one of them.
 async fn discover_members(shared: &Survival, others: &[Candidate]) {
-    let (current, peers) = (shared.replica.links.formation(), &shared.replica.links.peers);
+    let current = shared.replica.links.formation();
+    let peers = &shared.replica.links.peers;
     let same =
         || others.iter().filter(|other| current.is_some() && other.formation == Some(current));
     // Release 0.2.0 has no traits, and answers no probe.

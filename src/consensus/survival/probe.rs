@@ -103,7 +103,8 @@ impl Survival {
     }
 
     pub(super) async fn local_peer(&self, about: &[(NodeId, Placement)]) -> Peer {
-        let (replica, recorder) = (&self.replica, self.replica.state.recorder.get());
+        let replica = &self.replica;
+        let recorder = self.replica.state.recorder.get();
         // Check deaths first: a dead process's journal is final if it is read afterwards.
         let about = about.iter().take(SUSPECTS_MAX).filter(|(node, _)| *node != replica.node);
         let dead = about.filter(|(node, placement)| self.proves_dead(*node, placement));
@@ -115,8 +116,10 @@ impl Survival {
         };
         // Block engine restarts, so that the report cannot mix two formations.
         let _guard = replica.engines.restart_lock.lock().await;
-        let (history, is_member) = (replica.links.history(), replica.is_member());
-        let (current, journal) = (history.formation, self.newer_among(&records));
+        let history = replica.links.history();
+        let is_member = replica.is_member();
+        let current = history.formation;
+        let journal = self.newer_among(&records);
         records.extend(self.log_record().or_else(|| self.former_record()));
         records.extend(self.promises.all().into_iter().chain(self.claim_record()));
         let trace = replica.light_trace();
@@ -185,9 +188,11 @@ impl Survival {
     }
 
     fn newer_among(&self, records: &[Record]) -> Option<Record> {
-        let (ours, applied) = (self.log_record()?, self.replica.state.applied_index());
+        let ours = self.log_record()?;
+        let applied = self.replica.state.applied_index();
         let is_newer = |copy: &&Record| {
-            let (theirs, at) = (copy.formation(), &copy.position);
+            let theirs = copy.formation();
+            let at = &copy.position;
             let is_related = theirs.branch() == ours.formation().branch();
             // Without terms, only applied entries are known to equal those of the copy.
             let is_alike =
@@ -208,7 +213,9 @@ impl Survival {
         mut peer: Peer,
         next: Option<FormationId>,
     ) -> Option<Peer> {
-        let (node, links, report) = (peer.node, &self.replica.links, &mut peer.report);
+        let node = peer.node;
+        let links = &self.replica.links;
+        let report = &mut peer.report;
         if !report.is_legacy() || report.leader.is_some() {
             return Some(peer);
         }

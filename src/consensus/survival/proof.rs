@@ -94,7 +94,8 @@ fn has_replaced(
 
 /// Tells the followers when this leader loses or regains its quorum. Heartbeats do not show that.
 pub(crate) async fn report_quorum(shared: Arc<Survival>) {
-    let (mut lacked_quorum, mut was_lost) = (false, false);
+    let mut lacked_quorum = false;
+    let mut was_lost = false;
     let is_cut_off = || shared.replica.is_leader() && !shared.observers.has_live_leader();
     loop {
         // Followers ignore heartbeats until a loss is retracted, and may take over meanwhile.
@@ -113,7 +114,8 @@ pub(crate) async fn report_quorum(shared: Arc<Survival>) {
         let is_lost = std::mem::replace(&mut lacked_quorum, lacks_quorum) && lacks_quorum;
         let must_send = std::mem::replace(&mut was_lost, is_lost) || is_lost;
         let Some(vote) = shared.replica.log.vote().filter(|_| must_send) else { continue };
-        let (call, membership) = (Call::Quorum { vote, is_lost }, shared.replica.membership());
+        let call = Call::Quorum { vote, is_lost };
+        let membership = shared.replica.membership();
         let others = membership.nodes().filter(|(node, _)| **node != shared.replica.node);
         let peers: Vec<_> =
             others.map(|(node, placement)| shared.replica.links.peer(*node, placement)).collect();

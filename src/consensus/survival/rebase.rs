@@ -205,7 +205,8 @@ impl Survival {
         basis: Basis,
         formation: FormationId,
     ) -> Result<(), Error> {
-        let (replica, state) = (&self.replica, &self.replica.state);
+        let replica = &self.replica;
+        let state = &self.replica.state;
         let history = match basis {
             Basis::Local => {
                 // Take the fork point first: other branches may not share the unapplied entries.
@@ -290,8 +291,8 @@ impl Survival {
 
     /// Describes the applied state, which stays in memory when the log is dropped.
     fn applied_record(&self) -> Option<Record> {
-        let (record, applied) =
-            (self.log_record()?, Position::at(self.replica.state.position().0?));
+        let record = self.log_record()?;
+        let applied = Position::at(self.replica.state.position().0?);
         let position = Position { leader: applied.leader, index: applied.index, ..record.position };
         Some(Record { kind: Kind::Memory, position, ..record })
     }

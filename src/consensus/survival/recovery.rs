@@ -142,7 +142,8 @@ fn next_id(shared: &Survival, before: FormationId) -> FormationId {
 
 async fn try_reform(shared: &Arc<Survival>, view: &View, current: FormationId, next: FormationId) {
     let Ok(_guard) = shared.promises.founder_lock.try_lock() else { return };
-    let (dead, voters) = (view.dead().len(), view.voters().len());
+    let dead = view.dead().len();
+    let voters = view.voters().len();
     let origin = format!("{dead} of {voters} voters were proven dead");
     if !view.may_miss_writes() {
         return reform(shared, current, Basis::Local, next, origin).await;
@@ -190,7 +191,8 @@ pub(super) async fn newest_local_copy(shared: &Survival) -> Result<(Basis, u64),
         return Ok((Basis::Local, history.formation.epoch));
     };
     let keyspace = resume::load(shared, &copy).await?;
-    let (epoch, index) = (copy.formation().epoch.max(history.formation.epoch), copy.position.index);
+    let epoch = copy.formation().epoch.max(history.formation.epoch);
+    let index = copy.position.index;
     tracing::warn!(
         epoch,
         index,

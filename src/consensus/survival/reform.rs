@@ -33,7 +33,8 @@ fn announce(shared: &Arc<Survival>, next: FormationId) {
         others.into_iter().filter(|(id, _)| *id != shared.replica.node && !is_dead(*id))
     {
         let shared = Arc::clone(shared);
-        let (node, placement) = (shared.replica.node, shared.replica.placement.clone());
+        let node = shared.replica.node;
+        let placement = shared.replica.placement.clone();
         let call = Call::Reformed { formation: next, node, placement };
         task::spawn(async move {
             let peer = shared.replica.links.peer(other, &target);

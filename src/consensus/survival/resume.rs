@@ -58,7 +58,8 @@ impl Promises {
 
     /// Forgets the promises within this node's lineage, which has a leader again.
     pub(super) fn clear_lineage(&self, replica: &Replica) {
-        let (mut records, lineage) = (self.records.lock(), replica.links.formation().lineage);
+        let mut records = self.records.lock();
+        let lineage = replica.links.formation().lineage;
         let is_settled = |it: &mut Record| it.formation().lineage == lineage;
         if !replica.yield_promise.is_active() && records.extract_if(.., is_settled).count() > 0 {
             replica.state.record(|recorder| recorder.record_promises(&records));
@@ -99,7 +100,8 @@ fn promise(
     from: FormationId,
     next: FormationId,
 ) -> bool {
-    let (replica, current) = (&shared.replica, shared.replica.links.formation());
+    let replica = &shared.replica;
+    let current = shared.replica.links.formation();
     // A member of the same branch stops voting, and drops its older state when `next` begins.
     if replica.is_member() && current.branch() == from.branch() && !shared.has_leader() {
         if replica.yield_promise.promise(&replica.links.host, founder.0, next).is_err() {
@@ -183,7 +185,8 @@ pub(super) async fn resume(
     origin: &str,
     inspect: impl FnOnce(&Basis) + Send,
 ) -> Result<bool, Error> {
-    let (replica, from) = (&shared.replica, plan.copy.formation());
+    let replica = &shared.replica;
+    let from = plan.copy.formation();
     let _guard = shared.promises.founder_lock.lock().await;
     if !from.is_some() {
         // The file has no formation. Date it before any empty cluster, so that it outranks them.
@@ -194,7 +197,8 @@ pub(super) async fn resume(
             replica.random_u64(),
         );
     }
-    let (before, founder) = (replica.links.formation(), (replica.node, replica.placement.clone()));
+    let before = replica.links.formation();
+    let founder = (replica.node, replica.placement.clone());
     let basis = load_basis(shared, &view, &plan.copy).await?;
     inspect(&basis);
     if !promise(shared, founder.clone(), from, next) {

@@ -56,8 +56,8 @@ fn measure(shared: &Survival, last_needed: &mut Instant) {
     let furthest = all.map(|node| peers.round_trip(node)).max();
     drop(living);
     let furthest = furthest.unwrap_or_default();
-    let (now, before) =
-        (min_heartbeat(furthest), min_heartbeat(*shared.replica.state.round_trip.borrow()));
+    let now = min_heartbeat(furthest);
+    let before = min_heartbeat(*shared.replica.state.round_trip.borrow());
     if now >= before {
         *last_needed = Instant::now();
     }

@@ -39,7 +39,8 @@ pub(crate) struct Survival {
 
 impl Survival {
     pub(crate) fn new(voters: Arc<Voters>) -> Self {
-        let (bootstrap_promise, loss) = (BootstrapPromise::default(), MajorityLoss::default());
+        let bootstrap_promise = BootstrapPromise::default();
+        let loss = MajorityLoss::default();
         let (living, proofs, splits, census, promises) = Default::default();
         Self {
             replica: Arc::clone(&voters.replica),

@@ -88,7 +88,8 @@ impl Splits {
     }
 
     pub(crate) fn queue_merge(&self, copy: &Record, keyspace: Keyspace, winner: &History) {
-        let (mut inner, since) = (self.0.lock(), copy.history.diverged_at(winner));
+        let mut inner = self.0.lock();
+        let since = copy.history.diverged_at(winner);
         let state = DivergedState {
             formation: copy.formation(),
             applied: copy.position.index,
@@ -113,7 +114,8 @@ impl Survival {
     /// Returns whether this node's cluster never yields: it is not provisional, and a member has a
     /// data folder or runs release 0.2.0.
     pub(crate) fn is_pinned(&self) -> bool {
-        let (ours, peers) = (self.replica.links.history(), &self.replica.links.peers);
+        let ours = self.replica.links.history();
+        let peers = &self.replica.links.peers;
         let is_durable = |node: NodeId| peers.traits(node).is_some_and(|it| it.is_durable);
         let pins = |it: &Candidate| {
             it.formation == Some(ours.formation)
@@ -156,7 +158,8 @@ impl Survival {
 /// Records the formations of `others`, and follows a successor of this node's formation. Needs no
 /// probe, so it also works with release 0.2.0.
 pub(crate) async fn track_rivals(shared: &Survival, others: &[Candidate]) {
-    let (ours, is_formed) = (shared.replica.links.formation(), shared.replica.has_entries());
+    let ours = shared.replica.links.formation();
+    let is_formed = shared.replica.has_entries();
     let seen = others.iter().filter_map(|it| Some((it.formation?, it.placement.address)));
     let seen = seen.filter(|(it, _)| is_formed && *it != ours && !ours.succeeds(*it));
     let successor = {
@@ -175,8 +178,9 @@ pub(crate) async fn track_rivals(shared: &Survival, others: &[Candidate]) {
 
 /// Yields to `cluster` if the verdict has been stable for long enough.
 pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age: Duration) {
-    let (replica, ours, formation) =
-        (&shared.replica, view.local.report.history(), cluster.formation);
+    let replica = &shared.replica;
+    let ours = view.local.report.history();
+    let formation = cluster.formation;
     // An empty node joins through `formation::step` instead.
     if formation == ours.formation || !replica.has_entries() && !shared.splits.has_left(formation) {
         return;
@@ -197,8 +201,8 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
     let Some((leader, placement)) = leaders.next() else { return };
     // Yielding erases this node's votes, so the other leader must first confirm that this node is
     // not among its members.
-    let (peer, call) =
-        (replica.links.peer(leader, &placement), Call::Return { node: replica.node });
+    let peer = replica.links.peer(leader, &placement);
+    let call = Call::Return { node: replica.node };
     let answer = replica.links.call_in(formation, &peer, &call, RETURN_TIMEOUT).await;
     let Ok(Answer::ReadIndex { index, .. }) = answer else { return };
     let Some((settings, _)) =

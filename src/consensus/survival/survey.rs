@@ -31,9 +31,11 @@ impl Survival {
         let peers = self.replica.state.replicas();
         let with_session: Vec<_> = peers.borrow().values().map(|peer| peer.node).collect();
         let known: BTreeSet<_> = voters.chain(with_session).collect();
-        let (is_current, is_led) = (self.is_current(), self.observers.has_live_leader());
+        let is_current = self.is_current();
+        let is_led = self.observers.has_live_leader();
         let last = self.replica.log.last_id();
-        let (host, peers) = (&self.replica.links.host, &self.replica.links.peers);
+        let host = &self.replica.links.host;
+        let peers = &self.replica.links.peers;
         let other = |id: &NodeId| {
             let evidence = host.evidence(*id);
             let other = PeerStatus {

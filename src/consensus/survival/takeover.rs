@@ -65,7 +65,8 @@ pub(crate) async fn follow(shared: &Arc<Survival>, claim: Claim) {
     }
     reform::follow(shared, claim.next).await;
     if shared.replica.links.is_formation(claim.next) {
-        let (node, formation) = (claim.by, Some(claim.next));
+        let node = claim.by;
+        let formation = Some(claim.next);
         let member = Candidate { node, placement, formation, is_forming: false };
         formation::step(shared, &[member], None).await;
     }

@@ -212,7 +212,8 @@ impl Timers {
 
 /// Changes roles while this node leads.
 pub(crate) async fn run(shared: Arc<Voters>) {
-    let (replica, mut timers) = (&shared.replica, Timers::default());
+    let replica = &shared.replica;
+    let mut timers = Timers::default();
     loop {
         beat::next(POLL_INTERVAL).await;
         if !replica.is_leader()
@@ -238,14 +239,17 @@ fn next_change(
     shared: &Voters,
     timers: &mut Timers,
 ) -> Option<(SessionId, SessionRole, SessionRole)> {
-    let (replica, roster, clocks) =
-        (&shared.replica, &shared.replica.state.roster, &shared.requests.session_clocks);
+    let replica = &shared.replica;
+    let roster = &shared.replica.state.roster;
+    let clocks = &shared.requests.session_clocks;
     let roles = roster.roles.lock().clone();
     if roles.values().all(|role| *role == SessionRole::Pinned) || replica.state.is_light() {
         return None;
     }
-    let (leavers, draining) = (shared.leavers(), shared.tracker.lock().draining.clone());
-    let (group, mode) = (replica.membership(), replica.local.policy.copy);
+    let leavers = shared.leavers();
+    let draining = shared.tracker.lock().draining.clone();
+    let group = replica.membership();
+    let mode = replica.local.policy.copy;
     let silence_max =
         replica.timing().session_timeout * 3 / 4 * replica.links.transport.load().grace_factor();
     let before = std::mem::take(&mut timers.catching_up_since);
@@ -277,8 +281,8 @@ fn next_change(
         let may_vote = !role.has_copy() || replica.links.peers.may_vote(peer.node);
         nodes.push(Holder { session, role, zone, host, health, is_in_group, may_vote });
     }
-    let (small_fleet, voters) =
-        (mode.small_fleet(), group.voter_ids().count().min(5).max(replica.voting().target));
+    let small_fleet = mode.small_fleet();
+    let voters = group.voter_ids().count().min(5).max(replica.voting().target);
     let goal = match mode {
         CopyMode::Count(replicas) => Goal { voters, replicas, small_fleet, surge: small_fleet },
         CopyMode::Always | CopyMode::Auto | CopyMode::Never => {

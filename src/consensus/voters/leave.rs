@@ -254,7 +254,8 @@ async fn notify_members(shared: &Voters, call: &Call, max_wait: ScaledTimeout) {
 /// Sends the list of leaving replicas to the next leader, so that they get no vote. It has missed
 /// their announcements if it was outside the Raft group then.
 pub(super) async fn pass_on_leavers(shared: &Voters, successor: NodeId) {
-    let (replica, membership) = (&shared.replica, shared.replica.membership());
+    let replica = &shared.replica;
+    let membership = shared.replica.membership();
     let Some(placement) = membership.get_node(&successor) else { return };
     let peer = replica.links.peer(successor, placement);
     let replicas = replica.state.replicas().borrow().clone();

@@ -64,7 +64,8 @@ fn build_view(
     metrics: &RaftMetrics<Types>,
     sessions: &SessionPeers,
 ) -> Option<View> {
-    let (replica, now) = (&shared.replica, Instant::now());
+    let replica = &shared.replica;
+    let now = Instant::now();
     let membership = metrics.membership_config.membership();
     let learners: BTreeSet<_> = membership.learner_ids().collect();
     let mut nodes = node_views(membership, sessions);
@@ -247,7 +248,8 @@ fn node_views(membership: &Membership, sessions: &SessionPeers) -> OrdMap<NodeId
 }
 
 fn node_view(placement: &Placement) -> NodeView {
-    let (host, zone) = (placement.host.clone(), placement.zone.clone());
+    let host = placement.host.clone();
+    let zone = placement.zone.clone();
     NodeView { host, zone, ..NodeView::default() }
 }
 

@@ -128,7 +128,8 @@ impl Keyspace {
                 TakenWhat::Key { value: value.bytes(), deadline }
             }
             (Stake::Owned(_), Value::Hash(hash), Some(field)) => {
-                let (value, deadline) = (hash.get(&field)?.clone(), hash.deadline(&field));
+                let value = hash.get(&field)?.clone();
+                let deadline = hash.deadline(&field);
                 match deadline.map(|at| self.clocks().instant(at)) {
                     None => TakenWhat::Field { field, value },
                     Some(deadline) => TakenWhat::TimedField { field, value, deadline },

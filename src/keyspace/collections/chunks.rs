@@ -366,7 +366,8 @@ mod tests {
         #[test]
         fn behaves_like_a_deque_and_leaves_clones_unchanged(steps in steps()) {
             let mut next = 0..;
-            let (mut chunks, mut model) = (Chunks::default(), VecDeque::new());
+            let mut chunks = Chunks::default();
+            let mut model = VecDeque::new();
             let mut shared = Vec::new();
             for step in steps {
                 match step {
@@ -385,12 +386,14 @@ mod tests {
                         assert_eq!(chunks.pop_front(), model.pop_front());
                     },
                     Step::Insert(index) => {
-                        let (pos, number) = (index.index(model.len() + 1), next.next().unwrap());
+                        let pos = index.index(model.len() + 1);
+                        let number = next.next().unwrap();
                         chunks.insert(pos, number);
                         model.insert(pos, number);
                     }
                     Step::Set(index) if !model.is_empty() => {
-                        let (pos, number) = (index.index(model.len()), next.next().unwrap());
+                        let pos = index.index(model.len());
+                        let number = next.next().unwrap();
                         *chunks.get_mut(pos).unwrap() = number;
                         model[pos] = number;
                     }

@@ -54,7 +54,8 @@ impl<T: Copy> RankTree<T> {
 
     /// Returns the number of leading items for which `is_before` holds. Cost: O(log n) calls.
     pub(crate) fn count_before(&self, is_before: impl Fn(&T) -> bool) -> usize {
-        let (mut node, mut skipped) = (self, 0);
+        let mut node = self;
+        let mut skipped = 0;
         loop {
             match node {
                 Self::Leaf(items) => return skipped + items.partition_point(&is_before),
@@ -314,7 +315,8 @@ mod tests {
 
         #[test]
         fn behaves_like_a_vec_and_leaves_clones_unchanged(steps in steps()) {
-            let (mut ranks, mut model) = (RankTree::default(), Vec::new());
+            let mut ranks = RankTree::default();
+            let mut model = Vec::new();
             let mut shared = Vec::new();
             let mut next = 0_u32;
             for step in steps {

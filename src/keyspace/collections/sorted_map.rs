@@ -104,7 +104,8 @@ mod tests {
         fn behaves_like_a_btree_map_and_leaves_clones_unchanged(
             runs in prop::collection::vec((any::<bool>(), 0..2000_u32, 0..1500_u32), 1..10)
         ) {
-            let (mut map, mut model) = (SortedMap::<u32, u32>::default(), BTreeMap::new());
+            let mut map = SortedMap::<u32, u32>::default();
+            let mut model = BTreeMap::new();
             for (is_insert, first, count) in runs {
                 let before = (map.clone(), model.clone());
                 for key in first..first + count {

@@ -154,7 +154,8 @@ mod tests {
     }
 
     fn steps() -> impl Strategy<Value = Vec<Step>> {
-        let (key, count) = (|| 0..6000_u16, || prop_oneof![0..12_u16, 0..3000_u16]);
+        let key = || 0..6000_u16;
+        let count = || prop_oneof![0..12_u16, 0..3000_u16];
         let step = prop_oneof![
             4 => (key(), count()).prop_map(|(key, count)| Step::Insert(key, count)),
             2 => (key(), count()).prop_map(|(key, count)| Step::Remove(key, count)),
@@ -185,7 +186,8 @@ mod tests {
 
         #[test]
         fn behaves_like_an_index_map_and_leaves_clones_unchanged(steps in steps()) {
-            let (mut table, mut model) = (Table::default(), IndexMap::new());
+            let mut table = Table::default();
+            let mut model = IndexMap::new();
             let mut shared = Vec::new();
             let mut value = 0;
             for step in steps {

@@ -130,7 +130,8 @@ impl AllKeys {
                     let bytes = record.footprint(key);
                     let pos = largest.partition_point(|other| other.bytes >= bytes);
                     if pos < count {
-                        let (key, kind) = (key.bytes(), record.value.type_name());
+                        let key = key.bytes();
+                        let kind = record.value.type_name();
                         largest.insert(pos, KeySize { database, key, kind, bytes });
                         largest.truncate(count);
                     }

@@ -132,7 +132,8 @@ impl Keyspace {
         if self.can_evict_for(needed.total, after.total) {
             return Ok(());
         }
-        let (used, needed) = (used.total, needed.total);
+        let used = used.total;
+        let needed = needed.total;
         Err(Error::Text(format!(
             "{OOM} The state has {used} bytes, this needs {needed} more, and the limit is {limit}; delete keys or raise cluster.state_max"
         ).into()))
@@ -162,7 +163,8 @@ impl Writer<'_> {
     }
 
     pub(crate) fn check_value(&self, key: &[u8], value: &Value) -> Result<(), Error> {
-        let (growth, size) = (self.growth(), value.footprint());
+        let growth = self.growth();
+        let size = value.footprint();
         let can_be_bound = matches!(value, Value::Set(_) | Value::Sorted(_) | Value::Hash(_));
         // Each stake is charged for the name of its element again.
         let stakes = match growth.is_bound && can_be_bound {

@@ -79,7 +79,8 @@ enum RecordMode {
 impl AccessStats {
     pub(super) fn new(criterion: Criterion) -> Self {
         let dbs = (0..DATABASES).map(|_| HashMap::new()).collect();
-        let (unreported, random) = (OrdMap::new(), Random::new(0));
+        let unreported = OrdMap::new();
+        let random = Random::new(0);
         Self {
             criterion,
             table: Mutex::new(Table { dbs, unreported, unreported_bytes: 0, random }),

@@ -102,7 +102,9 @@ impl Keyspace {
         rng_seed: u64,
         chosen: &mut OrdSet<Bytes>,
     ) -> (Vec<Victim>, u64) {
-        let (mut victims, mut freed, mut random) = (Vec::new(), 0_u64, Random::new(rng_seed));
+        let mut victims = Vec::new();
+        let mut freed = 0_u64;
+        let mut random = Random::new(rng_seed);
         let keys = self.databases.iter().map(Database::len).sum::<usize>() as u64;
         let mean_size = (self.footprint().total / keys.max(1)).max(KEY_COST);
         for _ in 0..ROUNDS_MAX {

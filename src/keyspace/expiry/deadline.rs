@@ -118,8 +118,8 @@ mod tests {
     fn unix_time_correction_moves_only_absolute_deadlines() {
         let before =
             Clocks { steady: at(1_000), offset: Some(UnixOffset::from_millis(500)), expires: true };
-        let (after, until) =
-            (before.deadline(Expiry::After(100)), before.deadline(Expiry::At(1_600)));
+        let after = before.deadline(Expiry::After(100));
+        let until = before.deadline(Expiry::At(1_600));
         assert_eq!((after, until), (Deadline::Steady(at(1_100)), Deadline::Unix(at(1_600))));
         assert_eq!((before.due(after), before.due(until)), (at(1_100), at(1_100)));
         assert_eq!((before.instant(after), before.instant(until)), (at(1_600), at(1_600)));

@@ -91,11 +91,13 @@ impl Keyspace {
 
     /// Removes up to `limit` expired fields, and the hash if it becomes empty. Returns their count.
     fn remove_due_fields(&mut self, number: u8, key: &Bytes, limit: usize) -> usize {
-        let (clocks, revision) = (self.clocks(), self.revision);
+        let clocks = self.clocks();
+        let revision = self.revision;
         let Some(database) = self.databases.get_mut(usize::from(number)) else { return 0 };
         let Some(slot) = database.get_mut(key) else { return 0 };
         let Value::Hash(hash) = slot.value else { return 0 };
-        let (before, size_before) = (hash.first_due(), hash.footprint());
+        let before = hash.first_due();
+        let size_before = hash.footprint();
         let hash = Arc::make_mut(hash);
         let mut expired = Vec::new();
         while expired.len() < limit
@@ -104,7 +106,8 @@ impl Keyspace {
             hash.swap_remove(&field);
             expired.push(field);
         }
-        let (after, is_empty) = (hash.first_due(), hash.len() == 0);
+        let after = hash.first_due();
+        let is_empty = hash.len() == 0;
         let size_after = hash.footprint();
         *slot.revision = revision;
         database.footprint.change(key, size_before, size_after);

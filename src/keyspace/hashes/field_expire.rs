@@ -55,7 +55,8 @@ impl Reader<'_> {
         unit: Unit,
         to_millis: fn(Clocks, Deadline) -> u128,
     ) -> Result<Reply, Error> {
-        let (hash, clocks) = (self.hash_at(key)?, self.clocks());
+        let hash = self.hash_at(key)?;
+        let clocks = self.clocks();
         let reply_for = |field: &Bytes| {
             let Some(hash) = hash.filter(|hash| hash.live(field, clocks).is_some()) else {
                 return NO_FIELD;
@@ -196,7 +197,8 @@ impl Writer<'_> {
         if !is_met {
             return Ok(Reply::flag(false));
         }
-        let (is_new, clocks) = (existing.is_none(), self.clocks());
+        let is_new = existing.is_none();
+        let clocks = self.clocks();
         let deadline = match lifetime {
             Lifetime::Until(expiry) => Some(clocks.deadline(expiry)),
             Lifetime::Endless | Lifetime::Keep => None,

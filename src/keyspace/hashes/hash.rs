@@ -145,7 +145,8 @@ impl<'a> Reader<'a> {
 
     fn hash_random(&self, key: &Bytes) -> Result<Reply, Error> {
         let (hash, clocks) = self.hash_snapshot(key)?;
-        let (start, len) = (self.random().below(hash.len()), hash.len());
+        let start = self.random().below(hash.len());
+        let len = hash.len();
         // Skip forward over expired fields.
         let mut fields = (start..len).chain(0..start).filter_map(|pos| hash.live_at(pos, clocks));
         Ok(Reply::bulk_or_nil(fields.next().map(|(field, _)| field.clone())))
@@ -154,7 +155,9 @@ impl<'a> Reader<'a> {
     fn hash_sample(&self, key: &Bytes, count: i64, with_values: bool) -> Result<LazyReply, Error> {
         let shape = if with_values { Reply::Pairs } else { Reply::Array };
         let (hash, clocks) = self.hash_snapshot(key)?;
-        let (random, len, wanted) = (self.random(), hash.len(), count.unsigned_abs());
+        let random = self.random();
+        let len = hash.len();
+        let wanted = count.unsigned_abs();
         let to_reply = move |pos| {
             let (field, value) = hash.live_at(pos, clocks).unzip();
             let value = value.filter(|_| with_values);
@@ -223,7 +226,8 @@ impl Writer<'_> {
         let added = self.edit(key, IfMissing::Create, Some(what), |hash: &mut Hash| {
             let mut added = 0;
             for (field, value) in pairs {
-                let (field, value) = (field.clone(), value.clone());
+                let field = field.clone();
+                let value = value.clone();
                 let old =
                     if keep_ttl { hash.replace(field, value) } else { hash.insert(field, value) };
                 added += usize::from(old.is_none());

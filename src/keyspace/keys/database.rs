@@ -39,7 +39,8 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn keys(&self, pattern: &Bytes) -> LazyReply {
-        let (pattern, clocks) = (pattern.clone(), self.clocks_for_scan());
+        let pattern = pattern.clone();
+        let clocks = self.clocks_for_scan();
         let shards = self.current_db().map_or(&[][..], Database::shards);
         let shards: Vec<_> = shards.iter().filter(|shard| shard.len() > 0).cloned().collect();
         let keys = shards.into_iter().flat_map(move |shard| {
@@ -82,7 +83,8 @@ impl<'a> Reader<'a> {
         let first = usize::try_from(page.cursor % SHARDS as u64).unwrap_or(0);
         let mut unvisited = usize::try_from(page.cursor >> SHARD_BITS).unwrap_or(0).checked_sub(1);
         let mut count = usize::try_from(page.count).unwrap_or(usize::MAX);
-        let (mut parts, mut next) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut next = 0;
         let shards = self.current_db().map_or(&[][..], Database::shards);
         for (number, shard) in shards.iter().enumerate().skip(first) {
             let end = unvisited.take().unwrap_or(usize::MAX).min(shard.len());
@@ -96,7 +98,9 @@ impl<'a> Reader<'a> {
                 break;
             }
         }
-        let (clocks, pattern, kind) = (self.clocks_for_scan(), page.pattern.clone(), kind.cloned());
+        let clocks = self.clocks_for_scan();
+        let pattern = page.pattern.clone();
+        let kind = kind.cloned();
         let keys = parts.into_iter().flat_map(move |(shard, range)| {
             range.rev().map(move |pos| {
                 let (key, record) = shard.get_index(pos)?;

@@ -88,7 +88,8 @@ impl EncodedValue {
     }
 
     fn hash(hash: Arc<Hash>, clocks: Clocks) -> Self {
-        let (len, count) = (hash.len(), hash.len().saturating_sub(hash.expired_count(clocks)));
+        let len = hash.len();
+        let count = hash.len().saturating_sub(hash.expired_count(clocks));
         let instant = move |at| clocks.instant(at).as_millis();
         let first = hash.first_due().into_iter().flatten().map(instant).min();
         let (kind, head) = match first {

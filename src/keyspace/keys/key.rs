@@ -110,7 +110,8 @@ impl Writer<'_> {
         let Some(record) = self.remove(key) else {
             return Ok(Reply::flag(false));
         };
-        let (mut target, deadline) = (self.in_database(database), record.deadline());
+        let mut target = self.in_database(database);
+        let deadline = record.deadline();
         target.put(key, record.value, deadline);
         target.attach(key, stakes);
         self.notify(key, What::MoveFrom);

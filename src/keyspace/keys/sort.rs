@@ -68,7 +68,8 @@ impl Reader<'_> {
         };
         let gets: Vec<_> = query.gets.iter().map(Pattern::new).collect();
         let lookup = self.key_lookup(gets.iter().chain(weights.iter().flat_map(|(by, _)| by)));
-        let (weight, lookup) = (ELEMENT_WEIGHT.saturating_mul(gets.len() + 1), Arc::new(lookup));
+        let weight = ELEMENT_WEIGHT.saturating_mul(gets.len() + 1);
+        let lookup = Arc::new(lookup);
         let steps: SortSteps = match weights {
             None => {
                 let elements = elements(value, range, query.is_descending);
@@ -127,7 +128,8 @@ impl Writer<'_> {
         }
         let text = |reply| if let Reply::Bulk(text) = reply { text } else { Bytes::new() };
         let list: List = items.into_iter().map(text).collect();
-        let (len, value) = (list.len(), list.into_value());
+        let len = list.len();
+        let value = list.into_value();
         self.check_value(destination, &value)?;
         self.put(destination, value, None);
         self.notify(destination, What::StoreInOrder);
@@ -170,7 +172,8 @@ fn heap_sort(
 ) -> SortSteps {
     // Preallocate, because growing would copy the whole heap in a single step.
     let mut heap = BinaryHeap::with_capacity(elements.size_hint().1.unwrap_or(0));
-    let (mut pushed, mut popped) = (0_usize, 0_usize);
+    let mut pushed = 0_usize;
+    let mut popped = 0_usize;
     let mut rest = Vec::new();
     Box::new(std::iter::from_fn(move || {
         if let Some(element) = elements.next() {
@@ -274,7 +277,8 @@ impl Pattern {
         let Some(star) = text.iter().position(|byte| *byte == b'*') else {
             return Self::Nothing;
         };
-        let (prefix, mut suffix) = (text.slice(..star), text.slice(star.saturating_add(1)..));
+        let prefix = text.slice(..star);
+        let mut suffix = text.slice(star.saturating_add(1)..);
         let arrow = suffix.windows(2).position(|two| two == b"->");
         let field = arrow.filter(|arrow| arrow.saturating_add(2) < suffix.len()).map(|arrow| {
             let field = suffix.slice(arrow.saturating_add(2)..);

@@ -67,7 +67,8 @@ impl List {
     /// Keeps only the range `kept`, and returns the elements before and after it.
     pub(crate) fn trim(&mut self, kept: Range<usize>) -> [Self; 2] {
         let ends = self.elements.trim(kept).map(|elements| Self { elements, bytes: 0 });
-        let ([mut before, mut after], mut remaining) = (ends, self.bytes);
+        let [mut before, mut after] = ends;
+        let mut remaining = self.bytes;
         let mut all = [&mut before, &mut after, self];
         // Sum only the two shorter parts; the longest gets the remaining bytes.
         all.sort_by_key(|part| part.len());

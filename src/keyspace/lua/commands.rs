@@ -105,7 +105,8 @@ mod tests {
     fn script_effects(revision: u64) -> Command {
         let command = Written(command("INCR n"));
         let write = Write { after: 2, database: 0, binding: Default::default(), command };
-        let (kept, reply) = (Some("return 1".into()), Reply::Integer(7));
+        let kept = Some("return 1".into());
+        let reply = Reply::Integer(7);
         let ran = Ran { revision: Some(revision), writes: vec![write], calls: 3, kept, reply };
         Command::Script(ScriptCommand::Ran(Box::new(ran)))
     }

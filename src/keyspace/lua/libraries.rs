@@ -242,7 +242,8 @@ impl SpeculativeRun {
         }
         let libraries = loaded.iter().cloned().collect();
         let install = FunctionCommand::Install { libraries, policy, is_load };
-        let (size, budget) = (codec::size_of(&install), self.limits.bytes_max);
+        let size = codec::size_of(&install);
+        let budget = self.limits.bytes_max;
         self.limits.bytes_max =
             budget.checked_sub(size).ok_or_else(|| entry_too_large(size, budget))?;
         let reply = keyspace.function(&install, effects);

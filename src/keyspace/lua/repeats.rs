@@ -35,7 +35,8 @@ struct Change {
 
 impl RecentChanges {
     pub(super) fn record(&mut self, name: &[u8], at: Timestamp) {
-        let (changes, name) = (Arc::make_mut(&mut self.0), Bytes::copy_from_slice(name));
+        let changes = Arc::make_mut(&mut self.0);
+        let name = Bytes::copy_from_slice(name);
         changes.push_front(Arc::new(Change { name, at, acknowledged_by: Mutex::default() }));
         changes.truncate(CHANGES_MAX);
     }

@@ -378,7 +378,8 @@ impl Calls for ScriptCalls<'_> {
             trace.record(self.database, args);
         }
         if let ("publish" | "spublish", [_, channel, payload]) = (spec.name, args) {
-            let (channel, payload) = (channel.clone(), payload.clone());
+            let channel = channel.clone();
+            let payload = payload.clone();
             let message = Message { is_sharded: spec.name == "spublish", channel, payload };
             return self.publish(message, args);
         }

@@ -287,7 +287,8 @@ impl Writer<'_> {
         key: &[u8],
         edit: impl FnOnce(&mut Value) -> Result<(R, Change), Error>,
     ) -> Result<Option<R>, Error> {
-        let (clocks, revision) = (self.clocks(), self.keyspace.revision);
+        let clocks = self.clocks();
+        let revision = self.keyspace.revision;
         let Some(database) = self.keyspace.databases.get_mut(usize::from(self.database)) else {
             return Ok(None);
         };
@@ -296,7 +297,8 @@ impl Writer<'_> {
                 && !slot.value.is_all_expired(clocks)
         });
         let Some(slot) = slot else { return Ok(None) };
-        let (before, size_before) = (slot.value.first_due(), slot.value.footprint());
+        let before = slot.value.first_due();
+        let size_before = slot.value.footprint();
         let edited = edit(slot.value);
         let size_after = slot.value.footprint();
         if matches!(edited, Ok((_, Change::Changed))) {
@@ -327,7 +329,8 @@ impl Writer<'_> {
         what: Option<What>,
         edit: impl FnOnce(&mut C) -> Result<(R, Change), Error>,
     ) -> Result<Option<R>, Error> {
-        let (mut emptied, mut changed) = (false, Change::Unchanged);
+        let mut emptied = false;
+        let mut changed = Change::Unchanged;
         let mut edit = Some(edit);
         let result = self.edit_value(key, |value| {
             let collection = C::of_mut(value).ok_or(Error::WrongType)?;

@@ -74,7 +74,8 @@ impl Database {
             self.shards.resize_with(SHARDS, Arc::default);
         }
         let shard = Arc::make_mut(self.shards.get_mut(shard_of(key))?);
-        let (deadline, fields) = (record.deadline(), record.value.first_due());
+        let deadline = record.deadline();
+        let fields = record.value.first_due();
         self.type_counts.add(record.value.type_name());
         let size = record.footprint(key);
         let old = shard.insert(key.into(), record);
@@ -111,9 +112,11 @@ impl Database {
         let Some(record) = self.record_mut(key) else {
             return false;
         };
-        let (before, size_before) = (record.deadline(), record.footprint(key));
+        let before = record.deadline();
+        let size_before = record.footprint(key);
         record.set_deadline(deadline);
-        let (after, size_after) = (record.deadline(), record.footprint(key));
+        let after = record.deadline();
+        let size_after = record.footprint(key);
         self.footprint.change(key, size_before, size_after);
         reindex(&mut self.deadlines, key, [before], [after]);
         true
@@ -165,7 +168,8 @@ impl Database {
     /// Returns the counts of unexpired keys.
     pub(crate) fn size(&self, clocks: Clocks) -> Size {
         let due = self.expired_count(clocks);
-        let (keys, expiring) = (self.len, self.deadlines.len());
+        let keys = self.len;
+        let expiring = self.deadlines.len();
         let keys = keys.saturating_sub(due).saturating_sub(self.emptied_hash_count(clocks));
         Size { keys, expiring: expiring.saturating_sub(due) }
     }

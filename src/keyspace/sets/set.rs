@@ -70,7 +70,9 @@ impl Reader<'_> {
 
     fn set_sample(&self, key: &Bytes, count: i64) -> Result<LazyReply, Error> {
         let set = self.shared::<Set>(key)?.cloned().unwrap_or_default();
-        let (random, len, wanted) = (self.random(), set.len(), count.unsigned_abs());
+        let random = self.random();
+        let len = set.len();
+        let wanted = count.unsigned_abs();
         let member = move |pos| set.at(pos).map(Reply::Bulk);
         Ok(if count < 0 && len > 0 {
             let members = sample::repeated(random, len, wanted, move |pos| [member(pos), None]);

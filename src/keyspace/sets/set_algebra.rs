@@ -63,7 +63,8 @@ impl Reader<'_> {
 
     fn combination(&self, how: Combination, keys: &[Bytes]) -> Result<LazyReply, Error> {
         let mut members = candidates(how, self.sets(keys)?);
-        let (mut result, mut positions) = (Set::default(), 0..);
+        let mut result = Set::default();
+        let mut positions = 0..;
         // Build the whole set before replying, because its order depends on all members.
         let members = std::iter::from_fn(move || match members.next() {
             Some(member) => {

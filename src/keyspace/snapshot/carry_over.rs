@@ -118,7 +118,8 @@ impl Keyspace {
             }
             Item::Library(name) => match self.libraries.get(name) {
                 Some(library) => {
-                    let (code, policy) = (library.code.clone(), Policy::Append);
+                    let code = library.code.clone();
+                    let policy = Policy::Append;
                     let size = cost_of(library.functions.len(), FUNCTION_COST, library.size());
                     (FunctionCommand::Load { code, policy }.into(), size)
                 }
@@ -134,7 +135,8 @@ impl Keyspace {
     }
 
     fn carry_key(&self, database: u8, key: &Bytes) -> Option<(Carry, u64)> {
-        let (record, clocks) = (self.live(database, key)?, self.clocks());
+        let record = self.live(database, key)?;
+        let clocks = self.clocks();
         let bytes = payload(&record.value, clocks);
         let value = Box::new(rdb::restore(&bytes, rdb::Limits::NONE).ok()?);
         let instant = record.deadline().map(|at| clocks.instant(at).as_millis());

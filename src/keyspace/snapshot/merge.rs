@@ -56,8 +56,10 @@ impl Keyspace {
     /// Returns the changes in `scope` that `winner` lacks. Cost: O(items), plus encoding each
     /// changed key that exists on both sides.
     pub(crate) fn difference(&self, winner: &Self, scope: Scope) -> Difference {
-        let (fork, since) = (scope.fork, scope.fork.max(scope.merged));
-        let (barred, diff) = (scope.barred.max(since), Difference::default());
+        let fork = scope.fork;
+        let since = scope.fork.max(scope.merged);
+        let barred = scope.barred.max(since);
+        let diff = Difference::default();
         let mut comparison = Comparison { ours: self, winner, fork, since, barred, diff };
         comparison.keys();
         comparison.deleted_keys(since > 0 || scope.may_share_keys);
@@ -165,7 +167,8 @@ impl Comparison<'_> {
         let Self { ours, winner, .. } = *self;
         for library in ours.libraries.iter() {
             let item = Item::Library(library.name.clone());
-            let (stamp, theirs) = (ours.edits.stamp(&item), winner.libraries.get(&library.name));
+            let stamp = ours.edits.stamp(&item);
+            let theirs = winner.libraries.get(&library.name);
             if self.may_have_changed(stamp) && theirs != Some(library) {
                 self.add(item, theirs.is_none() && self.is_unseen(stamp.created));
             }
@@ -212,7 +215,8 @@ impl Comparison<'_> {
         }
         let Some(shared) = ours.shared else { return };
         for setting in Setting::all() {
-            let (item, value) = (Item::Setting(setting), shared.in_effect.get(setting));
+            let item = Item::Setting(setting);
+            let value = shared.in_effect.get(setting);
             let stamp = ours.edits.stamp(&item);
             let is_by_command = stamp.changed > 0 || value != shared.configured.get(setting);
             let theirs = winner.shared.map(|it| it.in_effect.get(setting));

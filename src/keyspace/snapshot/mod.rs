@@ -303,7 +303,9 @@ impl Snapshot {
     /// Encodes the state, chunk by chunk, each about 1 MiB at most unless one element is larger.
     pub fn chunks(&self) -> impl Iterator<Item = Bytes> + use<'_> {
         let mut items = self.items().peekable();
-        let (mut chunks, mut count, mut digest) = (0_u64, 0_u64, hash_of(b""));
+        let mut chunks = 0_u64;
+        let mut count = 0_u64;
+        let mut digest = hash_of(b"");
         let mut is_ended = false;
         std::iter::from_fn(move || {
             if items.peek().is_none() {
@@ -311,7 +313,8 @@ impl Snapshot {
                 return (!std::mem::replace(&mut is_ended, true))
                     .then(|| codec::encode(&[end].as_slice()));
             }
-            let (mut batch, mut size) = (Vec::new(), 0_usize);
+            let mut batch = Vec::new();
+            let mut size = 0_usize;
             while size < CHUNK_MAX
                 && batch.len() < ITEMS_MAX
                 && let Some(item) = items.next_if(|item| {
@@ -415,7 +418,8 @@ fn unconfirmed_items<'a>(
 ) -> impl Iterator<Item = Item> + Send + use<'a> {
     let (marker, deadline) = kind_and_time(popped.deadline);
     let Unconfirmed { order, database, ref key, .. } = *popped;
-    let (wait, key) = (*wait, key.clone());
+    let wait = *wait;
+    let key = key.clone();
     let (header, elements, members) = match &popped.held {
         PoppedElements::Elements { end, elements } => {
             let end = *end;
@@ -449,7 +453,8 @@ const fn kind_and_time(deadline: Option<Deadline>) -> (Option<Item>, Option<Time
 }
 
 fn record_items<'a>(key: &Text, record: &'a Record) -> impl Iterator<Item = Item> + Send + use<'a> {
-    let (key, revision) = (key.bytes(), record.revision);
+    let key = key.bytes();
+    let revision = record.revision;
     let (marker, deadline) = kind_and_time(record.deadline());
     let (kind, elements): (Kind, Box<dyn Iterator<Item = Item> + Send>) = match &record.value {
         Value::String(value) => {
@@ -472,7 +477,8 @@ fn record_items<'a>(key: &Text, record: &'a Record) -> impl Iterator<Item = Item
                     Some(Deadline::Steady(at)) => (at, false),
                     Some(Deadline::Unix(at)) => (at, true),
                 };
-                let (field, value) = (field.clone(), value.clone());
+                let field = field.clone();
+                let value = value.clone();
                 Item::Expiring { field, value, deadline, is_unix }
             });
             (Kind::Hash, Box::new(fields))

@@ -346,7 +346,8 @@ impl Restore {
         if self.keyspace.databases.len() <= usize::from(database) {
             return Err("names a database that does not exist");
         }
-        let (elements, members) = (Vec::new(), Vec::new());
+        let elements = Vec::new();
+        let members = Vec::new();
         self.partial = PartialItem::Unconfirmed { wait, popped, elements, members };
         Ok(())
     }

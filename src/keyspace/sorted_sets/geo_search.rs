@@ -33,7 +33,8 @@ pub(super) fn distance(from: Point, to: Point) -> f64 {
     if across == 0.0 {
         return along_meridian(from, to);
     }
-    let (from, to) = (from.latitude * DEGREE, to.latitude * DEGREE);
+    let from = from.latitude * DEGREE;
+    let to = to.latitude * DEGREE;
     let along = sin((to - from) / 2.0);
     2.0 * EARTH_RADIUS * asin((along * along + cos(from) * cos(to) * across * across).sqrt())
 }
@@ -92,7 +93,8 @@ impl Area {
                 ((width / 2.0) * (width / 2.0) + (height / 2.0) * (height / 2.0)).sqrt()
             }
         };
-        let (mut extent, mut doublings) = (extent * self.unit, 0_u32);
+        let mut extent = extent * self.unit;
+        let mut doublings = 0_u32;
         while extent < HALF_EQUATOR && doublings < 2 * DEPTH_MAX {
             (extent, doublings) = (extent * 2.0, doublings + 1);
         }
@@ -104,7 +106,8 @@ impl Area {
 
     /// Returns the distinct cells that cover the area.
     fn cells(self) -> Vec<Cell> {
-        let ((low, high), mut depth) = (self.corners(), self.depth());
+        let (low, high) = self.corners();
+        let mut depth = self.depth();
         let beside =
             |east, north| Cell::containing(self.center, depth).offset_by(east, north).corners();
         let is_too_small = beside(0, 1).1.latitude < high.latitude
@@ -155,7 +158,8 @@ pub(super) fn run(
     let cells = area.candidates(&set).into_iter();
     let mut candidates = cells.flat_map(move |ranks| RankIter::new(Arc::clone(&set), ranks, false));
     // Ordered by distance, then by discovery.
-    let (mut best, mut count) = (OrdMap::<(u64, usize), GeoMatch>::new(), 0_usize);
+    let mut best = OrdMap::<(u64, usize), GeoMatch>::new();
+    let mut count = 0_usize;
     std::iter::from_fn(move || {
         let next = if is_any && count >= limit { None } else { candidates.next() };
         let Some((member, score)) = next else {

@@ -265,7 +265,8 @@ mod tests {
     }
 
     fn steps() -> impl Strategy<Value = Vec<Step>> {
-        let (member, count) = (|| 0..3000_u16, || prop_oneof![0..12_u16, 0..2000_u16]);
+        let member = || 0..3000_u16;
+        let count = || prop_oneof![0..12_u16, 0..2000_u16];
         let step = prop_oneof![
             5 => (member(), count(), -4..4_i8, any::<bool>()).prop_map(
                 |(first, count, score, is_spread)| Step::Insert { first, count, score, is_spread }
@@ -292,7 +293,8 @@ mod tests {
     }
 
     fn check(set: &SortedSet, model: &Model) {
-        let (all, shared) = (in_order(model), Arc::new(set.clone()));
+        let all = in_order(model);
+        let shared = Arc::new(set.clone());
         assert_eq!(set.len(), all.len());
         assert!(RankIter::new(shared.clone(), 0..set.len(), false).eq(all.iter().cloned()));
         assert!(RankIter::new(shared, 0..set.len(), true).eq(all.iter().rev().cloned()));
@@ -314,7 +316,8 @@ mod tests {
 
         #[test]
         fn matches_the_model_and_leaves_clones_unchanged(steps in steps()) {
-            let (mut set, mut model) = (SortedSet::default(), Model::new());
+            let mut set = SortedSet::default();
+            let mut model = Model::new();
             let mut shared = Vec::new();
             for step in steps {
                 match step {
@@ -364,13 +367,15 @@ mod tests {
             let span = Span::Scores(bound(f64::from(low)), bound(f64::from(high)));
             let mut all: Vec<_> = RankIter::new(set.clone(), 0..set.len(), false).collect();
             all.retain(|(_, score)| {
-                let (low, high) = (f64::from(low), f64::from(high));
+                let low = f64::from(low);
+                let high = f64::from(high);
                 if is_open { low < *score && *score < high } else { low <= *score && *score <= high }
             });
             if is_reversed {
                 all.reverse();
             }
-            let (skip, max) = (offset, limit.unwrap_or(u64::MAX));
+            let skip = offset;
+            let max = limit.unwrap_or(u64::MAX);
             let max = usize::try_from(max).unwrap_or(usize::MAX);
             let expected = all.into_iter().skip(usize::try_from(skip).unwrap()).take(max);
             let ranks = set.query_ranks(&Query { span, is_reversed, offset, limit });

@@ -108,7 +108,8 @@ impl Reader<'_> {
         keys: &[Bytes],
         limit: Option<u64>,
     ) -> Result<LazyReply, Error> {
-        let (how, aggregate) = (Combination::Intersection, Aggregate::Sum);
+        let how = Combination::Intersection;
+        let aggregate = Aggregate::Sum;
         let combined = Combined { how, keys: keys.to_vec(), weights: Vec::new(), aggregate };
         let mut remaining = limit.unwrap_or(u64::MAX);
         let members = self.sorted_combination(&combined)?.map_while(move |item| {
@@ -177,7 +178,8 @@ fn sort_by_score(
     mut members: Box<dyn Iterator<Item = Candidate> + Send>,
     aggregate: Aggregate,
 ) -> impl Iterator<Item = Candidate> + Send {
-    let (mut result, mut walk) = (SortedSet::default(), None);
+    let mut result = SortedSet::default();
+    let mut walk = None;
     std::iter::from_fn(move || {
         if let Some(walk) = &mut walk {
             return Iterator::next(walk).map(Some);

@@ -122,7 +122,9 @@ impl Reader<'_> {
     ) -> Result<LazyReply, Error> {
         let shape = if with_scores { Reply::Pairs } else { Reply::Array };
         let set = self.shared::<SortedSet>(key)?.cloned().unwrap_or_default();
-        let (random, len, wanted) = (self.random(), set.len(), count.unsigned_abs());
+        let random = self.random();
+        let len = set.len();
+        let wanted = count.unsigned_abs();
         let to_reply = move |pos| {
             let (member, score) = set.at(pos).unzip();
             let score = score.filter(|_| with_scores).map(Reply::Double);
@@ -238,7 +240,8 @@ impl Writer<'_> {
             let is_new = |(_, member): &(f64, Bytes)| (member.clone(), old(member).is_none());
             written.extend(allowed.clone().map(is_new));
         }
-        let (mut added, mut changed) = (0, 0);
+        let mut added = 0;
+        let mut changed = 0;
         let mut rescored = allowed.filter(|(score, member)| old(member) != Some(*score)).peekable();
         if rescored.peek().is_some() {
             if self.keyspace.bound.touched.is_some() {

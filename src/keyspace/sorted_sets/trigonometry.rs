@@ -33,7 +33,9 @@ impl WideFloat {
             let high = scaled - (scaled - number);
             (high, number - high)
         }
-        let (high, (a1, a2), (b1, b2)) = (a * b, halves(a), halves(b));
+        let high = a * b;
+        let (a1, a2) = halves(a);
+        let (b1, b2) = halves(b);
         Self(high, a1 * b1 - high + a1 * b2 + a2 * b1 + a2 * b2)
     }
 
@@ -54,7 +56,9 @@ impl WideFloat {
 
 /// The signed Taylor coefficients ±1/n! of sine and cosine, for n up to 21.
 const TAYLOR_TERMS: [WideFloat; 22] = {
-    let (mut terms, mut n, mut factorial) = ([WideFloat::of(1.0); 22], 1, 1.0);
+    let mut terms = [WideFloat::of(1.0); 22];
+    let mut n = 1;
+    let mut factorial = 1.0;
     while n < terms.len() {
         factorial *= n as f64;
         let high = 1.0 / factorial;
@@ -68,7 +72,8 @@ const TAYLOR_TERMS: [WideFloat; 22] = {
 
 /// Evaluates the Taylor series of sine or cosine, for an angle within ±π/4.
 fn series(angle: WideFloat, is_sine: bool) -> WideFloat {
-    let (square, first) = (angle.times(angle), usize::from(is_sine));
+    let square = angle.times(angle);
+    let first = usize::from(is_sine);
     let term = |k: usize| TAYLOR_TERMS[first + 2 * k];
     // The later terms are so small that a double is enough.
     let tail = (4..11).rev().fold(0.0, |sum, k| sum * square.0 + term(k).0);
@@ -112,7 +117,8 @@ pub(super) fn asin(sine: f64) -> f64 {
 /// Newton's method, for a sine of at most one half. Each step doubles the digits.
 fn small_asin(sine: WideFloat) -> WideFloat {
     let square = sine.0 * sine.0;
-    let (mut angle, slope) = (WideFloat::of(sine.0 * (1.0 + square / 6.0)), (1.0 - square).sqrt());
+    let mut angle = WideFloat::of(sine.0 * (1.0 + square / 6.0));
+    let slope = (1.0 - square).sqrt();
     for _ in 0..4 {
         let step = sine.plus(series(angle, true).negated()).0 / slope;
         angle = angle.plus(WideFloat::of(step));
@@ -134,7 +140,8 @@ mod tests {
         fn results_are_within_one_ulp_of_libm(
             angle in -3.2..3.2_f64, sine in 0.0..=1.0_f64, scale in prop_oneof![Just(1.0), Just(1e-5)],
         ) {
-            let (angle, sine) = (angle * scale, sine * scale);
+            let angle = angle * scale;
+            let sine = sine * scale;
             let pairs = [(sin(angle), angle.sin()), (cos(angle), angle.cos()), (asin(sine), sine.asin())];
             for (ours, theirs) in pairs {
                 prop_assert!(ours.to_bits().abs_diff(theirs.to_bits()) <= 1, "{} {}", ours, theirs);

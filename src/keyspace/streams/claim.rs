@@ -86,8 +86,11 @@ impl Writer<'_> {
         if let GroupCommand::ClaimNext { key, group, consumer, idle_min, start, count, only_ids } =
             command
         {
-            let (idle_min, only_ids) = (*idle_min, *only_ids);
-            let (delivered_at, deliveries, is_forced) = (now, None, false);
+            let idle_min = *idle_min;
+            let only_ids = *only_ids;
+            let delivered_at = now;
+            let deliveries = None;
+            let is_forced = false;
             let claim =
                 Claim { consumer, idle_min, delivered_at, deliveries, is_forced, only_ids, now };
             let claimed = self.group_claim_next(key, group, &claim, *start, *count)?;
@@ -156,8 +159,10 @@ impl Writer<'_> {
     ) -> Result<Reply, Error> {
         let claimed = self.with_group(key, name, |stream, group| {
             let (consumer, is_new) = touch_consumer(group, claim.consumer, claim.now);
-            let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
-            let (mut next, mut remaining) = (Some(start), count);
+            let mut claimed = Vec::new();
+            let mut deleted = Vec::new();
+            let mut next = Some(start);
+            let mut remaining = count;
             for _ in 0..count.saturating_mul(ATTEMPTS_FACTOR) {
                 let pending = next.and_then(|next| group.pending(next).next());
                 let Some(Pending { id, .. }) = pending.filter(|_| remaining > 0) else { break };

@@ -39,11 +39,13 @@ pub(crate) fn to_rdb(stream: &Stream, clocks: Clocks) -> rdb::Stream {
             let pending = pending.map(|Pending { id, delivered_at, deliveries, .. }| {
                 rdb::Pending { id: to_rdb_id(id), at: unix(delivered_at), deliveries }
             });
-            let (seen, active) = (unix(consumer.seen), consumer.active.map(unix));
+            let seen = unix(consumer.seen);
+            let active = consumer.active.map(unix);
             let name = consumer.name.clone();
             rdb::Consumer { name, seen, active, pending: pending.collect() }
         });
-        let (last, consumers) = (to_rdb_id(group.last), consumers.collect());
+        let last = to_rdb_id(group.last);
+        let consumers = consumers.collect();
         rdb::Group { name: name.clone(), last, read: group.read, consumers }
     };
     rdb::Stream {
@@ -86,7 +88,9 @@ pub(crate) fn from_rdb(source: &rdb::Stream, clocks: Clocks) -> Result<Stream, E
                 consumer.active = active.map(steady);
             }
             for rdb::Pending { id, at, deliveries } in pending {
-                let (id, delivered_at, deliveries) = (from_rdb_id(*id), steady(*at), *deliveries);
+                let id = from_rdb_id(*id);
+                let delivered_at = steady(*at);
+                let deliveries = *deliveries;
                 group.put(Pending { id, consumer: number, delivered_at, deliveries });
             }
         }

@@ -117,7 +117,8 @@ impl Stream {
 
     /// Returns the index of the only block that could contain `id`. Cost: O(log n).
     fn block_of(&self, id: StreamId) -> usize {
-        let (mut low, mut high) = (0, self.blocks.len());
+        let mut low = 0;
+        let mut high = self.blocks.len();
         while low < high {
             let middle = usize::midpoint(low, high);
             match self.blocks.get(middle) {
@@ -208,9 +209,12 @@ impl Stream {
     /// Removes the oldest entries. Returns their count and the removed blocks, to be freed later.
     pub(crate) fn trim(&mut self, trim: Trim) -> (usize, Option<Self>) {
         let limit = usize::try_from(trim.limit).ok().filter(|limit| *limit > 0);
-        let (mut full_blocks, mut removed, mut partial) = (0, 0, 0);
+        let mut full_blocks = 0;
+        let mut removed = 0;
+        let mut partial = 0;
         while let Some(block) = self.blocks.get(full_blocks) {
-            let (remaining, entries) = (self.len - removed, block.len as usize);
+            let remaining = self.len - removed;
+            let entries = block.len as usize;
             if limit.is_some_and(|limit| removed + entries > limit) {
                 break;
             }
@@ -268,7 +272,9 @@ impl<S: Deref<Target = Stream>> EntryIter<S> {
     pub(crate) fn new(stream: S, start: StreamId, end: StreamId, is_reversed: bool) -> Self {
         let next = stream.block_of(if is_reversed { end } else { start });
         let block = Arc::new(Block { first: start, added: 0, len: 0, bytes: Vec::new() });
-        let (next, positions, bytes) = (Some(next), Vec::new(), Bytes::new());
+        let next = Some(next);
+        let positions = Vec::new();
+        let bytes = Bytes::new();
         Self { stream, ids: (start, end), is_reversed, next, positions, block, bytes }
     }
 

@@ -128,7 +128,9 @@ impl Block {
     /// Parses the header of the entry at byte `start`.
     fn entry_at(&self, start: usize) -> Option<EntryPosition> {
         let mut cursor = Cursor { bytes: &self.bytes, at: start };
-        let (millis, number, length) = (cursor.varint()?, cursor.varint()?, cursor.varint()?);
+        let millis = cursor.varint()?;
+        let number = cursor.varint()?;
+        let length = cursor.varint()?;
         let base = if millis == 0 { self.first.number } else { 0 };
         let id = StreamId {
             millis: self.first.millis.checked_add(millis)?,

@@ -165,7 +165,9 @@ impl Group {
     pub(crate) fn add_consumer(&mut self, name: Bytes, now: Timestamp) -> u64 {
         let number = self.next_consumer;
         self.next_consumer = self.next_consumer.saturating_add(1);
-        let (seen, active, pending) = (now, None, RankTree::default());
+        let seen = now;
+        let active = None;
+        let pending = RankTree::default();
         self.name_bytes += name.len();
         self.numbers.insert(name.clone(), number);
         self.consumers.insert(number, Consumer { name, seen, active, pending });
@@ -213,7 +215,8 @@ impl Group {
 
     /// Inserts or updates a pending entry, moving it between consumers if necessary.
     pub(crate) fn put(&mut self, pending: Pending) {
-        let (rank, before) = (self.rank(pending.id), self.get(pending.id));
+        let rank = self.rank(pending.id);
+        let before = self.get(pending.id);
         match before {
             Some(_) => self.pending.replace(rank, pending),
             None => self.pending.insert(rank, pending),

@@ -99,7 +99,8 @@ mod tests {
         let ends = ["$entries-read, :3, $lag, :0]]", "$entries-read, :2, $lag, :1]]"];
         for (keyspace, end) in levels.into_iter().zip(ends) {
             let mut script = Runner { keyspace, ..Runner::new() };
-            let (add, read) = ("XADD s MAXLEN 1 * f v", "XREADGROUP GROUP g c STREAMS s >");
+            let add = "XADD s MAXLEN 1 * f v";
+            let read = "XREADGROUP GROUP g c STREAMS s >";
             for request in ["XGROUP CREATE s g 0 MKSTREAM", add, read, add, add, read] {
                 script.run(request);
             }

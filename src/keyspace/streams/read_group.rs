@@ -55,7 +55,8 @@ impl Writer<'_> {
             group.ok_or_else(|| no_group(NoGroupKind::Read, key, &read.group))?;
         }
         self.check_group_read(read)?;
-        let (now, level) = (self.keyspace.now, self.keyspace.level);
+        let now = self.keyspace.now;
+        let level = self.keyspace.level;
         let mut streams = Vec::new();
         for (key, after) in read.keys.iter().zip(&read.after) {
             let result = self.with_group(key, &read.group, |stream, group| {

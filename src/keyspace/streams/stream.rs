@@ -108,7 +108,8 @@ pub(crate) fn count_limit(count: u64) -> usize {
 
 /// Builds the `XREAD` reply from runs of entries, each followed by its key.
 fn group_by_key(parts: Vec<Reply>) -> Reply {
-    let (mut streams, mut entries) = (Vec::new(), Vec::new());
+    let mut streams = Vec::new();
+    let mut entries = Vec::new();
     for part in parts {
         if !matches!(part, Reply::Bulk(_)) {
             entries.push(part);

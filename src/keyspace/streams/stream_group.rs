@@ -27,7 +27,8 @@ pub(crate) enum NoGroupKind {
 
 pub(crate) fn no_group(kind: NoGroupKind, key: &[u8], group: &[u8]) -> Error {
     let sanitize = |text: &[u8]| String::from_utf8_lossy(text).replace(['\r', '\n'], " ");
-    let (key, group) = (sanitize(key), sanitize(group));
+    let key = sanitize(key);
+    let group = sanitize(group);
     let text = match kind {
         NoGroupKind::Read => format!(
             "NOGROUP No such key '{key}' or consumer group '{group}' in XREADGROUP with GROUP option"

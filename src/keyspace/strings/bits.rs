@@ -102,7 +102,8 @@ fn bit_range(length: usize, part: Option<Part>) -> Option<(usize, usize)> {
     if start > end {
         return None;
     }
-    let (start, end) = (usize::try_from(start).ok()?, usize::try_from(end).ok()?);
+    let start = usize::try_from(start).ok()?;
+    let end = usize::try_from(end).ok()?;
     Some((start.checked_mul(unit)?, end.checked_mul(unit)?.checked_add(unit - 1)?))
 }
 
@@ -113,8 +114,10 @@ fn pieces(
     (first, last): (usize, usize),
     outside: bool,
 ) -> impl Iterator<Item = (usize, Bytes)> + Send + use<> {
-    let (start, end) = (first / 8, last / 8);
-    let (head_mask, tail_mask) = (0xff_u8 >> (first % 8), 0xff_u8 << (7 - last % 8));
+    let start = first / 8;
+    let end = last / 8;
+    let head_mask = 0xff_u8 >> (first % 8);
+    let tail_mask = 0xff_u8 << (7 - last % 8);
     let edge = |pos: usize, mask: u8| {
         let byte = text.get(pos).copied().unwrap_or(0);
         let byte = if outside { byte | !mask } else { byte & mask };

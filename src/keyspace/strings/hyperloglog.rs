@@ -46,7 +46,8 @@ impl Reader<'_> {
         if let ([_], Some(count)) = (keys, sketches.first().and_then(Sketch::cached)) {
             return Ok(LazyReply::new(finish, std::iter::once(Some(Reply::Integer(count)))));
         }
-        let (mut union, len) = (Registers::default(), sketches.len());
+        let mut union = Registers::default();
+        let len = sketches.len();
         let steps = sketches.into_iter().enumerate().map(move |(index, sketch)| {
             match union.absorb(&sketch) {
                 Ok(()) => (index + 1 == len).then(|| Reply::Integer(union.estimate())),
@@ -73,7 +74,8 @@ impl Writer<'_> {
                 Ok(Reply::flag(is_changed))
             }
             HyperLogLogCommand::Merge { destination, sources } => {
-                let (mut union, mut is_dense) = (Registers::default(), false);
+                let mut union = Registers::default();
+                let mut is_dense = false;
                 for key in std::iter::once(destination).chain(sources) {
                     if let Some(sketch) = self.reader().sketch(key)? {
                         is_dense |= sketch.is_dense();

@@ -85,10 +85,12 @@ impl LcsSolver {
 
     /// Computes the next cells of the table. Returns `false` if it was already complete.
     fn fill_table(&mut self) -> bool {
-        let (outer, inner) = (&self.texts[self.outer], &self.texts[1 - self.outer]);
+        let outer = &self.texts[self.outer];
+        let inner = &self.texts[1 - self.outer];
         let mut steps = STEP_CELLS;
         while steps > 0 && self.cells_done < outer.len() * inner.len() {
-            let (row, first) = (self.cells_done / inner.len(), self.cells_done % inner.len());
+            let row = self.cells_done / inner.len();
+            let first = self.cells_done % inner.len();
             let last = first.saturating_add(steps).min(inner.len());
             let byte = outer[row];
             let mut diagonal = if first == 0 { 0 } else { self.diagonal };

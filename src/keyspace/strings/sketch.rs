@@ -143,7 +143,8 @@ impl Sketch<Vec<u8>> {
         }
         self.make_dense()?;
         // Four registers share three bytes, the first in the lowest bits.
-        let (group, shift) = (&mut self.0[HEADER_LEN + index / 4 * 3..][..3], index % 4 * 6);
+        let group = &mut self.0[HEADER_LEN + index / 4 * 3..][..3];
+        let shift = index % 4 * 6;
         let bits = u32::from_le_bytes([group[0], group[1], group[2], 0]);
         let is_changed = u32::from(value) > (bits >> shift) & 63;
         if is_changed {
@@ -156,7 +157,9 @@ impl Sketch<Vec<u8>> {
     /// Raises a register by splitting its run. Returns `None`, without any change, if the result
     /// would exceed [`SPARSE_LEN_MAX`].
     fn raise_sparse(&mut self, index: usize, value: u8) -> Result<Option<bool>, Error> {
-        let (mut previous, mut at, mut first) = (HEADER_LEN, HEADER_LEN, 0);
+        let mut previous = HEADER_LEN;
+        let mut at = HEADER_LEN;
+        let mut first = 0;
         let (run, next) = loop {
             let (run, next) = Run::read(&self.0, at).ok_or_else(damaged)?;
             if index < first + run.len {
@@ -167,7 +170,8 @@ impl Sketch<Vec<u8>> {
         if run.value >= value {
             return Ok(Some(false));
         }
-        let (before, mut parts) = (index - first, Vec::new());
+        let before = index - first;
+        let mut parts = Vec::new();
         Run { len: before, ..run }.write(&mut parts);
         Run { value, len: 1 }.write(&mut parts);
         Run { len: run.len - before - 1, ..run }.write(&mut parts);
@@ -235,7 +239,8 @@ impl Registers {
             }
             return Ok(());
         }
-        let (mut at, mut first) = (0, 0);
+        let mut at = 0;
+        let mut first = 0;
         while at < bytes.len() {
             let (run, next) = Run::read(bytes, at).ok_or_else(damaged)?;
             let registers = self.0.get_mut(first..first + run.len).ok_or_else(damaged)?;
@@ -255,7 +260,8 @@ impl Registers {
         for value in &self.0 {
             histogram[usize::from(*value)] += 1;
         }
-        let (total, count) = (REGISTERS as f64, |rank: usize| f64::from(histogram[rank]));
+        let total = REGISTERS as f64;
+        let count = |rank: usize| f64::from(histogram[rank]);
         let full = total * tau((total - count(RANK_MAX)) / total);
         let sum = (1..RANK_MAX).rev().fold(full, |sum, rank| (sum + count(rank)) * 0.5);
         let sum = sum + total * sigma(count(0) / total);
@@ -268,7 +274,8 @@ fn sigma(mut share: f64) -> f64 {
     if share == 1.0 {
         return f64::INFINITY;
     }
-    let (mut sum, mut weight) = (share, 1.0);
+    let mut sum = share;
+    let mut weight = 1.0;
     loop {
         share *= share;
         let next = sum + share * weight;
@@ -284,7 +291,8 @@ fn tau(mut share: f64) -> f64 {
     if share == 0.0 || share == 1.0 {
         return 0.0;
     }
-    let (mut sum, mut weight) = (1.0 - share, 0.5);
+    let mut sum = 1.0 - share;
+    let mut weight = 0.5;
     loop {
         share = share.sqrt();
         let next = sum - (1.0 - share) * (1.0 - share) * weight;
@@ -333,7 +341,8 @@ mod tests {
             changes in prop::collection::vec((prop_oneof![0..12_usize, 0..REGISTERS], 1..4_u8), 0..200),
             last in 1..=51_u8,
         ) {
-            let (mut sketch, mut model) = (Sketch::editable(None).unwrap(), vec![0; REGISTERS]);
+            let mut sketch = Sketch::editable(None).unwrap();
+            let mut model = vec![0; REGISTERS];
             for (index, value) in changes.into_iter().chain([(REGISTERS - 1, last)]) {
                 prop_assert_eq!(sketch.raise(index, value), Ok(value > model[index]));
                 model[index] = value.max(model[index]);

@@ -257,7 +257,8 @@ fn substring(value: &Bytes, start: i64, end: i64) -> Bytes {
     let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
     let from_start =
         |index: i64| if index < 0 { index.saturating_add(length).max(0) } else { index };
-    let (start, end) = (from_start(start), from_start(end).min(length.saturating_sub(1)));
+    let start = from_start(start);
+    let end = from_start(end).min(length.saturating_sub(1));
     if start > end || length == 0 {
         return Bytes::new();
     }

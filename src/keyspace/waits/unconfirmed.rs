@@ -72,7 +72,8 @@ impl Keyspace {
     }
 
     pub(in crate::keyspace) fn requeue_session(&mut self, session: SessionId) {
-        let (first, last) = (0, u64::MAX);
+        let first = 0;
+        let last = u64::MAX;
         let ids = WaitId { session, number: first }..=WaitId { session, number: last };
         let waits: Vec<_> = self.unconfirmed.range(ids).map(|(wait, _)| *wait).collect();
         self.requeue(&waits);

@@ -93,7 +93,8 @@ impl Error {
         rule: &'static str,
         (other, other_found): (&'static str, T),
     ) -> Self {
-        let (found, other_found) = (format!("{found:?}"), format!("{other_found:?}"));
+        let found = format!("{found:?}");
+        let other_found = format!("{other_found:?}");
         Self::Relation { key, found, rule, other, other_found }
     }
 }

@@ -141,7 +141,8 @@ impl<R, H> File<R, H> {
             resp,
             http,
         } = self;
-        let (no_resp, no_http) = (Unread, Unread);
+        let no_resp = Unread;
+        let no_http = Unread;
         let config = Config {
             bind,
             cluster,
@@ -164,11 +165,13 @@ impl<R, H> File<R, H> {
     /// # Errors
     /// Fails if a secret file is unreadable or invalid, or if the second secret is set twice.
     pub fn credentials(&self, random: [u8; 32]) -> Result<Credentials, Error> {
-        let (cluster, node) = (&self.cluster, &self.node);
+        let cluster = &self.cluster;
+        let node = &self.node;
         if let (Some(certificate), Some(key), Some(authorities)) =
             (&node.certificate_file, &node.key_file, &node.authorities_file)
         {
-            let (certificate, key) = (certificate.clone(), key.clone());
+            let certificate = certificate.clone();
+            let key = key.clone();
             return Ok(Credentials::Pem { certificate, key, authorities: authorities.clone() });
         }
         let read = |path: &PathBuf| Secret::read(path).map_err(|e| Error::Secret(e.to_string()));
@@ -179,7 +182,8 @@ impl<R, H> File<R, H> {
         };
         let previous = cluster.secret_file_previous.as_ref().map(read).transpose()?;
         if previous.is_some() && current.second().is_some() {
-            let (one, other) = ("cluster.secret_file_previous", "a second secret in the URL");
+            let one = "cluster.secret_file_previous";
+            let other = "a second secret in the URL";
             return Err(Error::Both { one, other });
         }
         let previous = previous.or_else(|| current.second().cloned());

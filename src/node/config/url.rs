@@ -199,7 +199,8 @@ impl Url {
 
     /// Applies this URL's settings to `config`.
     pub fn apply<R, H>(&self, config: &mut File<R, H>) {
-        let (cluster, node) = (&mut config.cluster, &mut config.node);
+        let cluster = &mut config.cluster;
+        let node = &mut config.node;
         cluster.secret = Some(self.secret.clone());
         if let Some(name) = &self.cluster {
             cluster.id = name.clone();

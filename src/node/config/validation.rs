@@ -76,14 +76,16 @@ impl<R, H> File<R, H> {
             return Err(Error::range("cluster.feature_level_max", level, "at least 2"));
         }
         if cluster.secret_file_previous.is_some() && !cluster.has_secret() {
-            let (key, missing) = ("cluster.secret_file_previous", "cluster.secret_file");
+            let key = "cluster.secret_file_previous";
+            let missing = "cluster.secret_file";
             return Err(Error::Missing { key, missing });
         }
         Ok(())
     }
 
     fn check_fleet(&self) -> Result<(), Error> {
-        let (cluster, node) = (&self.cluster, &self.node);
+        let cluster = &self.cluster;
+        let node = &self.node;
         for (key, is_set) in
             [("cluster.join_only", cluster.join_only), ("node.vote = false", !node.vote)]
         {
@@ -122,7 +124,8 @@ impl<R, H> File<R, H> {
     }
 
     fn check_node(&self) -> Result<(), Error> {
-        let (cluster, node) = (&self.cluster, &self.node);
+        let cluster = &self.cluster;
+        let node = &self.node;
         let pem = [
             ("node.certificate_file", &node.certificate_file),
             ("node.key_file", &node.key_file),
@@ -140,7 +143,8 @@ impl<R, H> File<R, H> {
             return Err(Error::Missing { key: "node.seeds", missing: "cluster.secret_file" });
         }
         if !self.can_be_joined() && cluster.bootstrap_expect > 1 {
-            let (key, missing) = ("cluster.bootstrap_expect", "cluster.secret_file");
+            let key = "cluster.bootstrap_expect";
+            let missing = "cluster.secret_file";
             return Err(Error::Missing { key, missing });
         }
         if node.listen.ip().is_unspecified() && node.advertise.is_none() && !cluster.is_fleet() {
@@ -172,7 +176,8 @@ impl<R, H> File<R, H> {
     }
 
     fn check_sizes(&self) -> Result<(), Error> {
-        let (cluster, transport) = (&self.cluster, &self.transport);
+        let cluster = &self.cluster;
+        let transport = &self.transport;
         let value = ("cluster.value_max", cluster.value_max);
         let frames = &transport.frame_max;
         for frame in [

@@ -57,7 +57,8 @@ fn has_known_address(config: &Config) -> bool {
 impl BootstrapMode {
     pub(in crate::node) fn from_config(config: &Config) -> Self {
         let cluster = &config.cluster;
-        let (nodes, voters) = (cluster.bootstrap_expect.into(), cluster.voters_target.into());
+        let nodes = cluster.bootstrap_expect.into();
+        let voters = cluster.voters_target.into();
         match nodes {
             _ if cluster.join_only || !config.node.vote => Self::Join,
             2.. => Self::Counted(Expect { nodes, voters }),
@@ -147,7 +148,8 @@ struct JoinLoop<'a> {
 
 impl JoinLoop<'_> {
     async fn step(&mut self) -> Result<(), consensus::Error> {
-        let (node, consensus) = (self.node, &self.node.0.consensus);
+        let node = self.node;
+        let consensus = &self.node.0.consensus;
         let view = node.0.membership.view();
         let others = candidates(node, &view);
         if consensus.has_leader() {
@@ -197,7 +199,9 @@ impl JoinLoop<'_> {
 
     /// Reports seeds and stored states to consensus. Returns `true` if the seeds are settled.
     async fn report_peers(&mut self, view: &View, others: &[Candidate]) -> bool {
-        let (node, consensus, config) = (self.node, &self.node.0.consensus, &self.node.0.config);
+        let node = self.node;
+        let consensus = &self.node.0.consensus;
+        let config = &self.node.0.config;
         facts::forward_traits(node, view);
         if consensus.formation_of_copy().is_none() {
             let index = consensus.remembered_index();
@@ -244,7 +248,8 @@ impl JoinLoop<'_> {
         &mut self,
         others: &[Candidate],
     ) -> (Option<consensus::Origin>, Option<String>) {
-        let (node, table) = (self.node, self.node.0.fleet.contacts.lock());
+        let node = self.node;
+        let table = self.node.0.fleet.contacts.lock();
         if node.0.consensus.formation_of_copy().is_some() {
             return (None, self.try_establish(&table, others));
         }
@@ -283,7 +288,8 @@ impl JoinLoop<'_> {
                 || **outcome == DialOutcome::Light && !table.referrals.contains_key(address)
                 || others.iter().any(|it| **outcome == DialOutcome::Node(it.node) && is_member(it))
         });
-        let (members, total) = (members.count(), table.seeds().count() + table.unresolved.len());
+        let members = members.count();
+        let total = table.seeds().count() + table.unresolved.len();
         let since = self.majority_since.unwrap_or_else(Instant::now);
         self.majority_since = (members > total / 2).then_some(since);
         let can_establish = if members == total {
@@ -304,7 +310,8 @@ impl JoinLoop<'_> {
         others: &[Candidate],
         origin: Option<consensus::Origin>,
     ) -> Option<consensus::Origin> {
-        let (consensus, now) = (&self.node.0.consensus, Instant::now());
+        let consensus = &self.node.0.consensus;
+        let now = Instant::now();
         if consensus.formation_of_copy().is_some() || others.iter().any(|it| it.formation.is_some())
         {
             self.not_before = now + SEED_TIMEOUT;
@@ -324,7 +331,8 @@ impl JoinLoop<'_> {
 
     /// Gossips this node's formation when it changes.
     async fn announce(&mut self) {
-        let (node, formation) = (self.node, self.node.0.consensus.formation_of_copy());
+        let node = self.node;
+        let formation = self.node.0.consensus.formation_of_copy();
         if formation.is_some() {
             node.advance_to(Phase::Syncing);
         }

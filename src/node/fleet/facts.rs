@@ -128,7 +128,8 @@ fn listed_containers(node: &Node, view: &View) -> Vec<IpAddr> {
 
 /// Forwards traits to consensus and gossips this node's distance, until the node leaves.
 pub(super) async fn run(node: &Node) {
-    let (mut views, mut ticks) = (node.0.membership.changes(), beat::every(DISTANCE_POLL_INTERVAL));
+    let mut views = node.0.membership.changes();
+    let mut ticks = beat::every(DISTANCE_POLL_INTERVAL);
     let mut gossiped = Duration::ZERO;
     let mut fetched = None;
     views.mark_changed();

@@ -91,7 +91,8 @@ async fn search(node: &Node) {
     while node.0.fleet.contacts.lock().resolved.is_none() {
         sleep(RESOLVE_POLL_INTERVAL).await;
     }
-    let (consensus, now) = (&node.0.consensus, Instant::now());
+    let consensus = &node.0.consensus;
+    let now = Instant::now();
     let gateway = consensus.gateway().borrow().filter(|_| consensus.is_attached());
     let mut search = Search {
         node,
@@ -124,7 +125,8 @@ impl Search<'_> {
         outcome: DialOutcome,
         directions: Option<Directions>,
     ) {
-        let (node, age) = (self.node, self.started.elapsed());
+        let node = self.node;
+        let age = self.started.elapsed();
         self.in_flight.remove(&address);
         let is_busy = outcome == DialOutcome::Busy && age < stretched(node, BUSY_PERIOD);
         // A seed that has just started will soon have advice, and asking it again costs no handshake.
@@ -248,7 +250,8 @@ fn survey_contacts(
     node: &Node,
     knows_state: bool,
 ) -> (Vec<(SocketAddr, Origin)>, Option<Duration>) {
-    let (local, consensus) = (node.address(), &node.0.consensus);
+    let local = node.address();
+    let consensus = &node.0.consensus;
     let (replicas, _) = consensus.meeting_points();
     let SeedTable { contacts, resolved, is_seed, .. } = &mut *node.0.fleet.contacts.lock();
     let mut known: Vec<_> =

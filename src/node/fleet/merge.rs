@@ -66,7 +66,8 @@ fn merge_progress(member: &Member, formation: FormationId) -> Option<(u64, bool)
 
 /// Returns `true` once this node should merge, or `false` once another node has.
 async fn wait_for_turn(node: &Node, branch: &DivergedState) -> bool {
-    let (started, rank) = (Instant::now(), (branch.applied, node.0.id));
+    let started = Instant::now();
+    let rank = (branch.applied, node.0.id);
     loop {
         sleep(POLL_INTERVAL).await;
         let view = node.0.membership.view();
@@ -109,7 +110,8 @@ struct MergeInputs {
 
 /// Merges `branch`, returning once all its changes are in the state or in a file.
 pub(super) async fn merge(node: &Node, branch: &DivergedState) {
-    let (formation, revision) = (branch.formation, branch.keyspace.revision());
+    let formation = branch.formation;
+    let revision = branch.keyspace.revision();
     // Let this node's users file take effect first, so that its users do not count as conflicts.
     if node.0.users_file.lock().is_some() {
         let _timed_out = node.await_users(node.0.consensus.deadline()).await;
@@ -212,11 +214,13 @@ impl Batch {
 
 /// Writes `items` to the cluster. Returns those that do not fit or were rejected.
 async fn apply_items(node: &Node, inputs: &MergeInputs, items: &OrdSet<Item>) -> Vec<Item> {
-    let (mut batch, mut refused) = (Batch::default(), Vec::new());
+    let mut batch = Batch::default();
+    let mut refused = Vec::new();
     for item in items {
         // A long run of refused items must not hold up the node.
         tokio::task::coop::consume_budget().await;
-        let (is_key, carry) = (matches!(item, Item::Key(..)), inputs.yielded.carry(item));
+        let is_key = matches!(item, Item::Key(..));
+        let carry = inputs.yielded.carry(item);
         let size = carry.as_ref().map_or(0, |(_, size)| *size);
         if !is_key
             || batch.items.len() >= BATCH_LIMITS.0
@@ -282,7 +286,8 @@ async fn save_conflicts(
         return "They are lost, because this node has no folder".to_owned();
     };
     let name = format!("split-{}-{}-{}", branch.formation, branch.applied, node.0.id);
-    let (shared, mut logged) = (Arc::new((folder.join(name), unmerged)), String::new());
+    let shared = Arc::new((folder.join(name), unmerged));
+    let mut logged = String::new();
     loop {
         let shared = Arc::clone(&shared);
         let saved = run_blocking(node, move || shared.1.save(&shared.0)).await;

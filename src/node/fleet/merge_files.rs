@@ -73,7 +73,8 @@ impl Unmerged {
 }
 
 fn write_atomically(path: &Path, chunks: &mut dyn Iterator<Item = Bytes>) -> io::Result<()> {
-    let (mut folder, mut options) = (DirBuilder::new(), OpenOptions::new());
+    let mut folder = DirBuilder::new();
+    let mut options = OpenOptions::new();
     #[cfg(unix)]
     {
         std::os::unix::fs::DirBuilderExt::mode(&mut folder, 0o700);

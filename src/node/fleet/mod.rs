@@ -91,7 +91,8 @@ impl Fleet {
 
 /// Keeps the node in a cluster and reports problems, until the node leaves.
 pub(super) async fn run(node: &Node, mode: BootstrapMode, mut backup: Option<Backup>) {
-    let (mut following, started) = (node.0.consensus.watch_following(), Instant::now());
+    let mut following = node.0.consensus.watch_following();
+    let started = Instant::now();
     let mut stay = Duration::ZERO;
     let search = async {
         loop {
@@ -132,7 +133,8 @@ pub(super) async fn admit(node: &Node) {
 impl Node {
     /// Starts merging a stored copy from a diverged history. Returns `false` if it is unreadable.
     pub(crate) async fn merge_copy(&self, copy: &Record) -> bool {
-        let (view, consensus) = (self.0.membership.view(), self.consensus());
+        let view = self.0.membership.view();
+        let consensus = self.consensus();
         let Ok(_copy) = consensus.require_copy().await else { return false };
         let history = consensus.history();
         let members = view.values().filter(|it| it.facts.formation == Some(history.formation));

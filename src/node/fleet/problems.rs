@@ -167,7 +167,8 @@ fn contact_problem(
 }
 
 fn seed_problems(node: &Node) -> Vec<(String, String)> {
-    let (table, is_member) = (node.0.fleet.contacts.lock(), node.0.consensus.formation().is_some());
+    let table = node.0.fleet.contacts.lock();
+    let is_member = node.0.consensus.formation().is_some();
     let contacts = table.contacts.iter().filter_map(|(address, contact)| {
         Some((
             format!("address {address}"),
@@ -206,7 +207,8 @@ fn link_problems(node: &Node, down_since: &mut OrdMap<NodeId, Instant>) -> Vec<(
         down_since.entry(it.node).or_insert_with(Instant::now).elapsed() >= GRACE_PERIOD
     });
     let describe = |peer: &crate::consensus::SessionPeer| {
-        let (name, address) = (&peer.placement.name, peer.placement.address);
+        let name = &peer.placement.name;
+        let address = peer.placement.address;
         let text = format!(
             "no link to node {name} at {address}, which reaches the leader: messages between the two are lost. A firewall or a route drops UDP between them, or its advertised address cannot be reached from here"
         );
@@ -241,8 +243,10 @@ fn spread_problem(node: &Node, since: &mut Option<Instant>) -> Option<(String, S
 
 /// Checks for problems and logs new ones, until the node leaves.
 pub(super) async fn run(node: &Node) {
-    let (mut ticks, mut down_since) = (beat::every(POLL_INTERVAL), OrdMap::new());
-    let (mut last_wait, mut late_polls) = (None, 0);
+    let mut ticks = beat::every(POLL_INTERVAL);
+    let mut down_since = OrdMap::new();
+    let mut last_wait = None;
+    let mut late_polls = 0;
     let mut concentrated_since = None;
     while node.phase() < Phase::Leaving {
         ticks.tick().await;

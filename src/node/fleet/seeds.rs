@@ -124,7 +124,8 @@ impl Contacts {
 
 impl Contact {
     pub(super) fn new(origin: Origin) -> Self {
-        let (outcome, since) = (DialOutcome::NoReply, Instant::now());
+        let outcome = DialOutcome::NoReply;
+        let since = Instant::now();
         Self { origin, outcome, since, has_answered: false, no_gossip_since: None, last_dial: None }
     }
 
@@ -147,7 +148,9 @@ pub(super) async fn run(node: &Node, stand_by_from: Option<Instant>) {
 }
 
 pub(super) async fn resolve_loop(node: &Node) {
-    let (config, fleet, local) = (&node.0.config, &node.0.fleet, node.address());
+    let config = &node.0.config;
+    let fleet = &node.0.fleet;
+    let local = node.address();
     loop {
         let seeds = &config.node.seeds;
         let lookups =
@@ -211,8 +214,10 @@ fn dialable(
 }
 
 async fn dial_loop(node: &Node, stand_by_from: Option<Instant>) {
-    let (consensus, contacts) = (&node.0.consensus, &node.0.fleet.contacts);
-    let (mut ticks, mut dials) = (beat::every(DIAL_INTERVAL), FuturesUnordered::new());
+    let consensus = &node.0.consensus;
+    let contacts = &node.0.fleet.contacts;
+    let mut ticks = beat::every(DIAL_INTERVAL);
+    let mut dials = FuturesUnordered::new();
     let mut in_flight = OrdSet::new();
     while node.phase() < Phase::Leaving {
         tokio::select! {
@@ -279,7 +284,8 @@ fn classify(reached: Result<Option<LinkInfo>, Error>) -> DialOutcome {
 /// Updates the contacts, and returns the addresses that are due for a dial.
 fn due_addresses(node: &Node, view: &View) -> Vec<SocketAddr> {
     let is_alive = |id: &NodeId| view.get(id).is_some_and(|member| member.alive);
-    let (consensus, mut callers) = (&node.0.consensus, node.gossip_callers());
+    let consensus = &node.0.consensus;
+    let mut callers = node.gossip_callers();
     let mut light = OrdSet::new();
     if consensus.has_leader() {
         let replicas = consensus.replicas().borrow().clone();
@@ -359,8 +365,8 @@ mod tests {
                 no_gossip_since: None,
                 last_dial: Some(Instant::now()),
             };
-            let (contacts, resolved) =
-                ([(address, contact)].into(), Some([(address, origin)].into()));
+            let contacts = [(address, contact)].into();
+            let resolved = Some([(address, origin)].into());
             let table = SeedTable { contacts, resolved, ..SeedTable::default() };
             tokio::time::advance(Duration::from_secs(10)).await;
             assert_eq!(are_seeds_settled(&table, &[], true), is_settled, "{reason}");

@@ -97,7 +97,8 @@ impl Node {
 
     /// Like [`Node::reports`], but asks only the `wanted` light nodes if there are too many.
     pub(crate) async fn reports_of(&self, wanted: Option<BTreeSet<NodeId>>) -> Vec<NodeAnswer> {
-        let (mut nodes, sessions) = (self.replica_nodes(), self.0.consensus.sessions());
+        let mut nodes = self.replica_nodes();
+        let sessions = self.0.consensus.sessions();
         let mut light: Vec<_> = sessions.borrow().values().map(|peer| peer.node).collect();
         light.retain(|node| !nodes.contains(node));
         if let Some(wanted) = wanted.filter(|_| light.len() > LIGHT_REPORTS_MAX) {
@@ -162,7 +163,8 @@ impl Node {
         if node == self.0.id {
             return self.answer_query(query).ok_or_else(|| "not understood".to_owned());
         }
-        let (channel, query) = (channel(node), Bytes::copy_from_slice(query));
+        let channel = channel(node);
+        let query = Bytes::copy_from_slice(query);
         let answer = self.request(channel.as_bytes(), query, REPLY_TIMEOUT).await;
         let answer = answer.map_err(|error| error.to_string())?;
         if answer.len() > REPLY_BYTES_MAX {

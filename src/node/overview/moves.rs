@@ -73,7 +73,8 @@ mod tests {
     #[test]
     fn moves_from_one_process_make_one_line_for_rooms_and_one_for_other_claims() {
         let moved = |at_ms, from: &str, to: &str, first: &str, count| {
-            let (node, from) = (from.to_owned(), from.to_owned());
+            let node = from.to_owned();
+            let from = from.to_owned();
             Move { at_ms, node, from, to: to.to_owned(), first: first.to_owned(), count }
         };
         let lines = summarize(vec![

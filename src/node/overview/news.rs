@@ -64,7 +64,8 @@ impl Node {
 
     /// Sends the profile and the events from `since_ms` on. Returns `None` if that fails.
     async fn send_news(&self, since_ms: u64) -> Option<()> {
-        let (view, history) = (self.0.membership.view(), &self.0.history);
+        let view = self.0.membership.view();
+        let history = &self.0.history;
         let member = view.get(&self.0.id)?;
         let profile = Profile {
             id: self.0.id.to_string(),
@@ -78,7 +79,8 @@ impl Node {
             is_stalled: self.stalled_ms().is_some(),
             is_leaving: self.phase() == Phase::Leaving,
         };
-        let (mut entries, mut moves) = (history.read(), history.moves());
+        let mut entries = history.read();
+        let mut moves = history.moves();
         entries.retain(|it| it.happening.at_ms >= since_ms);
         moves.retain(|it| it.at_ms >= since_ms);
         let news = Box::new(News { profile, entries, moves });
@@ -108,7 +110,8 @@ impl Node {
         if profile.is_leaving
             && let Ok(json) = serde_json::to_vec(&profile)
         {
-            let (node, query) = (self.clone(), Bytes::from([PROFILE_PREFIX, &json].concat()));
+            let node = self.clone();
+            let query = Bytes::from([PROFILE_PREFIX, &json].concat());
             task::spawn(async move {
                 join_all(node.replica_nodes().iter().map(|id| node.query_one(*id, &query))).await;
             });
@@ -138,7 +141,8 @@ impl Node {
 
     /// Drops the profiles that neither a session nor an event refers to, once there are many.
     fn prune_profiles(&self) {
-        let (history, sessions) = (&self.0.history, self.consensus().sessions());
+        let history = &self.0.history;
+        let sessions = self.consensus().sessions();
         let limit = sessions.borrow().len() + SPARE_PROFILES_MAX;
         if history.profiles.lock().len() <= limit {
             return;
@@ -151,7 +155,8 @@ impl Node {
 
 /// Keeps the gateway informed whenever this node has one.
 pub(super) async fn run(node: &Node) {
-    let (history, mut gateway) = (&node.0.history, node.consensus().gateway());
+    let history = &node.0.history;
+    let mut gateway = node.consensus().gateway();
     let mut since_ms = 0;
     loop {
         if gateway.borrow_and_update().is_none() {

@@ -61,7 +61,8 @@ pub(super) fn pid(member: &Member) -> Option<u32> {
 
 /// Returns the configured name, or else the PM2, pod or host name with the PID.
 pub(super) fn display_name(member: &Member) -> String {
-    let (facts, id) = (&member.facts, member.id.to_string());
+    let facts = &member.facts;
+    let id = member.id.to_string();
     if !facts.name.is_empty() && facts.name != id {
         return facts.name.clone();
     }

@@ -41,7 +41,8 @@ fn difference(these: &SessionPeers, those: &SessionPeers) -> SessionPeers {
 
 /// Records joins and exits whenever this node has a copy.
 pub(super) async fn run(node: &Node) {
-    let (mut light, mut sessions) = (node.consensus().watch_light(), node.consensus().sessions());
+    let mut light = node.consensus().watch_light();
+    let mut sessions = node.consensus().sessions();
     while light.wait_for(|is_light| !is_light).await.is_ok() {
         let mut known = sessions.borrow_and_update().clone();
         loop {
@@ -151,7 +152,8 @@ impl Node {
 
     /// Records that this node took over `count` claims with a saved state from node `former`.
     pub(in crate::node) fn record_claims_moved(&self, former: u64, count: usize, first: &[u8]) {
-        let (former, local) = (NodeId::from_random(former), self.0.id);
+        let former = NodeId::from_random(former);
+        let local = self.0.id;
         if former == local {
             return;
         }
@@ -192,7 +194,8 @@ impl Node {
     ) {
         let nodes =
             |peers: &SessionPeers| peers.values().map(|it| it.node).collect::<BTreeSet<_>>();
-        let (old, new) = (nodes(ended), nodes(begun));
+        let old = nodes(ended);
+        let new = nodes(begun);
         let mut staying = &old & &new;
         let others = kept.values().map(|it| it.node);
         staying.extend(others.filter(|node| old.contains(node) || new.contains(node)));

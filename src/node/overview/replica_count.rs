@@ -44,10 +44,14 @@ impl Node {
         stop: impl Future<Output = ()>,
     ) -> usize {
         let Some(formation) = self.consensus().formation() else { return 0 };
-        let (index, started) = (self.consensus().progress().written(), Instant::now());
+        let index = self.consensus().progress().written();
+        let started = Instant::now();
         let voters = self.consensus().brief_status().voters;
-        let (mut polled, mut confirmed) = (OrdSet::new(), OrdSet::new());
-        let (mut polls, mut stop, mut is_stopped) = (FuturesUnordered::new(), pin!(stop), false);
+        let mut polled = OrdSet::new();
+        let mut confirmed = OrdSet::new();
+        let mut polls = FuturesUnordered::new();
+        let mut stop = pin!(stop);
+        let mut is_stopped = false;
         loop {
             // The writes may not have survived a change of formation.
             if self.consensus().formation() != Some(formation) {
@@ -83,7 +87,8 @@ impl Node {
         formation: FormationId,
         index: u64,
     ) -> Option<NodeId> {
-        let (formation, mut backoff) = (formation.to_string(), BACKOFF_MIN);
+        let formation = formation.to_string();
+        let mut backoff = BACKOFF_MIN;
         loop {
             let position = self.position_of(node).await;
             if position.is_some_and(|(reported, applied)| reported == formation && applied >= index)

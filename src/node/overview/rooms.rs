@@ -140,7 +140,8 @@ pub(super) async fn search(node: &Node, from: usize, query: String) -> Result<Ro
         Request::One(Operation::new(0, command.into()))
     };
     let requests = [ROOMS_KEY, PROCESSES_KEY, OBSTACLES_KEY].map(request);
-    let (replies, mut owners) = (remote::read(node, &requests).await, Owners::read(node));
+    let replies = remote::read(node, &requests).await;
+    let mut owners = Owners::read(node);
     // Only a search needs the names of light nodes. Otherwise the browser fills them in.
     if !query.is_empty() && owners.processes.values().any(|process| process.pid.is_none()) {
         for (id, profile) in node.profiles().await {
@@ -190,8 +191,11 @@ fn hash_entries(reply: Reply) -> Vec<Bytes> {
 /// Lists rooms by descending player count. `texts` alternates room ids and rows.
 fn list_rooms(texts: &[Bytes], owners: &Owners, from: usize, query: &str) -> Rooms {
     let query = query.to_lowercase();
-    let (mut processes, mut kinds) = (Groups::new(), Groups::new());
-    let (mut total, mut players, mut unreadable) = (0usize, 0u64, 0usize);
+    let mut processes = Groups::new();
+    let mut kinds = Groups::new();
+    let mut total = 0usize;
+    let mut players = 0u64;
+    let mut unreadable = 0usize;
     let mut matching: Vec<(Row<'_>, Cow<'_, str>)> = Vec::new();
     for pair in texts.chunks_exact(2) {
         let [id, text] = pair else { continue };
@@ -306,7 +310,8 @@ mod tests {
             ("r1", 3, false, ProcessState::Died),
             ("r2", 4, false, ProcessState::Silent),
         ] {
-            let (node, name) = (NodeId::from_random(number), format!("game-{number}"));
+            let node = NodeId::from_random(number);
+            let name = format!("game-{number}");
             owners.holders.insert(Bytes::from(room), ElementOwner { node, is_client });
             owners.processes.insert(node, Process { name, pid: None, life });
         }

@@ -225,7 +225,8 @@ impl ClusterDriver {
 
     /// Writes a row as this process's own. Returns `false` if it has another owner.
     async fn set(&self, budget: &mut RetryBudget, row: &Row) -> Result<bool, Error> {
-        let (field, value) = (field(row.room_id()), row.bytes());
+        let field = field(row.room_id());
+        let value = row.bytes();
         let command = BoundCommand::SetField { key: key(), field, value };
         let reply = self.write(budget, Retry::Allowed, command).await?;
         if reply == Reply::Nil { Ok(false) } else { number(&reply).map(|_| true) }
@@ -238,7 +239,9 @@ impl ClusterDriver {
         old: &Row,
         new: &Row,
     ) -> Result<bool, Error> {
-        let (field, held, value) = (field(old.room_id()), old.bytes(), Some(new.bytes()));
+        let field = field(old.room_id());
+        let held = old.bytes();
+        let value = Some(new.bytes());
         let fields = vec![Exchange { field, held, value }];
         let command = BoundCommand::Exchange { key: key(), fields };
         Ok(number(&self.write(budget, Retry::Forbidden, command).await?)? > 0)
@@ -265,7 +268,8 @@ impl ClusterDriver {
 
     /// Removes the rows that are unchanged, and returns their number.
     async fn remove_all(&self, budget: &mut RetryBudget, rows: &[Row]) -> Result<usize, Error> {
-        let (mut removed, mut rest) = (0usize, rows);
+        let mut removed = 0usize;
+        let mut rest = rows;
         while !rest.is_empty() {
             let mut bytes = 0usize;
             let fits = |row: &&Row| {
@@ -275,7 +279,8 @@ impl ClusterDriver {
             let count = rest.iter().take_while(fits).count().max(1);
             let (batch, tail) = rest.split_at(count.min(rest.len()));
             let removal = |row: &Row| {
-                let (field, held) = (field(row.room_id()), row.bytes());
+                let field = field(row.room_id());
+                let held = row.bytes();
                 Exchange { field, held, value: None }
             };
             let fields = batch.iter().map(removal).collect();
@@ -328,7 +333,8 @@ impl Driver for ClusterDriver {
         let budget = &mut self.new_budget();
         let guard = self.order.begin(row.room_id());
         budget.charge(guard.wait_for_earlier()).await;
-        let (field, value) = (field(row.room_id()), row.bytes());
+        let field = field(row.room_id());
+        let value = row.bytes();
         let command = HashCommand::SetIfAbsent { key: key(), field, value };
         for _ in 0..ATTEMPTS_MAX {
             let error = match self.write(budget, Retry::Forbidden, command.clone()).await {
@@ -440,6 +446,7 @@ fn bulk(reply: Reply) -> Option<Bytes> {
 }
 
 fn unexpected(reply: &Reply) -> Error {
-    let (command, reply) = (format!("a command on {ROOMS_KEY}"), format!("{reply:?}"));
+    let command = format!("a command on {ROOMS_KEY}");
+    let reply = format!("{reply:?}");
     Error::Asked(presence::Error::Unexpected { command, reply })
 }

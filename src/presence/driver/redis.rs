@@ -172,6 +172,7 @@ fn word(text: &str) -> Bytes {
 }
 
 fn unexpected(command: &str, reply: &Reply) -> Error {
-    let (command, reply) = (command.to_owned(), format!("{reply:?}"));
+    let command = command.to_owned();
+    let reply = format!("{reply:?}");
     presence::Error::Unexpected { command, reply }.into()
 }

@@ -115,7 +115,8 @@ impl Task {
     }
 
     async fn reconnect_loop(&self) {
-        let (mut delay, mut attempt) = (BACKOFF.0, 0_usize);
+        let mut delay = BACKOFF.0;
+        let mut attempt = 0_usize;
         loop {
             while self.topics.wanted.lock().is_empty() {
                 self.topics.changed.notified().await;

@@ -100,8 +100,9 @@ impl Hub {
         state.traffic.unreliable += 1;
         let key = (state.node, state.generation, kind == Kind::Sharded, channel);
         let id = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
-        let (node, number, gateway) =
-            (state.node, state.traffic.unreliable, state.gateway_target());
+        let node = state.node;
+        let number = state.traffic.unreliable;
+        let gateway = state.gateway_target();
         let has_flow = state.fleet.roster.has_stamps || gateway.is_some();
         let flow = has_flow.then_some(Flow { id, number, hop: Hop::Peer });
         // During a change of gateway, the message may come back to this node.

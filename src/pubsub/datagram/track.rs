@@ -66,7 +66,8 @@ impl SequenceTracker {
             return false;
         }
         if source > self.source {
-            let (counts, limit) = (self.counts, self.channels_max);
+            let counts = self.counts;
+            let limit = self.channels_max;
             *self = Self { source, first: number, next: number, counts, ..Self::new(limit) };
         }
         if number >= self.next {
@@ -120,7 +121,8 @@ mod tests {
 
     fn message(generation: u64, number: u64, channel: &str) -> UnreliableMessage {
         let source = Source { generation, peer_stream: 1 };
-        let (channel, payload) = (Bytes::from(channel.to_owned()), Bytes::new());
+        let channel = Bytes::from(channel.to_owned());
+        let payload = Bytes::new();
         UnreliableMessage {
             source,
             number,

@@ -97,7 +97,8 @@ pub(super) fn encode(
 pub(super) fn decode(mut bytes: Bytes) -> Option<UnreliableMessage> {
     let source =
         Source { generation: bytes.try_get_u64().ok()?, peer_stream: bytes.try_get_u64().ok()? };
-    let (number, position) = (bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?);
+    let number = bytes.try_get_u64().ok()?;
+    let position = bytes.try_get_u64().ok()?;
     let flags = bytes.try_get_u8().ok()?;
     let kind = if flags & SHARDED == 0 { Kind::Channel } else { Kind::Sharded };
     let mut read_flow = |hop| {
@@ -133,8 +134,11 @@ mod tests {
                       70";
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, golden.replace(' ', ""));
-        let (channel, payload) = (Bytes::from_static(b"ch"), Bytes::from_static(b"p"));
-        let (number, position, kind) = (3, 4, Kind::Sharded);
+        let channel = Bytes::from_static(b"ch");
+        let payload = Bytes::from_static(b"p");
+        let number = 3;
+        let position = 4;
+        let kind = Kind::Sharded;
         let decoded =
             UnreliableMessage { source, number, flow: None, position, kind, channel, payload };
         assert_eq!(decode(bytes.clone()), Some(decoded));

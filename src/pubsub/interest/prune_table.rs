@@ -398,7 +398,8 @@ impl PruneTable {
             return;
         };
         entry.prunes = 0;
-        let (count, bytes) = (&mut self.len, &mut self.bytes);
+        let count = &mut self.len;
+        let bytes = &mut self.bytes;
         for map in [&mut self.channels, &mut self.sharded] {
             map.retain(|channel, records| {
                 let before = records.len();

@@ -33,7 +33,8 @@ impl UnwantedCounter {
         let mut hasher = DefaultHasher::new();
         (publisher, kind, channel).hash(&mut hasher);
         let hash = hasher.finish();
-        let (tag, row) = (hash | 1, usize::try_from(hash >> 32).unwrap_or(0) % ROWS);
+        let tag = hash | 1;
+        let row = usize::try_from(hash >> 32).unwrap_or(0) % ROWS;
         let Some(row) = self.rows.get_mut(row) else { return 1 };
         let index = row.iter().position(|slot| slot.tag == tag);
         let count = index.and_then(|index| row.get(index)).map_or(0, |slot| slot.count);
@@ -55,7 +56,8 @@ mod tests {
     #[test]
     fn each_publisher_and_channel_is_counted_for_itself() {
         let mut unwanted = UnwantedCounter::default();
-        let (one, other) = (NodeId::from_random(1), NodeId::from_random(2));
+        let one = NodeId::from_random(1);
+        let other = NodeId::from_random(2);
         for count in 1..=20 {
             assert_eq!(unwanted.count(one, Kind::Channel, b"c"), count);
             assert_eq!(unwanted.count(other, Kind::Channel, b"c"), count);

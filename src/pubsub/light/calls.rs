@@ -96,7 +96,8 @@ impl SyncWait {
 
     /// Waits for a subscription. Without an answer, reports a loss now and when the answer comes.
     pub(crate) async fn confirm(self) {
-        let (hub, number) = (Arc::clone(&self.hub), self.number);
+        let hub = Arc::clone(&self.hub);
+        let number = self.number;
         if !self.wait().await {
             let mut state = hub.state();
             if *state.uplink.synced.borrow() < number {
@@ -191,7 +192,8 @@ impl Hub {
         uplink.sync_wanted += 1;
         uplink.wake();
         let limit = if uplink.is_silent { Duration::ZERO } else { self.config.graft_timeout };
-        let (number, synced) = (uplink.sync_wanted, uplink.synced.subscribe());
+        let number = uplink.sync_wanted;
+        let synced = uplink.synced.subscribe();
         Some(SyncWait { hub: Arc::clone(self), number, synced, deadline: Instant::now() + limit })
     }
 
@@ -210,7 +212,8 @@ impl Hub {
         mut run: Run,
     ) -> Option<PendingCall> {
         run.want_count &= !state.uplink.is_silent && state.uplink.callers.len() < COUNTS_MAX;
-        let (count, want_count) = (run.payloads.len() as u64, run.want_count);
+        let count = run.payloads.len() as u64;
+        let want_count = run.want_count;
         let Some(id) = state.queue_call(Call::Publish(run)) else {
             state.uplink.stats.dropped += count;
             state.queue_loss(Some(count));
@@ -225,11 +228,13 @@ impl Hub {
         state: &mut State,
         request: Call,
     ) -> Result<PendingCall, RequestError> {
-        let (waiting, limit) = (state.uplink.callers.len() as u64, self.config.requests_max as u64);
+        let waiting = state.uplink.callers.len() as u64;
+        let limit = self.config.requests_max as u64;
         if waiting >= limit {
             return Err(RequestError::TooMany { waiting, limit, unit: Unit::Requests });
         }
-        let (waiting, limit) = (state.uplink.bytes, state.uplink.limit);
+        let waiting = state.uplink.bytes;
+        let limit = state.uplink.limit;
         let id = state.queue_call(request);
         let id = id.ok_or(RequestError::TooMany { waiting, limit, unit: Unit::Bytes })?;
         Ok(self.await_call(state, id))

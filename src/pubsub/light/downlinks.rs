@@ -194,7 +194,8 @@ impl State {
         (attachment, resumes): (Attachment, Option<Attachment>),
         stream: oneshot::Sender<()>,
     ) -> (SubscriberId, Arc<Outbox>, Down) {
-        let (node, stream) = (remote.id, Some(stream));
+        let node = remote.id;
+        let stream = Some(stream);
         self.downlinks.is_stuck = false;
         let resumed = self.downlinks.links.iter_mut().find(|(_, link)| {
             (link.node, Some(link.attachment), link.stage) == (node, resumes, Stage::Active)
@@ -235,7 +236,8 @@ impl State {
     pub(super) fn close_downlink(&mut self, id: SubscriberId, at: Attachment, is_clean: bool) {
         let link = self.downlinks.links.get_mut(&id);
         let Some(link) = link.filter(|link| link.attachment == at) else { return };
-        let (node, stage) = (link.node, link.stage);
+        let node = link.node;
+        let stage = link.stage;
         let is_member = self.fleet.roster.members.contains(&node);
         if !is_clean && stage == Stage::Active && is_member && link.outbox.is_open() {
             link.stream = None;

@@ -65,7 +65,8 @@ impl Intake {
             return;
         }
         self.held.bytes += size;
-        let (channel, payload) = (Bytes::copy_from_slice(channel), detach(payload));
+        let channel = Bytes::copy_from_slice(channel);
+        let payload = detach(payload);
         self.held.messages.push(Publication { channel, payload, ..*message });
     }
 }

@@ -74,8 +74,10 @@ pub(crate) async fn serve(hub: Arc<Hub>, inbound: Inbound) {
     };
     let (stream, replaced) = oneshot::channel();
     let (id, outbox, welcome) = hub.state().open_downlink(&remote, (attachment, resumes), stream);
-    let (calls, unacked) = (Arc::new(Semaphore::new(CALLS_MAX)), AtomicU64::new(0));
-    let (node, ack_due) = (remote.id, Notify::new());
+    let calls = Arc::new(Semaphore::new(CALLS_MAX));
+    let unacked = AtomicU64::new(0);
+    let node = remote.id;
+    let ack_due = Notify::new();
     let all_calls = Arc::clone(&hub.state().downlinks.calls);
     let server = Server { hub, id, node, attachment, outbox, calls, all_calls, unacked, ack_due };
     let (jobs, job_queue) = mpsc::channel(JOBS_MAX);
@@ -267,7 +269,8 @@ impl Server {
         id: u64,
         call: Call,
     ) -> Result<Option<BoxFuture<'static, Outcome>>, StreamError> {
-        let (hub, (mut state, _)) = (Arc::clone(&self.hub), self.lock()?);
+        let hub = Arc::clone(&self.hub);
+        let (mut state, _) = self.lock()?;
         state.downlinks.links.entry(self.id).and_modify(|link| link.last_call = id);
         Ok(match call {
             Call::Publish(run) => {
@@ -340,8 +343,8 @@ async fn answer(
 /// Sends the outcome of a call. A reply that does not fit becomes an error.
 fn finish(outbox: &Outbox, id: u64, mut outcome: Outcome) {
     if let Outcome::Replied(Ok(reply)) = &outcome {
-        let (size, limit) =
-            (reply.len() as u64, outbox.limit().saturating_sub(outbox.stats().bytes));
+        let size = reply.len() as u64;
+        let limit = outbox.limit().saturating_sub(outbox.stats().bytes);
         if size > limit {
             outcome = Outcome::Replied(Err(RequestError::ReplyTooLarge { size, limit }));
         }

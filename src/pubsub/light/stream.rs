@@ -138,7 +138,8 @@ impl Stream {
     }
 
     fn handle_down(&self, state: &mut State, frame: Down) -> Result<(), StreamError> {
-        let (uplink, path) = (&mut state.uplink, Path::Gateway(self.number));
+        let uplink = &mut state.uplink;
+        let path = Path::Gateway(self.number);
         let link = uplink.links.get_mut(&self.number).ok_or(StreamError::Abandoned)?;
         match frame {
             Down::Welcome { is_resumed, next } if link.stage == Stage::Dialling => {

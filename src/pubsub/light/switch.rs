@@ -129,7 +129,9 @@ impl Hub {
         if !state.intake.is_direct() {
             return;
         }
-        let (node, generation, wanted) = (state.node, state.generation, state.uplink.sync_wanted);
+        let node = state.node;
+        let generation = state.generation;
+        let wanted = state.uplink.sync_wanted;
         state.on_synced(wanted);
         state.uplink.bytes = 0;
         let mut waits = Vec::new();

@@ -227,7 +227,8 @@ impl State {
 
     /// Takes the frames that are due on the stream `number`.
     pub(super) fn next_frames(&mut self, number: u64) -> Vec<Bytes> {
-        let (mut frames, mut size) = (Vec::new(), 0);
+        let mut frames = Vec::new();
+        let mut size = 0;
         while size < BATCH_MAX
             && let Some(frame) = self.next_frame(number)
         {

@@ -69,8 +69,10 @@ impl InboundStreams {
     ) -> Result<(StreamId, Option<Gap>), SequenceError> {
         let Hello { generation, attempt, peer_stream, next } = hello;
         let stream = StreamId { generation, attempt };
-        let (received, missed) = (0, 0);
-        let (is_open, is_clean) = (true, false);
+        let received = 0;
+        let missed = 0;
+        let is_open = true;
+        let is_clean = false;
         let fresh = InboundStream {
             stream,
             peer_stream,

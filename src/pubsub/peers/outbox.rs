@@ -168,7 +168,8 @@ impl Outbox {
         let space = if self.is_open() { limit.saturating_sub(queue.bytes) } else { 0 };
         let must_copy = space < size(frames) && (charge.is_none() || space <= LIMIT_MIN);
         let charge = charge.filter(|_| !must_copy);
-        let (mut kept, mut bytes) = (0, 0);
+        let mut kept = 0;
+        let mut bytes = 0;
         for (number, frame) in (queue.next..).zip(frames) {
             bytes += size(std::slice::from_ref(frame));
             if bytes > space {
@@ -200,7 +201,8 @@ impl Outbox {
     /// Like [`Outbox::push_urgent`], for an encoded frame.
     pub(crate) fn push_urgent_frame(&self, frame: Bytes) -> bool {
         if self.budget.as_ref().is_some_and(|it| it.is_exhausted()) {
-            let (mut queue, cost) = (self.queue.lock(), OVERHEAD + frame.len() as u64);
+            let mut queue = self.queue.lock();
+            let cost = OVERHEAD + frame.len() as u64;
             if queue.overdraft + cost > URGENT_RESERVE {
                 return false;
             }

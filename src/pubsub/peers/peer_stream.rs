@@ -240,7 +240,9 @@ impl State {
         outbox: &Arc<Outbox>,
         links: &Links,
     ) -> Option<Hello> {
-        let (peer, generation, attempt) = (target.id?, links.generation, self.next_number());
+        let peer = target.id?;
+        let generation = links.generation;
+        let attempt = self.next_number();
         let peer_stream = self.peer_stream(peer, outbox)?;
         peer_stream.supports_reply_to = links.transport.version(target) >= Some(CAPABILITIES_SINCE);
         peer_stream.attempt = attempt;

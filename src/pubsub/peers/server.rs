@@ -212,8 +212,8 @@ impl Reader<'_> {
         let result = self.process_frames(&mut state, frames, &mut batch);
         // Deliver the messages already counted as received, even if a later frame was invalid.
         self.deliver(&mut state, &mut batch);
-        let (prunes, counts) =
-            (std::mem::take(&mut batch.prunes), std::mem::take(&mut batch.counts));
+        let prunes = std::mem::take(&mut batch.prunes);
+        let counts = std::mem::take(&mut batch.counts);
         state.prune(self.remote.id, prunes);
         drop(state);
         if !counts.is_empty() {

@@ -319,7 +319,8 @@ mod tests {
 
     #[test]
     fn format_is_golden() {
-        let (channel, payload) = (bytes("news"), bytes("hi"));
+        let channel = bytes("news");
+        let payload = bytes("hi");
         let publication = Publication {
             stamp: None,
             kind: Kind::Channel,
@@ -332,7 +333,8 @@ mod tests {
             Frame::Message(publication),
             "000000000000000000000000000000000000000000046e6577736869",
         );
-        let (channel, payload) = (bytes(""), bytes(""));
+        let channel = bytes("");
+        let payload = bytes("");
         let publication = Publication {
             stamp: None,
             kind: Kind::Sharded,
@@ -369,7 +371,8 @@ mod tests {
         check(Frame::Control(Control::Prune { names: names.clone() }), "01010a0200016102026263");
         check(Frame::Control(Control::Graft { id: 5, names }), "01010b050200016102026263");
         check(Frame::Control(Control::Grafted { attempt: 300, id: 5 }), "01010cfb2c0105");
-        let (channel, reply) = (Bytes::from_static(b"a"), Bytes::from_static(b"bc"));
+        let channel = Bytes::from_static(b"a");
+        let reply = Bytes::from_static(b"bc");
         check(Frame::Control(Control::ReplyTo { channel, reply }), "01010e0161026263");
     }
 

@@ -80,7 +80,9 @@ impl Hub {
         mut emit: impl FnMut(Answer, bool) -> bool,
     ) {
         let glob = pattern.map(Glob::new);
-        let (mut chunk, mut size, mut end) = (Vec::new(), 0, usize::MAX);
+        let mut chunk = Vec::new();
+        let mut size = 0;
+        let mut end = usize::MAX;
         let mut light_end = usize::MAX;
         while end > 0 || light_end > 0 {
             let (own, light);

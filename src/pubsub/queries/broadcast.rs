@@ -56,7 +56,8 @@ impl Hub {
         // Skip duplicates, and names too long to have a subscriber.
         let names = channels.iter().filter(|name| name.len() as u64 <= limit).cloned();
         let names: OrdSet<Bytes> = names.collect();
-        let (mut counts, mut is_whole) = (OrdMap::<Bytes, u64>::new(), true);
+        let mut counts = OrdMap::<Bytes, u64>::new();
+        let mut is_whole = true;
         for chunk in wire::chunks(names.into_iter().collect(), Bytes::len) {
             let answers =
                 self.query(Question::Counts { kind, channels: chunk.clone() }, only).await;

@@ -153,7 +153,8 @@ mod tests {
     #[test]
     fn lost_peer_is_not_waited_for() {
         let mut collector = Collector::<u64>::default();
-        let (one, other) = (collector.next_id(), collector.next_id());
+        let one = collector.next_id();
+        let other = collector.next_id();
         let mut first = collector.begin(one, complete(0), peers(&[1]));
         let mut second = collector.begin(other, complete(0), peers(&[1, 2]));
         collector.remove_peer(node(1));

@@ -60,7 +60,8 @@ impl Inbox {
     fn try_take(&self) -> (Option<QueuedRequest>, bool) {
         let mut backlog = self.backlog.lock();
         let queued = backlog.requests.pop_front();
-        let (has_more, is_closed) = (!backlog.requests.is_empty(), backlog.is_closed);
+        let has_more = !backlog.requests.is_empty();
+        let is_closed = backlog.is_closed;
         drop(backlog);
         if has_more || is_closed {
             // Pass the wakeup on: several tasks may wait, and notifications coalesce.

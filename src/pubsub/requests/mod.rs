@@ -145,7 +145,8 @@ impl Hub {
         payload: Bytes,
         limit: Duration,
     ) -> Result<Bytes, RequestError> {
-        let (started, mut pause) = (Instant::now(), RETRY_INTERVAL);
+        let started = Instant::now();
+        let mut pause = RETRY_INTERVAL;
         let left = || limit.saturating_sub(started.elapsed());
         loop {
             let was_complete = self.state().fleet.is_complete();
@@ -191,7 +192,8 @@ impl Hub {
         payload: &Bytes,
         timeout: Duration,
     ) -> Result<Attempt, RequestError> {
-        let (size, limit) = (channel.len() as u64, self.config.name_limit());
+        let size = channel.len() as u64;
+        let limit = self.config.name_limit();
         if size > limit {
             return Err(RequestError::NameTooLong { size, limit });
         }
@@ -265,7 +267,8 @@ impl State {
                 if outbox.push_frame(frame) {
                     return None;
                 }
-                let (waiting, limit) = (outbox.stats().bytes, outbox.limit());
+                let waiting = outbox.stats().bytes;
+                let limit = outbox.limit();
                 Some(Event::LinkFull { peer, id, waiting, limit })
             }
             Action::End { id, result } => {

@@ -163,11 +163,13 @@ impl PendingRequests {
 
     /// Returns an error if a new request of `size` bytes would exceed a limit.
     pub(super) fn check_limits(&self, size: u64) -> Option<RequestError> {
-        let (waiting, limit) = (self.requests.len() as u64, self.limits.requests);
+        let waiting = self.requests.len() as u64;
+        let limit = self.limits.requests;
         if waiting >= limit {
             return Some(RequestError::TooMany { waiting, limit, unit: Unit::Requests });
         }
-        let (waiting, limit) = (self.bytes, self.limits.bytes);
+        let waiting = self.bytes;
+        let limit = self.limits.bytes;
         // A lone request is limited only by `message_max`.
         let is_over = waiting > 0 && waiting.saturating_add(size) > limit;
         is_over.then_some(RequestError::TooMany { waiting, limit, unit: Unit::Bytes })
@@ -306,7 +308,8 @@ impl PendingRequests {
     fn send(&mut self, peer: NodeId, attempt: u64, id: u64) -> Vec<Action> {
         let Some(request) = self.requests.get_mut(&id) else { return Vec::new() };
         request.stage = Stage::Sent(ResponderSite::Peer(peer));
-        let (channel, payload) = (request.channel.clone(), request.payload.clone());
+        let channel = request.channel.clone();
+        let payload = request.payload.clone();
         vec![Action::Send { peer, attempt, id, channel, payload }]
     }
 

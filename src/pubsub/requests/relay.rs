@@ -93,9 +93,11 @@ impl State {
         payload: &[u8],
         origin: Origin,
     ) -> Option<Refusal> {
-        let (id, relay) = (self.next_number(), &mut self.requests.relay);
+        let id = self.next_number();
+        let relay = &mut self.requests.relay;
         if relay.sent.len() >= relay.sent_max && relay.responders.has(channel) {
-            let (waiting, limit) = (relay.sent.len() as u64, relay.sent_max as u64);
+            let waiting = relay.sent.len() as u64;
+            let limit = relay.sent_max as u64;
             return Some(Refusal::Busy { waiting, limit, is_bytes: false });
         }
         let responder = match relay.responders.choose(channel, 0) {
@@ -115,7 +117,8 @@ impl State {
             return None;
         }
         relay.responders.release(responder, 0);
-        let (waiting, limit) = (link.outbox.stats().bytes, link.outbox.limit());
+        let waiting = link.outbox.stats().bytes;
+        let limit = link.outbox.limit();
         Some(Refusal::Busy { waiting, limit, is_bytes: true })
     }
 

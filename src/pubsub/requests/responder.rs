@@ -112,7 +112,8 @@ impl Request {
     /// too.
     pub fn reply(mut self, payload: Bytes) -> Result<(), Error> {
         let Some(handle) = self.handle.take() else { return Ok(()) };
-        let (size, limit) = (payload.len() as u64, handle.hub.config.message_max.as_u64());
+        let size = payload.len() as u64;
+        let limit = handle.hub.config.message_max.as_u64();
         if size > limit {
             handle.answer(Err(Refusal::TooLarge { size, limit }));
             return Err(Error::MessageTooLarge { size, limit });

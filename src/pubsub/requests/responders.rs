@@ -75,11 +75,13 @@ impl Responders {
     }
 
     pub(super) fn open(&mut self, channel: &[u8]) -> Result<ResponderId, Error> {
-        let (size, limit) = (channel.len() as u64, self.limits.name);
+        let size = channel.len() as u64;
+        let limit = self.limits.name;
         if size > limit {
             return Err(Error::NameTooLong { size, limit });
         }
-        let (count, limit) = (self.loads.len(), self.limits.responders);
+        let count = self.loads.len();
+        let limit = self.limits.responders;
         if count >= limit {
             return Err(Error::TableFull { count, limit });
         }
@@ -145,11 +147,13 @@ impl Responders {
 impl Limits {
     /// Returns `Busy` if `size` more bytes would exceed a limit. An idle responder takes any size.
     fn check(&self, load: &Load, size: u64) -> Option<Choice> {
-        let (waiting, limit) = (load.requests, self.requests);
+        let waiting = load.requests;
+        let limit = self.requests;
         if waiting >= limit {
             return Some(Choice::Busy { waiting, limit, unit: Unit::Requests });
         }
-        let (waiting, limit) = (load.bytes, self.bytes);
+        let waiting = load.bytes;
+        let limit = self.bytes;
         let is_over = waiting.saturating_add(size) > limit && waiting > 0;
         is_over.then_some(Choice::Busy { waiting, limit, unit: Unit::Bytes })
     }
@@ -165,7 +169,8 @@ mod tests {
     fn responders_of_a_channel_take_turns() {
         let mut responders = Responders::new(LIMITS);
         assert_eq!(responders.choose(b"c", 1), Choice::NoResponder);
-        let (one, two) = (responders.open(b"c").unwrap(), responders.open(b"c").unwrap());
+        let one = responders.open(b"c").unwrap();
+        let two = responders.open(b"c").unwrap();
         let other = responders.open(b"d").unwrap();
         let expected = [one, two, one, two].map(Choice::Chosen);
         assert_eq!(expected.map(|_| responders.choose(b"c", 1)), expected);

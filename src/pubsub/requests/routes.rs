@@ -63,7 +63,8 @@ impl Routes {
     }
 
     pub(super) fn forget(&mut self, node: NodeId) {
-        let (by_use, bytes) = (&mut self.by_use, &mut self.bytes);
+        let by_use = &mut self.by_use;
+        let bytes = &mut self.bytes;
         self.by_channel.retain(|channel, route| {
             let is_kept = route.node != node;
             if !is_kept {

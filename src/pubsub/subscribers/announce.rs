@@ -25,7 +25,8 @@ impl PubSub {
             return Err(error);
         }
         let Draft { kind, channel, payload } = draft;
-        let (stamp, position) = (Some(Stamp::Logged(place)), place.index);
+        let stamp = Some(Stamp::Logged(place));
+        let position = place.index;
         let mut state = self.hub().state();
         if is_own {
             state.logged_position = position;
@@ -39,7 +40,8 @@ impl PubSub {
 
     /// Delivers a keyspace notification that every replica makes.
     pub(crate) fn announce_keyspace(&self, channel: Bytes, payload: Bytes, place: LogPlace) {
-        let (stamp, kind) = (Some(Stamp::Keyspace(place)), Kind::Channel);
+        let stamp = Some(Stamp::Keyspace(place));
+        let kind = Kind::Channel;
         let message = Publication { stamp, kind, count_id: 0, position: 0, channel, payload };
         let mut state = self.hub().state();
         state.downlinks.announced_index = place.index;

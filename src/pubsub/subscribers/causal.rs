@@ -85,7 +85,8 @@ pub(crate) struct Wait {
 
 impl CausalGate {
     pub(crate) fn new(positions: Arc<dyn Positions>, wait_max: Duration) -> Self {
-        let (is_causal, timed_out) = (AtomicBool::new(false), Mutex::default());
+        let is_causal = AtomicBool::new(false);
+        let timed_out = Mutex::default();
         Self { positions, wait_max, is_causal, timed_out }
     }
 

@@ -129,7 +129,9 @@ pub(crate) enum PushOutcome {
 
 impl Queue {
     pub(crate) fn new(limits: QueueLimits, gate: CausalGate, totals: Arc<Totals>) -> Self {
-        let (inner, readable, end_changed) = (Mutex::default(), Notify::new(), Notify::new());
+        let inner = Mutex::default();
+        let readable = Notify::new();
+        let end_changed = Notify::new();
         Self { limits, gate, inner, readable, end_changed, totals }
     }
 
@@ -210,7 +212,8 @@ impl Queue {
     }
 
     fn record_loss(&self, inner: &mut Inner, cause: Cause, lost: Option<u64>) {
-        let (local, total) = (&mut inner.counters, &self.totals);
+        let local = &mut inner.counters;
+        let total = &self.totals;
         match (cause, lost) {
             (_, Some(0)) => return,
             (Cause::Slow, Some(lost)) => add_count(&mut local.lost_slow, &total.lost_slow, lost),
@@ -234,7 +237,8 @@ impl Queue {
 
     /// Updates the soft-limit timer and returns the exceeded limit, if any.
     fn check_limits(&self, inner: &mut Inner) -> Option<u64> {
-        let (hard, soft) = (self.limits.hard.as_u64(), self.limits.soft.as_u64());
+        let hard = self.limits.hard.as_u64();
+        let soft = self.limits.soft.as_u64();
         if inner.backlog.bytes > hard {
             return Some(hard);
         }
@@ -250,7 +254,8 @@ impl Queue {
     /// Ends the queue with an overflow error and discards its messages.
     fn overflow(&self, inner: &mut Inner, limit: u64) {
         let backlog = std::mem::take(&mut inner.backlog);
-        let (messages, bytes) = (backlog.published, backlog.bytes);
+        let messages = backlog.published;
+        let bytes = backlog.bytes;
         inner.discarded = Some(Box::new(backlog));
         inner.end = Some(Error::Overflow { messages, bytes, limit });
         inner.soft_since = None;
@@ -281,7 +286,8 @@ impl Queue {
         bytes_max: u64,
     ) -> Result<usize, Error> {
         let mut inner = self.inner.lock();
-        let (before, bytes) = (buffer.len(), inner.backlog.bytes);
+        let before = buffer.len();
+        let bytes = inner.backlog.bytes;
         let end = loop {
             match self.next_locked(&mut inner) {
                 Ok(Next::Delivery(delivery)) => buffer.push(delivery),
@@ -413,7 +419,8 @@ impl Queue {
 
     pub(crate) fn report(&self) -> QueueReport {
         let inner = self.inner.lock();
-        let (queued, queued_bytes) = (inner.backlog.len() as u64, inner.backlog.bytes);
+        let queued = inner.backlog.len() as u64;
+        let queued_bytes = inner.backlog.bytes;
         QueueReport { queued, queued_bytes, counters: inner.counters }
     }
 

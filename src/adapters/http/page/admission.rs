@@ -67,7 +67,8 @@ pub(in crate::adapters::http) fn basic_credentials(
     let (scheme, encoded) = credentials.split_once(' ')?;
     let decoded = BASE64_STANDARD.decode(encoded.trim()).ok()?;
     let colon = decoded.iter().position(|byte| *byte == b':')?;
-    let (user, password) = (decoded.get(..colon)?, decoded.get(colon + 1..)?);
+    let user = decoded.get(..colon)?;
+    let password = decoded.get(colon + 1..)?;
     scheme.eq_ignore_ascii_case("basic").then(|| (user.to_vec(), password.to_vec()))
 }
 

@@ -44,7 +44,8 @@ fn arity_error(connection: &mut Connection, words: &[Bytes]) {
 }
 
 async fn set(connection: &mut Connection, words: &[Bytes]) {
-    let (name, rules) = (word(words, 2), words.get(3..).unwrap_or_default());
+    let name = word(words, 2);
+    let rules = words.get(3..).unwrap_or_default();
     match check_name(name).and_then(|()| Rules::parse(rules)) {
         Ok(rules) => {
             let name = Bytes::copy_from_slice(name);
@@ -92,7 +93,8 @@ fn get(connection: &mut Connection, words: &[Bytes]) {
         return connection.reply().nil();
     };
     let port = connection.shared.port_password(word(words, 2));
-    let (flags, passwords) = (user.flags(port), user.passwords(port));
+    let flags = user.flags(port);
+    let passwords = user.passwords(port);
     let (root, selectors) = user.rights();
     let mut reply = connection.reply();
     reply.map(6);
@@ -175,7 +177,8 @@ fn generate(connection: &mut Connection, words: &[Bytes]) {
 /// ACL DRYRUN user command [argument …]
 /// ```
 fn dry_run(connection: &mut Connection, words: &[Bytes]) {
-    let (name, request) = (word(words, 2), words.get(3..).unwrap_or_default());
+    let name = word(words, 2);
+    let request = words.get(3..).unwrap_or_default();
     let Some(user) = connection.login.users().get(name).cloned() else {
         return connection.error(&format!("ERR User '{}' not found", printable(name)));
     };

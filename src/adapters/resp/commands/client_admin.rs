@@ -36,7 +36,8 @@ pub(super) const ROWS: &[PortCommand] = &[
 impl ClientQueryHandler for Shared {
     fn answer<'a>(&'a self, words: &'a [Bytes]) -> BoxFuture<'a, String> {
         Box::pin(async move {
-            let (registry, subcommand) = (&self.registry, word(words, 1));
+            let registry = &self.registry;
+            let subcommand = word(words, 1);
             if is(subcommand, "list") {
                 let clients = matching_clients(registry, words).unwrap_or_default();
                 lines(&clients, &mut TimeSlice::default()).await

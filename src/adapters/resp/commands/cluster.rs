@@ -112,7 +112,8 @@ fn shards(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
     let mut reply = connection.reply();
     reply.array(endpoints.len());
     for (first, last, endpoint) in slot_ranges(endpoints) {
-        let (host, name) = (host(&shared, endpoint), host_name(&shared, endpoint));
+        let host = host(&shared, endpoint);
+        let name = host_name(&shared, endpoint);
         reply.map(2);
         reply.bulk(b"slots");
         reply.array(2);
@@ -144,10 +145,12 @@ fn nodes(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
     let node = connection.shared.backend.node_info();
     let now = connection.shared.clock.now().as_millis();
     let line = |(first, last, endpoint): (usize, usize, &RedisEndpoint)| {
-        let (id, address, port) =
-            (long_id(endpoint.node), endpoint.address, endpoint.cluster.port());
+        let id = long_id(endpoint.node);
+        let address = endpoint.address;
+        let port = endpoint.cluster.port();
         let flags = if endpoint.is_own { "myself,master" } else { "master" };
-        let (ip, epoch) = (address.ip(), node.term);
+        let ip = address.ip();
+        let epoch = node.term;
         let name = host_name(&connection.shared, endpoint).map(|name| format!(",{name}"));
         let location = format!("{ip}:{}@{port}{}", address.port(), name.unwrap_or_default());
         format!("{id} {location} {flags} - 0 {now} {epoch} connected {first}-{last}\n")
@@ -157,7 +160,8 @@ fn nodes(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
 }
 
 fn info(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
-    let (count, node) = (endpoints.len(), connection.shared.backend.node_info());
+    let count = endpoints.len();
+    let node = connection.shared.backend.node_info();
     let (state, slots) = if count > 0 { ("ok", SLOTS) } else { ("fail", 0) };
     let epoch = node.term;
     let text = format!(

@@ -68,7 +68,8 @@ async fn apply_hello(connection: &mut Connection, words: &[Bytes]) -> Result<(),
         }
     };
     let mut rest = words.get(2..).unwrap_or_default();
-    let (mut login, mut new_name) = (None, None);
+    let mut login = None;
+    let mut new_name = None;
     while let Some((option, after)) = rest.split_first() {
         rest = match after {
             [user, password, after @ ..] if is(option, "auth") => {

@@ -190,9 +190,11 @@ fn format_ratio(dividend: u64, divisor: u64) -> String {
 
 fn commands(connection: &Connection, fields: &mut Fields) {
     for (name, it) in connection.shared.stats.used_commands() {
-        let (calls, micros) = (it.calls.get(), it.nanos.get() / 1_000);
-        let (per_call, rejected, failed) =
-            (format_ratio(micros, calls), it.rejected.get(), it.failed.get());
+        let calls = it.calls.get();
+        let micros = it.nanos.get() / 1_000;
+        let per_call = format_ratio(micros, calls);
+        let rejected = it.rejected.get();
+        let failed = it.failed.get();
         fields.add(
             &format!("cmdstat_{name}"),
             format_args!("calls={calls},usec={micros},usec_per_call={per_call},rejected_calls={rejected},failed_calls={failed}"),
@@ -243,7 +245,8 @@ fn cpu(_: &Connection, fields: &mut Fields) {
 /// Lists non-empty databases. With `resp.cluster`, each node reports an equal share, because
 /// counting by slot would be too slow.
 fn keyspace(connection: &Connection, fields: &mut Fields) {
-    let (sizes, share) = (connection.shared.backend.sizes(), SlotShare::last(&connection.shared));
+    let sizes = connection.shared.backend.sizes();
+    let share = SlotShare::last(&connection.shared);
     let part = |Size { keys, expiring }| (share.part(keys as u64), share.part(expiring as u64));
     let parts = sizes.into_iter().map(part).enumerate();
     for (number, (keys, expiring)) in parts.filter(|(_, (keys, _))| *keys > 0) {

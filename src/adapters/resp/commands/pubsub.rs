@@ -105,8 +105,9 @@ impl Connection {
     pub(in crate::adapters::resp) async fn confirm_subscriptions(&mut self) {
         while let Some(first) = self.pubsub.unconfirmed.front_mut() {
             let result = first.in_effect.get_mut().await;
-            let (command, name, count) =
-                (command_names(first.kind).0, first.name.clone(), first.count);
+            let command = command_names(first.kind).0;
+            let name = first.name.clone();
+            let count = first.count;
             self.pubsub.unconfirmed.pop_front();
             match result {
                 Ok(()) => confirm(self, command, Some(&name), count),

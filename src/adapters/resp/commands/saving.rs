@@ -208,8 +208,10 @@ impl Driver {
             .map_err(|error| CloseReason::Io(std::io::Error::other(error.to_string())))?;
         let delimiter = ScriptName::of(&random).to_string();
         self.connection.out.add_bytes(format!("$EOF:{delimiter}\r\n").as_str().into());
-        let (started, timeout) = (Instant::now(), self.connection.shared.config.timeout_write);
-        let (mut sent, mut is_complete) = (0_u64, false);
+        let started = Instant::now();
+        let timeout = self.connection.shared.config.timeout_write;
+        let mut sent = 0_u64;
+        let mut is_complete = false;
         while let Some(chunk) = chunks.recv().await {
             (sent, is_complete) =
                 (sent.saturating_add(chunk.len() as u64), FileWriter::is_end(&chunk));

@@ -39,8 +39,11 @@ fn parse(
     words: &[Bytes],
     exists: impl Fn(u64) -> bool,
 ) -> Result<Option<(Options, Vec<Bytes>)>, String> {
-    let (mut options, mut prefixes) = (Options::default(), Vec::new());
-    let (mut is_broadcast, mut is_opt_in, mut is_opt_out) = (false, false, false);
+    let mut options = Options::default();
+    let mut prefixes = Vec::new();
+    let mut is_broadcast = false;
+    let mut is_opt_in = false;
+    let mut is_opt_out = false;
     let mut rest = words.iter().skip(1);
     while let Some(option) = rest.next() {
         match &*option.to_ascii_lowercase() {
@@ -94,7 +97,8 @@ fn check_prefixes(old: &[Bytes], new: &[Bytes]) -> Result<(), String> {
         if let Some((which, other)) =
             others.find(|(_, other)| other.starts_with(prefix) || prefix.starts_with(other))
         {
-            let (prefix, other) = (prefix.escape_ascii(), other.escape_ascii());
+            let prefix = prefix.escape_ascii();
+            let other = other.escape_ascii();
             return Err(format!(
                 "ERR Prefix '{prefix}' overlaps with {which} prefix '{other}'. Prefixes for a single client must not overlap."
             ));
@@ -179,7 +183,8 @@ fn redirected_to(connection: &Connection) -> i64 {
 }
 
 fn tracking_info(connection: &mut Connection, _: &[Bytes]) {
-    let (mut flags, mut prefixes) = (vec!["off"], Vec::new());
+    let mut flags = vec!["off"];
+    let mut prefixes = Vec::new();
     if let Some(tracking) = &connection.tracking {
         let Options { mode, is_no_loop, .. } = tracking.options;
         let all = [

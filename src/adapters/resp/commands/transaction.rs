@@ -61,7 +61,8 @@ async fn watch(connection: &mut Connection, words: &[Bytes]) {
             .error(&format!("ERR {count} watched keys exceed limit of {WATCHED_MAX}"));
     }
     let database = connection.database;
-    let (permit, is_first) = (connection.permit().await, connection.watched.is_empty());
+    let permit = connection.permit().await;
+    let is_first = connection.watched.is_empty();
     if is_first && let Some((proxy, permit)) = connection.proxy.as_mut().zip(permit.as_ref()) {
         proxy.begin_watch(permit);
     }
@@ -138,7 +139,8 @@ async fn try_exec(connection: &mut Connection) {
     if transaction.is_refused() {
         return connection.error("EXECABORT Transaction discarded because of previous errors.");
     }
-    let (permit, is_watched) = (connection.permit().await, !watched.is_empty());
+    let permit = connection.permit().await;
+    let is_watched = !watched.is_empty();
     let bridged = connection.proxy.as_ref().zip(permit.as_ref());
     if is_watched && bridged.is_some_and(|(proxy, permit)| !proxy.is_watching(permit)) {
         return connection.reply().nil_array();
@@ -150,7 +152,8 @@ async fn try_exec(connection: &mut Connection) {
     let mut counts = Vec::new().into_iter();
     let (slots, request, verbatim) =
         transaction.split(watched.clone(), connection.database, &connection.binder);
-    let (mut replies, mut redis_replies) = (Vec::new().into_iter(), Vec::new().into_iter());
+    let mut replies = Vec::new().into_iter();
+    let mut redis_replies = Vec::new().into_iter();
     if let Some(redis) = connection.redis(permit.as_ref()) {
         match Box::pin(redis.transact(&verbatim, is_watched)).await {
             Ok(items) => redis_replies = items.into_iter(),

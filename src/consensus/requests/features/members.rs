@@ -47,7 +47,8 @@ pub(super) struct Description {
 
 impl Requests {
     pub(crate) fn own_capacity(&self) -> u64 {
-        let (sessions, host) = (self.replica.state.replicas(), &self.replica.placement.host);
+        let sessions = self.replica.state.replicas();
+        let host = &self.replica.placement.host;
         let nodes = sessions.borrow().values().filter(|it| it.placement.host == *host).count();
         self.replica.local.budget.state_max(nodes)
     }
@@ -117,7 +118,8 @@ impl Requests {
             && !self.replica.links.supports_levels(&peer);
         is_old.then(|| {
             // Release 0.2.0 accepts only peers with equal settings, so it must have ours.
-            let (level, local) = (Level::V0_2, self.description());
+            let level = Level::V0_2;
+            let local = self.description();
             Description {
                 release: level.release().unwrap_or_default().to_owned(),
                 supported: level,
@@ -178,7 +180,8 @@ impl Members {
         let mut all: OrdMap<_, _> = shared.features.arriving.lock().iter().cloned().collect();
         all.extend(members.clone());
         let ask = |(node, placement): (&NodeId, &Placement)| {
-            let (node, placement) = (*node, placement.clone());
+            let node = *node;
+            let placement = placement.clone();
             let has_session =
                 node == shared.replica.node || sessions.values().any(|it| it.node == node);
             let has_joined = members.contains_key(&node);

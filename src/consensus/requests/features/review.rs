@@ -34,7 +34,8 @@ enum Outcome {
 /// Reviews while this node leads. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Requests>) {
     let mut ticks = beat::every(POLL_INTERVAL);
-    let (mut last_sessions, mut retry_at) = (None, None);
+    let mut last_sessions = None;
+    let mut retry_at = None;
     loop {
         ticks.tick().await;
         if !shared.replica.is_leader()
@@ -139,7 +140,8 @@ async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
 
 /// Returns the level that the cluster may adopt automatically, and tracks the waiting period.
 async fn automatic_level(shared: &Requests, members: &Members) -> Level {
-    let (level, clock) = (shared.replica.state.level(), shared.replica.state.stamp());
+    let level = shared.replica.state.level();
+    let clock = shared.replica.state.stamp();
     let next = Level::new(level.number().saturating_add(1));
     let since = (members.supported() > level).then(|| members.since().unwrap_or(clock));
     *shared.features.since.lock() = since;

@@ -132,7 +132,8 @@ pub(crate) fn decide(view: &View) -> Action {
     }
     if let Some(claim) = view.claim.filter(|claim| !is_void(view, claim)) {
         return if is_dead(view, claim.by) {
-            let (by, decides) = (claim.by, "those who followed it, or `quorate recover`, decide");
+            let by = claim.by;
+            let decides = "those who followed it, or `quorate recover`, decide";
             Action::Halt(format!(
                 "node {by} went on without this one and has died since; {decides}"
             ))
@@ -184,7 +185,8 @@ pub(crate) fn can_take_over(
 }
 
 fn no_leader_reason(view: &View) -> String {
-    let (voters, dead) = (view.voters().len(), view.dead().len());
+    let voters = view.voters().len();
+    let dead = view.dead().len();
     format!("no leader with a quorum of the {voters} voters is heard; {dead} are known to be dead")
 }
 

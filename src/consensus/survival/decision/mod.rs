@@ -100,7 +100,8 @@ pub(crate) fn decide(view: &View) -> Verdict {
 }
 
 fn decide_with_leader(view: &View) -> Verdict {
-    let (ours, history) = (&view.local.report, view.local.report.history());
+    let ours = &view.local.report;
+    let history = view.local.report.history();
     if let Some(other) = view.serving().filter(|other| prevails(other, ours)) {
         return Verdict::Join(other.history());
     }
@@ -117,7 +118,8 @@ fn decide_with_leader(view: &View) -> Verdict {
 
 /// Returns whether `other` yields to `one`, when both have a leader.
 fn prevails(one: &Report, other: &Report) -> bool {
-    let (first, second) = (one.history(), other.history());
+    let first = one.history();
+    let second = other.history();
     let is_replaced = first.replaces(&second) || second.replaces(&first);
     if one.formation == other.formation {
         false
@@ -186,7 +188,8 @@ fn decide_for_lineage(
     Some(if !view.peers().any(may_lead) {
         Verdict::Wait(Wait::Voter)
     } else if owner.node != view.local.node {
-        let (node, placement) = (owner.node, owner.placement.clone());
+        let node = owner.node;
+        let placement = owner.placement.clone();
         Verdict::Wait(Wait::Owner { node, placement, is_stored: copy.is_stored() })
     } else {
         let epoch = frontier.iter().map(|it| it.formation().epoch).max().unwrap_or_default();
@@ -299,7 +302,8 @@ impl View {
     /// Returns `true` if enough voters of the formation of `copy` are running to elect a leader.
     fn can_elect(&self, copy: &Record) -> bool {
         let is_log = |it: &&Record| {
-            let (ours, other) = (it.formation(), copy.formation());
+            let ours = it.formation();
+            let other = copy.formation();
             it.kind == Kind::Log && ours.branch() == other.branch() && ours.epoch == other.epoch
         };
         let logs: Vec<_> = self.records().filter(is_log).collect();

@@ -49,7 +49,8 @@ pub(super) fn plan(view: &View) -> Decision {
         return decide(Step::Idle, "there is no group yet");
     };
     if !view.has_quorum(last) || view.configs.len() == 1 && !view.has_quorum(current) {
-        let (responsive, total) = (view.count(last, Liveness::Responsive), last.len());
+        let responsive = view.count(last, Liveness::Responsive);
+        let total = last.len();
         return decide(
             Step::Idle,
             format!("{responsive} of {total} voters answer, which is no quorum"),
@@ -165,7 +166,8 @@ fn rebalance(view: &View, current: &Nodes) -> Decision {
         let reason = format!("{} needed as a learner no longer", join_ids(&idle));
         return decide(Step::RemoveLearners(idle), reason);
     }
-    let (responsive, total) = (view.count(current, Liveness::Responsive), current.len());
+    let responsive = view.count(current, Liveness::Responsive);
+    let total = current.len();
     decide(Step::Idle, format!("{responsive} of {total} voters answer"))
 }
 
@@ -214,6 +216,7 @@ fn reason(view: &View, current: &Nodes, goal: &Nodes) -> String {
     if !added.is_empty() {
         parts.push(format!("{} to vote", join_ids(&added)));
     }
-    let (before, after) = (current.len(), goal.len());
+    let before = current.len();
+    let after = goal.len();
     format!("{} ({before} voters to {after})", parts.join("; "))
 }
