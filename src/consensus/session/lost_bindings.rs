@@ -1,6 +1,6 @@
 //! The bound state that this process lost with its session, until it is restored.
 //!
-//! Keeps the items from the end of one session until `pending.rs` sends them in the next. An item
+//! Keeps the items from the end of one session until `pending` sends them in the next. An item
 //! is restored at most once, and only if nothing has replaced it. A counter's share is added again
 //! only if the end of a session removed it. An item that another client deleted stays deleted.
 
