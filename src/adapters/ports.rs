@@ -136,7 +136,7 @@ impl Ports {
                     Port::Http(_) => node.set_http_address(address),
                     Port::Resp(_) => node.set_redis_address(address),
                 }
-                node.spawn("private Redis port", port.serve(node.clone(), server));
+                node.spawn("port", port.serve(node.clone(), server));
             }
             Ok(())
         })

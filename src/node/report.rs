@@ -195,7 +195,8 @@ impl Node {
             }
             Some(causes.join("; "))
         };
-        let stuck = self.0.consensus.stuck_reason();
+        let failure = self.0.failure.borrow().clone();
+        let stuck = failure.or_else(|| self.0.consensus.stuck_reason());
         match self.phase() {
             Phase::Joining => (State::Joining, stuck.or_else(|| with_causes("in no cluster yet"))),
             Phase::Syncing => {
