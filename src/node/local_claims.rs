@@ -204,6 +204,7 @@ impl Node {
 
 /// Runs the claim tasks until the node leaves or fails, then ends all its claims.
 pub(super) async fn run(node: Node) {
+    let _end = EndClaims(&node.0.local_claims);
     tokio::select! {
         biased;
         () = node.ends() => {}
@@ -212,7 +213,15 @@ pub(super) async fn run(node: Node) {
         () = raise_epochs(&node) => {}
         () = record_moves(&node) => {}
     }
-    node.0.local_claims.names.lock().held.clear();
+}
+
+/// Tells the holders of all claims that they have lost them, even after a panic.
+struct EndClaims<'a>(&'a LocalClaims);
+
+impl Drop for EndClaims<'_> {
+    fn drop(&mut self) {
+        self.0.names.lock().held.clear();
+    }
 }
 
 /// Reconciles the claims whenever a session ends or a snapshot replaces the state.
