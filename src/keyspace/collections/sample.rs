@@ -3,10 +3,11 @@
 //! The caller provides the generator. Invariant: the picks depend only on the generator and the
 //! number of elements.
 
+use std::collections::BTreeMap;
+
 use crate::command::random::REPEATS_MAX;
 use crate::command::{Error, Reply};
 use crate::keyspace::random::Random;
-use crate::ordered::OrdMap;
 
 /// Maximum size of a reply with repetition. Other replies are bounded by the collection.
 const REPEATED_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -20,7 +21,7 @@ pub(crate) fn distinct(
     count: u64,
 ) -> impl ExactSizeIterator<Item = usize> {
     let count = usize::try_from(count).unwrap_or(usize::MAX);
-    let mut moved: OrdMap<usize, usize> = OrdMap::new();
+    let mut moved: BTreeMap<usize, usize> = BTreeMap::new();
     (0..count.min(len)).map(move |pos| {
         if count >= len {
             return pos;
