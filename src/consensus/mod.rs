@@ -80,13 +80,13 @@ use self::replica::uplink::Uplink;
 pub(crate) use self::replica::wire::{Advice, Directions};
 pub use self::replica::witness;
 use self::replica::yield_promise::YieldPromise;
+use self::requests::departed::Departed;
 use self::requests::features::Features;
 use self::requests::index_queue::ReadIndexQueue;
 use self::requests::session_clocks::SessionClocks;
 use self::requests::shared::Requests;
 use self::requests::speculative::Sequencer;
 pub use self::requests::speculative::Settings as ScriptSettings;
-use self::requests::timed_out::TimedOut;
 use self::session::batch::Submission;
 pub use self::session::clients::{BOUND_MAX, Client, Clients};
 use self::session::notices;
@@ -282,7 +282,7 @@ impl Consensus {
             observers: Arc::new(Observers::new(Arc::clone(&replica))),
             replica,
             session_clocks: SessionClocks::default(),
-            timed_out: TimedOut::default(),
+            departed: Departed::default(),
             clients,
             read_indexes,
             order: Sequencer::default(),
@@ -438,6 +438,11 @@ impl Consensus {
     /// Sets the nodes that a leaving node waits for, and those that it need not wait for.
     pub(crate) fn set_turnover(&self, turnover: Turnover) {
         self.shared.voters.tracker.lock().gossip = turnover;
+    }
+
+    /// Returns the sessions that this node has ended for their silence, for other nodes' [`Turnover`].
+    pub(crate) fn timed_out_sessions(&self) -> Vec<SessionId> {
+        self.shared.requests.departed.timeouts()
     }
 
     /// Waits until the other nodes on this host have exited, or until `timeout` elapses.

@@ -133,6 +133,10 @@ async fn become_ready(node: Node, session: SessionId) {
     node.begin_notifying();
     node.0.pubsub.begin_serving();
     node.advance_to(Phase::Ready);
+    if node.phase() == Phase::Leaving {
+        // Gossip must keep saying so, or the others would take the exit for a silence.
+        return;
+    }
     node.0.membership.set_state(State::Ready).await;
     tracing::info!(node = %node.0.id, "in sync with the cluster");
 }

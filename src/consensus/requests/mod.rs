@@ -4,6 +4,7 @@
 //! the log in the order of their serials.
 
 pub(super) mod clearance;
+pub(super) mod departed;
 mod endings;
 mod eviction;
 pub(super) mod features;
@@ -19,6 +20,5 @@ pub(super) mod sessions;
 pub(super) mod shared;
 pub(super) mod speculative;
 pub(super) mod submit;
-pub(super) mod timed_out;
 pub(super) mod unix_time;
 pub(super) mod writer;

@@ -85,13 +85,16 @@ pub(crate) async fn run(shared: Arc<Requests>) {
     let mut grace_end = Instant::now();
     let is_search_slow =
         || shared.replica.pace() > 1 || shared.replica.links.transport.load().slowdown() > 1;
-    let mut newest_session = SessionId::default();
+    let mut sessions = shared.replica.state.roster.all.subscribe();
+    sessions.mark_changed();
     loop {
         if pause < POLL_INTERVAL { sleep(pause) } else { beat::next(POLL_INTERVAL) }.await;
         pause = POLL_INTERVAL;
         compaction.trim_log(&shared.observers).await;
         shared.drop_idle_fork();
-        forget_returned_nodes(&shared, &mut newest_session);
+        if sessions.borrow_and_update().has_changed() {
+            shared.departed.observe(&shared.replica);
+        }
         let has_quorum = shared.observers.has_live_leader();
         let now = Instant::now();
         if has_quorum {
@@ -126,26 +129,16 @@ pub(crate) async fn run(shared: Arc<Requests>) {
     }
 }
 
-/// Clears the record of a timeout for each session that has opened after `newest`, and advances it.
-fn forget_returned_nodes(shared: &Requests, newest: &mut SessionId) {
-    let sessions = shared.replica.state.roster.all.borrow();
-    for (_, peer) in sessions.iter().rev().take_while(|(session, _)| **session > *newest) {
-        shared.timed_out.forget(peer.placement.address);
-    }
-    *newest = sessions.keys().next_back().copied().unwrap_or_default();
-}
-
 async fn end_session(shared: &Requests, session: SessionId) {
-    let node = shared.replica.state.with(|keyspace| {
-        let open = keyspace.sessions().get(&session)?;
-        if open.role != SessionRole::Never && shared.replica.links.peers.may_vote(open.node) {
-            shared.timed_out.record(open.node, open.placement.address);
-        }
-        Some(open.node)
-    });
+    let node =
+        shared.replica.state.with(|keyspace| keyspace.sessions().get(&session).map(|s| s.node));
+    // Recorded first, so that a leave sees either the open session or its timeout.
+    shared.departed.set_timed_out(session, true);
     let timeout = shared.replica.timing().session_timeout;
     tracing::warn!(%session, ?node, ?timeout, "ending a session that was silent for too long");
-    shared.propose(Action::Expire { session }).await;
+    if !matches!(shared.propose(Action::Expire { session }).await, Answer::Done) {
+        shared.departed.set_timed_out(session, false);
+    }
 }
 
 /// The task that keeps this node's session alive at the leader. Runs until the node is dropped.

@@ -10,12 +10,12 @@ use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::departed::Departed;
 use super::eviction::Evictions;
 use super::features::Features;
 use super::index_queue::ReadIndexQueue;
 use super::session_clocks::SessionClocks;
 use super::speculative::Sequencer;
-use super::timed_out::TimedOut;
 use crate::codec;
 use crate::command::Action;
 use crate::consensus::observers::shared::Observers;
@@ -29,7 +29,7 @@ pub(crate) struct Requests {
     pub(crate) replica: Arc<Replica>,
     pub(crate) observers: Arc<Observers>,
     pub(crate) session_clocks: SessionClocks,
-    pub(crate) timed_out: TimedOut,
+    pub(crate) departed: Departed,
     pub(crate) clients: Clients,
     pub(crate) read_indexes: ReadIndexQueue,
     pub(crate) order: Sequencer,

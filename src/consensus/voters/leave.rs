@@ -81,6 +81,9 @@ pub(crate) async fn resign(shared: &Voters) {
     };
     // Observers announce their leave too, so that they are not promoted.
     tokio::join!(announce_if_due(shared), wait);
+    if let Some(departure) = &mut *shared.departure.lock() {
+        departure.has_resigned = true;
+    }
 }
 
 async fn wait_while_needed(shared: &Voters, started: Instant) {
@@ -324,6 +327,7 @@ pub(crate) async fn handle_leave(
         sessions.borrow().iter().find(|(_, peer)| peer.node == node).map(|(session, _)| *session)
     };
     shared.tracker.record_leaver(node, session.or_else(open_session));
+    shared.requests.departed.record_leave(node);
     if !shared.replica.is_leader() || node == shared.replica.node {
         let leader = shared.observers.leader();
         if is_end && leader.as_ref().is_some_and(|(id, _)| *id == node) {

@@ -82,6 +82,9 @@ pub(crate) struct Departure {
     /// Whether the leader has found that no node can take over. Other voters then exit, so a
     /// silence is no reason to stay.
     is_released: bool,
+    /// Whether the first wait has ended. The node then stops polling DNS, so a later wait for a
+    /// silent node could never end.
+    pub(super) has_resigned: bool,
 }
 
 impl Departure {
@@ -95,6 +98,7 @@ impl Departure {
             first_received: OrdMap::new(),
             awaited: BTreeSet::new(),
             is_released: false,
+            has_resigned: false,
         }
     }
 }
@@ -128,12 +132,21 @@ impl Voters {
     /// up on it, the state would vanish with their containers. The wait ends when the node returns,
     /// or when its supervisor takes it out of DNS.
     fn silent_successor(&self) -> Option<SocketAddr> {
-        let mut silent = self.requests.timed_out.nodes();
-        {
-            let gossip = &self.tracker.lock().gossip;
-            silent.extend(&gossip.silent);
-            silent.retain(|(_, address)| gossip.listed_containers.contains(&address.ip()));
+        let is_over =
+            self.departure.lock().as_ref().is_some_and(|it| it.is_released || it.has_resigned);
+        if is_over || self.replica.log.is_durable() {
+            return None;
         }
+        let departed = &self.requests.departed;
+        let gossip = self.tracker.lock().gossip.clone();
+        // On a real machine, the journal outlives this process.
+        if !gossip.has_containers && !departed.has_containers() {
+            return None;
+        }
+        let mut silent = departed.silent(|session, node| {
+            gossip.timeouts.contains(&session) || gossip.silent.contains(&node)
+        });
+        silent.retain(|(_, address)| gossip.listed.contains(&address.ip()));
         if silent.is_empty() {
             return None;
         }

@@ -3,7 +3,7 @@
 //! Timers restart with each leader. Every collection is bounded in age or size.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -43,16 +43,19 @@ pub(crate) struct LeaderTimers {
 }
 
 /// What gossip and DNS say about the nodes that come and go.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Turnover {
     /// The live nodes that are receiving this cluster's state, and have no session yet.
     pub(crate) fetching: BTreeSet<NodeId>,
     pub(crate) leaving: BTreeSet<NodeId>,
-    /// The members of this formation that have fallen silent without draining or leaving.
-    pub(crate) silent: Vec<(NodeId, SocketAddr)>,
-    /// The containers that a DNS name among the seeds lists. Empty unless the fleet runs in
-    /// containers, whose journals vanish with them.
-    pub(crate) listed_containers: Vec<IpAddr>,
+    /// The members that have fallen silent without draining or leaving.
+    pub(crate) silent: BTreeSet<NodeId>,
+    /// The sessions that the leaders of this formation have ended for their silence.
+    pub(crate) timeouts: Vec<SessionId>,
+    /// The addresses of the DNS names among the seeds.
+    pub(crate) listed: Vec<IpAddr>,
+    /// Whether two members have one kernel, but different IP addresses.
+    pub(crate) has_containers: bool,
 }
 
 #[derive(Debug, Default)]

@@ -3,11 +3,10 @@
 //! Invariant: a node without the `disk` fact runs release 0.2.0.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use super::seeds::Origin;
 use crate::consensus::{NodeTraits, Turnover, with_hysteresis};
+use crate::ids::SessionId;
 use crate::membership::{Facts, Member, SEEDLESS, State, View};
 use crate::node::lifecycle::Phase;
 use crate::node::{Config, Node};
@@ -28,6 +27,8 @@ pub(super) const STORED_INDEX: &str = "founds";
 pub(super) const START_INDEX: &str = "began";
 /// The formation whose state a new node is receiving. Replicas that leave wait for such a node.
 const FETCHES: &str = "fetches";
+/// See [`Turnover::timeouts`]. The ids are separated by spaces.
+const TIMEOUTS: &str = "timeouts";
 /// See `merge.rs`.
 pub(super) const MERGE_PROGRESS: &str = "brought";
 
@@ -91,39 +92,38 @@ fn turnover(node: &Node, view: &View) -> Turnover {
             && it.facts.others.get(FETCHES).is_some_and(|it| Some(it) == formation.as_ref())
     };
     let is_silent = |it: &&Member| {
-        let is_replaced_by = |other: &Member| {
-            other.facts.address == it.facts.address && (other.alive || is_leaving(&other))
-        };
-        !it.alive
-            && it.facts.state == State::Ready
-            && it.facts.formation == node.0.consensus.formation()
-            && !crate::node::drain::is_draining(&it.facts)
-            && !view.values().any(is_replaced_by)
+        !it.alive && it.facts.state == State::Ready && !crate::node::drain::is_draining(&it.facts)
     };
+    let members = view.values().filter(|it| it.facts.formation == node.0.consensus.formation());
+    let timeouts =
+        members.filter_map(|it| it.facts.others.get(TIMEOUTS)).flat_map(|it| it.split(' '));
     Turnover {
         fetching: view.values().filter(is_fetching).map(|it| it.id).collect(),
         leaving: view.values().filter(is_leaving).map(|it| it.id).collect(),
-        silent: view.values().filter(is_silent).map(|it| (it.id, it.facts.address)).collect(),
-        listed_containers: listed_containers(node, view),
+        silent: view.values().filter(is_silent).map(|it| it.id).collect(),
+        timeouts: timeouts.filter_map(|id| id.parse().ok()).map(SessionId).collect(),
+        has_containers: has_containers(view),
+        listed: node.0.fleet.contacts.lock().listed.values().flatten().copied().collect(),
     }
 }
 
-/// Returns the addresses of the DNS names among the seeds, if the nodes are containers without
-/// data folders. Two nodes with one kernel and different addresses show that.
-fn listed_containers(node: &Node, view: &View) -> Vec<IpAddr> {
+fn has_containers(view: &View) -> bool {
     let mut by_kernel = OrdMap::new();
-    let has_containers = view.values().filter(|it| is_in_memory(&it.facts)).any(|member| {
+    view.values().any(|member| {
         let ip = member.facts.address.ip();
         let kernel = read::<u64>(&member.facts, BOOT);
         kernel.is_some_and(|kernel| *by_kernel.entry(kernel).or_insert(ip) != ip)
-    });
-    if !has_containers {
-        return Vec::new();
+    })
+}
+
+/// Tells later leaders which sessions this node has timed out, if that differs from `gossiped`.
+async fn gossip_timeouts(node: &Node, gossiped: &mut Vec<SessionId>) {
+    let timeouts = node.0.consensus.timed_out_sessions();
+    if timeouts != *gossiped {
+        let ids: Vec<_> = timeouts.iter().map(|id| id.0.to_string()).collect();
+        node.0.membership.put(TIMEOUTS, &ids.join(" ")).await;
+        *gossiped = timeouts;
     }
-    let is_from_dns = |origin: &Origin| matches!(origin, Origin::Seed(seed) if seed.parse::<SocketAddr>().is_err());
-    let table = node.0.fleet.contacts.lock();
-    let listed = table.resolved.iter().flatten().filter(|(_, origin)| is_from_dns(origin));
-    listed.map(|(address, _)| address.ip()).collect()
 }
 
 /// Forwards traits to consensus and gossips this node's distance, until the node leaves.
@@ -132,6 +132,7 @@ pub(super) async fn run(node: &Node) {
     let mut ticks = beat::every(DISTANCE_POLL_INTERVAL);
     let mut gossiped = Duration::ZERO;
     let mut fetched = None;
+    let mut timeouts = Vec::new();
     views.mark_changed();
     while node.phase() < Phase::Leaving {
         tokio::select! {
@@ -143,6 +144,7 @@ pub(super) async fn run(node: &Node) {
                 forward_traits(node, &view);
             }
             _ = ticks.tick() => {
+                gossip_timeouts(node, &mut timeouts).await;
                 // DNS can change while gossip does not.
                 node.0.consensus.set_turnover(turnover(node, &node.0.membership.view()));
                 if let Some(formation) = node.0.consensus.fetched_formation()

@@ -3,7 +3,7 @@
 //! The machine's other processes, and nodes that dial this one, are dialled too. Invariant: an
 //! address is redialled until gossip shows its node alive.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -85,6 +85,8 @@ pub(super) struct SeedTable {
     pub(super) contacts: OrdMap<SocketAddr, Contact>,
     /// Seeds without a usable address, with the error and the time of the first failure.
     pub(super) unresolved: OrdMap<String, (String, Instant)>,
+    /// The last answer for each DNS name. A failed lookup does not show that a node is gone.
+    pub(super) listed: OrdMap<String, Vec<IpAddr>>,
     /// Whether the seeds name this machine.
     pub(super) is_seed: bool,
     /// Whether a node in gossip has a record of an earlier state.
@@ -174,6 +176,11 @@ pub(super) async fn resolve_loop(node: &Node) {
                 let addresses = addresses.and_then(|all| dialable(all, local, &mut table.is_seed));
                 match addresses {
                     Ok(all) => {
+                        if seed.parse::<SocketAddr>().is_err() {
+                            table
+                                .listed
+                                .insert(seed.clone(), all.iter().map(SocketAddr::ip).collect());
+                        }
                         resolved.extend(all.into_iter().map(|it| (it, Origin::Seed(seed.clone()))))
                     }
                     Err(why) => {

@@ -187,11 +187,18 @@ impl Fleet {
     fn retire(&mut self, pods: &[usize], cut_off: &[usize], grace: Duration) -> Outcome {
         let was_healthy = self.is_healthy();
         let processes = self.processes(pods);
+        let mut leader = None;
         if !cut_off.is_empty() {
             self.cut(cut_off);
             self.wait(CUT_BEFORE_SIGNAL)?;
+            // The leader goes first, so the next one has not seen the sessions time out.
+            leader = processes.iter().find(|process| {
+                self.hosts[process].status().is_some_and(|it| it.raft.leader == Some(it.node.id))
+            });
+            leader.into_iter().for_each(|it| self.hosts[it].leave());
+            self.wait(Duration::from_secs(1))?;
         }
-        processes.iter().for_each(|it| self.hosts[it].leave());
+        processes.iter().filter(|it| Some(*it) != leader).for_each(|it| self.hosts[it].leave());
         if !cut_off.is_empty() {
             self.wait(CUT_AFTER_SIGNAL)?;
             self.cut(&[]);
