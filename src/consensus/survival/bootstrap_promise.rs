@@ -50,6 +50,7 @@ impl BootstrapPromise {
             return Answer::Refused { reason: "its settings cannot be used".to_owned() };
         }
         let mut promise = self.0.lock();
+        // An expired promise still binds a node with log entries, because that cluster has begun.
         let is_free = promise.is_none_or(|it| {
             it.formation == formation
                 || (it.at.elapsed() > PROMISE_TTL && replica.log.size().0 == 0)

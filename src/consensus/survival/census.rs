@@ -2,6 +2,10 @@
 //!
 //! Invariant: no probes are sent while the fleet is a single cluster with a leader, or on its very
 //! first start.
+//!
+//! Each round (a census) asks the nodes which cluster they are in, and which copies of the state
+//! their machines have. A lineage is everything that descends from one empty start or one restored
+//! backup.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -44,6 +48,7 @@ pub(crate) struct DiscoveryState {
     pub(crate) may_bootstrap: bool,
 }
 
+/// The inputs and the result of the probing rounds, shared with the other tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Census {
     pub(crate) discovery: Mutex<DiscoveryState>,
@@ -77,8 +82,11 @@ impl Census {
         self.wait().filter(|it| matches!(it, Wait::Outranked(_))).map(|wait| wait.to_string())
     }
 
-    /// Returns `true` if `founder` may start a new lineage. The owner of the newest copy may,
-    /// because that is how release 0.3.0 resumes from a stored copy.
+    /// Returns `true` if this node may support a bootstrap by the node `founder`.
+    ///
+    /// It may not while it waits for an existing state or resumes from one, because an empty
+    /// cluster would compete with that state. The owner of the newest copy is exempt, because
+    /// release 0.3.0 resumes from a stored copy by way of a bootstrap.
     pub(crate) fn allows_bootstrap(&self, founder: NodeId) -> bool {
         match self.verdict() {
             Some(Verdict::Wait(Wait::Owner { node, .. })) => node == founder,
@@ -127,6 +135,9 @@ pub(crate) async fn run(shared: Arc<Survival>) {
 }
 
 /// Returns the nodes to ask, or `None` if there is nothing to decide.
+///
+/// A node with a leader asks only nodes that may belong to a competing cluster. An empty list still
+/// leads to a verdict, which is how a first start reaches `Verdict::Bootstrap`.
 fn targets(shared: &Survival) -> Option<Vec<Candidate>> {
     let replica = &shared.replica;
     let has_leader = shared.has_leader();
@@ -233,6 +244,9 @@ impl Survival {
     }
 
     /// Returns `true` if this node, which has no cluster, may join `formation` through `member`.
+    ///
+    /// It may join at once if all its records are of that formation or its predecessors. Any other
+    /// record may stand for a newer state, so the node then waits for a verdict to join.
     pub(super) fn may_join(&self, member: &Candidate, formation: FormationId) -> bool {
         let is_covered =
             |it: &Record| it.formation() == formation || formation.succeeds(it.formation());

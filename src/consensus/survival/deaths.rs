@@ -82,6 +82,7 @@ async fn end_session(shared: &Survival, session: SessionId, is_durable: bool) {
     let _late = timeout(REPORT_INTERVAL, shared.requests.propose(Action::Expire { session })).await;
 }
 
+/// Decides when the lock files are checked again.
 struct LockPoller {
     locks: host::Watch,
     sessions: watch::Receiver<SessionPeers>,
@@ -92,6 +93,8 @@ struct LockPoller {
 }
 
 impl LockPoller {
+    /// Waits until the next check is due. Polls after a file event and while a dead process still
+    /// has a session (`has_dead`); otherwise waits for an event or the idle interval.
     async fn next(&mut self, shared: &Survival, vote: Option<Vote>, has_dead: bool) {
         let is_following = shared.replica.copy.is_following();
         if has_dead || Instant::now() < self.poll_until {
@@ -180,7 +183,7 @@ async fn end_sessions(shared: Arc<Survival>) {
     let mut verified_vote = None;
     loop {
         poller.next(&shared, last_vote, has_dead).await;
-        // Read the vote before the lock, so the holder is the process that won it, or a later one.
+        // Read the vote first, so the lock's owner is the process that won it, or a later one.
         let (vote, leader) = leadership(&shared);
         if leader.is_some_and(|id| shared.replica.links.host.evidence(id) == Evidence::Alive) {
             verified_vote = Some(vote);
@@ -237,8 +240,10 @@ fn nearby_sessions(shared: &Survival) -> SessionPeers {
 
 /// Returns the sessions of dead processes, with their node and whether it is durable.
 ///
-/// `seen_alive` has the sessions that were open while their node held its lock here. That holder
-/// was the session's process or a later one, so its death also proves the session's.
+/// A durable node that moves to another host leaves a free lock here, which must not end its new
+/// session. So its lock counts only for the sessions in `seen_alive`, which were open while the
+/// lock was held. The lock's owner was then the session's process or a later one, so its death
+/// proves that the session's process has exited.
 fn find_dead(
     shared: &Survival,
     open: &SessionPeers,

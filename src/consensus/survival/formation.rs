@@ -3,6 +3,8 @@
 //! Has the steps of a node that is in no cluster. `node/fleet/bootstrap.rs` decides when it may
 //! bootstrap. Invariants: a founder has the promise of every node that it can reach; a member of a
 //! cluster gives no promise.
+//!
+//! The founder is the node that initiates the bootstrap and writes the first log entry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,6 +36,8 @@ pub struct Expect {
     pub voters: usize,
 }
 
+/// Starts an empty cluster with this node as sole voter, without asking any other node. Does
+/// nothing if this node already has entries.
 pub(crate) async fn form_alone(shared: &Survival) -> Result<(), Error> {
     if shared.replica.has_entries() {
         return Ok(());
@@ -43,6 +47,7 @@ pub(crate) async fn form_alone(shared: &Survival) -> Result<(), Error> {
     initialize(shared, formation, Origin::Established, members).await
 }
 
+/// Enters `formation` and writes its first log entry, which makes `members` the voters.
 async fn initialize(
     shared: &Survival,
     formation: FormationId,
@@ -67,8 +72,10 @@ async fn initialize(
     Ok(())
 }
 
-/// Forms a single-node cluster from a backup. The new lineage is dated after `latest`, even if the
-/// local clock is behind, so that it replaces every existing one.
+/// Forms a single-node cluster from a backup.
+///
+/// A restored cluster replaces only clusters that began before it. So it is dated after `latest`,
+/// the start of the newest known cluster in Unix milliseconds, even if the local clock is behind.
 pub(crate) async fn restore(
     shared: &Survival,
     (index, keyspace): (u64, Keyspace),
@@ -223,6 +230,10 @@ pub(crate) fn may_enter(shared: &Survival, formation: FormationId) -> bool {
 
 /// Requests promises from `others`. Returns the new formation if none refuses and all `needed`
 /// nodes reply.
+///
+/// A node promises one formation at a time, so two founders that reach it cannot both succeed.
+/// After a failure the promises are withdrawn, or they would block the next attempt until they
+/// expire.
 async fn gather_promises(
     shared: &Survival,
     others: &[Candidate],
@@ -281,6 +292,7 @@ async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
     if let Err(reason) = shared.replica.local.budget.check(neighbours + 1, demand) {
         return reform::fail(shared, reason).await;
     }
+    // Check again: during the call, this node may have entered a cluster or become light.
     if let Some(_empty) = shared.replica.lock_if_empty()
         && shared.replica.links.formation() == before
         && shared.replica.copy.is_following()

@@ -104,7 +104,9 @@ impl MajorityLoss {
         fresh.map_or(SurveyAnswer::Unasked, |(answer, _)| *answer)
     }
 
-    /// Records a promise. Its holder may continue the cluster with nodes unknown to this one.
+    /// Records that this node has promised to follow another survivor. That survivor may continue
+    /// the cluster with nodes unknown to this one, so in a fleet `arbiter` leaves this loss of the
+    /// majority to `decision`.
     pub(crate) fn mark_promised(&self) {
         self.0.lock().has_promised = true;
     }

@@ -2,6 +2,9 @@
 //!
 //! The new formation stays on the same branch, so it replaces any state that the missing machines
 //! bring back. Only if no copy is left, it begins a new lineage, which yields to one that returns.
+//!
+//! A lineage is everything that descends from one empty start or restored backup. Within one branch
+//! of it, a later formation makes the earlier ones obsolete, and their state is not merged.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -125,6 +128,8 @@ fn missing_entries(view: &View, formation: FormationId, last: u64) -> u64 {
 }
 
 /// Recovers from this node's state, or forwards to a node with a newer stored copy.
+///
+/// `may_forward` is `false` for a request that was itself forwarded, so that it cannot circle.
 pub(crate) async fn recover(
     shared: &Arc<Survival>,
     mode: RecoveryMode,
@@ -177,6 +182,7 @@ fn fleet_changed() -> Refusal {
     Error::Fatal("the fleet changed during the recovery; check its status".to_owned()).into()
 }
 
+/// Recovers from the copy that `plan` names, with the promises of the nodes in `view`.
 async fn recover_copy(
     shared: &Arc<Survival>,
     mode: RecoveryMode,
@@ -204,6 +210,10 @@ async fn recover_copy(
     Ok(Recovery { before, formation, last, voters, address, state })
 }
 
+/// Recovers from this member's log, or from a newer journal on its machine.
+///
+/// Refuses if this node or a reachable member has a leader, or if a live process has taken over.
+/// The new formation would otherwise replace a cluster that still acknowledges writes.
 async fn recover_member(
     shared: &Arc<Survival>,
     mode: RecoveryMode,

@@ -2,6 +2,11 @@
 //!
 //! Every change of formation happens here. Within its branch, a formation has at most one successor
 //! that acknowledges writes.
+//!
+//! A formation is one unbroken Raft history. Raft cannot continue without a majority, so a survivor
+//! then starts a new formation as its only voter, and the others join it. `recovery` and `arbiter`
+//! do that when this machine's lock files prove the deaths; `census`, `decision` and `resume`
+//! handle the general case. The glossary in docs/README.md defines the other terms.
 
 pub(super) mod arbiter;
 pub(super) mod bootstrap_promise;

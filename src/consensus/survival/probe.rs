@@ -39,7 +39,7 @@ pub(crate) struct Report {
     /// Whether the node has applied the opening of its own session.
     pub(crate) is_current: bool,
     pub(crate) may_vote: bool,
-    /// Whether the node's cluster never yields.
+    /// Whether the node's cluster refuses to yield by rank; see [`Survival::is_pinned`].
     pub(crate) is_pinned: bool,
     /// The last fork of the node's history. Read by release 0.3.0.
     pub(crate) fork: Option<Fork>,
@@ -57,22 +57,25 @@ pub(crate) struct Report {
     pub(crate) records: Vec<Record>,
     #[serde(default)]
     pub(crate) may_bootstrap: bool,
-    /// Whether the node has served as a light node, so that its trace is of a running fleet.
+    /// Whether the node has served as a light node. The log position that it reports is then of a
+    /// fleet that may still be running.
     #[serde(default)]
     pub(crate) is_light: bool,
     /// Whether the node would keep a journal, and has applied entries that are in none.
     #[serde(default)]
     pub(crate) is_journal_behind: bool,
-    /// Whether the node's lineage began empty less than `keep_state` ago, so that copies of an
-    /// earlier one may still turn up.
+    /// Whether the node's cluster began empty less than `keep_state` ago, so that copies of an
+    /// earlier cluster may still turn up.
     #[serde(default)]
     pub(crate) is_new: bool,
-    /// Whether the node's release knows that a new cluster yields even if it is pinned.
+    /// Whether the node's release knows that a cluster with `is_new` yields to an earlier one
+    /// despite `is_pinned`.
     #[serde(default)]
     pub(crate) knows_new_clusters: bool,
 }
 
 impl Report {
+    /// Returns `true` if the report is from release 0.3.0, which sends no records.
     pub(crate) const fn is_legacy(&self) -> bool {
         self.history.is_none()
     }
@@ -102,6 +105,7 @@ impl Survival {
         }
     }
 
+    /// Builds this node's own report, which lists the nodes of `about` that it can prove dead.
     pub(super) async fn local_peer(&self, about: &[(NodeId, Placement)]) -> Peer {
         let replica = &self.replica;
         let recorder = self.replica.state.recorder.get();
@@ -156,6 +160,7 @@ impl Survival {
         Peer { node: replica.node, placement: replica.placement.clone(), report }
     }
 
+    /// Describes the end of this node's log, committed or not. Returns `None` on a non-member.
     pub(crate) fn log_record(&self) -> Option<Record> {
         let replica = &self.replica;
         let (applied, committed) = replica.state.position();
@@ -168,6 +173,9 @@ impl Survival {
     }
 
     /// Describes this node's former state, if no live node is in the cluster that it moved to.
+    ///
+    /// No node can then send the snapshot that this one awaits. Reporting the old state lets the
+    /// fleet continue from it instead.
     pub(super) fn former_record(&self) -> Option<Record> {
         let target = Some(self.replica.links.formation());
         let is_stranded = self.living.lock().iter().all(|other| other.formation != target);

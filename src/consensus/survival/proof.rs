@@ -42,7 +42,8 @@ impl Proofs {
         suspects: &[(NodeId, Placement)],
         witnesses: impl Iterator<Item = &'a Peer> + Clone,
     ) -> BTreeSet<NodeId> {
-        // A promoted node may die before it gossips. Its role shows that it has no data folder.
+        // A promoted node may die before it gossips its traits. If its role lets it give up its
+        // copy (it is unpinned), it has no data folder.
         let in_memory = NodeTraits {
             is_durable: false,
             may_vote: true,
@@ -70,7 +71,10 @@ impl Proofs {
     }
 }
 
-/// Returns the members and the founders that are not known to be alive.
+/// Returns the nodes that a recovery may wait for, and that are not known to be alive.
+///
+/// These are the members, the nodes that this one has allowed to start a formation, and on a light
+/// node the last known voters and learners.
 pub(super) fn suspects(shared: &Survival) -> Vec<(NodeId, Placement)> {
     let mut nodes = shared.requests.members();
     nodes.extend(shared.promises.all().into_iter().flat_map(|it| it.position.holders));
@@ -82,6 +86,9 @@ pub(super) fn suspects(shared: &Survival) -> Vec<(NodeId, Placement)> {
 }
 
 /// Returns `true` if a live process has replaced an in-memory node on the same machine.
+///
+/// Another boot id means that the machine has rebooted, and the same address that the old process
+/// has released its port. Neither counts for a durable node, which can return with its data.
 fn has_replaced(
     living: (&Placement, Option<NodeTraits>),
     other: (&Placement, Option<NodeTraits>),

@@ -130,6 +130,9 @@ impl Survival {
 
     /// Frees a light node's log and copy, and leaves gossip. `release` runs while the engine is
     /// stopped. If it returns `None`, the engine restarts on the unchanged log.
+    ///
+    /// `release` asks the leader to confirm that nothing relies on this node's log. The engine
+    /// stops first, or it could acknowledge an entry or vote after that confirmation.
     pub(crate) async fn drop_copy(
         &self,
         formation: FormationId,
@@ -164,6 +167,7 @@ impl Survival {
         Ok(())
     }
 
+    /// Tries to create the file that gives this node the sole right to continue its formation.
     fn claim(&self, other: NodeId, next: FormationId) -> bool {
         let claimed = self.replica.links.host.claim(self.replica.links.formation(), next, other);
         claimed.unwrap_or_else(|error| {
@@ -173,6 +177,9 @@ impl Survival {
     }
 
     /// Checks `can_take_over` against the newest membership in the log, committed or not.
+    ///
+    /// A Raft membership takes effect as soon as it is appended. The applied one could miss a third
+    /// voter, with which `other` can commit without this node.
     async fn log_allows_takeover(&self, other: NodeId) -> Result<bool, Error> {
         let (applied, stored) = self.replica.state.position();
         let mut membership = stored.membership().clone();
@@ -322,8 +329,11 @@ impl Survival {
         Ok(())
     }
 
-    /// Runs `change`, which must stop the engine, then starts a new engine. Checks `is_due` under
-    /// the lock, because a concurrent restart may have changed the formation.
+    /// Runs `change`, which must stop the engine, then starts a new engine.
+    ///
+    /// Does nothing unless `is_due` accepts the current formation. That is checked under the
+    /// restart lock, because a concurrent restart may have changed the formation. An error leaves
+    /// the node without an engine, so it is final and fails later restarts too.
     async fn replace_engine(
         &self,
         is_due: impl FnOnce(FormationId) -> bool,
@@ -388,6 +398,9 @@ impl Survival {
     }
 
     /// Applies all of the log that is not applied yet, committed or not.
+    ///
+    /// A dead leader may have committed and acknowledged entries without telling this node.
+    /// Stopping at the known commit index would lose those writes.
     async fn apply_rest(&self) -> Result<(), Error> {
         // Light nodes must not take these entries as committed in the old formation.
         self.replica.state.feeds.close_all();

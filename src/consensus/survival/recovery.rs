@@ -49,6 +49,7 @@ pub(crate) async fn run(shared: Arc<Survival>) {
     }
 }
 
+/// Builds the arbiter's view, and performs the one action that it returns.
 async fn step(shared: &Arc<Survival>) {
     let loss = &shared.loss;
     // Followers record each heartbeat directly. Leaders and observers only know its age.
@@ -140,6 +141,10 @@ fn next_id(shared: &Survival, before: FormationId) -> FormationId {
         .unwrap_or_else(|| before.next(shared.replica.random_u64()))
 }
 
+/// Starts `next` on this node, unless another task is already starting a formation.
+///
+/// If the dead may have acknowledged writes that no survivor has, their journals are read first.
+/// Continuing from this node's log alone would lose those writes.
 async fn try_reform(shared: &Arc<Survival>, view: &View, current: FormationId, next: FormationId) {
     let Ok(_guard) = shared.promises.founder_lock.try_lock() else { return };
     let dead = view.dead().len();
@@ -149,13 +154,14 @@ async fn try_reform(shared: &Arc<Survival>, view: &View, current: FormationId, n
         return reform(shared, current, Basis::Local, next, origin).await;
     }
     let holders = shared.newer_copy().await.map(|copy| copy.position.holders).unwrap_or_default();
-    // A journal names holders that this node never surveyed. They may still be serving.
+    // The journal may name voters or learners that this node never surveyed, and that still serve.
     if holders.iter().any(|(node, _)| *node != view.node && !view.others.contains_key(node)) {
         return halt(shared, "the majority is dead, and had given votes to other nodes");
     }
     continue_as(shared, current, next, origin).await;
 }
 
+/// Starts `next` from the newest copy on this machine, and reports it if that may lack writes.
 pub(super) async fn continue_as(
     shared: &Arc<Survival>,
     current: FormationId,
@@ -224,6 +230,8 @@ fn is_caught_up(shared: &Survival) -> bool {
         >= shared.observers.upstream.max_commit(shared.replica.links.formation())
 }
 
+/// Asks `nodes` to promise to follow `next`. This node promises to itself first, so that it cannot
+/// support another survivor at the same time.
 async fn collect_promises(shared: &Survival, next: FormationId, nodes: &[NodeId]) {
     let loss = &shared.loss;
     if shared

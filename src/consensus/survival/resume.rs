@@ -46,6 +46,10 @@ impl Promises {
         self.records.lock().clone()
     }
 
+    /// Records that `founder` may start `next`, also in the machine's folder if this node has one.
+    ///
+    /// The promise appears in this node's later reports. Without it, a second founder could
+    /// overlook the first and continue the same history again.
     pub(super) fn give(&self, replica: &Replica, founder: (NodeId, Placement), next: FormationId) {
         let promise = promise_record(replica.node, founder, next);
         let mut records = self.records.lock();
@@ -56,7 +60,8 @@ impl Promises {
         replica.state.record(|recorder| recorder.record_promises(&records));
     }
 
-    /// Forgets the promises within this node's lineage, which has a leader again.
+    /// Forgets the promises to continue this node's own cluster, which has a leader again. Promises
+    /// about unrelated clusters (other lineages) stay.
     pub(super) fn clear_lineage(&self, replica: &Replica) {
         let mut records = self.records.lock();
         let lineage = replica.links.formation().lineage;
@@ -67,6 +72,8 @@ impl Promises {
     }
 }
 
+/// Describes a promise as a record whose only voter is the founder, so that `decision` waits for
+/// the founder as for any node that may have a newer state.
 pub(super) fn promise_record(
     by: NodeId,
     founder: (NodeId, Placement),
@@ -94,6 +101,8 @@ pub(crate) async fn answer(
     shared.answer_probe(&[], None).await
 }
 
+/// Allows `founder` to continue `from` as `next`. Returns `false` if this member is still bound by
+/// a promise to another node.
 fn promise(
     shared: &Survival,
     founder: (NodeId, Placement),
@@ -216,6 +225,7 @@ pub(super) async fn resume(
         Some(other)
     };
     let answers = join_all(std::mem::take(&mut view.others).into_iter().map(ask)).await;
+    // One refusal or timeout ends the attempt, because that node may support another founder.
     let Some(others) = answers.into_iter().collect() else { return Ok(false) };
     let view = View { others, local: shared.local_peer(&[]).await, ..view };
     // Decide again: logs may have grown, or a rival started, before the promises were given.
@@ -236,6 +246,7 @@ pub(super) async fn resume(
     Ok(is_done)
 }
 
+/// Returns the state from which a formation continues `copy`, reading it from disk if necessary.
 pub(super) async fn load_basis(
     shared: &Survival,
     view: &View,

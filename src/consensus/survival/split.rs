@@ -59,6 +59,7 @@ struct Inner {
     /// The branch whose ancestry this node knows.
     known_branch: Branch,
     diverged: Vec<DivergedState>,
+    /// Cloned into each [`DivergedState`], so that its count shows the unfinished merges.
     guard: Arc<()>,
 }
 
@@ -87,6 +88,7 @@ impl Splits {
         self.0.lock().known_branch == formation.branch()
     }
 
+    /// Queues `keyspace`, the state that `copy` describes, for a merge into `winner`.
     pub(crate) fn queue_merge(&self, copy: &Record, keyspace: Keyspace, winner: &History) {
         let mut inner = self.0.lock();
         let since = copy.history.diverged_at(winner);
@@ -105,14 +107,19 @@ impl Splits {
         self.0.lock().diverged.pop()
     }
 
+    /// Returns `true` while a diverged state is queued, or was taken and is not dropped yet.
     pub(crate) fn is_merging(&self) -> bool {
         Arc::strong_count(&self.0.lock().guard) > 1
     }
 }
 
 impl Survival {
-    /// Returns whether this node's cluster never yields: it is not provisional, and a member has a
-    /// data folder or runs release 0.2.0.
+    /// Returns `true` if this node's cluster refuses to yield to another by rank.
+    ///
+    /// That holds if a member has a data folder or runs release 0.2.0, unless the cluster is
+    /// provisional (it began while a seed was silent). `decision` has the exceptions: a cluster
+    /// that was replaced, and one that has only just begun. This is unrelated to
+    /// `SessionRole::Pinned`, which makes one node keep its copy.
     pub(crate) fn is_pinned(&self) -> bool {
         let ours = self.replica.links.history();
         let peers = &self.replica.links.peers;
@@ -223,6 +230,10 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
 }
 
 /// Admits a node with an empty log. If it is still a member, starts removing it and refuses.
+///
+/// The node may have voted or acknowledged entries here before it erased its log. If it still
+/// counted as a voter, it could help elect a leader that lacks committed entries. The answer is an
+/// index at which it is no member, and it ignores Raft until it has a snapshot that new.
 pub(crate) async fn answer_return(shared: &Survival, node: NodeId) -> Answer {
     let confirmed = read_index::answer(&shared.requests, shared.replica.node, None).await;
     let Answer::ReadIndex { index, at } = confirmed else { return confirmed };

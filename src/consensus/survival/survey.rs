@@ -24,6 +24,7 @@ impl Survival {
         CALL_TIMEOUT_MIN + furthest.unwrap_or_default() * 2
     }
 
+    /// Collects the input of the arbiter. Leaves `silence` and `claim` for the caller to fill in.
     pub(crate) fn view(&self) -> View {
         let membership = self.replica.membership();
         let configurations = membership.membership().get_joint_config().clone();
@@ -71,6 +72,7 @@ impl Survival {
     }
 }
 
+/// Sends `call` to all `nodes` at once. A refusal or an unknown address counts as silence.
 pub(crate) async fn ask_all(
     shared: &Survival,
     nodes: &[NodeId],

@@ -99,7 +99,7 @@ pub(crate) enum Action {
 }
 
 impl View {
-    /// Returns `true` if a quorum may be alive.
+    /// Returns `true` if a quorum may be alive. Every voter counts that is not proven dead.
     pub(crate) fn has_quorum(&self) -> bool {
         let alive = |id: &&NodeId| !is_dead(self, **id);
         let has_majority =
@@ -121,6 +121,7 @@ impl View {
     }
 }
 
+/// Returns the next step of a recovery. The caller performs it, and asks again with a fresh view.
 pub(crate) fn decide(view: &View) -> Action {
     let is_member = view.configurations.iter().flatten().next().is_some();
     let is_alone = view.configurations.iter().flatten().all(|id| *id == view.node);
@@ -130,6 +131,8 @@ pub(crate) fn decide(view: &View) -> Action {
     if view.has_quorum() && view.is_led {
         return Action::Idle;
     }
+    // A claim is a file by which one of two voters has taken the sole right to continue. Check it
+    // before any recovery, or the formation could get a second successor.
     if let Some(claim) = view.claim.filter(|claim| !is_void(view, claim)) {
         return if is_dead(view, claim.by) {
             let by = claim.by;
@@ -191,6 +194,9 @@ fn no_leader_reason(view: &View) -> String {
 }
 
 /// Returns a reason why the old formation may still be running elsewhere.
+///
+/// Survivors may continue only if there is none. Otherwise the old formation and its successor
+/// could both acknowledge writes.
 fn reason_to_halt(view: &View) -> Option<String> {
     if view.has_quorum() {
         return Some(no_leader_reason(view));
@@ -230,6 +236,9 @@ fn reason_to_halt(view: &View) -> Option<String> {
 }
 
 /// Chooses the survivor that continues, once the old formation is known to have ended.
+///
+/// Every node that may be alive must answer first, because a silent one may have a leader or a
+/// newer log. The chosen node then collects a promise from each, so that no other continues too.
 fn choose_survivor(view: &View) -> Action {
     let living: Vec<_> = view.others.iter().filter(|(id, _)| !is_dead(view, **id)).collect();
     if living.iter().any(|(_, other)| other.answer == SurveyAnswer::HasLeader) {

@@ -3,6 +3,15 @@
 //! `census` gathers the view and acts on the verdict. docs/design/fleets.md explains the rule.
 //! Invariant: a history continues on its branch only from its newest copy, and only when every
 //! machine that may have a newer one has answered.
+//!
+//! A *record* names a log position, and is a *copy* if the state at that position is available. Its
+//! *holders* are the voters and learners at that position: if the log went on, one of them took
+//! part. A *lineage* is everything that descends from one empty start or restored backup. It gets a
+//! new *branch* when it continues without proof that the old one has ended.
+//!
+//! A cluster *yields* when its nodes drop their logs and join another. A *pinned* cluster refuses
+//! to yield by rank, usually because a member has a data folder. A *provisional* one began empty
+//! while a seed was silent.
 
 #[cfg(test)]
 mod tests;
@@ -19,6 +28,7 @@ use crate::consensus::replica::record::{Completeness, Kind, Record, newest};
 use crate::ids::{NodeId, Placement};
 use crate::ordered::OrdMap;
 
+/// A node and its reply to a probe.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) node: NodeId,
@@ -69,6 +79,11 @@ pub(crate) struct Plan {
     pub(crate) is_branch: bool,
 }
 
+/// Returns what this node should do next.
+///
+/// A node without a leader considers the known copies before it joins a running cluster. That
+/// cluster may have begun empty while the machines with the state were down, and must then yield to
+/// their copy.
 pub(crate) fn decide(view: &View) -> Verdict {
     if view.local.report.leader.is_some() {
         return decide_with_leader(view);
@@ -99,6 +114,8 @@ pub(crate) fn decide(view: &View) -> Verdict {
     serving.map_or(Verdict::Bootstrap, |cluster| Verdict::Join(cluster.history()))
 }
 
+/// Decides for a node that has a leader. It keeps serving, unless another running cluster prevails,
+/// or its own is provisional and a better copy has turned up.
 fn decide_with_leader(view: &View) -> Verdict {
     let ours = &view.local.report;
     let history = view.local.report.history();
@@ -132,6 +149,10 @@ fn prevails(one: &Report, other: &Report) -> bool {
 
 /// Decides how a lineage continues. `top` is its newest record, and `copy` its newest state.
 /// Returns `None` if no state of it is left.
+///
+/// The node waits for each holder that may have later entries, because continuing without them
+/// could lose acknowledged writes. If the wait is cut short or records were lost, the plan starts a
+/// branch. A state that turns up later then counts as diverged instead of obsolete.
 fn decide_for_lineage(
     view: &View,
     records: &[&Record],
@@ -322,7 +343,8 @@ impl View {
     fn may_be_ahead(&self, record: &Record, base: &Record) -> bool {
         let is_later = record.formation().epoch > base.formation().epoch;
         if record.kind == Kind::Promise {
-            // A founder that replies reports the outcome of the promise in its own records.
+            // A promise lists only the node that wanted to start the formation. If that node has
+            // replied, its own records show whether it did.
             return is_later
                 && !record.position.holders.iter().all(|(it, _)| self.has_replied(*it));
         }
@@ -358,7 +380,7 @@ impl View {
     }
 
     /// Returns `true` if a holder has left no record and another process has its port, while no
-    /// replica is left that could prove its death.
+    /// replica is left that could prove its death. The caller then stops waiting for it.
     fn is_displaced(&self, node: NodeId, placement: &Placement) -> bool {
         let has_its_port = |it: &Peer| {
             is_same_machine(&it.placement, placement) && it.placement.address == placement.address
@@ -371,6 +393,8 @@ impl View {
     }
 
     /// Chooses the node that continues, among those with `copy` or an equal one.
+    ///
+    /// The lowest id breaks a tie, so nodes with the same reports choose the same owner.
     fn owner_of(&self, copy: &Record) -> Option<(&Peer, &Record)> {
         let peers = self.peers().filter(|it| it.report.leader.is_none());
         let copies = peers.flat_map(|peer| peer.copies().map(move |it| (peer, it)));

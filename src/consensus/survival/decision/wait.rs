@@ -23,9 +23,10 @@ pub(crate) enum Wait {
     Owner { node: NodeId, placement: Placement, is_stored: bool },
     /// No reachable node may lead.
     Voter,
-    /// A pinned cluster would have to branch.
+    /// Copies or records were lost, so the newest state is in doubt. A cluster with a data folder
+    /// or a node of release 0.2.0 does not continue by itself then.
     Operator,
-    /// This cluster is provisional, and that node has the fleet's state.
+    /// This cluster began empty while a seed was silent, and that node has the fleet's state.
     Outranked(Placement),
 }
 
