@@ -2,6 +2,9 @@
 //!
 //! The node keeps reading while it searches. Invariant: it stops reading the old feed before it
 //! tells the next gateway how far it has come.
+//!
+//! The gateway is the replica that serves this node, and the feed is the ordered stream on which it
+//! sends the results of this node's calls.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,6 +68,10 @@ pub(crate) async fn run(shared: Arc<Light>) {
     }
 }
 
+/// Reads one feed after another, until it is cancelled.
+///
+/// The `select!` drops the old feed before the next one starts. Otherwise the old feed could
+/// advance this node past the position that it has told the new gateway.
 async fn stay_attached(shared: &Light, formation: FormationId) {
     let mut offer = search(shared, formation, None).await;
     loop {
@@ -86,6 +93,7 @@ async fn stay_attached(shared: &Light, formation: FormationId) {
     }
 }
 
+/// Starts the offered feed, then applies its messages and sends questions and pings until it fails.
 async fn read_feed(shared: &Light, formation: FormationId, offer: Offer) -> Result<(), Error> {
     let Offer { gateway, mut sender, mut reader } = offer;
     let replica = &shared.replica;
@@ -97,6 +105,7 @@ async fn read_feed(shared: &Light, formation: FormationId, offer: Offer) -> Resu
         loop {
             let message: Down = reader.next(|| uplink.record_frame()).await?;
             let is_first = matches!(message, Down::Begin(_));
+            // A promotion holds this lock to stop the feed while the local copy catches up.
             let _reading = uplink.pause.lock().await;
             replica.apply_feed(message).ok_or_else(|| closed("this node has a copy"))?;
             if is_first {
@@ -158,6 +167,7 @@ fn is_silent(shared: &Light, gateway: Peer) -> bool {
         || gateway.id.is_some_and(|id| shared.survival.dead.borrow().contains(&id))
 }
 
+/// Returns `true` if the gateway is silent, asks this node to move, or has long had no leader.
 fn is_unfit(shared: &Light, gateway: Peer) -> bool {
     let replica = &shared.replica;
     let status = shared.replica.uplink.status();
@@ -168,6 +178,7 @@ fn is_unfit(shared: &Light, gateway: Peer) -> bool {
         || replica.uplink.attachment().is_some() && (status.is_closing || is_cut_off)
 }
 
+/// Waits until [`is_unfit`] equals `wanted`. With `false`, it waits for the gateway to recover.
 async fn wait_until_unfit(shared: &Light, gateway: Peer, wanted: bool) {
     let replica = &shared.replica;
     let mut changes = replica.uplink.changed.subscribe();
@@ -260,6 +271,10 @@ fn candidates(shared: &Light) -> Vec<Peer> {
 }
 
 /// Tries the replicas other than `current` until one accepts this node.
+///
+/// Attempts overlap after a short delay, so that a dead replica does not cost a whole timeout. If a
+/// round fails and no gateway answers this node, the next round is urgent: replicas then accept
+/// even without a leader.
 async fn search(shared: &Light, formation: FormationId, current: Option<Peer>) -> Offer {
     let replica = &shared.replica;
     let mut referrals = replica.uplink.referrals.subscribe();
@@ -290,6 +305,8 @@ async fn search(shared: &Light, formation: FormationId, current: Option<Peer>) -
     }
 }
 
+/// Asks a replica to be this node's gateway. The feed does not start yet, so the caller can keep
+/// reading its current one and may drop the offer.
 async fn greet(
     shared: &Light,
     formation: FormationId,

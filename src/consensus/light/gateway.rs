@@ -1,7 +1,10 @@
-//! A replica's side of the feeds: accepts light nodes, answers their questions, and sends them news.
+//! A replica's side of the feeds: accepts light nodes, answers their questions, and sends news.
 //!
 //! `replica/feeds.rs` queues the outcomes of entries. Invariant: an answer is queued behind the
 //! outcomes of all entries that it may reflect.
+//!
+//! A feed is the ordered stream from this replica, the gateway, to one node without a copy of the
+//! state.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -62,6 +65,7 @@ pub(crate) async fn serve(shared: &Light, inbound: Inbound) -> Result<(), Error>
         }
         sender.send(codec::encode(&Down::Ready)).await?;
         let Up::Start(cursor) = reader.next(|| ()).await? else { return Ok(None) };
+        // Catch up with what the node has seen elsewhere, or its reads could go back in time.
         let is_caught_up = replica.state.applied().wait_for(|it| *it >= cursor.index).await.is_ok();
         Ok::<_, Error>(is_caught_up.then_some(cursor))
     };
@@ -78,6 +82,8 @@ pub(crate) async fn serve(shared: &Light, inbound: Inbound) -> Result<(), Error>
     }
 }
 
+/// Returns `true` if this replica takes a light node. An urgent node has found no other gateway, so
+/// it is accepted even without a leader or during a leave.
 fn accepts(shared: &Light, is_urgent: bool) -> bool {
     let replica = &shared.replica;
     let survival = &shared.survival;
@@ -90,7 +96,11 @@ fn accepts(shared: &Light, is_urgent: bool) -> bool {
         && (is_urgent || survival.is_current() && survival.has_leader() && !shared.is_closing())
 }
 
-/// Opens a feed with the node's excerpt. No entry may be applied meanwhile.
+/// Registers a feed, and queues the state of the node's session as its first message.
+///
+/// Call it inside `between_entries`, or the feed misses an entry that is applied between reading
+/// the state and registering. Returns `None` if this replica is behind `cursor` or in another
+/// formation.
 fn begin(
     shared: &Light,
     node: NodeId,
@@ -106,6 +116,7 @@ fn begin(
     let excerpt = state.with(|it| it.excerpt(node));
     let config = state.cluster_config();
     let session = excerpt.session.as_ref().map(|(id, _)| *id);
+    // If the node's session has ended meanwhile, it needs the final state to restore its values.
     let ended =
         cursor.session.filter(|it| Some(*it) != session).and_then(|it| feeds.recall(node, it));
     let kept = state.roster.all.borrow().range(..=cursor.roster).map(|(id, _)| *id).collect();
@@ -129,6 +140,8 @@ async fn send_all(shared: &Light, feed: &Feed, sender: &mut FrameSender) -> Resu
     Err(closed("the gateway has closed the feed"))
 }
 
+/// Answers the node's pings and questions until the stream fails. Questions run concurrently, so
+/// that a blocking one holds up neither the others nor the pings.
 async fn answer_all(shared: &Light, feed: &Feed, reader: &mut MessageReader) -> Result<(), Error> {
     let replica = &shared.replica;
     let mut running = FuturesUnordered::new();
@@ -172,6 +185,7 @@ async fn answer_all(shared: &Light, feed: &Feed, reader: &mut MessageReader) -> 
     }
 }
 
+/// Returns the encoded answer to `question`. `None` ends the feed.
 async fn answer(shared: &Light, feed: &Feed, question: Question) -> Option<Bytes> {
     let replica = &shared.replica;
     let state = &shared.replica.state;

@@ -92,6 +92,9 @@ async fn set_role(
     shared.requests.propose(Action::set_role(session, from, to)).await
 }
 
+/// Returns `true` if a node of a far region may get a copy now, and then starts the pause.
+///
+/// All light nodes of such a region volunteer, but one replica is enough to serve them.
 fn admit_regional(shared: &Light) -> bool {
     let mut last = shared.last_regional.lock();
     let is_due = last.is_none_or(|at| at.elapsed() >= REGIONAL_PAUSE)

@@ -65,6 +65,7 @@ impl Light {
         }
     }
 
+    /// Tells the asking node whether to join gossip, attach to a gateway, or wait.
     pub(crate) fn answer_lookup(&self, lookup: Lookup) -> Directions {
         let replica = &self.replica;
         let survival = &self.survival;
@@ -105,6 +106,11 @@ impl Light {
     }
 
     /// Returns `true` if the node should join gossip, and counts it in.
+    ///
+    /// With a leader, nodes are admitted only while the fleet is small. Without one, so is a node
+    /// that the recovery may need, because only gossiping nodes are probed for copies. Recent
+    /// admissions count too, or nodes that start together would all get in before gossip shows any
+    /// of them.
     fn admit(&self, lookup: Lookup, has_leader: bool) -> bool {
         let replica = &self.replica;
         let survival = &self.survival;
@@ -133,6 +139,8 @@ impl Light {
             let gossiped = survival.census.discovery.lock().stored.values().copied().max();
             let indexes = records.iter().map(|it| it.position.index).chain(gossiped);
             let known = indexes.chain(admitted.values().map(|(it, _)| it.index)).max();
+            // The node is needed if it is the first from a machine that may have a copy, knows of a
+            // later entry, is a member, or if no node in gossip may vote.
             !is_covered && (lookup.is_witness || awaited.any(is_there))
                 || lookup.index > known.unwrap_or(0)
                 || members.contains_key(&lookup.node)
@@ -212,6 +220,10 @@ impl Light {
     }
 
     /// Returns `true` if a light node without a leader may attach to a cluster that has one.
+    ///
+    /// It moves at once to its own formation, to one that replaces it, or to one that a node of its
+    /// formation has entered. Any other move waits, because its own cluster may recover. `left`
+    /// lists the formations that the answering node has left.
     fn may_move(&self, ours: &History, theirs: &History, left: &[FormationId]) -> bool {
         if ours.replaces(theirs) {
             return false;

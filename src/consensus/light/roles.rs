@@ -8,6 +8,10 @@
 //! ```
 //!
 //! Invariant: a node drops its log only after the leader has confirmed that nothing relies on it.
+//!
+//! The recorded role is the one in the replicated state. A node that is *following* gossips and
+//! receives the log. While it is light, it serves from its *mirror*: the state of its own session,
+//! as its gateway reports it. The role `Pinned` keeps the leader from demoting a replica.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -60,6 +64,10 @@ pub(crate) async fn run(shared: Arc<Light>) {
     }
 }
 
+/// Takes at most one step towards the recorded role, or asks the leader for another role.
+///
+/// `is_settled` says that the last switch is at least [`SETTLE_TIME`] old. Only the steps that give
+/// up a copy wait for it.
 async fn step(shared: &Light, is_settled: bool) {
     let replica = &shared.replica;
     let role = shared.replica.role();
@@ -101,6 +109,8 @@ async fn step(shared: &Light, is_settled: bool) {
     }
 }
 
+/// Returns the role that this light node should have. It accepts a promotion unless it cannot hold
+/// a copy.
 fn role_of_light_node(shared: &Light, recorded: SessionRole) -> SessionRole {
     let replica = &shared.replica;
     let uplink = &shared.replica.uplink;
@@ -125,6 +135,11 @@ fn role_of_light_node(shared: &Light, recorded: SessionRole) -> SessionRole {
     }
 }
 
+/// Returns the role that this replica should have.
+///
+/// It asks for `Pinned` while it needs its copy, which also undoes a demotion. Every new replica
+/// starts as `Pinned`, so in a large fleet it must ask for `Replica` before the leader can demote
+/// it.
 fn role_of_replica(shared: &Light, recorded: SessionRole, is_settled: bool) -> SessionRole {
     let replica = &shared.replica;
     let peers = &shared.replica.links.peers;
@@ -225,6 +240,11 @@ pub(crate) fn stand_by(shared: &Light) -> bool {
     true
 }
 
+/// Tries to finish a promotion by serving from the local copy instead of the gateway.
+///
+/// The copy must have every entry that the feed has shown, or callers would see the state go back.
+/// Under steady writes the feed may always be ahead, so it is paused while the copy catches up.
+/// After a failure, the next step tries again.
 async fn switch_to_copy(shared: &Light) {
     let replica = &shared.replica;
     let state = &shared.replica.state;
@@ -252,7 +272,7 @@ async fn switch_to_copy(shared: &Light) {
     if !replica.links.is_formation(before) {
         shared.survival.splits.mark_left(before);
     }
-    // The holders depend on the sessions, which now come from the copy.
+    // The record lists the learners that have a session, and the sessions now come from the copy.
     state.record(|recorder| state.record_position(recorder));
     tracing::info!("this node is a replica now");
     if let Some(session) = state.pending.session() {
@@ -262,6 +282,11 @@ async fn switch_to_copy(shared: &Light) {
     }
 }
 
+/// Tries to make this replica serve through a gateway. The copy stays until [`drop_copy`].
+///
+/// Its own light nodes move away first, because each feed holds a guard on the copy. New guards are
+/// then refused until the existing ones are gone. If that takes too long, the node stays a replica
+/// for now, so that calls are not held up.
 async fn demote(shared: &Light) {
     let replica = &shared.replica;
     let feeds = &shared.replica.state.feeds;
@@ -276,6 +301,7 @@ async fn demote(shared: &Light) {
         }
     };
     let is_unused = timeout(SWITCH_TIMEOUT, is_unused).await.is_ok();
+    // Check again: during the waits, the role may have changed or a call may have needed the copy.
     let is_due = replica
         .role()
         .is_some_and(|(_, it)| !it.has_copy() && role_of_replica(shared, it, true) == it);
@@ -292,6 +318,8 @@ async fn demote(shared: &Light) {
     }
 }
 
+/// Frees the log and the copy of a demoted node, if the leader confirms that it is outside the Raft
+/// group. A voter that forgot its log could help elect a leader that lacks committed entries.
 async fn drop_copy(shared: &Light) {
     let replica = &shared.replica;
     let Some(attachment) = replica.uplink.route() else { return };

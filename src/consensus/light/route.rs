@@ -86,7 +86,10 @@ async fn leader_lost(shared: &Light, leader: NodeId) {
     }
 }
 
-/// Serves a light node's writer.
+/// Passes the batches from one light node to the shared stream to the leader.
+///
+/// When it cannot go on, it tells the node whether all batches were refused. Once one was passed
+/// on, it may be in the log, and a refusal would wrongly tell its callers that it had no effect.
 pub(crate) async fn serve(shared: &Light, inbound: Inbound) -> Result<(), Error> {
     let Inbound { mut sender, mut receiver, remote, purpose, .. } = inbound;
     let route =
@@ -139,6 +142,7 @@ pub(crate) async fn renew(shared: Arc<Light>) {
                 .collect();
             let call = Call::Light(LightCall::Renew { gateway: replica.node, sessions });
             let answer = leader::call(&shared, call, replica.timing().session_timeout / 4).await;
+            // The leader may not have got the report, so repeat these sessions in the next one.
             if !matches!(answer, Some(Answer::Done)) {
                 heard.iter().for_each(|feed| feed.is_heard.store(true, Ordering::Relaxed));
             }
