@@ -76,7 +76,8 @@ impl Drop for CopyGuard {
     }
 }
 
-/// Makes this node ask for a copy.
+/// Makes this node ask the leader for a copy, until [`KEEP_FOR`] after it is dropped. Unlike a
+/// [`CopyGuard`], it does not mean that the node has one.
 #[derive(Debug)]
 pub(crate) struct CopyWish(Arc<Holds>);
 
@@ -87,11 +88,15 @@ impl Drop for CopyWish {
     }
 }
 
+/// This node's local reasons to keep or give up its copy. Not replicated.
 #[derive(Debug)]
 pub(crate) struct CopyState {
     holds: Arc<Holds>,
     /// Whether this node gossips and follows the log.
     pub(crate) following: watch::Sender<bool>,
+    /// Whether this node wants a copy for as long as it runs: it has `copy=always` or a data
+    /// folder, or `pin_copy` was called. Unrelated to a pinned cluster, which refuses to yield to
+    /// another.
     pub(crate) is_pinned: AtomicBool,
     pub(crate) is_draining: AtomicBool,
     /// Whether this node is moving its light nodes to other gateways, before it becomes light.
@@ -122,6 +127,10 @@ impl CopyState {
     }
 
     /// Refuses new guards. Returns `true` if none is left.
+    ///
+    /// The flag and the count share one atomic, so no guard can appear after this returns `true`.
+    /// Guards stay refused whatever the result, so a caller that gives up must call
+    /// [`Self::unblock`].
     pub(crate) fn block(&self) -> bool {
         self.holds.count.fetch_or(BLOCKED, Ordering::SeqCst) & !BLOCKED == 0
     }

@@ -6,6 +6,10 @@
 //! ```
 //!
 //! Invariant: variants are never reordered, because the wire format encodes their index.
+//!
+//! The feed is the stream that carries them. An [`Excerpt`] is the part of the state that belongs
+//! to one session: its cached replies, waits, claims and bound values. The roster is the list of
+//! open sessions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +64,8 @@ pub(crate) enum Up {
 pub(crate) struct Cursor {
     /// The gateway must have applied this entry.
     pub(crate) index: u64,
-    /// The session of the node's excerpt.
+    /// The session that the node last saw open. If it has ended, the gateway sends its final state,
+    /// provided that it remembers it.
     pub(crate) session: Option<SessionId>,
     /// The newest session in the node's roster.
     pub(crate) roster: SessionId,
@@ -95,7 +100,10 @@ pub(crate) enum Down {
     },
 }
 
-/// A node's part of the state after entry `index`.
+/// The first message of a feed: the light node's session, claims and bound values at `index`.
+///
+/// The node may have missed entries since its last feed. It completes its pending calls from this
+/// message, as a replica does from a snapshot.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Beginning {
     pub(crate) index: u64,
@@ -104,7 +112,8 @@ pub(crate) struct Beginning {
     /// The last excerpt of the cursor's session, if that has ended and is still remembered.
     pub(crate) ended: Option<Excerpt>,
     pub(crate) excerpt: Excerpt,
-    /// The open sessions up to the cursor's newest.
+    /// The open sessions up to the cursor's newest. The node removes the others that it knows, and
+    /// `roster` adds the newer ones.
     pub(crate) kept: OrdSet<SessionId>,
     pub(crate) roster: RosterUpdate,
 }
@@ -129,14 +138,18 @@ pub(crate) struct GatewayStatus {
 pub(crate) struct EntryOutcome {
     pub(crate) index: u64,
     pub(crate) event: Option<Event>,
+    /// The replies to this node's blocked commands that the entry has completed.
     pub(crate) served: Vec<(WaitId, Reply)>,
+    /// The bound values that the entry has removed with their owner.
     pub(crate) taken: Vec<(Owner, Vec<Taken>)>,
+    /// Updates of the session's claims and bound values.
     pub(crate) changes: Vec<ExcerptChange>,
     pub(crate) role: Option<SessionRole>,
     /// Whether the entry is the node's own and has published messages.
     pub(crate) has_messages: bool,
 }
 
+/// The sessions that have opened and ended, and the complete list of those with a copy.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RosterUpdate {
     pub(crate) opened: Vec<(SessionId, NodeId, Placement)>,

@@ -2,6 +2,10 @@
 //!
 //! `light/gateway.rs` sends them. Invariant: after its beginning, a feed has the outcome of every
 //! entry that concerns its node, in log order, or it is closed.
+//!
+//! An [`Excerpt`] is the part of the state that belongs to one session, including its bound values.
+//! The last one of an ended session is kept, so that a light node which was cut off can restore
+//! exactly what was removed.
 
 use std::collections::VecDeque;
 use std::ops::Bound;
@@ -50,10 +54,15 @@ pub(crate) struct Feed {
     pub(crate) session: Mutex<Option<SessionId>>,
     /// Whether a frame has arrived from the node since the last renewal.
     pub(crate) is_heard: AtomicBool,
+    /// Whether the node's last ping reported a lack of processor time. Set until the first ping.
     pub(crate) is_late: AtomicBool,
 }
 
 impl Feed {
+    /// Queues `message`, or closes the feed if it has a backlog and the gateway's queues are full.
+    ///
+    /// The apply task calls this, so it cannot wait for a slow node. Skipping a message would leave
+    /// the node with a wrong state, whereas a closed feed makes it start a new one.
     pub(crate) fn push(&self, message: &Down) {
         let mut frames = Vec::new();
         append_frames(&mut frames, message);
@@ -132,6 +141,7 @@ struct Remembered {
     size: usize,
 }
 
+/// All feeds of this gateway, by light node.
 #[derive(Debug, Default)]
 pub(crate) struct Feeds {
     pub(crate) open: watch::Sender<OrdMap<NodeId, Arc<Feed>>>,
@@ -164,10 +174,12 @@ impl Feeds {
         })
     }
 
+    /// Registers `feed` for the outcomes of later entries, and closes the node's previous feed.
     pub(crate) fn insert(&self, node: NodeId, feed: Arc<Feed>) {
         self.open.send_modify(|open| open.insert(node, feed).iter().for_each(|old| old.close()));
     }
 
+    /// Unregisters `feed`, unless a newer feed of the same node has replaced it.
     pub(crate) fn remove(&self, node: NodeId, feed: &Arc<Feed>) {
         self.open.send_if_modified(|open| {
             open.get(&node).is_some_and(|it| Arc::ptr_eq(it, feed)) && open.remove(&node).is_some()
@@ -238,6 +250,7 @@ impl Feeds {
         roster: &Roster,
     ) {
         let ended = ended_session(&outcome.event);
+        // Remember it even without any feed, because the node may attach here later.
         if let Some(excerpt) = effects.last_excerpt.filter(|_| ended.is_some()) {
             self.remember(index, *excerpt);
         }
@@ -299,6 +312,7 @@ const fn session_of(event: &Event) -> Option<SessionId> {
     }
 }
 
+/// Returns the session that `event` has ended, by expiry or because its node opened another.
 pub(super) const fn ended_session(event: &Event) -> Option<(SessionId, NodeId)> {
     if let Event::Expired { session, node } | Event::Opened { replaced: Some(session), node, .. } =
         event
@@ -309,6 +323,8 @@ pub(super) const fn ended_session(event: &Event) -> Option<(SessionId, NodeId)> 
 }
 
 /// Returns the excerpt of the session that `action` may end, if its node may be light.
+///
+/// Call it before applying the entry, which removes that state.
 pub(super) fn excerpt_before(keyspace: &Keyspace, action: &Action) -> Option<Box<Excerpt>> {
     let sessions = keyspace.sessions();
     let ending = if let Action::Expire { session } = action {

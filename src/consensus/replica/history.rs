@@ -2,11 +2,16 @@
 //!
 //! A history keeps its identity when all nodes restart, which distinguishes an older copy from a
 //! diverged one. Invariant: `a.replaces(b)` and `b.replaces(a)` are never both true.
+//!
+//! A *lineage* is everything that descends from one empty start or restored backup. Each recovery
+//! begins a new *formation* of it, with a higher epoch. If the old formation may have continued
+//! elsewhere, the new one also begins a *branch*, whose writes can diverge from its parent's.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{Branch, FormationId};
 
+/// How many forks a history remembers. The oldest are dropped.
 const FORKS_MAX: usize = 16;
 
 /// How a lineage began.

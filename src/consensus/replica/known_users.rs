@@ -27,6 +27,9 @@ impl KnownUsers {
 
     /// Takes the cluster's users. `has_skipped` says that they do not follow from a log entry.
     /// Returns `true` if they have changed.
+    ///
+    /// If a snapshot or a new feed would open the node to all clients, the earlier users stay in
+    /// effect. Otherwise joining a cluster that began empty would remove the passwords.
     pub(super) fn update(&mut self, users: Arc<Users>, has_skipped: bool) -> bool {
         let has_changed = !Arc::ptr_eq(self.of_cluster(), &users);
         if users.is_open() && (self.withheld.is_some() || has_skipped && !self.users.is_open()) {

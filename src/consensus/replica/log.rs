@@ -43,7 +43,8 @@ const FORMATION: u8 = 4;
 const GENERATION: u8 = 5;
 /// The settings and the generation that wrote them. Release 0.2.0 preserves but ignores this slot.
 const SETTINGS: u8 = 6;
-/// The lineage, while it is provisional. Earlier releases preserve but ignore this slot.
+/// The cluster's id across restarts (its lineage), while it is provisional: it began while a seed
+/// was silent. Earlier releases preserve but ignore this slot.
 const PROVISIONAL: u8 = 7;
 
 #[derive(Debug, Default)]

@@ -40,6 +40,9 @@ pub(crate) struct StateMachine {
 }
 
 /// A fence that keeps a replaced engine from changing the state.
+///
+/// openraft's apply task can outlive the shutdown of its engine. Without the fence, it could apply
+/// an entry while a recovery or the next engine changes the same state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ApplyGate(Arc<watch::Sender<bool>>);
 
@@ -63,6 +66,7 @@ impl ApplyGate {
     /// Runs `work` while no change is in progress. Returns `None` if the gate is closed.
     pub(super) fn exclusive<R>(&self, work: impl FnOnce() -> R) -> Option<R> {
         let mut result = None;
+        // Used only for its write lock, which excludes `if_open`. Returning `false` wakes no task.
         self.0.send_if_modified(|is_closed| {
             result = (!*is_closed).then(work);
             false
@@ -141,6 +145,8 @@ pub(crate) fn apply_one(state: &State, entry: &LogEntry) {
     finish_apply(state, entry, membership, deed);
 }
 
+/// Publishes the position after `entry`. Call it once the keyspace has changed, because it wakes
+/// the readers that wait for this index.
 fn finish_apply(
     state: &State,
     entry: &LogEntry,
@@ -148,7 +154,7 @@ fn finish_apply(
     deed: Option<Deed>,
 ) {
     let id = entry.log_id();
-    // Sessions affect the record, because a learner is a holder only while it has one.
+    // Sessions affect the recorded position, which lists a learner only while it has one.
     let changes_sessions = matches!(&entry.payload, EntryPayload::Normal(it)
         if matches!(it.0.action, Action::Open { .. } | Action::Expire { .. }));
     let has_moved = state.advance(id, membership);

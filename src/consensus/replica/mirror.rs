@@ -15,14 +15,19 @@ use crate::command::entry::SessionRole;
 use crate::ids::{FormationId, SessionId};
 use crate::keyspace::{Event, Excerpt, Keyspace, Outcome, Session};
 
+/// What a light node keeps in place of a copy: the state of its own session, and its log position.
+///
+/// The feed, an ordered stream from the replica that serves this node, keeps it current. The node
+/// needs it to resume at another gateway, and to restore its bound values after losing its session.
 #[derive(Debug, Default)]
 pub(crate) struct Mirror {
+    /// This node's session, with its claims and bound values.
     pub(crate) excerpt: Excerpt,
     /// Has no formation until the node has first reached a gateway.
     pub(crate) history: History,
     /// The last entry that this node has seen.
     pub(crate) index: u64,
-    /// The voters and holders, as the gateway last reported them.
+    /// The voters and learners, as the gateway last reported them.
     pub(crate) position: Position,
     pub(crate) figures: Option<Figures>,
     /// The last entry of this node that has published messages.
@@ -49,6 +54,8 @@ impl State {
 
 impl Replica {
     /// Runs `read` on the mirror, or returns `None` if this node serves from its copy.
+    ///
+    /// The node switches between the two only under this lock, so it stays light during `read`.
     pub(crate) fn with_mirror<R>(&self, read: impl FnOnce(&mut Mirror) -> R) -> Option<R> {
         let mut mirror = self.state.mirror.lock();
         self.state.is_light().then(|| read(&mut mirror))
@@ -63,6 +70,9 @@ impl Replica {
     }
 
     /// Returns a record of the last log position that this light node has seen.
+    ///
+    /// The record has no state, but shows a recovery how far the log went and which nodes may have
+    /// it. Returns `None` on a replica, and before the node has been in a cluster.
     pub(crate) fn light_trace(&self) -> Option<Record> {
         let trace = self.with_mirror(|it| {
             let position = Position { index: it.index, ..it.position.clone() };
@@ -115,6 +125,8 @@ impl Replica {
         })
     }
 
+    /// Replaces the mirror with the first message of a feed, and completes the pending calls whose
+    /// entries this node has missed.
     fn begin_feed(&self, mirror: &mut Mirror, beginning: Beginning) {
         let Beginning { index, history, config, ended, mut excerpt, kept, roster } = beginning;
         let state = &self.state;
@@ -143,6 +155,7 @@ impl Replica {
         state.roster.apply(Some(&kept), roster);
     }
 
+    /// Applies one entry's effect on this node's session, then completes the calls that it answers.
     fn apply_outcome(&self, mirror: &mut Mirror, outcome: EntryOutcome) {
         let EntryOutcome { index, event, served, taken, changes, role, has_messages } = outcome;
         let event = event.unwrap_or(Event::Nothing);
@@ -187,6 +200,10 @@ impl Replica {
     }
 
     /// Starts to serve from the copy. Returns `false` if the copy is older than the mirror.
+    ///
+    /// A light node applies entries to its copy without notifying callers. So the switch happens
+    /// between two entries, and completes the pending calls from the state at that point. An entry
+    /// that was applied during the switch could leave its caller without a reply.
     pub(crate) fn switch_to_copy(&self) -> bool {
         let state = &self.state;
         let switch = |mirror: &mut Mirror| {

@@ -2,6 +2,9 @@
 //!
 //! Records are sent and stored as JSON. If a history continued past a record, one of that record's
 //! holders took part and has a later record.
+//!
+//! The *holders* are the voters and learners at the record's position. A *lineage* is everything
+//! that descends from one empty start or restored backup, and its *branches* may have diverged.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -14,6 +17,7 @@ use super::roster::SessionPeers;
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::ordered::OrdMap;
 
+/// What a record stands for: a copy of the state, or only evidence about one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
     /// The state and the log of a running member, in memory or in its data folder.
@@ -24,7 +28,7 @@ pub(crate) enum Kind {
     Stored { generation: u64 },
     /// No state, only evidence that the history reached this position.
     Trace,
-    /// No state, only a promise that lets the sole holder start this formation.
+    /// No state, only a promise that lets one node start this formation. `holders` names that node.
     Promise,
     /// No state. Marks a node with a data folder, which may come back after its process exits.
     Durable,
@@ -164,6 +168,10 @@ impl Record {
     }
 
     /// Orders two copies. The greater one is the one to continue with.
+    ///
+    /// On one branch, the epoch decides, then the term, then the index. Terms of different branches
+    /// are unrelated, so there the index decides if one copy may continue the other, and otherwise
+    /// the rank of the histories. The order is not transitive: use [`newest`] for more than two.
     pub(crate) fn compare(&self, other: &Self) -> Ordering {
         let ours = self.formation();
         let theirs = other.formation();

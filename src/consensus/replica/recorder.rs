@@ -21,6 +21,7 @@ pub(crate) trait Recorder: fmt::Debug + Send + Sync {
     /// Records the position after a possible change of leader, membership or formation.
     fn record_position(&self, position: Position);
 
+    /// Records which nodes this one has allowed to start a formation.
     fn record_promises(&self, promises: &[Record]);
 
     /// Returns `true` if an applied entry is neither in a journal nor in a data folder.

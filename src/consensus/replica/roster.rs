@@ -66,6 +66,7 @@ impl Roster {
         self.all.borrow().keys().next_back().copied().unwrap_or_default()
     }
 
+    /// Replaces the sessions and roles with those of `keyspace`.
     pub(super) fn read_from(&self, keyspace: &Keyspace) {
         let open = keyspace.sessions();
         *self.roles.lock() = open.iter().map(|(id, it)| (*id, it.role)).collect();

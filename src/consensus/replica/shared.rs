@@ -221,6 +221,9 @@ impl Replica {
 
     /// Keeps an empty node in `formation` while a stream or a bootstrap writes to its engine.
     /// Returns `None` if the node has already left.
+    ///
+    /// A node without entries can change its formation without restarting its engine. Without the
+    /// guard, a vote or snapshot of the old formation could end up in the new one.
     pub(crate) async fn pin_formation(
         &self,
         formation: FormationId,
@@ -228,9 +231,10 @@ impl Replica {
         Some(self.formation_lock.read().await).filter(|_| self.links.is_formation(formation))
     }
 
-    /// Locks the formation so that it can change without an engine restart. Returns `None` if the
-    /// node has entries or is pinned: even with an empty log, a snapshot or vote may be in
-    /// progress.
+    /// Locks the formation so that it can change without an engine restart.
+    ///
+    /// Returns `None` if the node has entries or the lock is taken, as by [`Self::pin_formation`]:
+    /// even with an empty log, a snapshot or vote may be in progress.
     pub(crate) fn lock_if_empty(&self) -> Option<RwLockWriteGuard<'_, ()>> {
         self.formation_lock.try_write().ok().filter(|_| !self.has_entries())
     }

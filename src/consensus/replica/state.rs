@@ -98,6 +98,7 @@ pub(crate) struct State {
     /// Whether calls are settled from `mirror` instead of the keyspace. Changes only while
     /// `mirror` is locked and no entry is being applied.
     pub(crate) light: watch::Sender<bool>,
+    /// On a light node, the state of its own session as its gateway reports it.
     pub(crate) mirror: Mutex<Mirror>,
     pub(crate) feeds: Feeds,
     pub(crate) endings: Endings,
@@ -333,6 +334,7 @@ impl State {
     fn notify(&self, id: LogId, effects: ApplyEffects) -> Option<Deed> {
         let ApplyEffects { flags, mut outcome, deed, removed, grown, published, offset, .. } =
             effects;
+        // A light node's callers get their results from the gateway, even while it has a copy.
         if self.is_light() {
             return deed;
         }
@@ -465,6 +467,7 @@ impl State {
         SnapshotMeta { last_log_id, last_membership }
     }
 
+    /// Replaces the state with a snapshot. Closes the feeds, which would miss the skipped entries.
     pub(crate) fn install(&self, meta: &SnapshotMeta, keyspace: Keyspace) {
         self.feeds.close_all();
         let index = meta.last_log_id.map_or(0, |id| id.index());
@@ -490,7 +493,8 @@ impl State {
         self.applied.send_replace(index);
     }
 
-    /// Brings callers from `before` to the current state, without the entries in between.
+    /// Completes pending calls and wakes all waiters after this node has skipped entries. `before`
+    /// is the state of this node's session as its callers last saw it.
     pub(super) fn resynchronize(&self, index: u64, before: &Excerpt) {
         self.time.set_offset(self.with(Keyspace::offset));
         self.publish_users(true);

@@ -2,6 +2,8 @@
 //!
 //! `light/attach.rs` runs the feed. Invariant: a question is asked again on each new feed until it
 //! is answered or cancelled.
+//!
+//! The gateway is the replica that serves this node, and the feed is the stream to and from it.
 
 use std::time::Duration;
 
@@ -42,6 +44,7 @@ struct Inner {
 #[derive(Debug)]
 pub(crate) struct Uplink {
     inner: Mutex<Inner>,
+    /// Bounds the number of unanswered questions. Closed when the node stops.
     slots: Semaphore,
     filled: Notify,
     pub(crate) gateway: watch::Sender<Option<Peer>>,
@@ -130,6 +133,7 @@ impl Uplink {
     /// Begins or ends a feed.
     pub(crate) fn set_attachment(&self, attachment: Option<Attachment>) {
         let mut inner = self.inner.lock();
+        // Resetting `last_sent` makes the next feed repeat every unanswered question.
         (inner.attachment, inner.last_sent, inner.waiting_since) = (attachment, 0, None);
         inner.status.has_route = false;
         inner.cancelled.clear();

@@ -142,7 +142,8 @@ pub(crate) enum Call {
     Applied {
         index: u64,
     },
-    /// Requests a promise to let `founder` continue `from` as `next`. Answered like `Probe`.
+    /// Requests a promise to let the caller, `founder`, continue `from` as `next`. Answered like
+    /// `Probe`.
     Resume {
         founder: (NodeId, Placement),
         from: FormationId,
@@ -201,6 +202,7 @@ pub(crate) struct Lookup {
     pub(crate) index: u64,
     /// Whether the node's machine stores a copy of the state, or may have held the newest one.
     pub(crate) is_witness: bool,
+    /// Whether the node can hold a copy of the state.
     pub(crate) can_follow: bool,
 }
 
@@ -221,6 +223,7 @@ pub(crate) enum Advice {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Directions {
     pub(crate) advice: Advice,
+    /// Whether the answering node takes part in gossip.
     pub(crate) is_following: bool,
     /// Whether the node or its machine has ever seen a state of this fleet.
     pub(crate) knows_state: bool,

@@ -25,6 +25,7 @@ struct Promise {
 pub(crate) struct YieldPromise(Mutex<Option<Promise>>);
 
 impl YieldPromise {
+    /// Returns `true` if a promise is stored. An expired one counts until [`Self::holder`] runs.
     pub(crate) fn is_active(&self) -> bool {
         self.0.lock().is_some()
     }
@@ -38,7 +39,8 @@ impl YieldPromise {
         self.0.lock().is_some_and(|promise| promise.next == next)
     }
 
-    /// Returns the node that holds the promise. Clears the promise if it expired or that node died.
+    /// Returns the node to which the promise was made. Clears the promise if it has expired or that
+    /// node has died.
     pub(crate) fn holder(&self, host: &Host) -> Option<NodeId> {
         let mut promise = self.0.lock();
         *promise = promise.filter(|promise| {
@@ -48,7 +50,7 @@ impl YieldPromise {
         promise.map(|promise| promise.to)
     }
 
-    /// Promises to follow `next`, or fails with the holder of a conflicting promise.
+    /// Promises node `to` to follow `next`, or fails with the other node that has the promise.
     pub(crate) fn promise(&self, host: &Host, to: NodeId, next: FormationId) -> Result<(), NodeId> {
         if let Some(holder) = self.holder(host).filter(|holder| *holder != to) {
             return Err(holder);
