@@ -187,6 +187,8 @@ async fn try_sources(
     None
 }
 
+/// Asks one source for the log, and passes it to the engine until the stream ends. An unfinished
+/// snapshot stays in `partial`, so that the next stream can resume it.
 async fn follow(
     shared: &Observers,
     peer: &Peer,
@@ -232,7 +234,8 @@ async fn follow(
         // The stream's data belongs to a formation that this node has left.
         () = shared.replica.links.wait_left(purpose.formation) => FollowEnd::Closed("another formation".to_owned()),
     };
-    // Drain the queued entries before releasing the guard that pins the formation.
+    // Drain the queued entries before releasing the guard. Otherwise an empty node could enter
+    // another formation while its engine still appends entries of this one.
     stream.intake.close().await;
     drop(stream.formation_guard.take());
     let last_status = shared.upstream.clear_source();
@@ -250,8 +253,8 @@ struct SourceStream<'a> {
     shared: &'a Observers,
     source: NodeId,
     formation: FormationId,
-    /// Pins the formation. Taken at the first frame, so that a dead source cannot keep this node
-    /// from joining another cluster.
+    /// Keeps an empty node from changing its formation while this stream writes to its engine.
+    /// Taken at the first frame, so that a dead source cannot keep it from joining another cluster.
     formation_guard: Option<RwLockReadGuard<'a, ()>>,
     receiver: FrameReceiver,
     /// Bytes of the current frame that had arrived at the last tick.

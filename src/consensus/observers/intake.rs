@@ -32,6 +32,7 @@ const QUEUE_MAX: usize = 16;
 /// How long the engine may take to drain its queue when a stream ends.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A snapshot that is being received. It outlives its stream, so that a broken transfer can resume.
 #[derive(Debug)]
 pub(crate) struct PartialSnapshot {
     vote: Vote,
@@ -100,6 +101,8 @@ impl<'a> Intake<'a> {
         }
     }
 
+    /// Validates `request` and queues it for the engine. `Ok` does not mean that the engine has
+    /// accepted it: [`Self::failed`] reports a rejection.
     pub(crate) async fn append(
         &mut self,
         mut request: AppendEntriesRequest<Types>,

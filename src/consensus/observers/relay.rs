@@ -146,6 +146,8 @@ pub(crate) async fn run(shared: Arc<Observers>) {
     }
 }
 
+/// Encodes the newly applied entries into the ring, a bounded cache of frames that all followers
+/// share, and wakes their streams.
 pub(crate) fn fill_ring(shared: &Observers) {
     let bytes_max =
         usize::try_from(shared.replica.config.relay_bytes.as_u64()).unwrap_or(usize::MAX);
@@ -255,6 +257,7 @@ struct Feed<'a> {
 
 impl Feed<'_> {
     async fn run(mut self) -> Result<(), Error> {
+        // A follower without state is resuming a snapshot, or accepts no entries until it has one.
         if self.next == 0 && self.resume.is_some() {
             self.send_status().await?;
             self.send_snapshot().await?;

@@ -57,6 +57,10 @@ pub(crate) fn regional(view: &Candidates) -> Vec<NodeId> {
 }
 
 /// Returns the sources to try, in order of preference.
+///
+/// A source can appear several times, with rising urgency. Voters refuse an ordinary request beyond
+/// their fair share, which spreads the followers. The later attempts make sure that this alone
+/// leaves no node without a source.
 pub(crate) fn attempts(view: &Candidates) -> Vec<Attempt> {
     let is_sole = |id: &NodeId| view.voters.len() == 1 && view.voters.contains(id);
     let leads = |id: &NodeId| view.leader == Some(*id) && !is_sole(id);
@@ -165,6 +169,9 @@ pub(crate) struct RoleStatus {
 }
 
 /// Returns `true` for an observer, and for a voter that no leader has contacted for a while.
+///
+/// Such a voter may have been removed without receiving that entry. No leader contacts it then, so
+/// it can learn of its removal only from a source.
 pub(crate) fn must_follow(role: &RoleStatus) -> bool {
     let is_leaderless = role.silence > role.election_max.saturating_mul(LEADERLESS_ELECTIONS);
     role.has_formation && !role.leads && (!role.votes || is_leaderless)
