@@ -113,6 +113,10 @@ impl Requests {
         None
     }
 
+    /// Runs the scripts of a batch on the fork, and proposes the batch with their effects instead.
+    ///
+    /// The effects are valid only after exactly the entries that the fork has seen. So the proposal
+    /// names the fork's leader, and the engine rejects it after an election.
     async fn append_scripts(
         &self,
         order: &mut SequencerState,

@@ -71,6 +71,11 @@ impl Inner {
     }
 
     /// Returns the sessions that have been silent for longer than their limit.
+    ///
+    /// A light node renews through its gateway, so its silence may be the gateway's fault. It
+    /// counts as an orphan and gets a longer limit, unless that gateway has reported without a
+    /// break. Otherwise a dead gateway would cost its light nodes their sessions before they could
+    /// move.
     fn silent(
         &self,
         now: Instant,
@@ -111,6 +116,8 @@ impl SessionClocks {
         self.0.lock().gateway_of.remove(&session);
     }
 
+    /// Restarts the clocks of the sessions that `gateway` has heard from. The flag of each says
+    /// that its next renewal may be late, which gives it the longer limit.
     pub(crate) fn touch_through(&self, gateway: NodeId, sessions: &[(SessionId, bool)]) {
         let inner = &mut *self.0.lock();
         let now = Instant::now();

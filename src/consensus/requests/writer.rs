@@ -1,8 +1,8 @@
 //! Sends this node's writes to the leader in order, and sends them again when the leader changes.
 //!
 //! Holds this node's session and its one open stream to the leader. Replies come through
-//! `session/pending/mod.rs`. Invariant: batches leave in the order of their serials; after a break, all
-//! unanswered batches are sent again before any new one.
+//! `session/pending/mod.rs`. Invariant: batches leave in the order of their serials; after a break,
+//! all unanswered batches are sent again before any new one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

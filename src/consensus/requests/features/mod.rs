@@ -4,8 +4,9 @@
 //! enters the log that a member cannot read.
 //!
 //! ```text
-//! a request above the level ─► members.rs: all support it? ─no─► an error that names those who do not
-//!                                      └─yes─► the leader ─► review.rs: asks all again, logs the agreement ─► the request goes on
+//! a request above the level ─► members.rs: all support it?
+//!   ├─no──► an error that names those who do not
+//!   └─yes─► the leader ─► review.rs: asks all again, logs the agreement ─► the request goes on
 //! ```
 
 mod members;

@@ -92,10 +92,12 @@ fn has_never_served(shared: &Requests) -> bool {
     })
 }
 
+/// Asks all members, and logs an agreement if the level, the settings or the capacity should
+/// change. `needed` is a level that a request requires now, without the usual waiting period.
 async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
     let mut reviewed = shared.features.reviewed.lock().await;
     if has_never_served(shared) {
-        // The founder may have restarted, and forgotten that the cluster is new.
+        // The node that bootstrapped may have restarted, and forgotten that the cluster is new.
         shared.features.skip_wait();
     }
     let since = *shared.features.since.lock();
@@ -163,6 +165,9 @@ async fn automatic_level(shared: &Requests, members: &Members) -> Level {
 }
 
 /// Logs an agreement, and waits until it is applied here.
+///
+/// Returns `None` if that fails, or if a node has joined since `members` were asked. That node
+/// might not support the new level, and could then not apply the log.
 async fn agree(shared: &Requests, members: &Members, agreement: Agreement) -> Option<()> {
     let guard = shared.order.state.lock().await;
     // The lock keeps sessions from opening between the check of the members and the entry.
