@@ -37,6 +37,7 @@ const MACHINE_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this long, another node is promoted beside one that still has no copy. Both go on.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A node's condition, from best to worst. [`promotion`] relies on this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Health {
     Good,
@@ -47,6 +48,7 @@ enum Health {
     Lost,
 }
 
+/// A node with a session, as the plan sees it. It need not have a copy.
 #[derive(Clone, Copy, Debug)]
 struct Holder<'a> {
     session: SessionId,
@@ -55,6 +57,7 @@ struct Holder<'a> {
     /// The node's machine, or `None` while it may still announce one.
     host: Option<&'a str>,
     health: Health,
+    /// Whether the node is a voter or a learner in Raft.
     is_in_group: bool,
     may_vote: bool,
 }
@@ -147,6 +150,10 @@ fn ends<'a>(nodes: &[Holder<'a>], goal: Goal) -> [Vec<Holder<'a>>; 2] {
     [newest.copied().collect(), Vec::from_iter(all.first().copied())]
 }
 
+/// Returns the light node that should get a copy now, if any.
+///
+/// One is due in a small fleet, or if the replicas are too few or cover too few machines or zones.
+/// Nodes that are still catching up count as replicas, or each round would promote another.
 fn promotion<'a>(
     nodes: impl ExactSizeIterator<Item = Holder<'a>> + Clone,
     goal: Goal,
@@ -235,6 +242,7 @@ pub(crate) async fn run(shared: Arc<Voters>) {
     }
 }
 
+/// Returns the session whose role should change now, with its current and its new role.
 fn next_change(
     shared: &Voters,
     timers: &mut Timers,

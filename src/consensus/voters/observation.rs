@@ -102,6 +102,7 @@ fn build_view(
         let first_seen = node.session.and_then(|session| timers.sessions.get(&session));
         let settled_after = replica.voting().replace_after;
         node.is_settled = first_seen.is_some_and(|at| now.duration_since(*at) >= settled_after);
+        // An announced leave does not apply to a later session of the same node.
         let leave = inner.leavers.get(id).filter(|(_, announced)| node.session <= *announced);
         node.leaving = leave.map(|(since, _)| now.duration_since(*since));
         node.draining = inner.draining.get(id).map(|since| now.duration_since(*since));

@@ -44,6 +44,10 @@ fn decide(step: Step, reason: impl Into<String>) -> Decision {
     Decision { step, reason: reason.into() }
 }
 
+/// Returns the next step towards the desired voters. The caller executes it and plans again.
+///
+/// A joint configuration is finished before any other step, and never undone. `survival::takeover`
+/// relies on that when it concludes from its log which nodes can still commit.
 pub(super) fn plan(view: &View) -> Decision {
     let (Some(current), Some(last)) = (view.configs.first(), view.configs.last()) else {
         return decide(Step::Idle, "there is no group yet");
