@@ -39,7 +39,7 @@ pub(crate) struct CallerShare {
 }
 
 impl CallerShare {
-    /// Sends the caller one reply for each request that it submitted. Returns `false` if it is gone.
+    /// Sends the caller one reply for each of its requests. Returns `false` if it is gone.
     pub(crate) fn reply(&mut self, replies: &[Reply]) -> bool {
         let all = self.is_merged.then_some(Reply::Ok).into_iter().chain(replies.iter().cloned());
         self.done.take().is_some_and(|done| done.send(Ok(all.collect())).is_ok())

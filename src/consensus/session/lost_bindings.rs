@@ -70,7 +70,11 @@ impl LostBindings {
         }
     }
 
-    /// Catches up on the session ends and restores that lie between two excerpts.
+    /// Catches up after skipped entries, given the state of this node's session before and after.
+    ///
+    /// If a session ended in between, `before` may list values that another client deleted before
+    /// that end. They are kept apart, to be checked against a replica's list of what the session
+    /// still owned. Restoring them unchecked would undo the deletion.
     pub(crate) fn apply_snapshot(&mut self, before: &Excerpt, now: &Excerpt) {
         let open = |session: &SessionId| now.session.as_ref().filter(|(id, _)| id == session);
         let ended: Vec<_> = self.sessions.iter().copied().filter(|it| open(it).is_none()).collect();

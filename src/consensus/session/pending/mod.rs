@@ -346,6 +346,10 @@ impl PendingWrites {
     }
 
     /// Completes the requests that a snapshot at `index` covers, using the replies stored in it.
+    ///
+    /// This node never applies the skipped entries, so [`Self::settle`] cannot answer their
+    /// callers. `before` and `now` are the state of its session on either side of the gap. A
+    /// request whose reply is no longer stored fails with `Unknown`.
     pub(crate) fn settle_snapshot(&self, index: u64, before: &Excerpt, now: &Excerpt) {
         let mut inner = self.inner.lock();
         if !inner.batches.is_empty() || !inner.blocked.is_empty() {
