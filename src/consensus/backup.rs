@@ -120,7 +120,8 @@ impl Backup {
         Ok(Self { index: meta.last_log_id.map_or(0, |id| id.index()), keyspace })
     }
 
-    /// Reads the log position from a saved state's header. Lists no holders for a sole voter.
+    /// Reads the log position from a saved state's header. Lists the voters, which may have later
+    /// entries, only if there were several.
     pub(crate) fn position_of(path: &Path) -> Option<Position> {
         let meta: SnapshotMeta = codec::decode(&BackupFile::open(path).ok()?.next()?.ok()?).ok()?;
         let last = meta.last_log_id?;

@@ -21,7 +21,8 @@ impl Consensus {
         self.shared.replica.state.with(|keyspace| read(keyspace.claims(), keyspace.sessions()))
     }
 
-    /// Reads the claims of this node's session, from the mirror or from the copy.
+    /// Reads the claims of this node's session: with `local` on a replica, and with `mirrored` on a
+    /// light node, whose `mirror` holds the session's state as its gateway reports it.
     fn with_own_claims<R>(
         &self,
         mirrored: impl FnOnce(&Excerpt) -> R,

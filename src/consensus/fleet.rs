@@ -105,7 +105,7 @@ impl Consensus {
                 "the fleet is running, with its leader at {address}; stop it before you restore a backup"
             )));
         }
-        // A restored lineage replaces only older ones, so it must be dated after all of them.
+        // A restored cluster replaces only older ones, so it must be dated after all of them.
         let latest = view.records().map(|it| it.formation().founded_at()).max();
         formation::restore(&self.shared, backup.into_parts(), latest.unwrap_or(0)).await
     }
@@ -135,6 +135,7 @@ impl Consensus {
         self.shared.replica.links.history()
     }
 
+    /// Marks this node's cluster as confirmed by the seeds, so that it is no longer provisional.
     pub(crate) fn establish(&self) {
         self.shared.learn_history(&History { origin: Origin::Established, ..self.history() });
     }

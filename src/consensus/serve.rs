@@ -91,6 +91,9 @@ pub(super) async fn serve(light: Arc<Light>, inbound: Inbound) {
 
 /// Returns `true` if this node accepts Raft messages. A node that must not vote refuses them, so it
 /// never catches up as a learner and is never promoted.
+///
+/// A node that awaits a snapshot refuses them too. It may have erased its log and its vote, and
+/// could otherwise vote twice in a term, or for a candidate that lacks committed entries.
 fn accepts_raft(shared: &Survival) -> bool {
     shared.replica.state.awaited_snapshot().is_none()
         && !shared.replica.state.is_light()
@@ -229,6 +232,10 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
     }
 }
 
+/// Passes a leader's entries to the engine, and sends its replies back in order.
+///
+/// A [`COMMIT_NEXT`] frame says that this node and the leader are a majority for the next request.
+/// This node then commits those entries itself, which saves its clients a round trip.
 async fn serve_append(
     shared: &Arc<Survival>,
     inbound: Inbound,
