@@ -3,7 +3,7 @@
 //! `keyspace/claims.rs` stores them, and `node/claims.rs` has the public calls. Invariant: one read
 //! sees claims and sessions of the same instant.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -11,12 +11,11 @@ use tokio::sync::watch;
 use super::{Consensus, Vacancies};
 use crate::ids::SessionId;
 use crate::keyspace::{Claims, Excerpt, Session};
-use crate::ordered::OrdMap;
 
 impl Consensus {
     pub(crate) fn with_claims<R>(
         &self,
-        read: impl FnOnce(&Claims, &OrdMap<SessionId, Session>) -> R,
+        read: impl FnOnce(&Claims, &BTreeMap<SessionId, Session>) -> R,
     ) -> R {
         self.shared.replica.state.with(|keyspace| read(keyspace.claims(), keyspace.sessions()))
     }

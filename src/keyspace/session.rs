@@ -4,7 +4,7 @@
 //! replies (Raft dissertation, section 6.3). Invariant: a session caches only unacknowledged
 //! replies, for at most [`CACHED_MAX`] batches.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,6 @@ use super::{Effects, Event, Keyspace, Removed};
 use crate::command::entry::{SessionChange, SessionRole};
 use crate::command::{Level, Reply};
 use crate::ids::{NodeId, Placement, SessionId, WaitId};
-use crate::ordered::OrdMap;
 
 /// Maximum number of batches with cached replies per session. A node has fewer in flight.
 pub(crate) const CACHED_MAX: usize = 1024;
@@ -57,7 +56,7 @@ pub(crate) enum SerialStatus {
     Gap,
 }
 
-pub(crate) type Sessions = OrdMap<SessionId, Session>;
+pub(crate) type Sessions = BTreeMap<SessionId, Session>;
 
 impl Session {
     pub(crate) const fn new(node: NodeId, placement: Placement, nonce: u64) -> Self {

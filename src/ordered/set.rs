@@ -34,10 +34,6 @@ impl<T> OrdSet<T> {
         self.0.keys()
     }
 
-    pub(crate) fn first(&self) -> Option<&T> {
-        self.iter().next()
-    }
-
     pub(crate) fn pop_first(&mut self) -> Option<T> {
         Some(self.0.pop_first()?.0)
     }

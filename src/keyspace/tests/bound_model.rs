@@ -73,9 +73,11 @@ fn to_model(keyspace: &Keyspace) -> Model {
                 match stakes.and_then(|stakes| stakes.get(&element)) {
                     None => Ownership::Free,
                     Some(Stake::Owned(owner)) => Ownership::By(*owner),
-                    Some(Stake::Held(holders)) => Ownership::Held(holders.clone()),
+                    Some(Stake::Held(holders)) => {
+                        Ownership::Held(holders.iter().copied().collect())
+                    }
                     Some(Stake::Shares { amounts, has_rest }) => {
-                        Ownership::Shared(amounts.clone(), *has_rest)
+                        Ownership::Shared(amounts.clone().into_iter().collect(), *has_rest)
                     }
                 }
             };

@@ -17,6 +17,7 @@ use crate::command::eviction::Victim;
 use crate::command::settings::Setting;
 use crate::command::{Action, Command, Entry, Level, Operation, Reply, Request};
 use crate::keyspace::{Keyspace, Limits, Seen, What};
+use crate::ordered::OrdSet;
 
 fn cache(policy: &str) -> Runner {
     let mut runner = limited_runner();
@@ -31,7 +32,7 @@ fn read(runner: &Runner, line: &str) -> Reply {
 }
 
 fn choose(keyspace: &Keyspace, bytes: u64) -> Vec<Victim> {
-    keyspace.choose_victims(bytes, 1, &mut BTreeSet::new()).0
+    keyspace.choose_victims(bytes, 1, &mut OrdSet::new()).0
 }
 
 fn names(victims: &[Victim]) -> Vec<String> {

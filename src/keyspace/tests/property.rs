@@ -18,6 +18,7 @@ use crate::keyspace::expiry::deadline::Clocks;
 use crate::keyspace::records::value::{Record, Value};
 use crate::keyspace::tests::runner::{Runner, words};
 use crate::keyspace::{Keyspace, Limits, Owner, Restore};
+use crate::ordered::OrdMap;
 use crate::time::{Timestamp, UnixOffset};
 
 /// Requests in which `K` and `L` become keys and `V` a value.
@@ -348,5 +349,5 @@ fn check_stakes(keyspace: &Keyspace) {
     }
     let indexed: BTreeMap<_, _> =
         indexed.into_iter().map(|(owner, paths)| (owner, paths.into())).collect();
-    assert_eq!(&indexed, keyspace.bound.owners());
+    assert_eq!(&OrdMap::from_iter(indexed), keyspace.bound.owners());
 }

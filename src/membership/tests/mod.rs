@@ -2,12 +2,14 @@
 //!
 //! `tests/membership.rs` covers gossip over real QUIC.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::*;
+use crate::ordered::OrdSet;
 
 /// Delivers messages after a millisecond to whichever node is at an address.
 #[derive(Clone, Default)]
@@ -382,7 +384,7 @@ async fn an_inactive_seed_notes_its_callers_and_does_not_answer() {
     let two = start(&network, 2).await;
     assert!(traffic_of(&network, 1).await > 0);
     assert!(network.0.lock().sent.iter().all(|(from, ..)| *from == address(2)));
-    assert_eq!(one.membership.recent_senders(), BTreeSet::from([address(2)]));
+    assert_eq!(one.membership.recent_senders(), OrdSet::from([address(2)]));
     drop(two);
     assert_eq!(traffic_of(&network, 1).await, 0);
     assert!(one.membership.recent_senders().is_empty());
@@ -396,9 +398,9 @@ async fn a_light_node_at_the_address_of_a_dead_member_is_left_alone() {
     drop(three);
     tokio::time::sleep(Duration::from_secs(5)).await;
     for node in [&one, &two] {
-        node.membership.set_light(BTreeSet::from([address(3)]));
+        node.membership.set_light(OrdSet::from([address(3)]));
     }
     assert_eq!(traffic_of(&network, 3).await, 0);
-    one.membership.set_light(BTreeSet::new());
+    one.membership.set_light(OrdSet::new());
     assert!(traffic_of(&network, 3).await > 0);
 }

@@ -1,7 +1,5 @@
 //! Tests of which changes a merge applies, saves as conflicts, or ignores.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use futures_util::FutureExt;
 
@@ -14,6 +12,7 @@ use crate::consensus::DivergedState;
 use crate::keyspace::merge::{Item, Scope};
 use crate::keyspace::{Keyspace, Limits, Restore};
 use crate::node::fleet::merge::merge;
+use crate::ordered::OrdMap;
 use crate::rdb::FileReader;
 
 async fn change_users(node: &Node, change: UsersChange) {
@@ -166,7 +165,7 @@ async fn a_merge_names_the_deletions_that_it_undoes_even_if_they_are_forgotten()
         side
     };
     let keys = |keys: &[(&'static str, bool)]| {
-        BTreeMap::from_iter(keys.iter().map(|(key, it)| (Item::Key(0, (*key).into()), *it)))
+        OrdMap::from_iter(keys.iter().map(|(key, it)| (Item::Key(0, (*key).into()), *it)))
     };
     let winner = side(&["SET changed 2", "SET new 1"]);
     let undone = side(&["DEL same changed"]).difference(&winner, scope).undone;

@@ -131,7 +131,7 @@ impl World {
             leader: self.leader,
             configs: self.configs.clone(),
             learners: self.learners.clone(),
-            nodes,
+            nodes: nodes.into_iter().collect(),
             target: self.target,
             replace_after: REPLACE_AFTER,
             neighbours: Nodes::new(),
