@@ -87,7 +87,8 @@ pub(crate) async fn follow(shared: &Survival, next: FormationId) {
         return;
     }
     if shared.replica.log.is_durable() {
-        if needs_operator(shared, next) {
+        // An empty folder has nothing to discard. Its node joins through `formation::step`.
+        if shared.replica.has_entries() && needs_operator(shared, next) {
             stop(shared, next).await;
         }
         return;
