@@ -126,6 +126,12 @@ impl StoredCopies {
         dead.filter(|it| self.dir.touch(&file_of(it)).is_ok()).count() > 0
     }
 
+    /// Returns the record of a journal that this process has stopped writing, if it still exists.
+    pub(super) fn closed_copy(&self, name: JournalName) -> Option<Record> {
+        let kind = Kind::Stored { generation: name.generation };
+        self.dir.path().join(name.base()).exists().then(|| Record { kind, ..self.record_of(name) })
+    }
+
     pub(super) fn record_of(&self, name: JournalName) -> Record {
         self.dir.read_records(name).pop().unwrap_or_else(|| {
             let formation = self.dir.formation_of(name).unwrap_or_default();
@@ -135,7 +141,11 @@ impl StoredCopies {
 
     /// Returns all records, with the exact last index of each stored copy. Reads each journal once.
     pub(super) async fn scan(&self) -> Vec<Record> {
-        let mut records = self.records();
+        self.with_exact_indexes(self.records()).await
+    }
+
+    /// Gives each stored copy among `records` the index of its last entry.
+    pub(super) async fn with_exact_indexes(&self, mut records: Vec<Record>) -> Vec<Record> {
         for record in &mut records {
             let Some(name) = self.journal_of(record) else { continue };
             let length = self.dir.path().join(name.entries()).metadata().map_or(0, |it| it.len());

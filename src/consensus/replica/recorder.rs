@@ -27,7 +27,8 @@ pub(crate) trait Recorder: fmt::Debug + Send + Sync {
     /// Returns `true` if an applied entry is neither in a journal nor in a data folder.
     fn is_behind(&self) -> bool;
 
-    /// Returns the records of the machine's other processes. Their indexes are lower bounds.
+    /// Returns the records of the machine's other processes, and of the copy that this node gave
+    /// up when it became light. Their indexes are lower bounds.
     fn records(&self) -> Vec<Record>;
 
     /// Like [`Self::records`], but reads each stored copy to its end.

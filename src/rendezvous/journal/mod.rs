@@ -68,6 +68,9 @@ struct Inner {
     writers: Vec<JournalWriter>,
     /// The journal of an adopted copy, until that copy is installed.
     adopted: Option<JournalWriter>,
+    /// The journal of the copy that this node gave up when it became light. Until a cleanup removes
+    /// it, it may be all that is left if the replicas vanish.
+    given_up: Option<JournalName>,
     /// The number of journals started so far.
     generation: u64,
     /// Describes the applied state.
@@ -130,6 +133,8 @@ impl Recorder for Journal {
     fn record_snapshot(&self, index: u64) {
         let mut inner = self.inner.lock();
         (inner.applied, inner.record) = (index, None);
+        let last = inner.writers.iter().rfind(|it| it.has_base).map(JournalWriter::name);
+        inner.given_up = last.or(inner.given_up).filter(|_| index == 0);
         inner.writers = inner.adopted.take().into_iter().collect();
     }
 
@@ -161,13 +166,17 @@ impl Recorder for Journal {
     }
 
     fn records(&self) -> Vec<Record> {
-        self.copies.records().into_iter().filter(|it| it.node != self.node).collect()
+        let mut records = self.copies.records();
+        records.retain(|it| it.node != self.node);
+        let given_up = self.inner.lock().given_up;
+        let branch = self.history.borrow().formation.branch();
+        let own = given_up.and_then(|name| self.copies.closed_copy(name));
+        records.extend(own.filter(|it| it.formation().branch() == branch));
+        records
     }
 
     fn scan(&self) -> BoxFuture<'_, Vec<Record>> {
-        Box::pin(async move {
-            self.copies.scan().await.into_iter().filter(|it| it.node != self.node).collect()
-        })
+        Box::pin(async move { self.copies.with_exact_indexes(self.records()).await })
     }
 
     fn load<'a>(
