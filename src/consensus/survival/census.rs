@@ -54,6 +54,9 @@ pub(crate) struct Census {
     pub(crate) discovery: Mutex<DiscoveryState>,
     /// The last verdict, and when it was first reached.
     verdict: Mutex<Option<(Verdict, Instant)>>,
+    /// This node's provisional formation, once it has met the fleet that it must yield to. Unlike
+    /// the verdict, this outlasts the elections that follow when its leader yields first.
+    yielding: Mutex<Option<FormationId>>,
     leaderless_since: Mutex<Option<Instant>>,
     /// The state that this node had when it last left a formation.
     pub(super) former_state: Mutex<Option<Record>>,
@@ -117,11 +120,18 @@ pub(crate) async fn run(shared: Arc<Survival>) {
         beat::next(if is_member { MEMBER_INTERVAL } else { OUTSIDER_INTERVAL }).await;
         let Some(targets) = targets(&shared) else {
             shared.census.clear_verdict();
+            if shared.has_leader() {
+                *shared.census.yielding.lock() = None;
+            }
             continue;
         };
         let view = gather(&shared, &targets).await;
         let verdict = decide(&view);
         let age = shared.census.set_verdict(&verdict);
+        let ours = view.local.report.history();
+        let has_met_fleet = matches!(&verdict, Verdict::Join(other) if !other.is_provisional() && other.formation != ours.formation);
+        *shared.census.yielding.lock() =
+            (ours.is_provisional() && has_met_fleet).then_some(ours.formation);
         let saw_former = view.local.report.records.iter().any(|it| it.kind == Kind::Memory);
         shared.census.saw_former_state.store(saw_former, Ordering::SeqCst);
         match verdict {
@@ -222,7 +232,12 @@ pub(crate) async fn gather(shared: &Survival, targets: &[Candidate]) -> View {
 impl Survival {
     /// Returns why this replica, and so its light nodes, should get no clients.
     pub(crate) fn halt_reason(&self) -> Option<String> {
-        self.loss.reason().or_else(|| self.census.outranked_reason())
+        self.loss.reason().or_else(|| self.census.outranked_reason()).or_else(|| {
+            // Its nodes yield one by one. Clients would see the state on some, and none on the rest.
+            let yielding = (*self.census.yielding.lock())?;
+            let text = "this cluster began empty, and is joining the one with the fleet's state";
+            self.replica.links.is_formation(yielding).then(|| text.to_owned())
+        })
     }
 
     /// Returns the records that other processes have on this machine.
