@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use super::excuses::{self, Excuse};
 use super::machines::{Fleet, SLOTS};
 use super::plan::{Plan, Step};
 use crate::harness::rng::Rng;
@@ -71,6 +72,22 @@ impl Fleet {
     pub(super) fn may_lack_journal(&self, machine: usize) -> bool {
         let freed_at = self.full_disks.get(&machine);
         freed_at.is_some_and(|it| it.is_none_or(|at| self.now < at + RESUME_TIME))
+    }
+
+    /// Records that a process of `machine` has ended, perhaps before it could write down who left.
+    /// Nothing then shows that those machines have no newer state, so the fleet must wait for them.
+    pub(super) fn lose_unrecorded_leaves(&mut self, machine: usize) {
+        if !self.may_lack_journal(machine) || self.left_cleanly.contains(&machine) {
+            return;
+        }
+        let stale_url = excuses::for_stale_url(self.plan.uses_dns, self.any_removed, true);
+        self.may_wait = self.may_wait.or(stale_url);
+        for leaver in std::mem::take(&mut self.unrecorded_leaves) {
+            self.left_cleanly.remove(&leaver);
+            if !self.present.borrow().contains(&leaver) {
+                self.may_wait.get_or_insert(Excuse::MachineNeverReturns);
+            }
+        }
     }
 
     /// Gives the log and the disk to `process`, which runs next.

@@ -24,7 +24,8 @@ pub(super) enum Excuse {
     /// and claims cannot conflict, so they must be carried over.
     SetAsideAfterYielding,
     /// The fleet waits for `recover` because a machine that may have a newer state never returns.
-    /// This does not cover a machine that left a healthy fleet cleanly, and it excuses no loss.
+    /// This does not cover a machine that left a healthy fleet cleanly, unless full disks kept the
+    /// others from recording that before they ended. It excuses no loss.
     MachineNeverReturns,
     /// The fleet waits for `recover` because a data folder that may have had a newer state is lost.
     /// This excuses no loss.
@@ -32,7 +33,7 @@ pub(super) enum Excuse {
     /// The fleet waits for `recover` because a machine has lost its folder while the URL still
     /// lists the address of a removed one. Only the lost folder could show that the removed machine
     /// never came back and took writes, as it does in the plan `silent-seed-has-the-newest-state`.
-    /// This excuses no loss.
+    /// A process that ends on a full disk loses its last records too. This excuses no loss.
     RemovedSeedStillListed,
     /// A node with a data folder stops after `recover` at another node, because only the operator
     /// may discard a data folder. It is started again with an empty one.

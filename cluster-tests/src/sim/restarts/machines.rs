@@ -47,6 +47,8 @@ pub(super) struct Fleet {
     pub(super) cut_off: Vec<usize>,
     /// The machines that are down because they left a healthy fleet cleanly.
     pub(super) left_cleanly: BTreeSet<usize>,
+    /// Those of them whose leave is not on every disk yet, because some are full.
+    pub(super) unrecorded_leaves: BTreeSet<usize>,
     /// Why the fleet may wait for an operator.
     pub(super) may_wait: Option<Excuse>,
     /// The process at which an operator ran `recover`.
@@ -57,7 +59,7 @@ pub(super) struct Fleet {
     pub(super) full_disks: BTreeMap<usize, Option<Duration>>,
     /// How long it takes to send the state to another node.
     pub(super) copy_time: Duration,
-    any_removed: bool,
+    pub(super) any_removed: bool,
     locks: Vec<MemoryHost>,
     root: PathBuf,
 }
@@ -87,6 +89,7 @@ impl Fleet {
             present: watch::Sender::default(),
             cut_off: Vec::new(),
             left_cleanly: BTreeSet::new(),
+            unrecorded_leaves: BTreeSet::new(),
             may_wait: None,
             recovered: None,
             role_log: RoleLog::default(),
@@ -137,6 +140,7 @@ impl Fleet {
         };
         self.present.send_if_modified(|present| present.insert(machine));
         self.left_cleanly.remove(&machine);
+        self.unrecorded_leaves.remove(&machine);
         let (present, worker) = (self.present.subscribe(), self.plan.worker);
         let mut config = Config::default();
         config.node.resolver = Some(Resolver::new(move |_: &str| {
@@ -180,6 +184,7 @@ impl Fleet {
         fs::rename(&hidden, &folder)?;
         self.locks[process / SLOTS].kill(id);
         self.checker.lock().destroy(Holder::Process(process));
+        self.lose_unrecorded_leaves(process / SLOTS);
         Ok(())
     }
 

@@ -78,6 +78,9 @@ impl Fleet {
                     self.running().any(|it| !machines.contains(&(it / SLOTS)) && self.may_vote(it));
                 if stays && self.is_healthy() {
                     self.left_cleanly.extend(machines);
+                    if !self.checker.lock().full_disks.is_empty() {
+                        self.unrecorded_leaves.extend(machines);
+                    }
                 }
                 self.stop(&self.processes(machines))?;
             }
