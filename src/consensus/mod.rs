@@ -81,6 +81,7 @@ pub(crate) use self::replica::wire::{Advice, Directions};
 pub use self::replica::witness;
 use self::replica::yield_promise::YieldPromise;
 use self::requests::departed::Departed;
+pub(crate) use self::requests::departed::SessionTimeout;
 use self::requests::features::Features;
 use self::requests::index_queue::ReadIndexQueue;
 use self::requests::session_clocks::SessionClocks;
@@ -441,8 +442,12 @@ impl Consensus {
     }
 
     /// Returns the sessions that this node has ended for their silence, for other nodes' [`Turnover`].
-    pub(crate) fn timed_out_sessions(&self) -> Vec<SessionId> {
-        self.shared.requests.departed.timeouts()
+    pub(crate) fn timed_out_sessions(&self) -> Vec<SessionTimeout> {
+        if self.shared.voters.has_containers() {
+            self.shared.requests.departed.timeouts()
+        } else {
+            Vec::new()
+        }
     }
 
     /// Waits until the other nodes on this host have exited, or until `timeout` elapses.

@@ -4,6 +4,7 @@
 //! for their silence, and every replica keeps the latest session of each address. Replicas that
 //! leave can then wait for a node that is stalled or cut off; see `voters/stay.rs`.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -18,7 +19,16 @@ use crate::ordered::{ColdSort, OrdMap};
 /// The least time for which an ended session is remembered.
 const RETENTION: Duration = Duration::from_secs(600);
 /// How many timeouts a node gossips. One is enough to make the replicas wait.
-const TIMEOUTS_MAX: usize = 16;
+const TIMEOUTS_MAX: usize = 8;
+
+/// A session that a leader has ended for its silence. The next leader may have become a replica
+/// only afterwards, so this also says whose session it was.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) struct SessionTimeout {
+    session: SessionId,
+    node: NodeId,
+    address: SocketAddr,
+}
 
 #[derive(Debug)]
 struct LatestSession {
@@ -91,25 +101,43 @@ impl Departed {
     }
 
     /// Returns the possible successors whose sessions this node has ended for their silence.
-    pub(crate) fn timeouts(&self) -> Vec<SessionId> {
+    pub(crate) fn timeouts(&self) -> Vec<SessionTimeout> {
         let inner = self.0.lock();
-        let mut silent: Vec<_> =
-            inner.by_address.values().filter(|it| it.has_timed_out && it.may_succeed()).collect();
+        let mut silent: Vec<_> = inner
+            .by_address
+            .iter()
+            .filter(|(_, it)| it.has_timed_out && it.may_succeed())
+            .collect();
         // The latest ones are the most likely to return.
-        silent.cold_sort_by_key(|it| (it.ended.is_none(), it.ended));
-        silent.iter().rev().take(TIMEOUTS_MAX).map(|it| it.session).collect()
+        silent.cold_sort_by_key(|(_, it)| (it.ended.is_none(), it.ended));
+        let latest = silent.into_iter().rev().take(TIMEOUTS_MAX);
+        latest
+            .map(|(&address, it)| SessionTimeout { session: it.session, node: it.node, address })
+            .collect()
     }
 
-    /// Returns the possible successors that this node has timed out, or for which `is_silent` holds.
+    /// Returns the possible successors that this node has timed out, that are silent in gossip, or
+    /// that other leaders have timed out and that have not been back since.
     pub(crate) fn silent(
         &self,
-        is_silent: impl Fn(SessionId, NodeId) -> bool,
+        in_gossip: &BTreeSet<NodeId>,
+        timeouts: &[SessionTimeout],
     ) -> Vec<(NodeId, SocketAddr)> {
         let inner = self.0.lock();
-        let silent = inner.by_address.iter().filter(|(_, it)| {
-            it.may_succeed() && (it.has_timed_out || is_silent(it.session, it.node))
-        });
-        silent.map(|(address, it)| (it.node, *address)).collect()
+        let mut silent = Vec::new();
+        for (address, latest) in &inner.by_address {
+            if latest.may_succeed() && (latest.has_timed_out || in_gossip.contains(&latest.node)) {
+                silent.push((latest.node, *address));
+            }
+        }
+        for timeout in timeouts {
+            let latest =
+                inner.by_address.get(&timeout.address).filter(|it| it.session >= timeout.session);
+            if latest.is_none_or(|it| it.session == timeout.session && it.may_succeed()) {
+                silent.push((timeout.node, timeout.address));
+            }
+        }
+        silent
     }
 }
 

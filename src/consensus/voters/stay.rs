@@ -126,6 +126,14 @@ impl Voters {
         is_awaiting || self.candidates().into_keys().any(|node| !self.has_exited(node))
     }
 
+    /// Returns `true` if the nodes are known to be containers, whose journals vanish with them.
+    pub(crate) fn has_containers(&self) -> bool {
+        self.requests.departed.has_containers() || {
+            let gossip = &self.tracker.lock().gossip;
+            gossip.has_containers || !gossip.timeouts.is_empty()
+        }
+    }
+
     /// Returns a silent node that could take the state, if its container still exists.
     ///
     /// Its session has ended, but silence does not prove that it is dead. If the last replicas gave
@@ -134,18 +142,11 @@ impl Voters {
     fn silent_successor(&self) -> Option<SocketAddr> {
         let is_over =
             self.departure.lock().as_ref().is_some_and(|it| it.is_released || it.has_resigned);
-        if is_over || self.replica.log.is_durable() {
+        if is_over || self.replica.log.is_durable() || !self.has_containers() {
             return None;
         }
-        let departed = &self.requests.departed;
         let gossip = self.tracker.lock().gossip.clone();
-        // On a real machine, the journal outlives this process.
-        if !gossip.has_containers && !departed.has_containers() {
-            return None;
-        }
-        let mut silent = departed.silent(|session, node| {
-            gossip.timeouts.contains(&session) || gossip.silent.contains(&node)
-        });
+        let mut silent = self.requests.departed.silent(&gossip.silent, &gossip.timeouts);
         silent.retain(|(_, address)| gossip.listed.contains(&address.ip()));
         if silent.is_empty() {
             return None;

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::plan::Step;
 use crate::consensus::replica::roster::SessionPeers;
+use crate::consensus::requests::departed::SessionTimeout;
 use crate::ids::{NodeId, SessionId};
 use crate::ordered::OrdMap;
 use crate::time::Timestamp;
@@ -50,8 +51,9 @@ pub(crate) struct Turnover {
     pub(crate) leaving: BTreeSet<NodeId>,
     /// The members that have fallen silent without draining or leaving.
     pub(crate) silent: BTreeSet<NodeId>,
-    /// The sessions that the leaders of this formation have ended for their silence.
-    pub(crate) timeouts: Vec<SessionId>,
+    /// The sessions that the leaders of this formation have ended for their silence. Only
+    /// leaders of containers gossip them.
+    pub(crate) timeouts: Vec<SessionTimeout>,
     /// The addresses of the DNS names among the seeds.
     pub(crate) listed: Vec<IpAddr>,
     /// Whether two members have one kernel, but different IP addresses.

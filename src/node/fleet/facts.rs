@@ -5,8 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::consensus::{NodeTraits, Turnover, with_hysteresis};
-use crate::ids::SessionId;
+use crate::consensus::{NodeTraits, SessionTimeout, Turnover, with_hysteresis};
 use crate::membership::{Facts, Member, SEEDLESS, State, View};
 use crate::node::lifecycle::Phase;
 use crate::node::{Config, Node};
@@ -27,7 +26,7 @@ pub(super) const STORED_INDEX: &str = "founds";
 pub(super) const START_INDEX: &str = "began";
 /// The formation whose state a new node is receiving. Replicas that leave wait for such a node.
 const FETCHES: &str = "fetches";
-/// See [`Turnover::timeouts`]. The ids are separated by spaces.
+/// This node's part of [`Turnover::timeouts`], as JSON.
 const TIMEOUTS: &str = "timeouts";
 /// See `merge.rs`.
 pub(super) const MERGE_PROGRESS: &str = "brought";
@@ -95,13 +94,14 @@ fn turnover(node: &Node, view: &View) -> Turnover {
         !it.alive && it.facts.state == State::Ready && !crate::node::drain::is_draining(&it.facts)
     };
     let members = view.values().filter(|it| it.facts.formation == node.0.consensus.formation());
-    let timeouts =
-        members.filter_map(|it| it.facts.others.get(TIMEOUTS)).flat_map(|it| it.split(' '));
+    let timeouts = members.filter_map(|it| it.facts.others.get(TIMEOUTS));
     Turnover {
         fetching: view.values().filter(is_fetching).map(|it| it.id).collect(),
         leaving: view.values().filter(is_leaving).map(|it| it.id).collect(),
         silent: view.values().filter(is_silent).map(|it| it.id).collect(),
-        timeouts: timeouts.filter_map(|id| id.parse().ok()).map(SessionId).collect(),
+        timeouts: timeouts
+            .flat_map(|json| serde_json::from_str::<Vec<_>>(json).unwrap_or_default())
+            .collect(),
         has_containers: has_containers(view),
         listed: node.0.fleet.contacts.lock().listed.values().flatten().copied().collect(),
     }
@@ -117,11 +117,12 @@ fn has_containers(view: &View) -> bool {
 }
 
 /// Tells later leaders which sessions this node has timed out, if that differs from `gossiped`.
-async fn gossip_timeouts(node: &Node, gossiped: &mut Vec<SessionId>) {
+async fn gossip_timeouts(node: &Node, gossiped: &mut Vec<SessionTimeout>) {
     let timeouts = node.0.consensus.timed_out_sessions();
-    if timeouts != *gossiped {
-        let ids: Vec<_> = timeouts.iter().map(|id| id.0.to_string()).collect();
-        node.0.membership.put(TIMEOUTS, &ids.join(" ")).await;
+    if timeouts != *gossiped
+        && let Ok(json) = serde_json::to_string(&timeouts)
+    {
+        node.0.membership.put(TIMEOUTS, &json).await;
         *gossiped = timeouts;
     }
 }
