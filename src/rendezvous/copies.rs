@@ -129,7 +129,9 @@ impl StoredCopies {
     /// Returns the record of a journal that this process has stopped writing, if it still exists.
     pub(super) fn closed_copy(&self, name: JournalName) -> Option<Record> {
         let kind = Kind::Stored { generation: name.generation };
-        self.dir.path().join(name.base()).exists().then(|| Record { kind, ..self.record_of(name) })
+        let exists =
+            [name.base(), name.entries()].iter().all(|it| self.dir.path().join(it).exists());
+        exists.then(|| Record { kind, ..self.record_of(name) })
     }
 
     pub(super) fn record_of(&self, name: JournalName) -> Record {

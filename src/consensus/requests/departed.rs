@@ -88,9 +88,9 @@ impl Departed {
         self.0.lock().has_containers
     }
 
-    pub(super) fn set_timed_out(&self, session: SessionId, has_timed_out: bool) {
+    pub(super) fn record_timeout(&self, session: SessionId) {
         for latest in self.0.lock().by_address.values_mut().filter(|it| it.session == session) {
-            latest.has_timed_out = has_timed_out;
+            latest.has_timed_out = true;
         }
     }
 

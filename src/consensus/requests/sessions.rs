@@ -132,13 +132,12 @@ pub(crate) async fn run(shared: Arc<Requests>) {
 async fn end_session(shared: &Requests, session: SessionId) {
     let node =
         shared.replica.state.with(|keyspace| keyspace.sessions().get(&session).map(|s| s.node));
-    // Recorded first, so that a leave sees either the open session or its timeout.
-    shared.departed.set_timed_out(session, true);
+    // Recorded first, so that a leave sees either the open session or its timeout. The record
+    // stays if the proposal fails, because the next leader may still commit it.
+    shared.departed.record_timeout(session);
     let timeout = shared.replica.timing().session_timeout;
     tracing::warn!(%session, ?node, ?timeout, "ending a session that was silent for too long");
-    if !matches!(shared.propose(Action::Expire { session }).await, Answer::Done) {
-        shared.departed.set_timed_out(session, false);
-    }
+    shared.propose(Action::Expire { session }).await;
 }
 
 /// The task that keeps this node's session alive at the leader. Runs until the node is dropped.

@@ -130,8 +130,11 @@ pub(crate) async fn run(shared: Arc<Survival>) {
         let age = shared.census.set_verdict(&verdict);
         let ours = view.local.report.history();
         let has_met_fleet = matches!(&verdict, Verdict::Join(other) if !other.is_provisional() && other.formation != ours.formation);
-        *shared.census.yielding.lock() =
-            (ours.is_provisional() && has_met_fleet).then_some(ours.formation);
+        // A probe without an answer does not show that the fleet has gone.
+        if has_met_fleet || view.others.len() == targets.len() {
+            *shared.census.yielding.lock() =
+                (ours.is_provisional() && has_met_fleet).then_some(ours.formation);
+        }
         let saw_former = view.local.report.records.iter().any(|it| it.kind == Kind::Memory);
         shared.census.saw_former_state.store(saw_former, Ordering::SeqCst);
         match verdict {

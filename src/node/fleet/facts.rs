@@ -133,6 +133,7 @@ pub(super) async fn run(node: &Node) {
     let mut ticks = beat::every(DISTANCE_POLL_INTERVAL);
     let mut gossiped = Duration::ZERO;
     let mut fetched = None;
+    let mut sessions = node.0.consensus.sessions();
     let mut timeouts = Vec::new();
     views.mark_changed();
     while node.phase() < Phase::Leaving {
@@ -144,6 +145,8 @@ pub(super) async fn run(node: &Node) {
                 let view = views.borrow_and_update().clone();
                 forward_traits(node, &view);
             }
+            // At once, because this node may be about to leave.
+            Ok(()) = sessions.changed() => gossip_timeouts(node, &mut timeouts).await,
             _ = ticks.tick() => {
                 gossip_timeouts(node, &mut timeouts).await;
                 // DNS can change while gossip does not.
