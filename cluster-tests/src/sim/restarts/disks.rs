@@ -3,6 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
+use quorate::ids::NodeId;
+
 use super::excuses::{self, Excuse};
 use super::machines::{Fleet, SLOTS};
 use super::plan::{Plan, Step};
@@ -74,10 +76,21 @@ impl Fleet {
         freed_at.is_some_and(|it| it.is_none_or(|at| self.now < at + RESUME_TIME))
     }
 
-    /// Records that a process of `machine` has ended, perhaps before it could write down who left.
-    /// Nothing then shows that those machines have no newer state, so the fleet must wait for them.
-    pub(super) fn lose_unrecorded_leaves(&mut self, machine: usize) {
+    /// Records that `node` has ended, perhaps before it could write down who holds the votes. Once
+    /// half of its `voters` have, nothing shows that the machines which are gone have no newer
+    /// state, so the fleet must wait for them.
+    pub(super) fn lose_unrecorded_leaves(
+        &mut self,
+        machine: usize,
+        node: NodeId,
+        voters: &[NodeId],
+    ) {
         if !self.may_lack_journal(machine) || self.left_cleanly.contains(&machine) {
+            return;
+        }
+        self.ended_on_full_disks.insert(node);
+        let unrecorded = voters.iter().filter(|it| self.ended_on_full_disks.contains(it)).count();
+        if unrecorded == 0 || 2 * unrecorded < voters.len() {
             return;
         }
         let stale_url = excuses::for_stale_url(self.plan.uses_dns, self.any_removed, true);

@@ -33,7 +33,7 @@ pub(super) enum Excuse {
     /// The fleet waits for `recover` because a machine has lost its folder while the URL still
     /// lists the address of a removed one. Only the lost folder could show that the removed machine
     /// never came back and took writes, as it does in the plan `silent-seed-has-the-newest-state`.
-    /// A process that ends on a full disk loses its last records too. This excuses no loss.
+    /// The same holds if half of the voters end on full disks. This excuses no loss.
     RemovedSeedStillListed,
     /// A node with a data folder stops after `recover` at another node, because only the operator
     /// may discard a data folder. It is started again with an empty one.

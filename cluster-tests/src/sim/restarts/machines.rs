@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate::host::MemoryHost;
+use quorate::ids::NodeId;
 use quorate::membership::Resolver;
 use quorate::node::config::Url;
 use quorate::storage::Survival;
@@ -49,6 +50,8 @@ pub(super) struct Fleet {
     pub(super) left_cleanly: BTreeSet<usize>,
     /// Those of them whose leave is not on every disk yet, because some are full.
     pub(super) unrecorded_leaves: BTreeSet<usize>,
+    /// The nodes that have ended while their disks were full.
+    pub(super) ended_on_full_disks: BTreeSet<NodeId>,
     /// Why the fleet may wait for an operator.
     pub(super) may_wait: Option<Excuse>,
     /// The process at which an operator ran `recover`.
@@ -90,6 +93,7 @@ impl Fleet {
             cut_off: Vec::new(),
             left_cleanly: BTreeSet::new(),
             unrecorded_leaves: BTreeSet::new(),
+            ended_on_full_disks: BTreeSet::new(),
             may_wait: None,
             recovered: None,
             role_log: RoleLog::default(),
@@ -176,6 +180,7 @@ impl Fleet {
         self.switch_to(process);
         let Some(host) = self.hosts.get_mut(&process) else { return Ok(()) };
         let Some(id) = host.node().map(Node::id) else { return Ok(()) };
+        let voters = host.status().map(|it| it.voters).unwrap_or_default();
         // A file in place of the folder makes every path below it fail.
         fs::rename(&folder, &hidden)?;
         fs::write(&folder, "")?;
@@ -184,7 +189,7 @@ impl Fleet {
         fs::rename(&hidden, &folder)?;
         self.locks[process / SLOTS].kill(id);
         self.checker.lock().destroy(Holder::Process(process));
-        self.lose_unrecorded_leaves(process / SLOTS);
+        self.lose_unrecorded_leaves(process / SLOTS, id, &voters);
         Ok(())
     }
 
