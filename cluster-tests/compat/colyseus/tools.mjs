@@ -43,6 +43,15 @@ const game = ({ release = 1, create = "", options = "", last = LISTEN } = {}) =>
   attach(server);
   ${last}`;
 
+/** A program that starts `game.mjs`, and runs `code` as soon as it has restored the room. */
+const whenRestored = ({ roomId }, code) => `
+  import { matchMaker } from "@colyseus/core";
+  import { setTimeout as sleep } from "node:timers/promises";
+  import "./game.mjs";
+  while (!matchMaker.stats.local.ccu) await sleep(5);
+  const room = matchMaker.getLocalRoomById("${roomId}");
+  ${code}`;
+
 /** A project with a port, and a cluster that only its own processes are in. */
 class Project {
   folder = resolve(mkdtempSync("project-"));
@@ -163,6 +172,22 @@ await inProject("the last process saves a room for the next start, and ends one 
   // The process restores its rooms after it has begun to listen.
   const back = fragile(await until(() => client.reconnect(room.reconnectionToken).catch(() => undefined)));
   assert.deepEqual(await add(back), { count: 2, release: 1 });
+});
+
+await inProject("a room outlives restarts that follow each other before its player is back", async (project) => {
+  project.write("game.mjs", game());
+  const first = await project.run(["game.mjs"]).says(/listens/);
+  const room = fragile(await project.join());
+  await add(room);
+  first.kill("SIGINT");
+  await first.ended;
+  project.write("hasty.mjs", whenRestored(room, 'process.kill(process.pid, "SIGINT");'));
+  const hasty = project.run(["hasty.mjs"]);
+  assert.equal(await hasty.ended, 0);
+  assert.doesNotMatch(hasty.output, /disposed/);
+  // A new room waits for its first player before it can be disposed. A restored one has had them.
+  project.write("ending.mjs", whenRestored(room, 'await room.disconnect(); console.log("ended at", room.count);'));
+  await project.run(["ending.mjs"], { COLYSEUS_SEAT_RESERVATION_TIME: 3600 }).says(/ended at 1/);
 });
 
 await inProject("a room stays in a process that stands at a breakpoint", async (project) => {

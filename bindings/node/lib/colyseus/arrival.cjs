@@ -157,4 +157,4 @@ class Arrival {
   }
 }
 
-module.exports = { Arrival, BUSY };
+module.exports = { Arrival, BUSY, RETURN_MS };

@@ -2,7 +2,7 @@
 "use strict";
 
 const { runsTests } = require("../context.cjs");
-const { BUSY } = require("./arrival.cjs");
+const { BUSY, RETURN_MS } = require("./arrival.cjs");
 const { Departure } = require("./departure.cjs");
 const { RemoteArrival } = require("./dialogue.cjs");
 const { Ring } = require("./line.cjs");
@@ -82,6 +82,8 @@ async function isLastInDevelopment(fleet) {
 
 /** Leaves a room in the cluster for the next start, if it can be saved right now. @param {Match} match */
 async function releaseAtOnce(match) {
+  // A room that was just restored is paused while its players return, and cannot be saved until then.
+  await until(() => !match.activity.isPaused, RETURN_MS);
   await new Departure(match, true).release(false).catch((error) => {
     if (messageOf(error) !== BUSY) match.report(messageOf(error));
   });

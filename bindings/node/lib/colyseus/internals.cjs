@@ -262,6 +262,17 @@ class Internals {
     room["_listing"].clients += 1;
   }
 
+  /**
+   * Ends a new room's wait for its first player, as a join does. Until that wait is over, Colyseus disposes no room, not
+   * even after `disconnect()`.
+   *
+   * @param {Room} room
+   */
+  endWaitForFirstPlayer(room) {
+    clearTimeout(room["_autoDisposeTimeout"]);
+    Object.assign(room, { _autoDisposeTimeout: undefined });
+  }
+
   /** Does what Colyseus does when a connection ends. @param {Room} room @param {Client} client @param {number} code @returns {Promise<void>} */
   drop(room, client, code) {
     return room["_onLeave"](client, code);

@@ -371,6 +371,7 @@ class Seats {
   awaitPlayers({ players }, isPlanned) {
     for (const { fields, queue, closing } of players.filter(({ seconds }) => seconds === undefined)) {
       const client = this.#restored(fields);
+      this.internals.endWaitForFirstPlayer(this.room);
       this.standIns.hold(client, {
         isQuiet: false,
         isInSync: isPlanned && !queue,
