@@ -19,8 +19,8 @@ use crate::sim::setup::{odds, weighted};
 /// The bytes that stand for one megabyte. 1 GB must stay below 8 MiB: from there on, nodes measure
 /// their links with a backup, whose thread waits for a task, which `threads.rs` does not allow.
 pub(super) const BYTES_PER_MEGABYTE: usize = 8_000;
-/// The default of `consensus.snapshot_log_bytes` at that scale. With the real one, a new leader
-/// would send the whole state to the other voters again, as the end of its log.
+/// The default of `consensus.snapshot_log_bytes` at that scale. With the real one, the whole state
+/// would stay in the log, and no node would get a snapshot.
 pub(super) const LOG_BYTES: u64 = 64 * BYTES_PER_MEGABYTE as u64;
 const MEGABYTES_PER_SECOND: u32 = 10;
 /// The grace period that a small state needs.
