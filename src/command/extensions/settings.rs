@@ -4,13 +4,13 @@
 //! the values in effect. Invariant: a setting never changes its number, because logs and snapshots
 //! store the number.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytesize::ByteSize;
 use serde::{Deserialize, Serialize};
 
 use super::eviction::EvictionPolicy;
-use crate::ordered::OrdMap;
 use crate::time::duration_text;
 
 /// One shared setting: a key of the `[cluster]` table.
@@ -147,7 +147,7 @@ pub(crate) fn nanoseconds(duration: Duration) -> u64 {
 
 /// A value for each shared setting: a count, nanoseconds, bytes, or the number of a policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "OrdMap<u8, u64>", into = "OrdMap<u8, u64>")]
+#[serde(from = "BTreeMap<u8, u64>", into = "BTreeMap<u8, u64>")]
 pub struct Settings([u64; TABLE.len()]);
 
 impl Default for Settings {
@@ -157,13 +157,13 @@ impl Default for Settings {
 }
 
 /// Ignores settings of later releases, and uses the default for missing ones.
-impl From<OrdMap<u8, u64>> for Settings {
-    fn from(values: OrdMap<u8, u64>) -> Self {
+impl From<BTreeMap<u8, u64>> for Settings {
+    fn from(values: BTreeMap<u8, u64>) -> Self {
         Self(TABLE.map(|(it, .., default)| values.get(&(it as u8)).copied().unwrap_or(default)))
     }
 }
 
-impl From<Settings> for OrdMap<u8, u64> {
+impl From<Settings> for BTreeMap<u8, u64> {
     fn from(settings: Settings) -> Self {
         // Omit the default policy, so that a cluster without eviction stores nothing for it.
         (0..).zip(settings.0).filter(|it| *it != (Setting::EvictionPolicy as u8, 0)).collect()
@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn settings_of_a_later_release_are_ignored() {
-        let read = Settings::from(OrdMap::from([(0, 5), (200, 1)]));
+        let read = Settings::from(BTreeMap::from([(0, 5), (200, 1)]));
         assert_eq!(read, Settings::default().with([(Setting::VotersTarget, 5)]));
     }
 
