@@ -70,7 +70,7 @@ impl Db {
     /// own, and always does so with `copy=never`.
     #[must_use]
     pub fn local(&self) -> Self {
-        self.node.consensus().pin_copy();
+        self.node.consensus().keep_copy();
         Self { consistency: Consistency::Local, ..self.clone() }
     }
 

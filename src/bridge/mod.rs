@@ -67,7 +67,7 @@ impl Bridge {
     /// [`Bridge::failed`] reports later failures.
     pub fn start(node: &Node) -> Result<Option<Self>, Error> {
         let Some(address) = Address::read(&node.config().bridge)? else { return Ok(None) };
-        if !node.consensus().pin_copy() {
+        if !node.consensus().keep_copy() {
             return Err(Error::NoCopy);
         }
         let (switch, paused) = Switch::new();

@@ -109,7 +109,7 @@ pub(super) async fn run(
 /// Waits until the node is ready and has a copy of the state. Returns `None` if it cannot have one.
 async fn take_copy(shared: &Shared) -> Option<CopyGuard> {
     shared.node.ready().await;
-    while shared.node.consensus().pin_copy() {
+    while shared.node.consensus().keep_copy() {
         match shared.node.consensus().require_copy().await {
             Ok(copy) => return Some(copy),
             Err(reason) => tracing::warn!("bridge: waiting for a copy of the state: {reason}"),

@@ -75,9 +75,9 @@ impl Consensus {
     }
 
     /// Makes this node keep a copy from now on. Returns `false` if it cannot have one.
-    pub(crate) fn pin_copy(&self) -> bool {
+    pub(crate) fn keep_copy(&self) -> bool {
         let copy = &self.shared.replica.copy;
-        if !copy.is_pinned.swap(true, Ordering::Relaxed) {
+        if !copy.is_permanent.swap(true, Ordering::Relaxed) {
             copy.changed.notify_one();
         }
         !self.is_light() || self.light.copy_obstacle().is_none()
@@ -118,7 +118,7 @@ impl Consensus {
 
     /// Returns `true` if this node is light, and among the first choices for a copy.
     pub(crate) fn is_promotable(&self) -> bool {
-        self.shared.replica.role().is_some_and(|(_, role)| role == SessionRole::Light)
+        self.shared.replica.recorded_role().is_some_and(|(_, role)| role == SessionRole::Light)
     }
 
     /// Returns the size of the state in the last snapshot received, and how long that took.

@@ -57,7 +57,7 @@ pub(super) async fn serve(light: Arc<Light>, inbound: Inbound) {
     let serving = async {
         // An empty node must not switch formations while this stream writes to its engine.
         let _guard = if matches!(class, Class::Append | Class::Snapshot) {
-            let Some(guard) = shared.replica.pin_formation(formation).await else { return Ok(()) };
+            let Some(guard) = shared.replica.hold_formation(formation).await else { return Ok(()) };
             Some(guard)
         } else {
             None

@@ -35,7 +35,7 @@ impl Node {
     /// Makes this node keep a copy of the state from now on, as with `copy=always`. A light node
     /// fetches it in the background. Returns `false` with `copy=never` or too little memory.
     pub fn keep_copy(&self) -> bool {
-        self.consensus().pin_copy()
+        self.consensus().keep_copy()
     }
 
     pub(crate) fn key_max(&self) -> usize {

@@ -229,7 +229,7 @@ impl Node {
     pub fn set_notify_flags(&self, flags: Flags) {
         let is_notifying = self.0.is_notifying.lock();
         self.0.notify_bits.store(flags.bits(), Ordering::Relaxed);
-        self.pin_for_notifications();
+        self.keep_copy_for_notifications();
         self.consensus().notifications().ignore_cluster_flags();
         if *is_notifying {
             self.consensus().notifications().set_flags(flags);

@@ -30,9 +30,9 @@ impl Node {
     }
 
     /// Keeps a copy if this node has flags of its own, since no gateway notes events for them.
-    pub(super) fn pin_for_notifications(&self) {
+    pub(super) fn keep_copy_for_notifications(&self) {
         let own = Flags::from_bits(self.0.notify_bits.load(Ordering::Relaxed));
-        if own.is_any() && !self.consensus().pin_copy() {
+        if own.is_any() && !self.consensus().keep_copy() {
             tracing::warn!(%own, "node.notify_keyspace_events needs a copy of the state; use CONFIG SET notify-keyspace-events");
         }
     }

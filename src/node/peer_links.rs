@@ -47,7 +47,7 @@ pub(super) async fn maintain_links(node: Node) {
     let mut hand_overs = hand_over_requests(&node);
     let mut is_attaching = false;
     let mut last_session = None;
-    node.pin_for_notifications();
+    node.keep_copy_for_notifications();
     loop {
         // State loaded from disk may still contain the previous process's session.
         let session = consensus.session().filter(|id| sessions.borrow().contains_key(id));

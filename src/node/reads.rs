@@ -125,7 +125,7 @@ impl Node {
     ) -> Result<Vec<Reply>, Error> {
         let freshness = match consistency {
             Consistency::Local => {
-                self.consensus().pin_copy();
+                self.consensus().keep_copy();
                 Freshness::Unconfirmed
             }
             Consistency::Linearizable => Freshness::Confirmed,

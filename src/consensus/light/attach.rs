@@ -227,7 +227,7 @@ async fn find_nearer(shared: &Light, formation: FormationId, gateway: Peer) -> O
                 return offer;
             }
         }
-        if let Some((session, from)) = shared.replica.role().filter(|(_, it)| !it.has_copy())
+        if let Some((session, from)) = shared.replica.recorded_role().filter(|(_, it)| !it.has_copy())
             && shared.copy_obstacle().is_none()
         {
             shared

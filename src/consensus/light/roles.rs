@@ -70,7 +70,7 @@ pub(crate) async fn run(shared: Arc<Light>) {
 /// up a copy wait for it.
 async fn step(shared: &Light, is_settled: bool) {
     let replica = &shared.replica;
-    let role = shared.replica.role();
+    let role = shared.replica.recorded_role();
     let is_light = replica.state.is_light();
     let is_following = replica.copy.is_following();
     let has_leader = replica.light_leader().is_some();
@@ -303,7 +303,7 @@ async fn demote(shared: &Light) {
     let is_unused = timeout(SWITCH_TIMEOUT, is_unused).await.is_ok();
     // Check again: during the waits, the role may have changed or a call may have needed the copy.
     let is_due = replica
-        .role()
+        .recorded_role()
         .is_some_and(|(_, it)| !it.has_copy() && role_of_replica(shared, it, true) == it);
     replica.uplink.expect_leader(shared.requests.observers.leader().map(|(id, _)| id));
     let has_switched =

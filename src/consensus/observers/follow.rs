@@ -322,7 +322,7 @@ impl SourceStream<'_> {
 
     async fn handle_frame(&mut self, frame: &[u8]) -> Result<(), FollowEnd> {
         if self.formation_guard.is_none() {
-            let guard = self.shared.replica.pin_formation(self.formation).await;
+            let guard = self.shared.replica.hold_formation(self.formation).await;
             self.formation_guard =
                 Some(guard.ok_or_else(|| FollowEnd::Closed("another formation".to_owned()))?);
         }

@@ -95,9 +95,9 @@ pub(crate) struct CopyState {
     /// Whether this node gossips and follows the log.
     pub(crate) following: watch::Sender<bool>,
     /// Whether this node wants a copy for as long as it runs: it has `copy=always` or a data
-    /// folder, or `pin_copy` was called. Unrelated to a pinned cluster, which refuses to yield to
+    /// folder, or `keep_copy` was called. Unrelated to a pinned cluster, which refuses to yield to
     /// another.
-    pub(crate) is_pinned: AtomicBool,
+    pub(crate) is_permanent: AtomicBool,
     pub(crate) is_draining: AtomicBool,
     /// Whether this node is moving its light nodes to other gateways, before it becomes light.
     pub(crate) is_demoting: AtomicBool,
@@ -108,11 +108,11 @@ pub(crate) struct CopyState {
 }
 
 impl CopyState {
-    pub(crate) fn new(is_pinned: bool) -> Self {
+    pub(crate) fn new(is_permanent: bool) -> Self {
         let (holds, is_draining, is_demoting, too_small, changed) = Default::default();
-        let is_pinned = AtomicBool::new(is_pinned);
+        let is_permanent = AtomicBool::new(is_permanent);
         let following = watch::Sender::new(true);
-        Self { holds, following, is_pinned, is_draining, is_demoting, too_small, changed }
+        Self { holds, following, is_permanent, is_draining, is_demoting, too_small, changed }
     }
 
     pub(crate) fn is_following(&self) -> bool {
@@ -150,6 +150,6 @@ impl CopyState {
         let (count, last) = *self.holds.wishes.lock();
         count > 0
             || last.is_some_and(|at| at.elapsed() < KEEP_FOR)
-            || self.is_pinned.load(Ordering::Relaxed)
+            || self.is_permanent.load(Ordering::Relaxed)
     }
 }

@@ -62,7 +62,7 @@ impl Replica {
     }
 
     /// Returns this node's session and its recorded role.
-    pub(crate) fn role(&self) -> Option<(SessionId, SessionRole)> {
+    pub(crate) fn recorded_role(&self) -> Option<(SessionId, SessionRole)> {
         let session = self.state.pending.session()?;
         let mirrored =
             self.with_mirror(|it| it.excerpt.session.as_ref().map(|(_, open)| open.role));

@@ -57,7 +57,7 @@ pub(crate) struct Replica {
     pub(crate) lease: Lease,
     pub(crate) gate: VoteGate,
     pub(crate) decode_failure: DecodeFailure,
-    /// See [`Self::pin_formation`] and [`Self::lock_if_empty`].
+    /// See [`Self::hold_formation`] and [`Self::lock_if_empty`].
     pub(crate) formation_lock: tokio::sync::RwLock<()>,
     pub(crate) rng: Mutex<StdRng>,
 }
@@ -224,7 +224,7 @@ impl Replica {
     ///
     /// A node without entries can change its formation without restarting its engine. Without the
     /// guard, a vote or snapshot of the old formation could end up in the new one.
-    pub(crate) async fn pin_formation(
+    pub(crate) async fn hold_formation(
         &self,
         formation: FormationId,
     ) -> Option<RwLockReadGuard<'_, ()>> {
@@ -233,7 +233,7 @@ impl Replica {
 
     /// Locks the formation so that it can change without an engine restart.
     ///
-    /// Returns `None` if the node has entries or the lock is taken, as by [`Self::pin_formation`]:
+    /// Returns `None` if the node has entries or the lock is taken, as by [`Self::hold_formation`]:
     /// even with an empty log, a snapshot or vote may be in progress.
     pub(crate) fn lock_if_empty(&self) -> Option<RwLockWriteGuard<'_, ()>> {
         self.formation_lock.try_write().ok().filter(|_| !self.has_entries())

@@ -124,7 +124,7 @@ pub(crate) async fn bootstrap(
     let voters = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
     let Some(formation) = gather_promises(shared, others, &voters).await else { return Ok(()) };
     // This node's own promise may have expired during a stall.
-    let Some(_guard) = shared.replica.pin_formation(formation).await else { return Ok(()) };
+    let Some(_guard) = shared.replica.hold_formation(formation).await else { return Ok(()) };
     initialize(shared, formation, origin, voters).await
 }
 
@@ -180,7 +180,7 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
     if waiting.len() >= expect.nodes && is_first && is_free {
         let members: BTreeMap<_, _> = waiting.into_iter().take(expect.nodes.max(1)).collect();
         let Some(formation) = gather_promises(shared, others, &members).await else { return };
-        let Some(_guard) = shared.replica.pin_formation(formation).await else { return };
+        let Some(_guard) = shared.replica.hold_formation(formation).await else { return };
         let voters = members.into_iter().take(expect.voters.max(1)).collect();
         if let Err(error) = initialize(shared, formation, Origin::Established, voters).await {
             tracing::error!(%error, "could not form a cluster");

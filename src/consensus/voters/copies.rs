@@ -50,7 +50,7 @@ enum Health {
 
 /// A node with a session, as the plan sees it. It need not have a copy.
 #[derive(Clone, Copy, Debug)]
-struct Holder<'a> {
+struct Member<'a> {
     session: SessionId,
     role: SessionRole,
     zone: &'a str,
@@ -88,40 +88,40 @@ impl Change {
 }
 
 /// Returns the next change of a role. `nodes` are ordered from the oldest to the newest.
-fn plan(nodes: &[Holder<'_>], goal: Goal) -> Option<Change> {
+fn plan(nodes: &[Member<'_>], goal: Goal) -> Option<Change> {
     if let Some(session) = promotion(nodes.iter().copied(), goal) {
         return Some(Change::promotion(session, Duration::ZERO));
     }
-    let is_unsettled = |it: &Holder<'_>| {
+    let is_unsettled = |it: &Member<'_>| {
         it.health == Health::CatchingUp || it.is_in_group && it.health == Health::Lost
     };
     if nodes.iter().any(is_unsettled) {
         return None;
     }
     let [newest, oldest] = ends(nodes, goal);
-    let fill = |end: &[Holder<'_>], delay| {
+    let fill = |end: &[Member<'_>], delay| {
         let last = end.last().filter(|_| end.iter().all(|it| !it.role.has_copy()))?;
         Some(Change::promotion(last.session, delay))
     };
     if let Some(change) = fill(&newest, NEWEST_DELAY) {
         return Some(change);
     }
-    let is_last_at_end = |spare: &Holder<'_>| {
-        let is_last = |end: &Vec<Holder<'_>>| {
+    let is_last_at_end = |spare: &Member<'_>| {
+        let is_last = |end: &Vec<Member<'_>>| {
             end.iter().filter(|it| it.role.has_copy()).map(|it| it.session).eq([spare.session])
         };
         is_last(&newest) || is_last(&oldest)
     };
-    let is_spare = |it: &&Holder<'_>| {
+    let is_spare = |it: &&Member<'_>| {
         it.role == SessionRole::Replica && !it.is_in_group && it.health == Health::Good
     };
     let light_role =
-        |it: &Holder<'_>| if it.may_vote { SessionRole::Light } else { SessionRole::Never };
-    let is_surplus = |spare: &&Holder<'_>| {
+        |it: &Member<'_>| if it.may_vote { SessionRole::Light } else { SessionRole::Never };
+    let is_surplus = |spare: &&Member<'_>| {
         let role = light_role(spare);
         let after = nodes
             .iter()
-            .map(|it| if it.session == spare.session { Holder { role, ..*it } } else { *it });
+            .map(|it| if it.session == spare.session { Member { role, ..*it } } else { *it });
         nodes.len() > goal.surge && !is_last_at_end(spare) && promotion(after, goal).is_none()
     };
     // The oldest goes first, because a deploy replaces it first.
@@ -139,8 +139,8 @@ fn plan(nodes: &[Holder<'_>], goal: Goal) -> Option<Change> {
 ///
 /// Each of the two needs a replica. A deploy keeps the newest nodes and a scale-down the oldest, so
 /// either finds a copy in place. Otherwise the state would have to move within the grace period.
-fn ends<'a>(nodes: &[Holder<'a>], goal: Goal) -> [Vec<Holder<'a>>; 2] {
-    let can_take_over = |it: &&Holder<'a>| {
+fn ends<'a>(nodes: &[Member<'a>], goal: Goal) -> [Vec<Member<'a>>; 2] {
+    let can_take_over = |it: &&Member<'a>| {
         let is_willing = it.role.has_copy() || it.role == SessionRole::Light;
         is_willing && it.may_vote && it.health == Health::Good
     };
@@ -155,7 +155,7 @@ fn ends<'a>(nodes: &[Holder<'a>], goal: Goal) -> [Vec<Holder<'a>>; 2] {
 /// One is due in a small fleet, or if the replicas are too few or cover too few machines or zones.
 /// Nodes that are still catching up count as replicas, or each round would promote another.
 fn promotion<'a>(
-    nodes: impl ExactSizeIterator<Item = Holder<'a>> + Clone,
+    nodes: impl ExactSizeIterator<Item = Member<'a>> + Clone,
     goal: Goal,
 ) -> Option<SessionId> {
     let replicas: Vec<_> = nodes.clone().filter(|it| it.role.has_copy() && it.may_vote).collect();
@@ -172,7 +172,7 @@ fn promotion<'a>(
     };
     let best = |role| {
         let candidates = nodes.clone().filter(|it| it.role == role && it.health == Health::Good);
-        let rank = |it: Holder<'a>| {
+        let rank = |it: Member<'a>| {
             let is_new_host = it.host.is_some_and(|host| !hosts.contains(host));
             (needs_replica(it.zone), is_new_host, !zones.contains(it.zone), it.session)
         };
@@ -287,7 +287,7 @@ fn next_change(
         let host = (role.has_copy() || !may_announce).then(|| machines.label(peer.node, host));
         let is_in_group = group.get_node(&peer.node).is_some();
         let may_vote = !role.has_copy() || replica.links.peers.may_vote(peer.node);
-        nodes.push(Holder { session, role, zone, host, health, is_in_group, may_vote });
+        nodes.push(Member { session, role, zone, host, health, is_in_group, may_vote });
     }
     let small_fleet = mode.small_fleet();
     let voters = group.voter_ids().count().min(5).max(replica.voting().target);
@@ -308,8 +308,8 @@ mod tests {
     const GOAL: Goal = Goal { voters: 3, replicas: 5, small_fleet: 8, surge: 10 };
 
     /// One node for each letter, which names its host. The first three vote.
-    fn fleet(hosts: &str, replicas: usize) -> Vec<Holder<'_>> {
-        let node = |at| Holder {
+    fn fleet(hosts: &str, replicas: usize) -> Vec<Member<'_>> {
+        let node = |at| Member {
             session: SessionId(at as u64),
             role: if at < replicas { SessionRole::Replica } else { SessionRole::Light },
             zone: "",
@@ -322,7 +322,7 @@ mod tests {
     }
 
     /// Follows the plan until it rests, and returns the healthy replicas.
-    fn rest(mut nodes: Vec<Holder<'_>>, goal: Goal) -> Vec<Holder<'_>> {
+    fn rest(mut nodes: Vec<Member<'_>>, goal: Goal) -> Vec<Member<'_>> {
         for _ in 0..nodes.len() * 2 {
             let Some(Change { session, role, .. }) = plan(&nodes, goal) else {
                 nodes.retain(|it| it.role.has_copy() && it.health == Health::Good);
@@ -334,7 +334,7 @@ mod tests {
     }
 
     /// Returns the hosts of the healthy replicas once the plan rests.
-    fn settle(nodes: Vec<Holder<'_>>) -> String {
+    fn settle(nodes: Vec<Member<'_>>) -> String {
         rest(nodes, GOAL).iter().filter_map(|it| it.host).collect()
     }
 

@@ -179,7 +179,7 @@ pub(crate) async fn leave(shared: &Arc<Voters>) {
     hand_over(shared).await;
     let replica = &shared.replica;
     let is_promoted =
-        replica.state.is_light() && replica.role().is_some_and(|(_, role)| role.has_copy());
+        replica.state.is_light() && replica.recorded_role().is_some_and(|(_, role)| role.has_copy());
     end_session(shared).await;
     let is_confirmed = shared.is_leave_confirmed.load(Ordering::SeqCst);
     if replica.votes() && !is_confirmed {
