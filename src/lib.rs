@@ -48,6 +48,8 @@ pub mod codec;
 pub mod command;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod consensus;
+#[cfg(test)]
+mod diagram;
 #[doc(hidden)]
 pub mod host;
 pub mod ids;

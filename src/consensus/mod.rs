@@ -37,7 +37,6 @@ mod voters;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -123,6 +122,7 @@ use crate::keyspace::Limits;
 use crate::task;
 use crate::time::{Clock, Timestamp};
 use crate::transport::{Inbound, Transport};
+use self::replica::role::RoleEvent;
 
 /// Delay before the cluster automatically moves to a feature level that all members support.
 pub(crate) const LEVEL_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
@@ -497,7 +497,7 @@ impl Consensus {
     pub async fn stop(&self) {
         self.tasks.lock().abort_all();
         self.shared.replica.uplink.stop();
-        self.shared.replica.copy.is_demoting.store(true, Ordering::SeqCst);
+        self.shared.replica.state.role.apply(RoleEvent::CopyNotNeeded);
         self.shared.replica.state.feeds.close_all();
         self.shared.replica.state.notifications.close();
         if let Err(error) = self.shared.replica.raft().shutdown().await {

@@ -36,12 +36,12 @@ impl Consensus {
     }
 
     pub(crate) fn watch_light(&self) -> watch::Receiver<bool> {
-        self.shared.replica.state.light.subscribe()
+        self.shared.replica.state.role.watch_light()
     }
 
     /// Watches whether this node gossips and follows the log.
     pub(crate) fn watch_following(&self) -> watch::Receiver<bool> {
-        self.shared.replica.copy.following.subscribe()
+        self.shared.replica.state.role.watch_following()
     }
 
     /// Watches a light node's gateway. The last one stays until the next is attached.

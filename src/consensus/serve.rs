@@ -74,7 +74,7 @@ pub(super) async fn serve(light: Arc<Light>, inbound: Inbound) {
         }
     };
     // A stream's data is valid only in the formation in which it was opened.
-    let mut following = shared.replica.copy.following.subscribe();
+    let mut following = shared.replica.state.role.watch_following();
     let result = tokio::select! {
         biased;
         () = shared.replica.links.wait_left(formation) => Ok(()),
@@ -115,7 +115,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         matches!(call, Call::Describe { .. } | Call::Probe { .. } | Call::Applied { .. });
     match call {
         Call::Lookup(lookup) => Answer::Directed(Box::new(light.answer_lookup(lookup))),
-        _ if !is_for_all && !shared.replica.copy.is_following() => refusal("is a light node"),
+        _ if !is_for_all && !shared.replica.state.is_following() => refusal("is a light node"),
         Call::Promise { .. } | Call::Bootstrap { .. } if shared.has_left_state() => {
             refusal("has a state")
         }

@@ -89,20 +89,8 @@ impl Consensus {
     /// leader, if a majority has replied within that time.
     #[must_use]
     pub fn is_in_contact(&self) -> bool {
-        let shared = &self.shared;
-        let timeout = shared.replica.timing().session_timeout;
-        if self.is_light() {
-            return shared.replica.uplink.leaderless_for() <= timeout;
-        }
-        if shared.replica.is_leader() {
-            let metrics = shared.replica.raft().metrics();
-            let metrics = metrics.borrow_watched();
-            let is_alone =
-                metrics.membership_config.voter_ids().all(|id| id == shared.replica.node);
-            let acked = metrics.last_quorum_acked;
-            return is_alone || acked.is_some_and(|at| at.into_inner().elapsed() <= timeout);
-        }
-        shared.requests.last_renewal.lock().elapsed() <= timeout
+        let requests = &self.shared.requests;
+ requests.path().is_in_contact(requests, requests.replica.timing().session_timeout)
     }
 
     /// Returns the key counts of each database in this node's state.

@@ -114,7 +114,7 @@ pub(super) fn start(
         ("news", starter(light, gateway::send_news)),
     ];
     for (name, start) in of_replica {
-        tasks.spawn(guard(name).wrap(while_following(replica.copy.following.subscribe(), start)));
+        tasks.spawn(guard(name).wrap(while_following(replica.state.role.watch_following(), start)));
     }
     let releases = submit::release_clients(Arc::clone(requests), submissions.clone());
     tasks.spawn(guard("releases").wrap(releases));

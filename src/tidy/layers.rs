@@ -13,6 +13,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("time", 0),
     ("task", 0),
     ("tier", 0),
+    ("diagram", 0),
     ("codec", 0),
     ("rdb", 0),
     ("ordered", 0),

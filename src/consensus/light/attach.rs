@@ -52,12 +52,12 @@ impl Drop for Detach<'_> {
 /// Keeps a feed while this node is light.
 pub(crate) async fn run(shared: Arc<Light>) {
     let replica = &shared.replica;
-    let mut light = replica.state.light.subscribe();
+    let mut light = replica.state.role.watch_light();
     while light.wait_for(|is_light| *is_light).await.is_ok() {
         let formation = replica.links.formation();
         // A node that gossips gets into another formation through its copy.
         let is_allowed = formation.is_some()
-            && (!replica.copy.is_following()
+            && (!replica.state.is_following()
                 || replica.state.mirror.lock().history.formation == formation);
         tokio::select! {
             biased;

@@ -32,6 +32,7 @@ use crate::ids::{FormationId, NodeId};
 use crate::ordered::OrdMap;
 use crate::time::beat;
 use crate::transport::{Error, FrameSender, Inbound};
+use crate::consensus::replica::role::LocalRole;
 
 /// How long a light node may take to start its feed, and this node to catch up with it.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -89,8 +90,7 @@ fn accepts(shared: &Light, is_urgent: bool) -> bool {
     let survival = &shared.survival;
     let can_serve = replica.is_member()
         && matches!(*replica.engines.phase.borrow(), Phase::Running(_))
-        && !replica.state.is_light()
-        && !replica.copy.is_demoting.load(Ordering::SeqCst)
+        && replica.state.role.get() == LocalRole::Replica
         && replica.state.level() >= Level::V0_4;
     can_serve
         && (is_urgent || survival.is_current() && survival.has_leader() && !shared.is_closing())

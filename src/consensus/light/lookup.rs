@@ -71,7 +71,7 @@ impl Light {
         let survival = &self.survival;
         let has_leader =
             replica.light_leader().is_some() || survival.has_leader() && survival.is_current();
-        let is_following = replica.copy.is_following();
+        let is_following = replica.state.is_following();
         let level = replica.state.level();
         let gateways = replica
             .state
@@ -189,7 +189,7 @@ impl Light {
             return Advice::None;
         }
         replica.with_mirror(|_| {
-            if !replica.copy.is_following() && !replica.links.is_formation(theirs.formation) {
+            if !replica.state.is_following() && !replica.links.is_formation(theirs.formation) {
                 replica.links.set_formation(theirs.formation);
             }
             if replica.links.is_formation(theirs.formation) {

@@ -1,11 +1,6 @@
 //! Makes this node's copy match its recorded role, and asks for the role that it needs.
 //!
-//! ```text
-//!          follow              switch_to_copy
-//! light ───────────► light, ─────────────────► replica
-//!       ◄─────────── following ◄──────────────
-//!         drop_copy                demote
-//! ```
+//! `replica/role.rs` defines the roles and their transitions.
 //!
 //! Invariant: a node drops its log only after the leader has confirmed that nothing relies on it.
 //!
@@ -14,7 +9,6 @@
 //! as its gateway reports it. The role `Pinned` keeps the leader from demoting a replica.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -28,6 +22,7 @@ use crate::consensus::replica::budget::Demand;
 use crate::consensus::replica::peers::REGION_RTT_MAX;
 use crate::consensus::replica::wire::{Answer, Call, LightCall};
 use crate::time::beat;
+use crate::consensus::replica::role::{LocalRole, RoleEvent};
 
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Poll interval while the role changes.
@@ -49,16 +44,16 @@ pub(crate) async fn run(shared: Arc<Light>) {
     let replica = &shared.replica;
     let mut switched_at = Instant::now();
     loop {
-        let is_changing = replica.state.is_light() && replica.copy.is_following();
+        let is_changing = replica.state.role.get() == LocalRole::Following;
         tokio::select! {
             biased;
             () = replica.copy.changed.notified() => {}
             () = beat::next(if is_changing { POLL_INTERVAL } else { IDLE_INTERVAL }) => {}
         }
-        let was_light = replica.state.is_light();
+        let switches = replica.state.role.watch_light();
         let is_settled = switched_at.elapsed() >= SETTLE_TIME;
         step(&shared, is_settled).boxed().await;
-        if was_light != replica.state.is_light() {
+        if switches.has_changed().unwrap_or(false) {
             switched_at = Instant::now();
         }
     }
@@ -71,12 +66,10 @@ pub(crate) async fn run(shared: Arc<Light>) {
 async fn step(shared: &Light, is_settled: bool) {
     let replica = &shared.replica;
     let role = shared.replica.recorded_role();
-    let is_light = replica.state.is_light();
-    let is_following = replica.copy.is_following();
+    let local = replica.state.role.get();
     let has_leader = replica.light_leader().is_some();
     let needs_no_copy = role.is_some_and(|(_, role)| !role.has_copy());
-    if is_light
-        && is_following
+    if local == LocalRole::Following
         && replica.is_member()
         && (!needs_no_copy || !has_leader || replica.votes())
     {
@@ -85,13 +78,11 @@ async fn step(shared: &Light, is_settled: bool) {
     let Some((session, role)) = role.filter(|_| replica.state.level() >= Level::V0_4) else {
         return;
     };
-    if shared.is_leaving() || !(if is_light { has_leader } else { shared.survival.has_leader() }) {
-        return;
-    }
-    let wanted = if is_light {
-        role_of_light_node(shared, role)
-    } else {
-        role_of_replica(shared, role, is_settled)
+    let wanted = match local {
+        _ if shared.is_leaving() => return,
+        LocalRole::Light | LocalRole::Following if has_leader => role_of_light_node(shared, role),
+        LocalRole::Replica if shared.survival.has_leader() => role_of_replica(shared, role, is_settled),
+        LocalRole::Light | LocalRole::Following | LocalRole::Replica | LocalRole::Closing => return,
     };
     if wanted != role {
         leader::call(
@@ -102,10 +93,12 @@ async fn step(shared: &Light, is_settled: bool) {
         .await;
     } else if role.has_copy() {
         follow(shared);
-    } else if is_settled && !is_light {
-        demote(shared).await;
-    } else if is_settled && is_following {
-        drop_copy(shared).await;
+    } else if is_settled {
+        match local {
+            LocalRole::Replica => demote(shared).await,
+            LocalRole::Following => drop_copy(shared).await,
+            LocalRole::Light | LocalRole::Closing => {}
+        }
     }
 }
 
@@ -183,7 +176,7 @@ pub(super) fn check_memory(shared: &Light, demand: Demand) {
 pub(crate) fn follow(shared: &Light) {
     let replica = &shared.replica;
     replica.with_mirror(|mirror| {
-        if replica.copy.is_following() {
+        if replica.state.is_following() {
             return;
         }
         let formation = mirror.history.formation;
@@ -195,11 +188,11 @@ pub(crate) fn follow(shared: &Light) {
         if formation.is_some() {
             // Replaying the log could bring back a membership in which this node had a vote.
             replica.state.await_snapshot(mirror.index);
+replica.state.role.apply(RoleEvent::NeedsCopy);
         } else {
-            replica.state.light.send_replace(false);
+            replica.state.role.apply(RoleEvent::JoinsAsNew);
             replica.copy.unblock();
         }
-        replica.copy.following.send_replace(true);
         replica.copy.changed.notify_one();
     });
 }
@@ -227,15 +220,14 @@ pub(crate) fn stand_by(shared: &Light) -> bool {
     let Some(_empty) = replica.lock_if_empty() else { return false };
     let Ok(_no_founder) = shared.survival.promises.founder_lock.try_lock() else { return false };
     let _mirror = replica.state.mirror.lock();
-    if !shared.is_new() || replica.state.is_light() {
+    if !shared.is_new() || replica.state.role.get() != LocalRole::Replica {
         return false;
     }
     if !replica.copy.block() {
         replica.copy.unblock();
         return false;
     }
-    replica.state.light.send_replace(true);
-    shared.survival.stop_following();
+    shared.survival.stop_following(RoleEvent::StandsBy);
     replica.raft().runtime_config().tick(false);
     true
 }
@@ -274,7 +266,6 @@ async fn switch_to_copy(shared: &Light) {
     }
     // The record lists the learners that have a session, and the sessions now come from the copy.
     state.record(|recorder| state.record_position(recorder));
-    tracing::info!("this node is a replica now");
     if let Some(session) = state.pending.session() {
         *shared.requests.last_renewal.lock() = Instant::now();
         // A renewal of its own tells the leader that this node can take a vote.
@@ -290,7 +281,7 @@ async fn switch_to_copy(shared: &Light) {
 async fn demote(shared: &Light) {
     let replica = &shared.replica;
     let feeds = &shared.replica.state.feeds;
-    replica.copy.is_demoting.store(true, Ordering::SeqCst);
+    replica.state.role.apply(RoleEvent::CopyNotNeeded);
     let _are_late =
         timeout(SETTLE_TIME, feeds.open.subscribe().wait_for(|it| it.is_empty())).await.is_err();
     feeds.close_all();
@@ -308,11 +299,10 @@ async fn demote(shared: &Light) {
     replica.uplink.expect_leader(shared.requests.observers.leader().map(|(id, _)| id));
     let has_switched =
         is_unused && is_due && shared.survival.has_leader() && replica.switch_to_light();
-    replica.copy.is_demoting.store(false, Ordering::SeqCst);
     if has_switched {
         replica.uplink.changed.send_replace(());
-        tracing::info!("this node is light now");
     } else {
+replica.state.role.apply(RoleEvent::DemotionCancelled);
         replica.copy.unblock();
         sleep(SETTLE_TIME).await;
     }
@@ -336,7 +326,7 @@ async fn drop_copy(shared: &Light) {
     if let Err(error) = shared.survival.drop_copy(attachment.formation, release).await {
         tracing::error!(%error, "cannot drop this node's copy");
     }
-    if replica.copy.is_following() {
+    if replica.state.is_following() {
         sleep(CALL_TIMEOUT).await;
     }
 }

@@ -20,6 +20,7 @@ use crate::consensus::requests::shared::Requests;
 use crate::consensus::survival::shared::Survival;
 use crate::ids::{FormationId, NodeId};
 use crate::ordered::OrdMap;
+use crate::consensus::replica::role::LocalRole;
 
 /// Above this many sessions, news of light nodes travel more slowly and timeouts are longer.
 pub(super) const CROWD: usize = 64;
@@ -80,7 +81,7 @@ impl Light {
     /// Returns `true` if this replica's light nodes should move, and have somewhere to go.
     pub(super) fn is_closing(&self) -> bool {
         let copy = &self.replica.copy;
-        copy.is_demoting.load(Ordering::SeqCst)
+        self.replica.state.role.get() == LocalRole::Closing
             || self.is_leaving() && self.survival.voters.has_other_gateway(true)
             || copy.is_draining.load(Ordering::SeqCst)
                 && self.survival.voters.has_other_gateway(false)

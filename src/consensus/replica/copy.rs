@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// Up to this many nodes, all have a copy.
@@ -92,15 +92,11 @@ impl Drop for CopyWish {
 #[derive(Debug)]
 pub(crate) struct CopyState {
     holds: Arc<Holds>,
-    /// Whether this node gossips and follows the log.
-    pub(crate) following: watch::Sender<bool>,
     /// Whether this node wants a copy for as long as it runs: it has `copy=always` or a data
-    /// folder, or `keep_copy` was called. Unrelated to a pinned cluster, which refuses to yield to
-    /// another.
+    /// folder, or `keep_copy` was called.
     pub(crate) is_permanent: AtomicBool,
+    /// Whether the program has begun to shut down, which makes this node the last choice for a copy.
     pub(crate) is_draining: AtomicBool,
-    /// Whether this node is moving its light nodes to other gateways, before it becomes light.
-    pub(crate) is_demoting: AtomicBool,
     /// Why this process has too little memory for the state, if so.
     pub(crate) too_small: Mutex<Option<String>>,
     /// Wakes the task that changes this node's role.
@@ -109,14 +105,13 @@ pub(crate) struct CopyState {
 
 impl CopyState {
     pub(crate) fn new(is_permanent: bool) -> Self {
-        let (holds, is_draining, is_demoting, too_small, changed) = Default::default();
-        let is_permanent = AtomicBool::new(is_permanent);
-        let following = watch::Sender::new(true);
-        Self { holds, following, is_permanent, is_draining, is_demoting, too_small, changed }
-    }
-
-    pub(crate) fn is_following(&self) -> bool {
-        *self.following.borrow()
+        Self {
+            holds: Arc::default(),
+            is_permanent: AtomicBool::new(is_permanent),
+            is_draining: AtomicBool::new(false),
+            too_small: Mutex::new(None),
+            changed: Notify::new(),
+        }
     }
 
     /// Returns a guard, unless this node is light or about to be.
@@ -133,6 +128,11 @@ impl CopyState {
     /// [`Self::unblock`].
     pub(crate) fn block(&self) -> bool {
         self.holds.count.fetch_or(BLOCKED, Ordering::SeqCst) & !BLOCKED == 0
+    }
+
+    /// Returns `true` if no guard exists, and none can appear.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.holds.count.load(Ordering::SeqCst) == BLOCKED
     }
 
     pub(crate) fn unblock(&self) {

@@ -14,6 +14,7 @@ use super::state::State;
 use crate::command::entry::SessionRole;
 use crate::ids::{FormationId, SessionId};
 use crate::keyspace::{Event, Excerpt, Keyspace, Outcome, Session};
+use super::role::RoleEvent;
 
 /// What a light node keeps in place of a copy: the state of its own session, and its log position.
 ///
@@ -107,7 +108,7 @@ impl Replica {
             Down::Figures(figures) => mirror.figures = Some(figures),
             Down::Position(position) => {
                 // A node that follows the log records the position of its own journal.
-                if !self.copy.is_following() {
+                if !self.state.is_following() {
                     self.state.record(|recorder| recorder.record_position(position.clone()));
                 }
                 (mirror.index, mirror.position) = (mirror.index.max(position.index), position);
@@ -218,7 +219,7 @@ impl Replica {
                 state.pending.leave_formation();
             }
             state.pending.forget_announced();
-            state.light.send_replace(false);
+            state.role.apply(RoleEvent::CopyCaughtUp);
             state.resynchronize(index, &std::mem::take(mirror).excerpt);
             true
         };
@@ -237,7 +238,8 @@ impl Replica {
                 position: state.applied_position()?,
                 ..Mirror::default()
             };
-            state.light.send_replace(true);
+            debug_assert!(self.copy.is_unused(), "a call still reads the copy");
+ state.role.apply(RoleEvent::CopyUnused);
             state.feeds.close_all();
             state.wake_readers();
             Some(())

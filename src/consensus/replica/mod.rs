@@ -29,6 +29,7 @@ pub(super) mod record;
 pub(super) mod recorder;
 pub(super) mod replay;
 pub(super) mod restart;
+pub(super) mod role;
 pub(super) mod roster;
 pub(super) mod settings;
 pub(super) mod shared;

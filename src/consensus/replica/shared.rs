@@ -106,7 +106,7 @@ impl Replica {
         question: Question,
         deadline: Option<tokio::time::Instant>,
     ) -> Result<Option<Bytes>, Error> {
-        let mut light = self.state.light.subscribe();
+        let mut light = self.state.role.watch_light();
         tokio::select! {
             biased;
             _ = light.wait_for(|is_light| !is_light) => Ok(None),

@@ -39,6 +39,7 @@ use crate::keyspace::{
 };
 use crate::ordered::OrdSet;
 use crate::time::{Timestamp, UnixOffset};
+use super::role::RoleState;
 
 /// A cursor into the sequence of vacated claims.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -95,9 +96,7 @@ pub(crate) struct State {
     position: Mutex<Position>,
     applied: watch::Sender<u64>,
     pub(crate) roster: Roster,
-    /// Whether calls are settled from `mirror` instead of the keyspace. Changes only while
-    /// `mirror` is locked and no entry is being applied.
-    pub(crate) light: watch::Sender<bool>,
+    pub(crate) role: RoleState,
     /// On a light node, the state of its own session as its gateway reports it.
     pub(crate) mirror: Mutex<Mirror>,
     pub(crate) feeds: Feeds,
@@ -143,7 +142,7 @@ impl State {
             position: Mutex::default(),
             applied: watch::Sender::new(0),
             roster: Roster::default(),
-            light: watch::Sender::new(false),
+            role: RoleState::new(),
             mirror: Mutex::default(),
             feeds: Feeds::default(),
             endings: Endings::default(),
@@ -192,7 +191,11 @@ impl State {
     }
 
     pub(crate) fn is_light(&self) -> bool {
-        *self.light.borrow()
+        self.role.get().is_light()
+    }
+
+    pub(crate) fn is_following(&self) -> bool {
+        self.role.get().is_following()
     }
 
     pub(crate) fn level(&self) -> Level {

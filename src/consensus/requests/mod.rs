@@ -11,6 +11,7 @@ pub(super) mod features;
 pub(super) mod index_queue;
 pub(super) mod lease;
 mod order;
+mod path;
 pub(super) mod propose;
 pub(super) mod read_index;
 pub(super) mod reads;

@@ -16,10 +16,8 @@ use super::features::Features;
 use super::index_queue::ReadIndexQueue;
 use super::session_clocks::SessionClocks;
 use super::speculative::Sequencer;
-use crate::codec;
 use crate::command::Action;
 use crate::consensus::observers::shared::Observers;
-use crate::consensus::replica::feed_wire::Question;
 use crate::consensus::replica::shared::Replica;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::consensus::session::clients::Clients;
@@ -46,24 +44,12 @@ pub(crate) struct Requests {
 impl Requests {
     /// Calls a leader other than this node, on a light node through its gateway.
     pub(crate) async fn call_leader(&self, call: &Call, timeout: Duration) -> Option<Answer> {
-        let replica = &self.replica;
-        if replica.state.is_light() {
-            let question = Question::Leader { call: codec::encode(call), timeout };
-            let answer =
-                replica.ask_gateway(question, Some(Instant::now() + timeout)).await.ok()??;
-            return codec::decode(&answer).ok()?;
-        }
-        let (leader, placement) = self.observers.leader().filter(|(id, _)| *id != replica.node)?;
-        replica.links.call(&replica.links.peer(leader, &placement), call, timeout).await.ok()
+        self.path().call(self, call, timeout).await
     }
 
     /// Returns the leader that this node knows of, in either role.
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        if self.replica.state.is_light() {
-            self.replica.light_leader()
-        } else {
-            self.observers.leader().map(|(id, _)| id)
-        }
+        self.path().leader(self)
     }
 
     /// Proposes an entry of the leader's own and waits until it is applied here.

@@ -28,6 +28,7 @@ use crate::consensus::session::batch::{OutgoingBatch, Submission};
 use crate::task;
 use crate::time::{beat, until};
 use crate::transport::{Class, Peer, Purpose};
+use super::path::Target;
 
 /// Interval for checking deadlines and reconnecting to the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -45,15 +46,6 @@ const LIGHT_OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 const LINGER: Duration = Duration::from_millis(2);
 /// A batch with this many requests is sent without lingering.
 const FULL_BATCH_LEN: usize = 128;
-
-/// Where batches go: to the leader, or from a light node to its gateway.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Target {
-    peer: Peer,
-    purpose: Purpose,
-    /// When a light node's feed began. Its outcomes arrive there, so a new feed needs a resend.
-    feed: Option<Instant>,
-}
 
 /// A stream of batches to the leader. Ends when the leader refuses one.
 #[derive(Debug)]
@@ -174,30 +166,13 @@ impl Writer {
         let replica = &self.shared.replica;
         let is_settled = match self.stream {
             Some(_) => replica.state.pending.is_idle(),
-            None if replica.state.is_light() => {
-                self.target().is_none()
-                    && replica.state.pending.len() == 0
-                    && !replica.state.pending.is_session_lost()
-            }
-            None => !replica.links.formation().is_some() && replica.state.pending.len() == 0,
+None => replica.state.pending.len() == 0 && self.shared.path().may_rest(&self.shared),
         };
         is_settled && self.backlog.is_empty()
     }
 
     fn target(&self) -> Option<Target> {
-        let replica = &self.shared.replica;
-        let class = Class::Forward;
-        if replica.state.is_light() {
-            let route = replica.uplink.route()?;
-            let purpose = Purpose { class, group: LIGHT_GROUP, formation: route.formation };
-            return Some(Target { peer: route.gateway, purpose, feed: Some(route.since) });
-        }
-        let (leader, placement) = self.shared.observers.leader()?;
-        Some(Target {
-            peer: replica.links.peer(leader, &placement),
-            purpose: replica.links.purpose(class),
-            feed: None,
-        })
+self.shared.path().write_target(&self.shared)
     }
 
     /// Fails expired requests, and reopens the session and the leader stream if necessary.
@@ -268,7 +243,7 @@ impl Writer {
             let feed = shared.replica.uplink.attachment();
             let opened = if replica.is_leader() {
                 Some(shared.open_session(nonce, node, placement, SessionRole::Pinned).await)
-            } else if replica.copy.is_following() {
+            } else if replica.state.is_following() {
                 shared
                     .call_leader(
                         &Call::Open { nonce, node, placement },

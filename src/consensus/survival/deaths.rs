@@ -96,7 +96,7 @@ impl LockPoller {
     /// Waits until the next check is due. Polls after a file event and while a dead process still
     /// has a session (`has_dead`); otherwise waits for an event or the idle interval.
     async fn next(&mut self, shared: &Survival, vote: Option<Vote>, has_dead: bool) {
-        let is_following = shared.replica.copy.is_following();
+        let is_following = shared.replica.state.is_following();
         if has_dead || Instant::now() < self.poll_until {
             sleep(if is_following { POLL_INTERVAL } else { FAST_POLL_WINDOW }).await;
             if self.sessions.borrow_and_update().has_changed() {

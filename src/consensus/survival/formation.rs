@@ -295,7 +295,7 @@ async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
     // Check again: during the call, this node may have entered a cluster or become light.
     if let Some(_empty) = shared.replica.lock_if_empty()
         && shared.replica.links.formation() == before
-        && shared.replica.copy.is_following()
+        && shared.replica.state.is_following()
     {
         shared.replica.enter(formation, settings);
     }

@@ -128,7 +128,7 @@ impl Survival {
         records.extend(self.promises.all().into_iter().chain(self.claim_record()));
         let trace = replica.light_trace();
         // Only an operator's tool probes a node outside gossip.
-        let light_leader = replica.light_leader().filter(|_| !replica.copy.is_following());
+        let light_leader = replica.light_leader().filter(|_| !replica.state.is_following());
         let light_leader = light_leader.and_then(|id| Some((id, self.observers.placement_of(id)?)));
         let is_member = is_member || light_leader.is_some();
         let is_light = trace.is_some();

@@ -23,6 +23,7 @@ use crate::consensus::replica::settings::AdoptedSettings;
 use crate::consensus::replica::witness::Seen;
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
+use crate::consensus::replica::role::RoleEvent;
 
 const READ_BATCH_LEN: u64 = 1024;
 
@@ -151,7 +152,7 @@ impl Survival {
                     .map_err(|e| fatal(&e));
             }
             replica.state.await_snapshot(replica.cursor(formation).index);
-            self.stop_following();
+            self.stop_following(RoleEvent::LogReleased);
             replica.snapshots.forget();
             replica.log.clear().await.map_err(|e| fatal(&e))?;
             replica.free_copy();
@@ -163,7 +164,7 @@ impl Survival {
             Ok(())
         };
         self.replace_engine(|now| now == formation && replica.state.is_light(), change).await?;
-        replica.raft().runtime_config().tick(replica.copy.is_following());
+        replica.raft().runtime_config().tick(replica.state.is_following());
         Ok(())
     }
 

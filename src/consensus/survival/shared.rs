@@ -19,6 +19,7 @@ use crate::consensus::replica::shared::Replica;
 use crate::consensus::requests::shared::Requests;
 use crate::consensus::voters::shared::Voters;
 use crate::ids::{FormationId, NodeId};
+use crate::consensus::replica::role::RoleEvent;
 
 pub(crate) struct Survival {
     pub(crate) replica: Arc<Replica>,
@@ -76,8 +77,8 @@ impl Survival {
     }
 
     /// Ends the tasks of a replica, and forgets what they have learned from gossip.
-    pub(crate) fn stop_following(&self) {
-        self.replica.copy.following.send_replace(false);
+    pub(crate) fn stop_following(&self, reason: RoleEvent) {
+        self.replica.state.role.apply(reason);
         self.living.lock().clear();
         self.observers.upstream.clear_source();
         self.observers.upstream.forget_known();

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -101,7 +100,7 @@ async fn wait_while_needed(shared: &Voters, started: Instant) {
                 return;
             }
         } else if shared.replica.votes() && ask_for_demotion(shared, reason).await {
-            shared.is_leave_confirmed.store(true, Ordering::SeqCst);
+            shared.confirm_leave();
             // The answer can overtake the entry that removes the vote.
             let has_no_vote = async {
                 while shared.replica.votes() && shared.has_successor() {
@@ -181,7 +180,7 @@ pub(crate) async fn leave(shared: &Arc<Voters>) {
     let is_promoted =
         replica.state.is_light() && replica.recorded_role().is_some_and(|(_, role)| role.has_copy());
     end_session(shared).await;
-    let is_confirmed = shared.is_leave_confirmed.load(Ordering::SeqCst);
+    let is_confirmed = shared.has_confirmation();
     if replica.votes() && !is_confirmed {
         // A leader that heard of the leave late may have given this node a vote meanwhile.
         resign(shared).await;
@@ -216,7 +215,7 @@ async fn end_session(shared: &Voters) {
     let deadline = Instant::now() + end_timeout;
     while Instant::now() < deadline {
         if shared.request_leave(true, deadline).await {
-            return shared.is_leave_confirmed.store(true, Ordering::SeqCst);
+            return shared.confirm_leave();
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -309,7 +308,7 @@ impl Voters {
         let max_wait = deadline.saturating_duration_since(Instant::now());
         tokio::select! {
             answer = self.requests.call_leader(&call, max_wait) => matches!(answer, Some(Answer::Done)),
-            () = self.observers.leader_changed(leader), if !self.replica.state.is_light() => false,
+            () = self.requests.path().interrupted(&self.requests, leader) => false,
         }
     }
 }

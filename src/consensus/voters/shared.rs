@@ -1,7 +1,6 @@
 //! State shared by the voter tasks.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
@@ -25,7 +24,6 @@ pub(crate) struct Voters {
     pub(crate) tracker: VoterTracker,
     /// `None` until this node begins to leave.
     pub(super) departure: Mutex<Option<Departure>>,
-    pub(crate) is_leave_confirmed: AtomicBool,
     pub(crate) hand_over_hook: OnceLock<HandOverHook>,
 }
 
@@ -37,7 +35,6 @@ impl Voters {
             requests,
             tracker: VoterTracker::default(),
             departure: Mutex::new(None),
-            is_leave_confirmed: AtomicBool::new(false),
             hand_over_hook: OnceLock::new(),
         }
     }
@@ -74,6 +71,6 @@ impl Voters {
 
     /// Returns `true` if the leader has confirmed this node's leave and the node no longer votes.
     pub(crate) fn is_leave_confirmed(&self) -> bool {
-        self.is_leave_confirmed.load(Ordering::SeqCst) && !self.replica.votes()
+        self.has_confirmation() && !self.replica.votes()
     }
 }

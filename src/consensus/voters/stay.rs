@@ -82,6 +82,8 @@ pub(crate) struct Departure {
     /// Whether the leader has found that no node can take over. Other voters then exit, so a
     /// silence is no reason to stay.
     is_released: bool,
+    /// Whether a leader has agreed to a request to leave.
+    is_confirmed: bool,
     /// Whether the first wait has ended. The node then stops polling DNS, so a later wait for a
     /// silent node could never end.
     pub(super) has_resigned: bool,
@@ -97,7 +99,7 @@ impl Departure {
             last_reason: now,
             first_received: OrdMap::new(),
             awaited: BTreeSet::new(),
-            is_released: false,
+            is_released: false, is_confirmed: false,
             has_resigned: false,
         }
     }
@@ -107,6 +109,17 @@ impl Voters {
     /// Returns `true` once this node has begun to leave.
     pub(crate) fn is_departing(&self) -> bool {
         self.departure.lock().is_some()
+    }
+
+    /// Records that the leader has agreed to this node's request to leave.
+    pub(super) fn confirm_leave(&self) {
+        if let Some(departure) = &mut *self.departure.lock() {
+            departure.is_confirmed = true;
+        }
+    }
+
+    pub(super) fn has_confirmation(&self) -> bool {
+        self.departure.lock().as_ref().is_some_and(|departure| departure.is_confirmed)
     }
 
     /// Records that no node can take over, so that this node waits for no silent voter.
