@@ -426,11 +426,6 @@ impl Consensus {
         leave::resign(&self.shared.voters).await;
     }
 
-    /// Returns `true` once [`Self::resign`] has been called.
-    pub(crate) fn is_departing(&self) -> bool {
-        self.shared.voters.is_departing()
-    }
-
     /// Sets the draining nodes, which are chosen as voters only as a last resort.
     pub(crate) fn set_draining(&self, nodes: &[NodeId]) {
         self.shared.voters.tracker.set_draining(nodes);

@@ -54,6 +54,12 @@ impl Consensus {
         self.shared.replica.state.replicas()
     }
 
+    /// Returns the replicas that this node should have links and gossip with. A light node has
+    /// none, because it talks only to its gateway.
+    pub(crate) fn linked_replicas(&self) -> SessionPeers {
+        if self.is_light() { SessionPeers::default() } else { self.replicas().borrow().clone() }
+    }
+
     /// Returns the light nodes attached to this gateway.
     pub(crate) fn light_nodes(&self) -> Vec<NodeId> {
         self.shared.replica.state.feeds.open.borrow().keys().copied().collect()

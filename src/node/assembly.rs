@@ -27,7 +27,7 @@ use tokio::time::Instant;
 use super::bind::Patterns;
 use super::dumps::{Dumps, dump_path};
 use super::fleet::{BootstrapMode, Fleet, Machine, fnv1a, initial_facts};
-use super::lifecycle::Phase;
+use super::life::Life;
 use super::meter::Meter;
 use super::overview::History;
 use super::{
@@ -169,7 +169,7 @@ impl Node {
         let node = Self(Arc::new(Inner {
             id,
             notify_bits: AtomicU16::new(config.node.notify_keyspace_events.bits()),
-            is_notifying: Mutex::new(false),
+            notify_lock: Mutex::new(()),
             patterns: Patterns::new(&config.bind),
             tunnels: crate::tunnel::Tunnels::new(transport.clone()),
             local_claims: super::local_claims::LocalClaims::default(),
@@ -187,8 +187,8 @@ impl Node {
             meter: Meter::default(),
             started: wall.now(),
             history: History::new(wall),
-            phase: watch::Sender::new(Phase::Joining),
-            failure: watch::Sender::new(None),
+            life: watch::Sender::new(Life::FIRST),
+abrupt_stop: tokio::sync::OnceCell::new(),
             leave_hook: OnceLock::new(),
             stalled_since: Mutex::new(None),
         }));

@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::Node;
-use super::lifecycle::Phase;
 use crate::command::{ClusterCommand, Command, Operation, Request};
 use crate::consensus::Tracker;
 use crate::time::beat;
@@ -53,7 +52,7 @@ async fn watch_staleness(node: Node) {
 /// Reports this node's reads and, on the leader, evicts keys above the size limit.
 pub(super) async fn run(node: Node) {
     let consensus = node.consensus();
-    while node.phase() != Phase::Leaving && node.0.failure.borrow().is_none() {
+    while node.life().is_running() {
         // A gateway reports the reads of its light nodes as its own.
         if consensus.is_light() || !consensus.is_eviction_enabled() {
             beat::next(POLICY_POLL_INTERVAL).await;

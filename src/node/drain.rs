@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::Node;
-use super::lifecycle::Phase;
+use super::life::LifeEvent;
 use crate::ids::NodeId;
 use crate::membership::{Facts, State};
 
@@ -41,13 +41,14 @@ impl Node {
     /// This method is cancel safe: a drain that has started continues.
     pub fn drain(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            self.0.consensus.begin_drain();
+            self.transition(&LifeEvent::DrainRequested);
+self.0.consensus.begin_drain();
             if self.0.config.node.vote {
                 self.0.membership.put(DRAIN_FACT, "true").await;
             }
             let consensus = &self.0.consensus;
             let mut last_led = Instant::now();
-            while self.phase() < Phase::Leaving
+            while self.life().is_running()
                 && consensus.votes()
                 && self.expects_successor()
                 && last_led.elapsed() < LEADER_TIMEOUT

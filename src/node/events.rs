@@ -10,7 +10,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, watch};
 
 use super::Node;
-use super::lifecycle::Phase;
+use super::life::Life;
 use crate::consensus::Notice;
 use crate::ids::{NodeId, SessionId};
 use crate::keyspace::Taken;
@@ -80,7 +80,7 @@ pub enum Event {
 #[derive(Debug)]
 pub struct Events {
     receiver: broadcast::Receiver<Event>,
-    phase: watch::Receiver<Phase>,
+    life: watch::Receiver<Life>,
 }
 
 impl Events {
@@ -96,7 +96,7 @@ impl Events {
                 Err(RecvError::Lagged(count)) => Some(Event::Missed { count }),
                 Err(RecvError::Closed) => None,
             },
-            _ = self.phase.wait_for(|phase| *phase == Phase::Leaving) => None,
+            _ = self.life.wait_for(Life::has_handed_over) => None,
         }
     }
 }
@@ -106,7 +106,7 @@ impl Node {
     /// [`Event::Missed`].
     #[must_use]
     pub fn events(&self) -> Events {
-        Events { receiver: self.0.events.subscribe(), phase: self.0.phase.subscribe() }
+        Events { receiver: self.0.events.subscribe(), life: self.0.life.subscribe() }
     }
 
     pub(super) fn emit(&self, event: Event) {
@@ -126,7 +126,7 @@ pub(super) async fn run(node: Node, mut notices: mpsc::Receiver<Notice>) {
     following.mark_changed();
     let mut leader = None;
     let mut is_halted = false;
-    while node.phase() < Phase::Leaving {
+    while node.life().is_running() {
         tokio::select! {
             biased;
             notice = notices.recv() => match notice {
@@ -143,7 +143,7 @@ pub(super) async fn run(node: Node, mut notices: mpsc::Receiver<Notice>) {
                     leader = current;
                     node.emit(Event::LeaderChanged { leader });
                 }
-                let is_silent = node.phase() == Phase::Ready && !node.consensus().is_in_contact();
+                let is_silent = node.life().is_serving() && !node.consensus().is_in_contact();
                 if is_silent != is_halted {
                     is_halted = is_silent;
                     node.emit(if is_halted { Event::Halted } else { Event::Resumed });

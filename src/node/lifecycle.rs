@@ -1,6 +1,6 @@
 //! The life of a node: joining, serving, leaving, and the failures that end it.
 //!
-//! `peer_links.rs` decides when a node is ready.
+//! `life.rs` defines the states, and `peer_links.rs` decides when a node is ready.
 
 use futures_util::future::BoxFuture;
 use tokio::sync::broadcast::error::RecvError;
@@ -10,44 +10,58 @@ use super::fleet::{self, BootstrapMode};
 use super::{Config, Node, peer_links};
 use crate::consensus::{Backup, Recovered, Refusal};
 use crate::membership::State;
-
-/// A node's lifecycle phase, in chronological order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Phase {
-    Joining,
-    Syncing,
-    Ready,
-    Leaving,
-}
+use super::life::{Life, LifeEvent};
+use crate::task;
 
 impl Node {
-    pub(super) fn phase(&self) -> Phase {
-        *self.0.phase.borrow()
+    pub(super) fn life(&self) -> Life {
+        self.0.life.borrow().clone()
     }
 
-    pub(super) fn advance_to(&self, phase: Phase) {
-        self.0.phase.send_if_modified(|current| {
-            let is_later = *current < phase;
-            if is_later {
-                *current = phase;
-            }
-            is_later
+    /// Makes the transition for `event`, and logs it. Nothing else changes the node's [`Life`].
+    pub(super) fn transition(&self, event: &LifeEvent) {
+        let mut change = None;
+        self.0.life.send_if_modified(|life| {
+            change = life.after(event).map(|to| (std::mem::replace(life, to.clone()), to));
+            change.is_some()
         });
-    }
-
-    /// Marks the node as failed. Only the first reason is kept.
-    pub(super) fn fail(&self, why: &str) {
-        if self.phase() == Phase::Leaving {
-            return;
+        let Some((from, to)) = change else { return };
+        if let LifeEvent::Failure(why) = event {
+            tracing::error!(why, ?from, "this node cannot go on");
+        } else {
+            tracing::info!(?from, ?to, reason = ?event, "this node's state has changed");
         }
-        tracing::error!(why, "this node cannot go on");
-        self.0.failure.send_if_modified(|failure| {
-            let is_first = failure.is_none();
-            if is_first {
-                *failure = Some(why.to_owned());
-            }
-            is_first
-        });
+    }
+
+    /// Stops the node because it cannot keep its guarantees. Only the first reason is kept.
+    pub(super) fn fail(&self, why: &str) {
+        self.transition(&LifeEvent::Failure(why.to_owned()));
+        if self.has_failed() {
+            let node = self.clone();
+            task::spawn(async move { node.stop_abruptly().await });
+        }
+    }
+
+    /// Returns `true` if the node failed before it was asked to leave.
+    fn has_failed(&self) -> bool {
+        matches!(self.life(), Life::Failed { .. }) || self.0.abrupt_stop.initialized()
+    }
+
+    /// Stops a failed node as a crash would: it hands nothing over and saves nothing, because its
+    /// state may be damaged. Its journal and its data folder stay.
+    ///
+    /// The program may keep running. Without this, the node would keep its vote and its session,
+    /// and no other node could take its claims.
+    async fn stop_abruptly(&self) {
+        let disconnect = async {
+            self.0.membership.stop();
+            self.0.transport.close("failed").await;
+            self.0.pubsub.stop().await;
+        };
+        let stop = async {
+            tokio::join!(disconnect, self.0.consensus.stop());
+        };
+        self.0.abrupt_stop.get_or_init(|| Box::pin(stop)).await;
     }
 
     /// Transfers this node's leadership and vote while it keeps serving.
@@ -59,15 +73,17 @@ impl Node {
     /// joining or leaving.
     pub fn hand_over(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
+self.transition(&LifeEvent::LeaveRequested);
+if self.has_failed() {return;}
             self.before_leave().await;
             self.resign().await;
             self.0.consensus.hand_over().await;
         })
     }
 
-    /// Waits until this node's vote and copy are not needed, then enters [`Phase::Leaving`].
+    /// Waits until this node's vote and copy are not needed, then enters [`Life::Leaving`].
     ///
-    /// That phase ends the tasks that find other nodes, write the journal and follow changes of
+    /// That state ends the tasks that find other nodes, write the journal and follow changes of
     /// users. A node that may wait for minutes, and serves meanwhile, cannot do without them.
     async fn resign(&self) {
         let resign = async {
@@ -79,20 +95,24 @@ impl Node {
         };
         // From now on, discovery directs clients to other nodes.
         tokio::join!(resign, self.advertise_redis_endpoint(None));
-        self.advance_to(Phase::Leaving);
+        self.transition(&LifeEvent::Relieved);
     }
 
-    /// Returns `true` from the start of the hand-over, which precedes [`Phase::Leaving`].
+    /// Returns `true` from the start of the hand-over, and after a failure.
     pub(super) fn is_leaving(&self) -> bool {
-        self.0.consensus.is_departing()
+        self.life().is_ending()
     }
 
     /// Leaves the cluster gracefully: hands over, ends the session, notifies the peers, and stops.
     ///
     /// Waits as [`Node::hand_over`] does, and up to 1.5 s more. The last node of a rendezvous also
-    /// saves the state. Dropping the future early can lose the state, as a kill would.
+    /// saves the state. Dropping the future early can lose the state, as a kill would. A node that
+    /// has [failed](Node::stopped) has nothing to hand over or save.
     pub fn leave(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
+self.transition(&LifeEvent::LeaveRequested);
+if self.has_failed() {self.stop_abruptly().await;
+return self.transition(&LifeEvent::Stopped);}
             let is_last = self.before_leave().await;
             self.resign().await;
             tokio::join!(self.announce_leave(), self.release_claims());
@@ -109,6 +129,7 @@ impl Node {
             });
             self.0.membership.stop();
             self.0.transport.close("leaving").await;
+self.transition(&LifeEvent::Stopped);
         })
     }
 
@@ -178,7 +199,7 @@ async fn report_ended_sessions(node: &Node) {
 /// Forwards gossiped addresses to consensus, and member details to the history.
 async fn sync_addresses(node: &Node) {
     let mut views = node.0.membership.changes();
-    while node.phase() < Phase::Leaving {
+    while node.life().is_running() {
         let view = views.borrow_and_update().clone();
         let addresses = view.values().map(|member| (member.id, member.facts.address)).collect();
         node.0.consensus.set_addresses(addresses);

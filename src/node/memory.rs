@@ -9,7 +9,6 @@ use bytesize::ByteSize;
 use tokio::time::Instant;
 
 use super::Node;
-use super::lifecycle::Phase;
 use crate::command::settings::Setting;
 use crate::keyspace::{KeySize, Usage};
 use crate::task;
@@ -63,7 +62,7 @@ pub(super) async fn watch(node: Node) {
     let mut warned_at = None::<Instant>;
     let mut last_configured = 0;
     let mut was_short = false;
-    while node.phase() != Phase::Leaving && node.0.failure.borrow().is_none() {
+    while node.life().is_running() {
         beat::next(POLL_INTERVAL).await;
         let Some(_copy) = node.consensus().hold_copy() else {
             // The replicas give the warnings.
@@ -71,7 +70,7 @@ pub(super) async fn watch(node: Node) {
             continue;
         };
         let usage = node.usage();
-        let Some(limit) = usage.limit.filter(|_| node.phase() == Phase::Ready) else { continue };
+        let Some(limit) = usage.limit.filter(|_| node.life().is_serving()) else { continue };
         let state_max = node.settings().get(Setting::StateMax);
         let capacity = node.consensus().state_capacity();
         if std::mem::replace(&mut last_configured, state_max) != state_max && capacity < state_max {

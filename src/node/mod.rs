@@ -21,6 +21,7 @@ mod functions;
 mod gossip;
 mod idle_time;
 mod leave_hook;
+mod life;
 mod lifecycle;
 mod local_claims;
 mod memory;
@@ -74,7 +75,7 @@ pub use self::events::{Event, Events};
 use self::fleet::Fleet;
 pub(crate) use self::fleet::Machine;
 pub(crate) use self::leave_hook::LeaveHook;
-use self::lifecycle::Phase;
+use self::life::Life;
 use self::meter::Meter;
 use self::overview::History;
 pub(crate) use self::ports::PortNumber;
@@ -130,14 +131,16 @@ struct Inner {
     users_file: Mutex<Option<Arc<UsersFile>>>,
     /// The bits of [`Flags`].
     notify_bits: AtomicU16,
-    /// `false` during the initial catch-up, whose entries must not trigger notifications.
-    is_notifying: Mutex<bool>,
+    /// Held while the notification flags change, and while the node becomes ready. Otherwise a
+    /// change at that moment could be lost.
+    notify_lock: Mutex<()>,
     events: broadcast::Sender<Event>,
     meter: Meter,
     started: Timestamp,
     history: History,
-    phase: watch::Sender<Phase>,
-    failure: watch::Sender<Option<String>>,
+    life: watch::Sender<Life>,
+    /// Completes when a failed node has stopped its modules.
+    abrupt_stop: tokio::sync::OnceCell<()>,
     /// An optional hook that preserves the state when this node leaves.
     leave_hook: OnceLock<Box<dyn LeaveHook>>,
     stalled_since: stall::StalledSince,
@@ -169,22 +172,17 @@ impl Node {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn ready(&self) {
-        let mut phase = self.0.phase.subscribe();
-        // Cannot fail: the node owns the sender.
-        let _ready = phase.wait_for(|phase| *phase >= Phase::Ready).await;
+self.wait_for(|life| !life.is_before_ready()).await;
     }
 
     /// Waits until the node fails, and returns the reason. The program should then exit or start a
-    /// new node.
+    /// new node. The other nodes treat a failed node like a process that has crashed.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn stopped(&self) -> String {
-        let mut failure = self.0.failure.subscribe();
-        match failure.wait_for(Option::is_some).await {
-            Ok(failure) => failure.clone().unwrap_or_default(),
-            Err(_) => "the node is gone".to_owned(),
-        }
+self.wait_for(|life| life.failure().is_some()).await;
+self.life().failure().unwrap_or_default().to_owned()
     }
 
     /// Waits until the node starts leaving or fails. Other nodes should then not join through it.
@@ -192,12 +190,13 @@ impl Node {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn ends(&self) {
-        let mut phase = self.0.phase.subscribe();
-        tokio::select! {
-            // Cannot fail: the node owns the sender.
-            _leaving = phase.wait_for(|phase| *phase == Phase::Leaving) => {}
-            _why = self.stopped() => {}
-        }
+self.wait_for(|life| !life.is_running()).await;
+}
+
+async fn wait_for(&self, condition: fn(&Life) -> bool) {
+let mut life = self.0.life.subscribe();
+        // Cannot fail: the node owns the sender.
+let _reached = life.wait_for(condition).await;
     }
 
     /// Runs `work`, and cancels it when the node starts leaving or fails.
@@ -227,11 +226,12 @@ impl Node {
 
     /// Sets this node's keyspace notifications, until it stops or a client sets them cluster-wide.
     pub fn set_notify_flags(&self, flags: Flags) {
-        let is_notifying = self.0.is_notifying.lock();
+        let _guard = self.0.notify_lock.lock();
         self.0.notify_bits.store(flags.bits(), Ordering::Relaxed);
         self.keep_copy_for_notifications();
         self.consensus().notifications().ignore_cluster_flags();
-        if *is_notifying {
+        // The entries of the initial catch-up must not trigger notifications.
+if !self.life().is_before_ready() {
             self.consensus().notifications().set_flags(flags);
         }
     }

@@ -19,8 +19,6 @@ const CHANNEL_PREFIXES: [&[u8]; 2] = [b"__keyspace@", b"__keyevent@"];
 impl Node {
     /// Enables keyspace notifications and logged messages, once this node has caught up.
     pub(super) fn begin_notifying(&self) {
-        let mut is_notifying = self.0.is_notifying.lock();
-        *is_notifying = true;
         let own = Flags::from_bits(self.0.notify_bits.load(Ordering::Relaxed));
         if own.is_any() && own != self.notify_flags() {
             tracing::warn!(%own, cluster = %self.notify_flags(), "CONFIG SET notify-keyspace-events overrides node.notify_keyspace_events");

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot};
 
-use super::lifecycle::Phase;
+use super::life::LifeEvent;
 use super::{Node, fleet};
 use crate::command::Level;
 use crate::consensus::SessionPeer;
@@ -23,7 +23,7 @@ use crate::task;
 pub(super) async fn report_deaths(node: &Node) {
     let mut deaths = node.0.consensus.dead();
     let mut reported = BTreeSet::new();
-    while node.phase() < Phase::Leaving {
+    while node.life().is_running() {
         let dead = deaths.borrow_and_update().clone();
         for peer in dead.difference(&reported) {
             node.0.pubsub.died(*peer);
@@ -69,7 +69,7 @@ pub(super) async fn maintain_links(node: Node) {
             // Spawned, so that this loop keeps unlinking peers whose sessions end meanwhile.
             node.spawn("readiness", become_ready(node.clone(), session));
         }
-        if node.phase() == Phase::Leaving && session.is_none() {
+        if node.life().has_handed_over() && session.is_none() {
             return;
         }
         let changed = tokio::select! {
@@ -126,14 +126,13 @@ fn roster(node: &Node) -> Roster {
 
 async fn become_ready(node: Node, session: SessionId) {
     node.0.pubsub.settled().await;
-    if !node.consensus().is_light() {
         attach_all(&node, session).await;
-    }
     fleet::admit(&node).await;
-    node.begin_notifying();
-    node.0.pubsub.begin_serving();
-    node.advance_to(Phase::Ready);
-    if node.phase() == Phase::Leaving {
+{let _guard = node.0.notify_lock.lock();
+node.begin_notifying();
+node.0.pubsub.begin_serving();
+node.transition(&LifeEvent::CaughtUp);}
+if !node.life().is_running() {
         // Gossip must keep saying so, or the others would take the exit for a silence.
         return;
     }
@@ -144,7 +143,7 @@ async fn become_ready(node: Node, session: SessionId) {
 /// Waits for a peer stream from each replica that may not have linked this node yet. An unreachable
 /// one is skipped, since its session will expire.
 async fn attach_all(node: &Node, session: SessionId) {
-    let replicas = node.consensus().replicas().borrow().clone();
+    let replicas = node.consensus().linked_replicas();
     // A newer node links this one before it is ready, unless this one was light at that time.
     let has_light_nodes = node.consensus().sessions().borrow().len() > replicas.len();
     let peers = replicas.iter().filter(|(id, _)| **id < session || has_light_nodes);

@@ -181,8 +181,7 @@ impl Node {
         let view = self.0.membership.view();
         let state = |node| view.get(node).map(|member: &Member| member.facts.state);
         let is_known = |node| matches!(state(node), Some(State::Ready | State::Leaving));
-        self.0.consensus.is_light()
-            || self.0.consensus.replicas().borrow().values().all(|peer| is_known(&peer.node))
+        self.0.consensus.linked_replicas().values().all(|peer| is_known(&peer.node))
     }
 
     /// Waits until the serving ports differ from `known`, and returns them.
@@ -202,14 +201,14 @@ impl Node {
         let mut sessions = self.0.consensus.sessions();
         let mut deaths = self.0.consensus.dead();
         let mut views = self.0.membership.changes();
-        let mut phases = self.0.phase.subscribe();
+        let mut life = self.0.life.subscribe();
         let mut directories = self.0.ports.directory.subscribe();
         loop {
             directories.mark_unchanged();
             sessions.mark_unchanged();
             deaths.mark_unchanged();
             views.mark_unchanged();
-            phases.mark_unchanged();
+            life.mark_unchanged();
             if let Some(value) = check(self) {
                 return value;
             }
@@ -217,7 +216,7 @@ impl Node {
                 changed = sessions.changed() => changed,
                 changed = deaths.changed() => changed,
                 changed = views.changed() => changed,
-                changed = phases.changed() => changed,
+                changed = life.changed() => changed,
                 changed = directories.changed() => changed,
             };
             if changed.is_err() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::lifecycle::Phase;
+use super::life::Life;
 use super::status::{
     ClusterStatus, ExtendedStatus, FollowStatus, ManagerStatus, MessagesStatus, NodeStatus,
     PeerStreamStatus, RaftStatus, State, Status, SubscribersStatus,
@@ -195,27 +195,27 @@ impl Node {
             }
             Some(causes.join("; "))
         };
-        let failure = self.0.failure.borrow().clone();
-        let stuck = failure.or_else(|| self.0.consensus.stuck_reason());
-        match self.phase() {
-            Phase::Joining => (State::Joining, stuck.or_else(|| with_causes("in no cluster yet"))),
-            Phase::Syncing => {
+        let stuck = self.0.consensus.stuck_reason();
+match self.life() {
+            Life::Joining(_) => (State::Joining, stuck.or_else(|| with_causes("in no cluster yet"))),
+            Life::Syncing(_) => {
                 // A node cannot catch up with a halted cluster, so report the halt and its remedy.
                 let halted = stuck.or_else(|| raft.halted.clone());
                 (State::Syncing, halted.or_else(|| with_causes("catching up with the cluster")))
             }
-            Phase::Leaving => (State::Leaving, plain("leaving")),
-            Phase::Ready if self.is_leaving() => (State::Leaving, plain("leaving")),
-            Phase::Ready if stuck.is_some() => (State::Halted, stuck),
-            Phase::Ready if self.0.consensus.is_between_clusters() => {
+            Life::Failed{reason, was_ready: false} => (State::Joining, Some(reason)),
+Life::Failed{reason, was_ready: true} => (State::Halted, Some(reason)),
+Life::HandingOver | Life::Leaving{..} | Life::Left{..} => (State::Leaving, plain("leaving")),
+            Life::Ready | Life::Draining if stuck.is_some() => (State::Halted, stuck),
+            Life::Ready | Life::Draining if self.0.consensus.is_between_clusters() => {
                 (State::Syncing, with_causes("taking the state of the cluster that goes on"))
             }
-            Phase::Ready if raft.halted.is_some() => (State::Halted, raft.halted.clone()),
-            Phase::Ready if raft.leader.is_none() => (State::Halted, plain("no leader is known")),
-            Phase::Ready if raft.session.is_none() => {
+            Life::Ready | Life::Draining if raft.halted.is_some() => (State::Halted, raft.halted.clone()),
+            Life::Ready | Life::Draining if raft.leader.is_none() => (State::Halted, plain("no leader is known")),
+            Life::Ready | Life::Draining if raft.session.is_none() => {
                 (State::Syncing, plain("opening another session"))
             }
-            Phase::Ready => (State::Ready, None),
+            Life::Ready | Life::Draining => (State::Ready, None),
         }
     }
 

@@ -60,15 +60,7 @@ impl Node {
     /// Like [`Self::spawn`], but also fails the node if `work` returns before the node leaves.
     fn spawn_endless(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
         let node = self.clone();
-        self.spawn(
-            name,
-            work.map(move |()| {
-                // Tasks also return because the node has failed, which is logged already.
-                if node.0.failure.borrow().is_none() {
-                    node.fail(&format!("the task '{name}' has ended"));
-                }
-            }),
-        );
+        self.spawn(name, work.map(move |()| node.fail(&format!("the task '{name}' has ended"))));
     }
 
     fn supervise(&self, name: &'static str, work: BoxFuture<'static, ()>) {

@@ -134,14 +134,16 @@ pub(crate) async fn forward_events(node: Node, port: Arc<Port>) {
     let put = |value| port.send(ItemKind::Event, 0, value);
     loop {
         tokio::select! {
-            event = events.next() => match event {
-                Some(event) => put(event_value(&event)),
-                None => return,
-            },
+            // A failure during a leave also ends the events, and must still be reported.
+            biased;
             reason = &mut failed => {
                 put(stopped_event(reason, true));
                 return;
             }
+            event = events.next() => match event {
+                Some(event) => put(event_value(&event)),
+                None => return,
+            },
         }
         port.wait_for_space().await;
     }

@@ -16,7 +16,7 @@ use super::seeds::{DialOutcome, Origin, SeedTable};
 use crate::consensus::{self, Backup, Candidate, DiscoveryState, Expect};
 use crate::ids::{FormationId, Placement};
 use crate::membership::{Member, State, View};
-use crate::node::lifecycle::Phase;
+use crate::node::life::LifeEvent;
 use crate::node::{Config, Node};
 use crate::ordered::OrdMap;
 use crate::time::beat;
@@ -334,7 +334,7 @@ impl JoinLoop<'_> {
         let node = self.node;
         let formation = self.node.0.consensus.formation_of_copy();
         if formation.is_some() {
-            node.advance_to(Phase::Syncing);
+            node.transition(&LifeEvent::EnteredCluster);
         }
         if std::mem::replace(&mut self.announced, formation) == formation {
             return;
@@ -370,7 +370,7 @@ pub(in crate::node) async fn seek_cluster(
         gossiped_index: 0,
         has_joined: false,
     };
-    while node.phase() < Phase::Leaving {
+    while node.life().is_running() {
         // A step copies the list of members.
         for _ in 0..node.0.consensus.pace().min(PACE_MAX) {
             ticks.tick().await;

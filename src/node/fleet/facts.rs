@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use crate::consensus::{NodeTraits, SessionTimeout, Turnover, with_hysteresis};
 use crate::membership::{Facts, Member, SEEDLESS, State, View};
-use crate::node::lifecycle::Phase;
 use crate::node::{Config, Node};
 use crate::ordered::OrdMap;
 use crate::time::beat;
@@ -136,7 +135,7 @@ pub(super) async fn run(node: &Node) {
     let mut sessions = node.0.consensus.sessions();
     let mut timeouts = Vec::new();
     views.mark_changed();
-    while node.phase() < Phase::Leaving {
+    while node.life().is_running() {
         tokio::select! {
             changed = views.changed() => {
                 if changed.is_err() {

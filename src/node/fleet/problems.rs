@@ -14,7 +14,6 @@ use super::capacity;
 use super::seeds::{Contact, DialOutcome, Origin, SeedTable};
 use crate::ids::NodeId;
 use crate::node::Node;
-use crate::node::lifecycle::Phase;
 use crate::ordered::OrdMap;
 use crate::time::beat;
 
@@ -78,7 +77,7 @@ impl Node {
     pub async fn not_refused(&self) {
         let started = Instant::now();
         let mut has_warned = false;
-        while !self.0.config.node.seeds.is_empty() && self.phase() < Phase::Ready {
+        while !self.0.config.node.seeds.is_empty() && self.life().is_before_ready() {
             match admission(&self.0.fleet.contacts.lock()) {
                 Admission::Granted => return,
                 Admission::Open if started.elapsed() >= REFUSAL_WAIT => return,
@@ -192,10 +191,7 @@ fn seed_problems(node: &Node) -> Vec<(String, String)> {
 
 /// Reports members whose link stays down. `down_since` tracks them between calls.
 fn link_problems(node: &Node, down_since: &mut OrdMap<NodeId, Instant>) -> Vec<(String, String)> {
-    if node.0.consensus.is_light() {
-        return Vec::new();
-    }
-    let sessions = node.0.consensus.replicas().borrow().clone();
+let sessions = node.0.consensus.linked_replicas();
     let up = node.0.transport.round_trips();
     // Without a leader, dead nodes keep their sessions and would be reported.
     let has_leader = node.0.consensus.has_leader();
@@ -248,7 +244,7 @@ pub(super) async fn run(node: &Node) {
     let mut last_wait = None;
     let mut late_polls = 0;
     let mut concentrated_since = None;
-    while node.phase() < Phase::Leaving {
+    while node.life().is_running() {
         ticks.tick().await;
         let splits = node.0.consensus.lasting_splits().into_iter();
         let splits = splits.map(|(other, text)| (format!("{SPLIT_PREFIX} from {other}"), text));
@@ -268,7 +264,7 @@ pub(super) async fn run(node: &Node) {
             .chain(capacity::review(node).map(|text| ("a hand-over".to_owned(), text)))
             .chain(link_problems(node, &mut down_since))
             .chain(seed_problems(node));
-        let is_starting = node.phase() < Phase::Ready;
+        let is_starting = node.life().is_before_ready();
         let mut active = node.0.fleet.problems.active.lock();
         let before = std::mem::take(&mut *active);
         for (subject, text) in detected.take(PROBLEMS_MAX) {

@@ -16,7 +16,6 @@ use crate::command::Level;
 use crate::consensus::Directions;
 use crate::ids::NodeId;
 use crate::membership::{View, resolve};
-use crate::node::lifecycle::Phase;
 use crate::node::{Node, operator};
 use crate::ordered::{OrdMap, OrdSet};
 use crate::time::beat;
@@ -226,7 +225,7 @@ async fn dial_loop(node: &Node, stand_by_from: Option<Instant>) {
     let mut ticks = beat::every(DIAL_INTERVAL);
     let mut dials = FuturesUnordered::new();
     let mut in_flight = OrdSet::new();
-    while node.phase() < Phase::Leaving {
+    while node.life().is_running() {
         tokio::select! {
             _ = ticks.tick() => {
                 for address in due_addresses(node, &node.0.membership.view()) {

@@ -19,7 +19,6 @@ use super::{PROFILE_PREFIX, PROFILES_QUERY, process};
 use crate::ids::NodeId;
 use crate::membership::State;
 use crate::node::Node;
-use crate::node::lifecycle::Phase;
 use crate::ordered::{ColdSort, OrdMap, OrdSet};
 use crate::task;
 
@@ -77,7 +76,7 @@ impl Node {
             host: member.facts.host.clone(),
             zone: member.facts.zone.clone(),
             is_stalled: self.stalled_ms().is_some(),
-            is_leaving: self.phase() == Phase::Leaving,
+            is_leaving: self.life().has_handed_over(),
         };
         let mut entries = history.read();
         let mut moves = history.moves();
