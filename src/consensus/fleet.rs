@@ -71,7 +71,19 @@ impl Consensus {
     }
 
     pub(crate) fn set_surroundings(&self, discovery: DiscoveryState) {
-        *self.shared.census.discovery.lock() = discovery;
+        self.shared.census.discovery.send_replace(discovery);
+    }
+
+    /// Waits until this node has a reason to look for a cluster: it has none, has lost its leader,
+    /// has seen another cluster, has changed its formation, or has a state to merge.
+    pub(crate) async fn disturbed(&self, formation: FormationId) {
+        while self.shared.is_at_rest() {
+            tokio::select! {
+                biased;
+                () = self.shared.replica.links.wait_left(formation) => return,
+                () = self.shared.census.disturbed.notified() => {}
+            }
+        }
     }
 
     /// Returns the highest log index recorded on this machine, or zero if no state is known.

@@ -103,6 +103,7 @@ pub(crate) use self::session::receipts::Receipts;
 pub(crate) use self::session::tracking::{Inbox, Invalidations, Tracker, Trackers};
 pub use self::status::{Role, Status};
 pub(crate) use self::survival::census::DiscoveryState;
+pub(crate) use self::survival::decision::decide_alone;
 pub use self::survival::formation::{Candidate, Expect};
 pub(crate) use self::survival::manual_recovery::{KeptState, Recovery, RecoveryMode};
 pub use self::survival::manual_recovery::{Recovered, Refusal};

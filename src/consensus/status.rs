@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{Instant as _, ServerState};
+use openraft::ServerState;
 
 use crate::consensus::Consensus;
 use crate::consensus::observers::lag::Lag;

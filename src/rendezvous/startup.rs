@@ -17,7 +17,7 @@ use super::cluster_dir::{ClusterDir, Members};
 use super::copies::StoredCopies;
 use super::journal::Journal;
 use super::registration::Registration;
-use crate::consensus::{ALL_LOST, CopyMode, Record, newest};
+use crate::consensus::{ALL_LOST, CopyMode, Record, decide_alone};
 use crate::host::{Place, Share, Turn};
 use crate::keyspace::Limits;
 use crate::node::status::State;
@@ -164,10 +164,11 @@ impl Startup<'_> {
         // No member is left, so each journal is final even if its process still holds its lock.
         let copies = copies.assume_all_dead();
         let records = copies.scan().await;
-        let Some(copy) = newest(records.iter().filter(|it| it.is_stored())) else {
+        let refusal = |what| Error::Foreign { folder: self.dir.path().to_owned(), what };
+let Some(copy) = decide_alone(records.clone()).map_err(refusal)? else {
             return Ok(records.iter().any(Record::has_position).then_some(ALL_LOST));
         };
-        let state = copies.load(copy, limits).await?;
+        let state = copies.load(&copy, limits).await?;
         let saved = self.dir.save(state.level(), state.to_chunks()).await;
         let size = saved.map_err(|error| self.dir.io_error(error))?;
         tracing::info!(%size, "the last process did not save the state; beginning with its journal");

@@ -136,7 +136,7 @@ impl Light {
             let present = living.iter().map(|it| &it.placement).chain([&replica.placement]);
             let is_covered =
                 present.chain(admitted.values().map(|(it, _)| &it.placement)).any(is_there);
-            let gossiped = survival.census.discovery.lock().stored.values().copied().max();
+            let gossiped = survival.census.discovery.borrow().stored.values().copied().max();
             let indexes = records.iter().map(|it| it.position.index).chain(gossiped);
             let known = indexes.chain(admitted.values().map(|(it, _)| it.index)).max();
             // The node is needed if it is the first from a machine that may have a copy, knows of a

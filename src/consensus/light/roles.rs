@@ -205,7 +205,7 @@ pub(crate) async fn prepare_recovery(shared: &Light) -> Result<(), String> {
     let _wish = shared.replica.copy.wish();
     follow(shared);
     let settled = async {
-        while !shared.survival.census.discovery.lock().is_settled && !shared.survival.has_leader() {
+        while !shared.survival.census.discovery.borrow().is_settled && !shared.survival.has_leader() {
             sleep(IDLE_INTERVAL).await;
         }
     };

@@ -19,7 +19,6 @@ use super::{endings, propose};
 use crate::codec;
 use crate::command::entry::SessionRole;
 use crate::consensus::error::Error;
-use crate::consensus::replica::feed_wire::LIGHT_GROUP;
 use crate::consensus::replica::long_entry::LONG_EFFORT;
 use crate::consensus::replica::raft::ServerMetrics;
 use crate::consensus::replica::wire::{Answer, BatchRejection, Call, ForwardedBatch, LightCall};
@@ -27,7 +26,7 @@ use crate::consensus::session::batch::{OutgoingBatch, Submission};
 
 use crate::task;
 use crate::time::{beat, until};
-use crate::transport::{Class, Peer, Purpose};
+use crate::transport::{Peer, Purpose};
 use super::path::Target;
 
 /// Interval for checking deadlines and reconnecting to the leader.

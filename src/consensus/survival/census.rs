@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::decision::{Peer, Verdict, View, Wait, decide};
@@ -51,7 +52,9 @@ pub(crate) struct DiscoveryState {
 /// The inputs and the result of the probing rounds, shared with the other tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Census {
-    pub(crate) discovery: Mutex<DiscoveryState>,
+    pub(crate) discovery: watch::Sender<DiscoveryState>,
+    /// Wakes the node's search for a cluster, which sleeps while [`Survival::is_at_rest`].
+    pub(crate) disturbed: Notify,
     /// The last verdict, and when it was first reached.
     verdict: Mutex<Option<(Verdict, Instant)>>,
     /// This node's provisional formation, once it has met the fleet that it must yield to. Unlike
@@ -187,7 +190,7 @@ fn targets(shared: &Survival) -> Option<Vec<Candidate>> {
     }
     let is_remembered = replica.state.awaited_snapshot().is_some()
         || !shared.machine_records().is_empty()
-        || !shared.census.discovery.lock().stored.is_empty();
+        || !shared.census.discovery.borrow().stored.is_empty();
     Some(if is_remembered { living() } else { Vec::new() })
 }
 
@@ -204,7 +207,7 @@ pub(crate) async fn gather(shared: &Survival, targets: &[Candidate]) -> View {
     let others: Vec<_> = join_all(targets.iter().map(ask)).await.into_iter().flatten().collect();
     let local = shared.local_peer(&suspects).await;
     let dead = shared.proofs.update(replica, &suspects, others.iter().chain([&local]));
-    let discovery = shared.census.discovery.lock().clone();
+    let discovery = shared.census.discovery.borrow().clone();
     let is_member = replica.is_member();
     let waited = shared.census.leaderless_for(shared.has_leader());
     // A member does not count the time in which it was stalled.
@@ -233,6 +236,18 @@ pub(crate) async fn gather(shared: &Survival, targets: &[Candidate]) -> View {
 }
 
 impl Survival {
+    /// Returns `true` if this node is in an established cluster with a leader, knows of no other
+    /// cluster, and has nothing to merge or report. Nothing then needs to be decided.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        let formation = self.replica.links.formation();
+        self.has_leader()
+            && self.splits.knows_history_of(formation)
+            && !self.splits.is_merging()
+            && !self.replica.links.history().is_provisional()
+            && self.census.warning.lock().is_none()
+            && self.living.lock().iter().all(|other| other.formation == Some(formation))
+    }
+
     /// Returns why this replica, and so its light nodes, should get no clients.
     pub(crate) fn halt_reason(&self) -> Option<String> {
         self.loss.reason().or_else(|| self.census.outranked_reason()).or_else(|| {

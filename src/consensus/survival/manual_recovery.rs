@@ -174,7 +174,7 @@ async fn begin_empty(shared: &Survival, mode: RecoveryMode) -> Result<Recovery, 
 }
 
 pub(super) fn skipped_epochs(shared: &Survival) -> u64 {
-    let keeps_copies = !shared.census.discovery.lock().keep_state.is_zero();
+    let keeps_copies = !shared.census.discovery.borrow().keep_state.is_zero();
     if keeps_copies { SKIPPED_EPOCHS } else { 0 }
 }
 

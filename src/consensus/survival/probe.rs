@@ -135,7 +135,7 @@ impl Survival {
         records.extend(trace);
         let age = replica.clock.now().as_millis().saturating_sub(current.founded_at());
         let began_empty = history.origin == Origin::Established && !current.is_restored();
-        let keep_state = self.census.discovery.lock().keep_state;
+        let keep_state = self.census.discovery.borrow().keep_state;
         let report = Report {
             is_light,
             is_journal_behind: recorder.is_some_and(|it| it.is_behind()),
@@ -155,7 +155,7 @@ impl Survival {
             has_called_back: false,
             history: Some(history),
             records,
-            may_bootstrap: self.census.discovery.lock().may_bootstrap,
+            may_bootstrap: self.census.discovery.borrow().may_bootstrap,
         };
         Peer { node: replica.node, placement: replica.placement.clone(), report }
     }
@@ -229,7 +229,7 @@ impl Survival {
         }
         report.may_bootstrap = report.may_vote;
         let Some(formation) = report.formation else {
-            let index = self.census.discovery.lock().stored.get(&node).copied();
+            let index = self.census.discovery.borrow().stored.get(&node).copied();
             report.records =
                 Vec::from_iter(index.map(|it| Record::legacy(node, 0, FormationId::NONE, it)));
             return Some(peer);

@@ -42,6 +42,10 @@ pub(crate) async fn run(shared: Arc<Survival>) {
             _ = dead.changed() => {}
             () = pause => {}
         }
+        // No event marks the loss of a leader. This loop is the first to see its silence.
+        if !shared.is_at_rest() {
+            shared.census.disturbed.notify_one();
+        }
         let is_running = matches!(*shared.replica.engines.phase.borrow(), Phase::Running(_));
         if is_running && shared.replica.has_entries() {
             step(&shared).await;

@@ -85,7 +85,7 @@ impl Survival {
         self.loss.reset(None);
         self.census.clear_verdict();
         self.census.leaderless_for(true);
-        self.census.discovery.lock().is_settled = false;
+        self.census.discovery.send_modify(|discovery| discovery.is_settled = false);
     }
 
     /// Resets the recovery state after a change of formation, recording `origin` as the reason.

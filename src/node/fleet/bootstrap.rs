@@ -22,6 +22,8 @@ use crate::ordered::OrdMap;
 use crate::time::beat;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between steps without any event. Consensus forgets a member that no step repeats.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// The most intervals between two steps in a large fleet.
 const PACE_MAX: u32 = 5;
 /// How long a new node waits to be dialled by existing members, which retry at least every 1.2 s.
@@ -191,6 +193,11 @@ impl JoinLoop<'_> {
         Ok(())
     }
 
+    /// Returns `true` if the last step has left something for the next.
+    fn has_work(&self) -> bool {
+        self.backup.is_some() || self.is_election_held || self.node.0.fleet.problems.bootstrap.lock().is_some()
+    }
+
     fn allow_election(&mut self) {
         if std::mem::take(&mut self.is_election_held) {
             self.node.0.consensus.hold_election(false);
@@ -349,6 +356,9 @@ impl JoinLoop<'_> {
 }
 
 /// Joins or bootstraps a cluster, and switches clusters when required, until the node leaves.
+///
+/// A member of a healthy cluster sleeps until gossip or consensus reports a change. Any other node
+/// takes a step at each tick, because it is waiting for timeouts and retrying calls.
 pub(in crate::node) async fn seek_cluster(
     node: &Node,
     mode: BootstrapMode,
@@ -370,13 +380,23 @@ pub(in crate::node) async fn seek_cluster(
         gossiped_index: 0,
         has_joined: false,
     };
+let mut views = node.0.membership.changes();
     while node.life().is_running() {
         // A step copies the list of members.
         for _ in 0..node.0.consensus.pace().min(PACE_MAX) {
             ticks.tick().await;
         }
+        views.mark_unchanged();
         if let Err(error) = join_loop.step().await {
             return node.fail(&error.to_string());
+        }
+        let Some(formation) = join_loop.announced.filter(|_| !join_loop.has_work()) else { continue };
+        tokio::select! {
+            biased;
+            () = node.0.consensus.disturbed(formation) => {}
+            () = node.ends() => {}
+            _ = views.changed() => {}
+            () = beat::next(REFRESH_INTERVAL) => {}
         }
     }
 }

@@ -114,6 +114,40 @@ pub(crate) fn decide(view: &View) -> Verdict {
     serving.map_or(Verdict::Bootstrap, |cluster| Verdict::Join(cluster.history()))
 }
 
+/// Applies [`decide`] to the first process of a cluster that exists only on this machine. Returns
+/// the copy to continue from, `None` for an empty start, or the reason not to start.
+///
+/// `records` are all that the earlier processes have left. The caller must hold the machine's
+/// startup lock and have seen no live member, which proves that there is nobody to wait for.
+pub(crate) fn decide_alone(records: Vec<Record>) -> Result<Option<Record>, String> {
+    let report = Report {
+        history: Some(History::default()),
+        records,
+        may_vote: true,
+        may_bootstrap: true,
+        ..Report::default()
+    };
+    // The node does not exist yet. Its id and address only matter among several nodes.
+    let placement = Placement::new("", SocketAddr::from(([0, 0, 0, 0], 0)));
+    let view = View {
+        local: Peer { node: NodeId::from_random(0), placement, report },
+        others: Vec::new(),
+        living: BTreeSet::new(),
+        dead: BTreeSet::new(),
+        sessions: Vec::new(),
+        late: Vec::new(),
+        silent_seeds: Vec::new(),
+        is_expired: true,
+        is_forced: false,
+    };
+    match decide(&view) {
+        Verdict::Resume(plan) => Ok(Some(plan.copy)),
+        Verdict::Bootstrap => Ok(None),
+        Verdict::Wait(wait) => Err(wait.to_string()),
+        Verdict::Serve | Verdict::Join(_) => Err("the cluster is running".to_owned()),
+    }
+}
+
 /// Decides for a node that has a leader. It keeps serving, unless another running cluster prevails,
 /// or its own is provisional and a better copy has turned up.
 fn decide_with_leader(view: &View) -> Verdict {

@@ -264,3 +264,17 @@ fn one_of_two_clusters_yields_unless_both_are_pinned() {
         }
     }
 }
+
+#[test]
+fn the_first_process_of_a_machine_takes_the_newest_journal_without_waiting() {
+    let longer = stored(1, (1, 90), &[1, 2, 3, 4, 5]);
+    let later_term = stored(2, (2, 80), &[1, 2, 3, 4, 5]);
+    let trace = Record { kind: Kind::Trace, ..stored(3, (2, 99), &[1, 2, 3, 4, 5]) };
+    let records = vec![longer, later_term.clone(), trace.clone()];
+    assert_eq!(decide_alone(records), Ok(Some(later_term)));
+    assert_eq!(decide_alone(vec![trace]), Ok(None));
+    assert_eq!(decide_alone(Vec::new()), Ok(None));
+
+    let legacy = Record::legacy(node_at(1).0, 1, FormationId::NONE, 7);
+    assert_eq!(decide_alone(vec![legacy.clone()]), Ok(Some(legacy)));
+}
