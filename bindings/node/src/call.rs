@@ -67,7 +67,7 @@ pub(crate) enum Call {
     },
     /// A matchmaking driver call.
     Driver(DriverCall),
-    /// A save, which shares a log entry with the driver calls that start together with it.
+    /// Saves a claim's state, in one log entry with the driver calls that start together with it.
     Save {
         claim: Arc<Claim>,
         state: Bytes,

@@ -41,7 +41,7 @@ const BATCH_WINDOW: Duration = Duration::from_secs(1);
 const MESSAGE_WAIT: Duration = Duration::from_secs(1);
 /// How long a write waits for more calls from the same event-loop turn, which may run long.
 pub(crate) const TURN_WAIT: Duration = Duration::from_millis(1);
-/// The same for a turn that also serializes a room.
+/// Replaces `TURN_WAIT` in an event-loop turn that also serializes a room.
 pub(crate) const SAVE_TURN_WAIT: Duration = Duration::from_millis(10);
 /// How long a call waits for its node to be ready.
 const READY_WAIT: Duration = Duration::from_secs(30);
@@ -159,8 +159,8 @@ pub(crate) async fn run(
     listening.abort();
 }
 
-/// Waits briefly for a writing turn to end. Only once per turn, so that a long turn does not fill
-/// the queue.
+/// Waits briefly for an event-loop turn that has made a write to end. Only once per turn, so that a
+/// long turn does not fill the queue.
 async fn end_of_turn(writing: &mut watch::Receiver<Option<Duration>>) {
     let wait = *writing.borrow();
     if let Some(wait) = wait
@@ -284,7 +284,8 @@ impl CallQueue {
             Class::Message | Class::Driver => self.messages += 1,
             Class::Unordered | Class::Flush => {}
         }
-        // A blocking pop or a request may outlast a stall.
+        // Keep the watchdog from declaring JavaScript hung while this call is in flight. Blocking
+        // pops and requests are exempt, since they may wait indefinitely.
         let hold = (class != Class::Unordered).then(|| self.port.liveness.hold());
         let completion = future.map(move |values| {
             drop(hold);

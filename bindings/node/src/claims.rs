@@ -116,7 +116,8 @@ impl NativeNode {
         })
     }
 
-    /// Resolves to `[has an owner, the end of the saved state or null]` for each name.
+    /// Resolves to `[has an owner, the last bytes of the saved state or null]` for each name.
+    /// `tail_len` limits the number of bytes.
     #[napi]
     pub fn survey(&self, call: u32, names: Vec<Word>, tail_len: u8) -> Result<()> {
         let names = names.into_iter().map(bytes).collect();
@@ -133,7 +134,7 @@ impl NativeNode {
         })
     }
 
-    /// Reports vacant names under `number` until `end_respond`.
+    /// Reports the names that have a saved state but no owner under `number` until `end_respond`.
     #[napi]
     pub fn vacant(&self, call: u32, prefix: Word, number: u32) -> Result<()> {
         let prefix = bytes(prefix);

@@ -1,7 +1,8 @@
 //! The native classes that JavaScript holds: a node and its call queues.
 //!
-//! Their methods return at once. The result comes through the port, under a number that the caller
-//! chooses. Invariant: nothing here blocks a JavaScript thread.
+//! Their methods return at once. The result comes through the node's channel to JavaScript
+//! (`port.rs`), under a number that the caller chooses. Invariant: nothing here blocks a JavaScript
+//! thread.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -227,7 +228,8 @@ impl NativeNode {
         })
     }
 
-    /// Waits until this node's vote and copy are not needed, as a leave does, but keeps serving.
+    /// Waits until this node's vote and its copy of the state are not needed, as a leave does, but
+    /// keeps serving.
     ///
     /// # Errors
     /// Fails if the runtime cannot be started.

@@ -75,8 +75,8 @@ impl DriverCall {
                 let expected = Row::parse(expected).ok();
                 Value::Boolean(driver.remove_expecting(&room, &process, expected).await?)
             }
-            // Colyseus asks this for a process that is two seconds late, which a busy one can be.
-            // The session and the watchdog of a member know better.
+            // Colyseus asks for a cleanup when a process is two seconds late, which a busy one can
+            // be. Skip it for a cluster member, whose rooms are removed anyway if it dies or hangs.
             Self::Cleanup(process) => {
                 let is_alive = driver.is_other_member(&process).await?;
                 Value::number(if is_alive { 0 } else { driver.cleanup(&process).await? })

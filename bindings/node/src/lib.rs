@@ -2,7 +2,7 @@
 //!
 //! Defines the shapes that JavaScript sees, and orders calls that JavaScript does not await. The
 //! crate decides what a call means. Invariants: JavaScript is called only through a node's one
-//! port; nothing here keeps the event loop alive.
+//! channel (`port.rs`); nothing here keeps the event loop alive.
 
 mod call;
 mod call_queue;

@@ -1,4 +1,4 @@
-//! Publishes and subscribes for a call queue, and passes incoming messages to the port.
+//! Publishes and subscribes for a call queue, and passes incoming messages to JavaScript.
 //!
 //! Invariants: one queue's messages reach JavaScript in arrival order, across all its channels;
 //! while JavaScript is busy, they wait in the node's bounded queue, which drops and counts the

@@ -137,7 +137,9 @@ async fn check(node: &Node, port: &Port) {
     }
 }
 
-/// Returns how much of a check without activity was the program's own doing.
+/// Returns how much of the time since the last check counts as a hang, given that JavaScript showed
+/// no activity. Time spent waiting for a processor does not count. `usage` is the thread's state
+/// before and after, if the OS reports it.
 fn time_hung(interval: Duration, elapsed: Duration, usage: Option<(Usage, Usage)>) -> Duration {
     match usage {
         // With the margin, an endless loop that has most of a processor counts in full.
@@ -146,7 +148,7 @@ fn time_hung(interval: Duration, elapsed: Duration, usage: Option<(Usage, Usage)
         }
         // The watchdog itself was late, so the machine is busy or was stalled.
         _ if elapsed > interval * 5 / 4 => Duration::ZERO,
-        // The first beat after a late check comes early.
+        // The check after a late one comes early, so it may count for less than an interval.
         _ => interval.min(elapsed * 5 / 4),
     }
 }
