@@ -16,7 +16,7 @@ use crate::node::{Config, Node, PortNumber};
 use crate::time::beat;
 
 const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// A light node retries less often, and whenever a session ends.
+/// How often a light node tries again to bind a busy port. It also tries whenever a session ends.
 const LIGHT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for gossip to announce the member that holds a busy port, before a warning is logged.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,6 +1,6 @@
 //! `/follow`: lets an operator inspect and control the Redis bridge.
 //!
-//! Local callers only. Orders use a custom header, which web pages cannot send cross-origin.
+//! Local callers only. Commands use a custom header, which web pages cannot send cross-origin.
 //! Invariant: `GET` changes nothing.
 
 use axum::Router;
@@ -11,7 +11,8 @@ use axum::routing::get;
 use super::caller::{self, Caller};
 use crate::bridge::{Bridge, Order};
 
-/// Carries the order of a `POST`: `promote [write-back] [force]`, `write-back` or `demote`.
+/// Carries the operator's command in a `POST`: `promote [write-back] [force]`, `write-back` or
+/// `demote`.
 const HEADER: &str = "quorate-follow";
 
 pub(super) fn router(bridge: Option<Bridge>) -> Router {

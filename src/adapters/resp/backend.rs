@@ -37,7 +37,8 @@ pub(super) struct NodeInfo {
     pub(super) members: usize,
 }
 
-/// Keeps a node's copy of the state until dropped. Empty for a backend that always has one.
+/// Keeps the node from giving up its copy of the state until this is dropped. Empty for a backend
+/// that always has a copy.
 #[derive(Debug, Default)]
 pub(super) struct HeldCopy {
     _guard: Option<CopyGuard>,
@@ -184,7 +185,8 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
         Box::pin(async move { Ok(HeldCopy::default()) })
     }
 
-    /// The state as this node has applied it. The caller must hold the copy.
+    /// The state as this node has applied it. The caller must hold a guard from `hold_copy` or
+    /// `require_copy`.
     fn snapshot(&self) -> Snapshot;
 
     fn revision(&self) -> u64;

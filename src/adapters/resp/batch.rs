@@ -85,7 +85,7 @@ pub(super) enum ReplySource {
     Node,
     /// An invalid `RESTORE`, whose error depends on the node's next reply; see `restore.rs`.
     Restore(Error),
-    /// An error that is known already.
+    /// An error reply made without asking the node.
     Error(String),
     /// `+QUEUED`.
     Queued,

@@ -247,7 +247,8 @@ pub(super) async fn interrupt(
     }
 }
 
-/// Extends `unblock` to also fire, and set `is_recalled`, when the bridge recalls the permit.
+/// Extends `unblock` to also fire, and set `is_recalled`, when the bridge pauses clients to switch
+/// between Redis and the cluster.
 pub(super) fn or_recalled(
     unblock: impl Future<Output = Interrupt> + Send + 'static,
     permit: Option<&RoutePermit>,

@@ -1,8 +1,9 @@
 //! Routes a connection's commands on a node with a bridge to a Redis.
 //!
 //! While Redis is the primary, key commands and a few others go there. Logins and subscriptions
-//! stay local, so a switchover disconnects no client. Invariant: a permit is never held while
-//! waiting for a client to read.
+//! stay local, so a switchover disconnects no client. A command runs under a *permit*, which delays
+//! a switchover until it is dropped. Invariant: a permit is never held while waiting for a client
+//! to read.
 
 use bytes::Bytes;
 

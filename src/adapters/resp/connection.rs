@@ -42,7 +42,7 @@ pub(super) struct Connection {
     pub(super) reply_mode: ReplyMode,
     /// Whether to close the connection once `out` is flushed.
     pub(super) is_closing: bool,
-    /// Whether the client has asked for CONFIG.
+    /// Whether the client has sent `CONFIG GET`, which changes its reply to `SENTINEL MASTERS`.
     pub(super) has_read_config: bool,
     /// Selects the RDB file that SYNC sends.
     pub(super) sync_options: super::commands::SyncOptions,

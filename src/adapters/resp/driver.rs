@@ -48,7 +48,8 @@ const OFFLOAD_WORDS_MIN: usize = 8 * 1024;
 /// Target number of subscriber deliveries per chunk of published messages.
 const DELIVERIES_PER_CHUNK: usize = 16 * 1024;
 
-/// The most reads while subscriptions wait for their confirmation, which holds messages back.
+/// Maximum number of socket reads while subscriptions await their confirmation. Bounded, because no
+/// message is written to the client meanwhile.
 const READS_AHEAD_MAX: usize = 64;
 
 #[derive(Debug, thiserror::Error)]

@@ -112,7 +112,8 @@ impl Driver {
         if !self.connection.shared.is_parallel {
             self.wire.turn.wait().await;
         }
-        // A slice that ended before the first command would let later arrivals overtake it.
+        // Start a fresh time slice. If the old one ran out before the first command, this task
+        // would yield, and later requests of other connections would overtake that command.
         if self.wire.turn.has_rested() {
             self.connection.budget = TimeSlice::default();
         }

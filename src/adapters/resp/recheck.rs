@@ -59,7 +59,8 @@ impl Connection {
         requests: Vec<Request>,
         admitted: Vec<RawRequest>,
     ) -> Replies {
-        // Reads after the first write go through the log with it, or follow it.
+        // Only the leading reads must wait for the writes of other connections. Later ones run with
+        // or after this pipeline's first write, which the log puts in order.
         let leading = requests.iter().take_while(|request| !request.is_write()).count();
         let reads = admitted.iter().take(leading).map(|it| &it.words[..]);
         if let Some(write) = self.shared.pending_writes.before(reads) {

@@ -118,8 +118,9 @@ pub(super) struct Shared {
     pub(super) inert_settings: InertSettings,
     pub(super) pause: Pause,
     pub(super) turns: Arc<Turns>,
-    /// Whether several threads serve the clients. Then only `PUBLISH` waits for its turn, because
-    /// taking turns for every command would leave all threads but one idle.
+    /// Whether several threads serve the clients. Then only `PUBLISH` waits for the earlier
+    /// requests of other connections (`turns.rs`), because doing so for every command would leave
+    /// all threads but one idle.
     pub(super) is_parallel: bool,
     pub(super) pending_writes: Arc<PendingWrites>,
     pub(super) masters: MasterNames,

@@ -61,7 +61,7 @@ pub(super) struct Tracking {
     /// are invalidated after the reply instead of being tracked.
     untracked: Vec<Bytes>,
     registry: Arc<Registry>,
-    /// Invalidations come from the entries that this node applies.
+    /// Keeps the node a replica, because invalidations come from the log entries that it applies.
     _copy: HeldCopy,
 }
 

@@ -120,8 +120,9 @@ impl Turn {
                 return Poll::Ready(());
             }
             self.is_waiting.store(true, Ordering::Relaxed);
-            // First go to the back of the run queue. A wake by the previous connection would put
-            // this one ahead of a task that it has spawned, as for a blocking command.
+            // Yield once, to go to the back of Tokio's run queue. A wake by the previous connection
+            // would run this one ahead of a task which that connection has spawned, such as its
+            // blocking command.
             if !std::mem::replace(&mut has_yielded, true) {
                 context.waker().wake_by_ref();
             }

@@ -157,7 +157,9 @@ async fn unsubscribe(connection: &mut Connection, kind: Kind, words: &[Bytes]) {
     sync_with_gateway(connection.pubsub.subscriber.as_ref()).await;
 }
 
-/// Keeps the counts of `PUBLISH` true around an unsubscribe on a light node.
+/// On a light node, waits until the gateway has delivered the messages that it has counted, and
+/// knows the current subscriptions. Otherwise `PUBLISH` could count a subscriber that never gets
+/// the message.
 async fn sync_with_gateway(subscriber: Option<&Subscriber>) {
     if let Some(subscriber) = subscriber {
         subscriber.synced().await;
