@@ -207,7 +207,7 @@ impl Client {
     }
 }
 
-/// Returns `true` for a node or member without a copy. Older releases omit the field.
+/// Returns `true` for a node or member without a copy of the state. Older releases omit the field.
 pub(super) fn is_light(node: &Value) -> bool {
     node["copy"] == false
 }

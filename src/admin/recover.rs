@@ -36,7 +36,7 @@ fn format_report(response: &Value, node: &str) -> String {
         None => "-".to_owned(),
     };
     let is_dry_run = response["dry_run"] == true;
-    // A node of an earlier release shows an empty start only by these numbers.
+    // Earlier releases lack the field `empty`, so a start without data shows only in these zeros.
     if response["empty"] == true || response["last"] == 0 && response["voters"] == 0 {
         let outcome = match is_dry_run {
             true => {

@@ -21,7 +21,8 @@ pub(super) struct Environment {
 impl Environment {
     pub(super) fn read() -> Self {
         let url = std::env::var(Url::VARIABLE).ok().filter(|text| !text.trim().is_empty());
-        // Without a rendezvous folder there are no local clusters to find.
+        // Without the folder in which this machine's processes meet, there are no local clusters to
+        // find.
         let folder = crate::rendezvous::default_folder().unwrap_or_default();
         Self { url, folder, http: "http://127.0.0.1:7380".to_owned() }
     }
