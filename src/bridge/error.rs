@@ -1,4 +1,4 @@
-//! Errors from starting a bridge or executing an order.
+//! Errors from starting a bridge or executing an operator's command.
 //!
 //! Invariant: no text contains a password.
 

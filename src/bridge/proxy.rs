@@ -44,7 +44,8 @@ pub(crate) struct Proxy {
     version: Version,
     /// Maximum total size of the replies to one batch, in bytes.
     replies_max: u64,
-    /// The switch's generation at the first `WATCH`. `None` if a disconnect lost the watch.
+    /// The generation of the route (`switch.rs`) at the first `WATCH`; a switchover changes it.
+    /// `None` if a disconnect lost the watch.
     watch_generation: Option<u64>,
 }
 

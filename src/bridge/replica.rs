@@ -1,7 +1,8 @@
 //! The cluster as a replica of Redis: `PSYNC`, the snapshot, and the stream of commands after it.
 //!
-//! Resumes replication after a disconnect. Invariant: if the mark has an offset, the cluster holds
-//! all of Redis' data as of that offset, except for keys counted as refused.
+//! Resumes replication after a disconnect. Commands are logged in batches (*steps*), each with the
+//! bridge's new state (the *mark*). Invariant: if the mark has an offset, the cluster holds all of
+//! Redis' data as of that offset, except for keys counted as refused.
 
 use std::convert::Infallible;
 use std::io;

@@ -39,7 +39,7 @@ impl Shared {
         Link::open(&self.address).await
     }
 
-    /// Returns the mark of the last step that this node has applied.
+    /// Returns the bridge's replicated state, as this node has applied it.
     pub(super) fn mark(&self) -> Option<BridgeMark> {
         self.node.consensus().with_state(|state| state.bridge().cloned())
     }

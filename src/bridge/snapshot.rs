@@ -1,4 +1,5 @@
-//! Turns Redis' initial snapshot, an RDB file on a connection, into steps.
+//! Turns Redis' initial snapshot, an RDB file on a connection, into batches of commands for the
+//! log, called *steps*.
 //!
 //! A separate thread decodes the file. Invariants: only a few chunks and one value are in memory at
 //! a time; keys missing from the snapshot are deleted only after it was read completely.

@@ -1,8 +1,9 @@
 //! The stages of a migration, and the transitions between them.
 //!
-//! The steps of a switchover are: catch up, pause the clients, catch up again, write the mark,
-//! resume the clients. Invariant: a side takes writes only when it has everything that the other
-//! has acknowledged, unless the operator forces it.
+//! The steps of a switchover are: catch up, pause the clients, catch up again, log the new primary
+//! in the bridge's replicated state (the *mark*), resume the clients. Invariant: a side takes
+//! writes only when it has everything that the other has acknowledged, unless the operator forces
+//! it.
 //!
 //! ```text
 //!            promote              write back

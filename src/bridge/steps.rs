@@ -22,7 +22,7 @@ const LOGGED_MAX: u64 = 100;
 #[derive(Debug)]
 pub(super) struct StepWriter {
     node: Node,
-    /// The mark that the next step writes.
+    /// The bridge's state that the next step logs: its number, the primary and Redis' offset.
     pub(super) mark: BridgeMark,
     /// Whether an operation was rejected by the state size limit.
     pub(super) hit_oom: bool,

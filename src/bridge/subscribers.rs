@@ -1,4 +1,4 @@
-//! Mirrors the cluster's subscribers as connections to Redis.
+//! Opens connections to Redis that subscribe to the same channels as the cluster's subscribers.
 //!
 //! Socket.IO counts its servers by `PUBSUB NUMSUB`, and Colyseus finds its processes by
 //! `PUBSUB CHANNELS`. These connections keep those replies right during a migration, and drop what
