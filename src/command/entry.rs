@@ -166,6 +166,7 @@ pub enum Action {
     },
     /// Raises the feature level, or adopts settings that all members share. Written by the leader.
     Agree(Box<Agreement>),
-    /// Evicts those victims that are still eligible. Written by the leader, from level 3 on.
+    /// Evicts the listed keys, unless they were written or bound since the leader chose them.
+    /// Written by the leader, from level 3 on.
     Evict(Vec<Victim>),
 }

@@ -101,7 +101,8 @@ pub enum Command {
     Sort(SortCommand),
     /// Streams.
     Stream(StreamCommand),
-    /// A step of the Redis bridge. Comes first in a transaction, and aborts it if out of sequence.
+    /// The Redis bridge's state after a batch of replicated commands. Comes first in a transaction,
+    /// and aborts it if out of sequence.
     Bridge(Box<bridge::BridgeMark>),
     /// The shared settings and the feature level.
     Cluster(ClusterCommand),

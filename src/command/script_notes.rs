@@ -34,7 +34,8 @@ impl Request {
         }
     }
 
-    /// Tags the first script with the tracking client's token. Returns `false` if there is no script.
+    /// Tags the first script with `id`, which identifies its caller for `CLIENT TRACKING … NOLOOP`.
+    /// Returns `false` if there is no script.
     pub(crate) fn set_script_writer(&mut self, id: u64) -> bool {
         self.as_mut_slice().iter_mut().any(|operation| {
             let Command::Script(ScriptCommand::Run(run)) = &mut operation.command else {

@@ -1,7 +1,8 @@
 //! The progress marks that the Redis bridge writes to the log.
 //!
 //! A mark records which side accepts writes and how far replication has got. Clients cannot send
-//! one. `keyspace/bridge.rs` applies it. Steps are numbered, so that none is applied twice.
+//! one. `keyspace/bridge.rs` applies it. Each batch of replicated commands, or *step*, has one.
+//! Steps are numbered, so that none is applied twice.
 
 use serde::{Deserialize, Serialize};
 

@@ -13,7 +13,7 @@ const STATE_MIN: usize = 128;
 const MATCH_MIN: usize = 12;
 /// The approximate encoded size of a piece without its literal.
 const PIECE_SIZE: usize = 8;
-/// The number of bytes by which moved data is found in the base.
+/// The length of the byte sequences that are hashed to find moved data in the base.
 const WINDOW: usize = 16;
 /// Bounds on the distance between indexed windows, and on their number.
 const STRIDE_MIN: usize = 8;
@@ -61,7 +61,8 @@ impl Delta {
                 .or_else(|| match_at(base.len().checked_sub(rest.len())?))
                 .or_else(|| match_at(index.get_or_insert_with(|| Index::new(base)).find(rest)?));
             let Some((start, len)) = found else {
-                // Speed up in new data. An odd step still meets every alignment of the index.
+                // Take longer steps the longer nothing has matched. The step is odd, so that it
+                // cannot keep missing the evenly spaced windows of the index.
                 at += (skipped.len() / 1024) | 1;
                 continue;
             };

@@ -1,7 +1,8 @@
 //! The roles of sessions, and the entries with which the leader sets them.
 //!
-//! [`Action`] cannot grow, so such an entry is a batch with one command. Its effect is in
-//! `keyspace/session.rs`. Invariant: it has session 0 and serial 0, which no node's batch has.
+//! A new variant of [`Action`] would break the released API, so such an entry is a batch with one
+//! command. Its effect is in `keyspace/session.rs`. Invariant: it has session 0 and serial 0, which
+//! no node's batch has.
 
 use serde::{Deserialize, Serialize};
 

@@ -84,7 +84,8 @@ impl Caller {
         self.name.as_deref().unwrap_or(b"default")
     }
 
-    /// Returns the guard request that precedes `count` requests of this caller in the log.
+    /// Returns the request that precedes `count` requests of this caller in the log. It makes all
+    /// nodes reject them if the user has changed since the permission check.
     pub(crate) fn guard(&self, count: usize) -> Request {
         let guard = ClusterCommand::Guard { caller: self.clone(), count: count as u64 };
         Request::One(Operation::new(0, Command::Cluster(guard)))
