@@ -1,4 +1,6 @@
-//! Claim files, `<formation id>.claim`, let one of two processes continue without the other.
+//! Claim files, `<formation id>.claim`, let one of two processes continue without the other. The
+//! process that creates the file may replace that formation (one unbroken Raft history) with its
+//! own. These files are unrelated to the claims of the public API.
 //!
 //! ```text
 //! quorate 1 <LF> next <formation id> <LF> by <node id> <LF> other <node id> <LF>     then, before others get its state: shared <LF>
@@ -70,7 +72,8 @@ fn parse(text: &str) -> Option<Claim> {
     })
 }
 
-/// Records that other nodes may hold the claimant's state. A missing claim is already settled.
+/// Records that other nodes may hold the claimant's state. Does nothing if the file has been
+/// removed.
 pub(super) fn mark_shared(path: &Path) -> io::Result<()> {
     match OpenOptions::new().append(true).open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -18,7 +18,8 @@ pub enum Evidence {
     Unknown,
 }
 
-/// A record that a process continues a formation alone because the other voter is unresponsive.
+/// A record that a process continues the cluster alone, under a new Raft history (formation),
+/// because the other voter is unresponsive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The formation that the claimant starts.

@@ -33,7 +33,8 @@ pub(super) struct LockFile {
     boot: String,
     /// `None` after release.
     file: Mutex<Option<File>>,
-    /// The path of this process's claim, until its state is shared with another node.
+    /// The path of this process's takeover file (`claims.rs`), until its state is shared with
+    /// another node.
     unshared_claim: Mutex<Option<PathBuf>>,
 }
 

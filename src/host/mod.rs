@@ -1,8 +1,9 @@
 //! Detects which processes of this host are alive, using locks that the kernel releases on exit.
 //!
 //! A process reported dead has certainly exited; any doubt counts as unknown. A file is locked
-//! before it gets a node's name, so a start is never mistaken for a death. Each formation has at
-//! most one takeover claim.
+//! before it gets a node's name, so a start is never mistaken for a death. A *claim* is a file that
+//! lets one of two processes continue without the other. Each formation (one unbroken Raft history)
+//! has at most one.
 
 mod claims;
 mod error;

@@ -85,7 +85,8 @@ mod imp {
                 while let Ok(count @ 1..) = self.0.try_read(&mut buffer) {
                     let contains =
                         |mark: &[u8]| buffer[..count].windows(mark.len()).any(|it| it == mark);
-                    // Journals share the folder, and each of their writers would wake all processes.
+                    // Ignore other files. Voters write their journals to this folder, and each of
+                    // those writers would otherwise wake all processes.
                     is_relevant |= contains(LOCK_MARK) || contains(OVERFLOW_MARK);
                 }
                 if is_relevant {
