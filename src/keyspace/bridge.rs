@@ -1,8 +1,9 @@
 //! The keyspace as a replica of a Redis server.
 //!
-//! Applies the steps of a bridge, and restricts other writes meanwhile. Invariant: while the
-//! cluster is not the primary, only these steps write keys. No key expires then, because a command
-//! that extends its deadline may still be on its way.
+//! The bridge (`src/bridge`) logs Redis' commands in numbered batches, called *steps*. This file
+//! applies them, and restricts other writes meanwhile. Invariant: while the cluster is not the
+//! primary, only these steps write keys. No key expires then, because a command that extends its
+//! deadline may still be on its way.
 
 use super::{Effects, Keyspace};
 use crate::command::bridge::{BridgeMark, Primary};
@@ -14,7 +15,8 @@ pub(super) const READ_ONLY: Error = Error::text(
 );
 
 impl Keyspace {
-    /// Returns the mark left by the last bridge step, if any.
+    /// Returns the bridge's state after its last step: which side takes writes, and how far
+    /// replication has got. `None` if there has been no step.
     #[must_use]
     pub const fn bridge(&self) -> Option<&BridgeMark> {
         self.bridge.as_ref()

@@ -1,8 +1,9 @@
 //! Claims: which session owns a name, under which epoch, and what was saved for it.
 //!
-//! Applies the commands of `command/extensions/claim.rs` and generates epochs. Claims are not keys,
-//! so no Redis command sees them. Invariants: a name has at most one owner; only that owner changes
-//! its state; each epoch is greater than all earlier ones.
+//! Applies the commands of `command/extensions/claim.rs` and generates epochs. An epoch is a
+//! fencing token that numbers one ownership. A name is *vacant* while it has saved state but no
+//! owner. Claims are not keys, so no Redis command sees them. Invariants: a name has at most one
+//! owner; only that owner changes its state; each epoch is greater than all earlier ones.
 //!
 //! Epochs are based on the time in microseconds, so they keep growing even when a recovery loses
 //! log entries or nodes join another cluster. If clock skew defeats that, a node that has seen a
@@ -25,7 +26,9 @@ use crate::time::Timestamp;
 
 /// Saved state is discarded after this many consecutive owners have failed with it.
 pub(crate) const FAILURES_MAX: u8 = 5;
-/// An owner counts as failed if its session ends this soon after a takeover, without a save.
+/// An owner counts as failed if its session ends this soon after a takeover, without a save. Until
+/// its first save it is *on probation*. Counting failures keeps a bad saved state from crashing one
+/// process after another forever.
 const PROBATION: Duration = Duration::from_secs(60);
 /// Keeps epochs exact in JavaScript until the year 2255.
 const EPOCHS_PER_MILLISECOND: u64 = 1000;
@@ -100,7 +103,8 @@ pub struct Claims {
     pub(super) room_bytes: u64,
 }
 
-/// Returns `true` for the claims that a movable room needs. They have a reserve from level 4 on.
+/// Returns `true` for the claims that a movable Colyseus room needs. From feature level 4 on, they
+/// get some space even when the state is full.
 fn is_for_room(name: &[u8]) -> bool {
     name.starts_with(b"room:") || is_reserved(name)
 }

@@ -1,7 +1,8 @@
 //! The replicated feature level and shared settings.
 //!
-//! Applies `QUORATE.SET` and agreements. `consensus/requests/features` asks the members.
-//! Invariants: the level never falls; the settings in effect pass [`Settings::check`].
+//! Applies `QUORATE.SET` and agreements, the entries in which the leader records what all members
+//! support and have configured. `consensus/requests/features` asks the members. Invariants: the
+//! level never falls; the settings in effect pass [`Settings::check`].
 
 use serde::{Deserialize, Serialize};
 
@@ -80,7 +81,8 @@ impl Keyspace {
                 Ok(Reply::Ok)
             }
             ClusterCommand::Users(change) => self.change_users(change),
-            // A guard is only valid as a standalone request, and no node may change a session.
+            // An ACL guard is valid only as a request of its own (`users.rs`), and a session change
+            // only in an entry that the leader creates.
             ClusterCommand::Guard { .. } | ClusterCommand::Session(_) => Err(Error::Syntax),
             ClusterCommand::Used(keys) => {
                 self.merge_accesses(keys);

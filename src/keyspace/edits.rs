@@ -17,7 +17,8 @@ use crate::ordered::OrdMap;
 /// Maximum number of deletions that are remembered for claims, and again for the other items.
 const TOMBSTONES_MAX: usize = 1024;
 
-/// A part of the state that a merge treats as a whole. Items are carried over in this order.
+/// A part of the state that the merge after a split treats as a whole. Items are copied into the
+/// winning cluster in the order of these variants.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Item {
     User(Bytes),
@@ -63,7 +64,8 @@ pub(super) struct Edits {
     pub(super) known_from: u64,
     stamps: Arc<OrdMap<Item, Stamp>>,
     deleted: Arc<VecDeque<Tombstone>>,
-    /// Finished claims. Stored separately, as they are frequent and would evict other tombstones.
+    /// Tombstones of deleted claims. Stored separately, as they are frequent and would evict the
+    /// other tombstones.
     finished: Arc<VecDeque<Tombstone>>,
 }
 
@@ -105,7 +107,8 @@ impl Edits {
 }
 
 impl Keyspace {
-    /// Returns a number that distinguishes a user, library or claim from a later namesake.
+    /// Returns a number that distinguishes a user, library or claim from a later one with the same
+    /// name.
     pub(super) fn identity(&self, item: &Item) -> Option<u64> {
         match item {
             Item::User(name) => self.users.get(name).map(|user| user.id),

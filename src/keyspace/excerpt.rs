@@ -1,4 +1,5 @@
-//! The excerpt: the part of the state that belongs to one session, for a node without a copy.
+//! The *excerpt*: the part of the state that belongs to one session, namely its cached replies,
+//! blocked commands, claims and bound values. A light node keeps it in place of the whole state.
 //!
 //! `bound/stakes.rs` records which bound values an entry touches. Invariant: an excerpt with the
 //! changes of all later entries has the same claims and bound values as a new excerpt.
@@ -13,16 +14,17 @@ use crate::codec;
 use crate::ids::{NodeId, SessionId, WaitId};
 use crate::ordered::{OrdMap, OrdSet};
 
-/// The state of one session. Changes do not update `session` and `waits`.
+/// The state of one session. An `ExcerptChange` never updates `session` or `waits`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Excerpt {
     pub(crate) session: Option<(SessionId, Session)>,
     pub(crate) waits: OrdSet<WaitId>,
-    /// The epoch of each owned name, and whether its owner is on probation.
+    /// The epoch of each owned name, and whether the end of the session could count as a failure of
+    /// its owner (see `PROBATION` in `claims.rs`).
     pub(crate) claims: OrdMap<Bytes, (u64, bool)>,
     /// A lower bound that all future epochs exceed.
     pub(crate) last_epoch: u64,
-    /// Includes expired values until the sweep removes them.
+    /// The bound values, by owner and location. Includes expired ones that are not removed yet.
     values: OrdMap<(Owner, ValuePath), TakenWhat>,
 }
 
@@ -72,7 +74,8 @@ impl Excerpt {
 }
 
 impl Taken {
-    /// Returns a hash of the place of this value and of its `client`. It is equal on all nodes.
+    /// Returns a hash of `client` and of this value's database, key and field or member. It is
+    /// equal on all nodes.
     pub(crate) fn fingerprint(&self, client: u64) -> u64 {
         let part = match &self.what {
             TakenWhat::Key { .. } | TakenWhat::Share { .. } => None,

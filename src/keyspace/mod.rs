@@ -151,7 +151,8 @@ pub struct Keyspace {
     allowance: Allowance,
     /// Keys that the current entry changed. Not replicated.
     changes: Changes,
-    /// The current entry's changes to claims, if excerpts are tracked. Not replicated.
+    /// The current entry's changes to claims, if they are being recorded for light nodes
+    /// (`excerpt.rs`). Not replicated.
     excerpt_changes: Option<excerpt::ExcerptChanges>,
     /// Eviction bookkeeping. Not replicated.
     eviction: Eviction,
@@ -188,7 +189,7 @@ struct Effects {
     taken: Vec<(Owner, Vec<Taken>)>,
     /// Runs scripts. Set only while an entry is applied speculatively, before it is logged.
     speculative_run: Option<SpeculativeRun>,
-    /// Whether a step of the bridge is being applied.
+    /// Whether the commands being applied were replicated from a Redis (`bridge.rs`).
     is_bridged: bool,
     /// Identifies the user on whose behalf the current request runs.
     guard: Guard,

@@ -1,8 +1,11 @@
-//! Protects the records of the Socket.IO adapter and of Colyseus from the application's cache work.
+//! Keeps the Socket.IO adapter and Colyseus working when the application flushes or fills the
+//! keyspace. Their keys survive a flush, and the adapter may write beyond the size limit. That
+//! extra space is measured in *reserves* of `limit / RESERVE_DIVISOR` bytes.
 //!
-//! Only the leader uses these rules. It runs an affected command on its fork, and logs the writes
-//! like those of a script, which every node replays without a limit. Invariant: applying an entry
-//! depends only on [`Keyspace::is_in_use_by_adapter`], so releases may differ in the other rules.
+//! Only the leader uses these rules. It runs an affected command on a fork (a copy-on-write clone)
+//! of the state, and logs the writes like those of a script, which every node replays without a
+//! limit. Invariant: applying an entry depends only on [`Keyspace::is_in_use_by_adapter`], so
+//! releases may differ in the other rules.
 
 use bytes::Bytes;
 
@@ -22,13 +25,15 @@ use crate::ids::SessionId;
 
 /// The default of the adapter's `key` setting, with which its keys begin.
 const DEFAULT_PREFIX: &[u8] = b"socket.io";
-/// The start of each row in the adapter's table of servers. It identifies other prefixes.
+/// The start of each row in the adapter's table of servers. The table is recognised by it under any
+/// key prefix.
 const SERVER_ROW: &[u8] = br#"{"hasLog":"#;
 
 /// The adapter may exceed the limit by this many reserves: one for sessions, one for its log and
 /// the margin of queues, and one that Colyseus may have taken.
 const RESERVES: u64 = 3;
-/// Clients can invent prefixes. From this many on, none gets space beyond the reserves.
+/// With this many adapter prefixes, none gets space beyond the reserves. Otherwise a client could
+/// fill the memory by inventing prefixes.
 const PREFIXES_MAX: usize = 8;
 
 /// Upper bounds on what the log needs to wrap one command and its reply, and for a `MOVE` without
@@ -113,13 +118,15 @@ const fn is_flush(operation: &Operation) -> bool {
     )
 }
 
-/// Returns `false` if [`Keyspace::needs_protection`] does for every state.
+/// A check that needs no state. If it returns `false`, so does [`Keyspace::needs_protection`].
 pub(crate) fn may_need_protection(requests: &[Request]) -> bool {
     requests.iter().flat_map(Request::as_slice).any(|it| is_flush(it) || written_key(it).is_some())
 }
 
-/// Groups bound keys by the reserve that they may use, since a transaction is refused as a whole.
-/// A table of servers sorts before the keys that depend on it, and keys without a reserve last.
+/// Returns a sort key that groups bound keys by the reserve that they may use, for restoring them
+/// after a lost session. A full state refuses a transaction as a whole, so groups must not be mixed
+/// in one. A table of servers sorts before the keys that depend on it, and keys without a reserve
+/// last.
 pub(crate) fn reserve_group(key: &[u8]) -> impl Ord + use<> {
     let adapter = parse(key).filter(|(_, kind)| *kind != Kind::Session && !is_reserved(key));
     (!is_reserved(key), adapter.is_none(), adapter.map(|(prefix, kind)| (kind, prefix.to_vec())))
@@ -174,7 +181,7 @@ impl Keyspace {
     /// Returns `true` if the leader should run `requests` on its fork before it logs them.
     pub(crate) fn needs_protection(&self, requests: &[Request]) -> bool {
         let all = || requests.iter().flat_map(Request::as_slice);
-        // Start a reserve below the limit, because this state lacks the writes in flight.
+        // Count the state as full one reserve early, because it lacks the writes in flight.
         let is_nearly_full = |limit: u64| {
             let added = requests.iter().map(|it| growth_of_all(it.as_slice()));
             added.fold(self.footprint(), std::ops::Add::add).total > limit - limit / RESERVE_DIVISOR
@@ -221,7 +228,7 @@ impl Keyspace {
     fn keys_to_keep(&self, bytes_max: usize) -> Vec<Bytes> {
         let has_colyseus = self.has_colyseus();
         let is_kept = |key: &[u8]| {
-            // An application may use a prefix as short as `ch:` too.
+            // An unbound key with a prefix as short as `ch:` may be the application's own.
             let is_foreign = key.starts_with(b"ch:") && self.bound.for_key(0, key).is_none();
             has_colyseus && is_reserved(key) && !is_foreign || self.is_in_use_by_adapter(key)
         };
@@ -230,9 +237,11 @@ impl Keyspace {
             all.filter(|(key, _)| is_kept(key)).map(|(key, _)| key.bytes()).collect();
         let cost = |key: &Bytes| 2 * (MOVE_BYTES + key.len());
         if keys.iter().map(cost).sum::<usize>() > bytes_max {
-            // A server that misses its row writes the row and its online sets again.
+            // These need not be kept: a server that misses its row writes the row and its online
+            // sets again.
             keys.retain(|key| !matches!(kind_of(key), Some(Kind::Servers | Kind::Online)));
-            // The tables of Colyseus have shorter names than its keys for single users.
+            // Shorter names first, so that Colyseus' tables are kept before its keys for single
+            // users.
             keys.sort_by_cached_key(|key| (kind_of(key), key.len()));
             let mut bytes = 0;
             keys.retain(|key| {
@@ -276,7 +285,8 @@ impl Keyspace {
         Some(steps)
     }
 
-    /// Applies `operation` as its replay will, and adds it to the `writes` that began at `revision`.
+    /// Applies `operation` without a size limit, as all nodes will when they replay it, and appends
+    /// it to `writes`. `revision` is the state's revision before the first of those writes.
     pub(super) fn record_write(
         &mut self,
         session: Option<SessionId>,

@@ -1,8 +1,8 @@
 //! Sessions: one per running process, each with a cache of its latest replies.
 //!
-//! Provides exactly-once semantics: a serial is applied once, and a duplicate gets the original
-//! replies (Raft dissertation, section 6.3). Invariant: a session caches only unacknowledged
-//! replies, for at most [`CACHED_MAX`] batches.
+//! Provides exactly-once semantics: each batch of requests has a serial number and is applied once,
+//! and a duplicate gets the original replies (Raft dissertation, section 6.3). Invariant: a session
+//! caches only unacknowledged replies, for at most [`CACHED_MAX`] batches.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -29,12 +29,12 @@ pub struct Session {
     pub(crate) role: SessionRole,
     last_serial: u64,
     replies: VecDeque<(u64, Arc<[Reply]>)>,
-    /// Waits that were served, the oldest first.
+    /// The replies to this session's blocking commands, the oldest first.
     served: VecDeque<ServedWait>,
 }
 
-/// A served wait. Kept until its node acknowledges a later serial: entries are applied in order, so
-/// the node has then seen this reply too.
+/// The reply to a blocking command. Kept until its node acknowledges a later serial: entries are
+/// applied in order, so the node has then seen this reply too.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ServedWait {
     pub(crate) wait: WaitId,

@@ -115,7 +115,7 @@ impl Users {
     }
 }
 
-/// The guard in effect while an entry is applied.
+/// ACL state for the next `remaining` requests of the entry being applied.
 #[derive(Debug, Default)]
 pub(super) struct Guard {
     /// The number of further requests that the guard covers.
@@ -154,7 +154,8 @@ impl Keyspace {
         Ok(reply)
     }
 
-    /// Returns the reply if `request` is a guard, or is covered by an outdated guard.
+    /// Checks `request` against the current guard. Returns `None` if it is to run. Otherwise
+    /// returns its reply: `OK` for a new guard, or an error if its user has changed.
     pub(super) fn guard(&self, request: &Request, effects: &mut Effects) -> Option<Reply> {
         let command = match request {
             Request::One(Operation { command, .. }) => Some(command),

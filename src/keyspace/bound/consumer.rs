@@ -9,7 +9,7 @@ use crate::codec;
 use crate::keyspace::records::access::{Reader, Writer};
 use crate::keyspace::streams::entries::Stream;
 
-/// Encodes a group and consumer name as the element of a stake.
+/// Encodes a group and consumer name as one element name, for the ownership table in `stakes.rs`.
 fn element(group: &Bytes, consumer: &Bytes) -> Bytes {
     codec::encode(&(group, consumer))
 }
@@ -37,7 +37,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Drops the stakes of consumers that were just removed.
+    /// Drops the ownership records of consumers that were just removed.
     pub(crate) fn unbind_consumers(&mut self, key: &Bytes, group: &Bytes, consumers: &[Bytes]) {
         consumers.iter().for_each(|consumer| self.unbind(key, &element(group, consumer)));
     }

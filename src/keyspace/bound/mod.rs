@@ -193,7 +193,8 @@ impl Writer<'_> {
         ValuePath { database: self.database, key: key.clone(), element: element.cloned() }
     }
 
-    /// Marks a bound string, field or member as changed, to update its owners' excerpts.
+    /// Marks a bound string, field or member as changed, so that the light nodes that own it are
+    /// sent its new contents.
     pub(super) fn touch_bound(&mut self, key: &[u8], element: Option<&Bytes>) {
         self.keyspace.bound.touch_value(self.database, key, element);
     }
@@ -301,7 +302,8 @@ impl Writer<'_> {
         bound.put(path, Stake::Shares { amounts, has_rest });
     }
 
-    /// Records the writer as a holder of a just added member. An unbound add makes it permanent.
+    /// Records the writer as one of the owners of a just added member. An unbound add makes it
+    /// permanent.
     pub(super) fn bind_member(&mut self, key: &Bytes, member: &Bytes, is_new: bool) {
         if self.can_skip_stakes() {
             return;

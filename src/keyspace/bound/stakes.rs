@@ -1,4 +1,4 @@
-//! The side table of bound state: which owner has a stake in which value.
+//! The side table of bound state. A *stake* records which sessions or clients own one value.
 //!
 //! The stakes are sharded like the keys, so a snapshot shares every unchanged shard. An index from
 //! owners to stakes is derived from them. `mod.rs` has the rules. Invariants: the index lists
@@ -27,7 +27,7 @@ pub(crate) struct ValuePath {
 }
 
 impl ValuePath {
-    /// Returns the size charged per owner.
+    /// Returns how much each owner of this value adds to the size of the state.
     fn footprint(&self) -> u64 {
         cost_of(1, STAKE_COST, self.key.len() + self.element.as_ref().map_or(0, Bytes::len))
     }
@@ -41,7 +41,7 @@ pub(crate) enum Stake {
     /// A counter, with each owner's contribution. `has_rest` is set if an unbound write
     /// contributed.
     Shares { amounts: OrdMap<Owner, i64>, has_rest: bool },
-    /// A member of a set, with all its holders.
+    /// A member of a set, with all its owners.
     Held(OrdSet<Owner>),
 }
 
@@ -73,7 +73,8 @@ pub(crate) struct StakeTable {
     owners: OrdMap<Owner, Arc<BTreeSet<ValuePath>>>,
     /// The total size of the entries in `owners`.
     footprint: u64,
-    /// The values that the current entry may have changed for an owner, if excerpts are tracked.
+    /// The values that the current entry may have changed for an owner, if changes are being
+    /// recorded for light nodes (`keyspace/excerpt.rs`).
     pub(crate) touched: Option<OrdSet<(Owner, ValuePath)>>,
 }
 
@@ -335,6 +336,6 @@ pub(crate) enum OwnedPart {
     Whole,
     /// A share of a counter. The counter is removed if `is_whole`, and decremented otherwise.
     Share { amount: i64, is_whole: bool },
-    /// One of several holders: the value stays.
+    /// One of several owners: the value stays.
     CoOwned,
 }

@@ -1,8 +1,9 @@
 //! The size of the state: a fixed formula that approximates its memory use.
 //!
-//! Also defines which keys may use the reserve. Each collection tracks its own size, and `quota.rs`
-//! compares the sum with the limit. The size depends only on the content, so it survives a snapshot
-//! restore. These constants affect replies, so changing one requires a new feature level.
+//! Also defines which keys may use the *reserve*, space that stays available to matchmaking when
+//! the state is full. Each collection tracks its own size, and `quota.rs` compares the sum with the
+//! limit. The size depends only on the content, so it survives a snapshot restore. These constants
+//! affect replies, so changing one requires a new feature level.
 
 use std::iter::Sum;
 use std::ops::Add;

@@ -166,7 +166,7 @@ impl Writer<'_> {
         let growth = self.growth();
         let size = value.footprint();
         let can_be_bound = matches!(value, Value::Set(_) | Value::Sorted(_) | Value::Hash(_));
-        // Each stake is charged for the name of its element again.
+        // The ownership record of a bound element stores its name again, which counts too.
         let stakes = match growth.is_bound && can_be_bound {
             true => cost_of(deferred_drop::elements(value), growth.stake(key, 0), 0)
                 .saturating_add(size),

@@ -72,7 +72,8 @@ enum RecordMode {
     /// Only locally, because every node sees the access in the log.
     Local,
     LocalAndReport,
-    /// Only in the report, because the keys of a speculative fork may never be committed.
+    /// Only in the next batch of accesses that this node logs, because the keys of a speculative
+    /// fork may never be committed.
     Report,
 }
 

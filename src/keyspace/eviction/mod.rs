@@ -62,7 +62,8 @@ impl Keyspace {
         number.and_then(EvictionPolicy::from_number).unwrap_or_default()
     }
 
-    /// Returns the size limit if eviction is enabled. A replica leaves eviction to its primary.
+    /// Returns the size limit if eviction is enabled. A cluster that replicates a Redis leaves
+    /// eviction to that Redis.
     pub(crate) fn eviction_limit(&self) -> Option<u64> {
         self.eviction_policy().criterion().filter(|_| !self.is_replica())?;
         self.state_max()
@@ -85,7 +86,8 @@ impl Keyspace {
         }
     }
 
-    /// Returns `true` if `key` may be evicted. Matchmaking keys stay while they fit their reserve.
+    /// Returns `true` if `key` may be evicted. Matchmaking keys stay while they fit the space
+    /// reserved for them.
     fn may_evict(&self, database: u8, key: &[u8], record: &Record) -> bool {
         let is_in_reserve =
             || self.footprint().reserved <= self.state_max().unwrap_or(0) / RESERVE_DIVISOR;

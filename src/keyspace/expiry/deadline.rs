@@ -75,7 +75,7 @@ impl Clocks {
             }
     }
 
-    /// Returns the earliest possible deadline of each kind that has not passed.
+    /// Returns the lowest deadline of each kind that is still in the future.
     pub(crate) fn first_to_pass(self) -> (Deadline, Deadline) {
         let next = |at: Timestamp| at.saturating_add(Duration::from_millis(1));
         (Deadline::Steady(next(self.steady)), Deadline::Unix(next(self.to_unix(self.steady))))

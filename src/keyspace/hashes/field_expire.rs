@@ -74,7 +74,8 @@ impl Reader<'_> {
 }
 
 impl Writer<'_> {
-    /// Removes the expired fields that `command` names, if the sweep has not reached them yet.
+    /// Removes the expired fields that `command` names, if background expiry has not removed them
+    /// yet.
     pub(crate) fn expire_named(&mut self, command: &HashCommand) {
         if self.keyspace.has_due_fields(self.database) {
             let (key, fields) = command.named();

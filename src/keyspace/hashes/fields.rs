@@ -104,7 +104,7 @@ impl Hash {
         self.fields.iter()
     }
 
-    /// Returns one of the runs of fields that [`Self::iter`] goes through.
+    /// Returns chunk `number` of the fields, in the order of [`Self::iter`].
     pub(crate) fn part(&self, number: usize) -> Option<Part<'_, (Bytes, Bytes)>> {
         self.fields.part(number)
     }

@@ -64,7 +64,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the hash at `key`. Marks the read overdue if it hides a field that has not yet
+    /// Returns the hash at `key`. Marks the read for a retry if it hides a field that has not yet
     /// expired by the replicated clock.
     pub(crate) fn hash_at(&self, key: &[u8]) -> Result<Option<&'a Arc<Hash>>, Error> {
         let hash = self.shared::<Hash>(key)?;
@@ -214,7 +214,7 @@ impl Writer<'_> {
         Ok(if reply_ok { Reply::Ok } else { Reply::count(added) })
     }
 
-    /// Sets fields and returns how many are new. The caller must update their stakes.
+    /// Sets fields and returns how many are new. The caller must update their ownership records.
     fn hash_put(
         &mut self,
         key: &Bytes,

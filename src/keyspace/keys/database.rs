@@ -58,7 +58,7 @@ impl<'a> Reader<'a> {
         self.keyspace.databases.get(usize::from(self.database))
     }
 
-    /// Returns the clocks for a read of all keys. Marks the read overdue if it would hide a key
+    /// Returns the clocks for a read of all keys. Marks the read for a retry if it would hide a key
     /// that has not yet expired by the replicated clock.
     pub(crate) fn clocks_for_scan(&self) -> Clocks {
         let clocks = self.clocks();

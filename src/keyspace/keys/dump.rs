@@ -117,7 +117,8 @@ impl Reader<'_> {
             return LazyReply::new(|_| Reply::Nil, std::iter::empty());
         };
         if let Value::Hash(_) = record.value {
-            // Called only for its side effect of marking the read overdue.
+            // Called only for its side effect: it marks the read for a retry if a field has expired
+            // by the leader's clock but not yet in the log.
             let _hash = self.hash_at(key);
         }
         let EncodedValue { kind, pieces } = EncodedValue::new(&record.value, self.clocks());

@@ -69,8 +69,9 @@ impl Reader<'_> {
 }
 
 impl Writer<'_> {
-    /// Applies a list command. A blocking command waits only if this writer has a waiter. Waits
-    /// that the command itself ends (`CLIENT UNBLOCK`, a timeout) are pushed to `served`.
+    /// Applies a list command. A blocking command waits only if `self.waiter` is set, so never in a
+    /// transaction. Waits that the command itself ends (`CLIENT UNBLOCK`, a timeout) are pushed to
+    /// `served`.
     pub(crate) fn list(
         &mut self,
         command: &ListCommand,

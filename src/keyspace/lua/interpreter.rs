@@ -82,14 +82,15 @@ pub struct ScriptLimits {
     pub key_max: usize,
 }
 
-/// The state of running one entry's scripts on a fork.
+/// The state of running one entry's scripts on the leader's copy-on-write clone of the keyspace.
 #[derive(Debug)]
 pub(crate) struct SpeculativeRun {
     pub(crate) interpreter: Box<dyn Interpreter>,
     pub(crate) limits: ScriptLimits,
     /// The result of each script in order, or `None` if it has not run.
     pub(crate) results: VecDeque<Option<Ran>>,
-    /// Recorded writes to log instead of protected commands, by request and operation index.
+    /// Recorded writes to log in place of the commands that `protected.rs` has rewritten, by
+    /// request and operation index.
     pub(crate) replacements: Vec<(usize, usize, Ran)>,
     pub(crate) stopped: Option<Stopped>,
     pub(crate) pubsub: ScriptPubSub,

@@ -59,7 +59,8 @@ impl Libraries {
         cost_of(self.0.by_function.len(), FUNCTION_COST, self.0.bytes)
     }
 
-    /// Returns whether the function's library contains `pubsub`, or `None` if it is unknown.
+    /// Returns whether the code of the function's library contains the word `pubsub`, or `None` if
+    /// there is no such function.
     pub(super) fn mentions_pubsub(&self, function: &[u8]) -> Option<bool> {
         self.library_of(function).map(|stored| stored.mentions_pubsub)
     }

@@ -1,4 +1,5 @@
-//! Runs scripts on the leader, on a fork of the state, before their entry is logged.
+//! Runs scripts on the leader, on a fork (a copy-on-write clone) of the state, before their entry
+//! is logged.
 //!
 //! Decides what a script may call, and records its writes so that every node can replay them
 //! without Lua. The caller provides an [`Interpreter`]. Invariant: afterwards the fork equals the
@@ -257,7 +258,8 @@ impl SpeculativeRun {
             Some(owner) if owner.client == 0 => Binding::Node,
             Some(owner) => Binding::Client(owner.client),
         };
-        // Each further trace gets a smaller share, which leaves most of the entry to the writes.
+        // Each further script of the entry gets less space for its `MONITOR` trace, which leaves
+        // most of the entry to the writes.
         let share = (self.limits.bytes_max / 64).checked_div(self.results.len().max(1));
         let mut calls = ScriptCalls {
             trace: run

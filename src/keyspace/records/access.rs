@@ -72,7 +72,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns `true` if `record` is live for this read. Hiding a record that the log has not
-    /// expired yet marks the read as overdue.
+    /// expired yet marks the read as overdue. The caller then retries it, because an entry in
+    /// flight may still extend the deadline.
     pub(crate) fn is_visible(&self, record: &Record) -> bool {
         let is_live = record.is_live(self.clocks());
         if !is_live && self.keyspace.is_live(record) {
@@ -171,7 +172,7 @@ impl Writer<'_> {
         self.put_keeping_stakes(key, value, deadline);
     }
 
-    /// Like [`Self::put`], but keeps the key's stakes. `deadline` must not have passed.
+    /// Like [`Self::put`], but keeps the key's owners. `deadline` must not have passed.
     pub(crate) fn put_keeping_stakes(
         &mut self,
         key: &Bytes,

@@ -1,4 +1,5 @@
-//! Turns the items of a merge into requests for the winner, or into text for an operator.
+//! After a split, turns the changes of the cluster that gave up its log into requests for the
+//! winning cluster, or into text for an operator.
 //!
 //! `merge.rs` chooses the items. Invariant: no request replaces a key or a library of the winner.
 
@@ -48,9 +49,10 @@ fn quoted(bytes: &[u8]) -> String {
 }
 
 impl Users {
-    /// Returns the requests that give the cluster with the users `open` this `default`, and if
-    /// `with_others` is set, the users with a password that it lacks. They have no effect once its
-    /// `default` has changed.
+    /// Returns the requests that protect a cluster which is open to all clients, and whose users
+    /// are `open`. They install the `default` user of `self` and, if `with_others` is set, the
+    /// users with a password that `open` lacks. They have no effect if that cluster's `default` has
+    /// changed meanwhile.
     pub(crate) fn requests_to_close(&self, open: &Self, with_others: bool) -> Vec<Request> {
         let is_lacking = |(name, user): &(&Bytes, &Arc<User>)| {
             with_others && open.get(name).is_none() && !user.accepts(None, None)
@@ -185,8 +187,8 @@ impl Keyspace {
 }
 
 impl Item {
-    /// Returns the commands that delete this item, in the syntax of `redis-cli`. They are a comment
-    /// unless it `is_certain` that the item was deleted.
+    /// Returns the commands that delete this item, in the syntax of `redis-cli`. Without
+    /// `is_certain` they are commented out, because the item may not have been deleted.
     pub(crate) fn deletion_line(&self, is_certain: bool) -> String {
         let line = match self {
             Self::Key(0, key) => format!("DEL {}", quoted(key)),

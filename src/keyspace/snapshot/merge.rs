@@ -1,4 +1,5 @@
-//! After a split, compares the state of the side that yielded with that of the winner.
+//! After a split, compares the state of the side that yielded (gave up its log) with that of the
+//! winner.
 //!
 //! Decides which changes are safe to carry over and which conflict; `carry_over.rs` turns them into
 //! requests. Invariants: a change that is not known to be safe is a conflict; a deletion that the
@@ -25,7 +26,8 @@ pub(crate) struct Scope {
     pub(crate) fork: u64,
     /// Changes up to this revision were carried over or saved by an earlier merge.
     pub(crate) merged: u64,
-    /// Changes up to this revision must not be carried over. They are conflicts if they differ.
+    /// Changes up to this revision must not be carried over, because an earlier merge had begun on
+    /// them. They are conflicts if they differ.
     pub(crate) barred: u64,
     /// Whether the states may share keys although `fork` is zero, because it is unknown.
     pub(crate) may_share_keys: bool,

@@ -201,7 +201,7 @@ pub(super) enum Item {
         given: Timestamp,
         deliveries: u64,
     },
-    /// The mark left by the last step of a Redis bridge.
+    /// The state of the Redis bridge: which side takes writes, and the replication offset.
     Bridge(BridgeMark),
     Shared(Box<SharedSettings>),
     /// A script stored by `SCRIPT LOAD`. These come oldest first.
@@ -222,7 +222,7 @@ pub(super) enum Item {
     /// The digests of the users files that took effect.
     UsersFiles(Vec<u64>),
     Library(Box<Library>),
-    /// The role of the current session. Omitted if it is pinned.
+    /// The role of the current session. Omitted for the default, `SessionRole::Pinned`.
     Role(SessionRole),
 }
 
@@ -265,7 +265,7 @@ pub struct Snapshot {
     sessions: Sessions,
 }
 
-// Released traits, which not every field has.
+// The released API has these auto traits. Not every field does, so they are implemented by hand.
 impl std::panic::UnwindSafe for Snapshot {}
 impl std::panic::RefUnwindSafe for Snapshot {}
 
@@ -332,7 +332,7 @@ impl Snapshot {
         })
     }
 
-    /// Removes the bridge mark, for a cluster that does not follow Redis.
+    /// Removes the state of the Redis bridge, for a cluster that does not follow Redis.
     pub(crate) fn without_bridge(self) -> Self {
         Self { bridge: None, ..self }
     }

@@ -422,7 +422,8 @@ impl Restore {
         }
     }
 
-    /// Restores a stake after checking that its value exists and has a matching type.
+    /// Restores the owners of a bound value after checking that the value exists and has a matching
+    /// type.
     fn stake(&mut self, path: ValuePath, stake: Stake) -> Result<(), &'static str> {
         let db = self.keyspace.databases.get(usize::from(path.database));
         let record = db.and_then(|db| db.get(&path.key));

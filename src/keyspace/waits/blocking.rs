@@ -92,7 +92,7 @@ impl Writer<'_> {
         command: &BlockingCommand,
         sources: &[Bytes],
     ) -> Result<Option<Reply>, Error> {
-        // Read the deadline and owners first: the pop may delete the key and its stakes.
+        // Read the deadline and owners first: the pop may delete the key and its ownership records.
         let first = sources.iter().find(|key| self.reader().record(key).is_some());
         let deadline = first.and_then(|key| self.reader().record(key)?.deadline());
         let holders = match (command, first) {
