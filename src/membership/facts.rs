@@ -23,7 +23,7 @@ pub struct Facts {
     pub role: String,
     /// The node's lifecycle state.
     pub state: State,
-    /// The formation that the node belongs to, if any.
+    /// The formation (one unbroken Raft history of a cluster) that the node belongs to, if any.
     pub formation: Option<FormationId>,
     /// The node's host. Nodes on one host are assumed to fail together.
     pub host: String,

@@ -90,11 +90,11 @@ pub struct Membership {
     signals: Arc<Signals>,
     stop_reason: watch::Sender<Option<String>>,
     senders: Mutex<Recent>,
-    /// The contacts that were requested while inactive.
+    /// The addresses passed to `contact` while gossip was off.
     deferred: Mutex<Recent>,
 }
 
-/// The initial state of the next engine.
+/// What chitchat starts with when gossip is next switched on.
 #[derive(Debug)]
 struct Local {
     own: Own,
@@ -230,7 +230,7 @@ impl Membership {
                 tasks.spawn(contact_seeds(engine, seeds.clone(), own.address, view, interval));
             }
         }
-        // Catch up on what came just too early.
+        // Contact the addresses that were requested, or that sent gossip, just before activation.
         let mut early = self.deferred.lock().addresses();
         early.extend(self.recent_senders());
         early.iter().take(view::SMALL_FLEET).for_each(|address| self.contact(*address));
@@ -313,7 +313,8 @@ impl Membership {
         self.senders.lock().addresses()
     }
 
-    /// Multiplies the quick-round interval and the heartbeat timeout by `factor`.
+    /// Multiplies the interval of the extra gossip rounds during changes (`rounds.rs`) and the
+    /// heartbeat timeout by `factor`.
     pub(crate) fn set_slowdown(&self, factor: u32) {
         self.signals.slowdown.store(factor, std::sync::atomic::Ordering::Relaxed);
     }

@@ -102,7 +102,7 @@ pub(super) struct Signals {
     /// Notified when chitchat's state or the set of links changes.
     pub(super) changed: Notify,
     pub(super) linked: parking_lot::Mutex<BTreeSet<NodeId>>,
-    /// The factor by which this node gossips less, because it is late or the fleet is large.
+    /// The factor by which this node gossips less, because it is overloaded or the fleet is large.
     pub(super) slowdown: AtomicU32,
     /// Members to remove from the view. Locked after `linked`.
     pub(super) withdrawn: parking_lot::Mutex<BTreeSet<NodeId>>,
@@ -169,7 +169,8 @@ pub(super) async fn run(
             let version = state.self_node_state().max_version();
             if version != local_change.0 {
                 local_change = (version, rounds.round);
-                // News of this node, such as its leave, does not wait for a slowed round.
+                // Gossip a change of this node's own facts, such as its leave, without the
+                // slowdown.
                 skipped = roster.slowdown;
             }
             let linked = signals.linked.lock();
