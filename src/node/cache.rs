@@ -20,7 +20,8 @@ const CONFIRM_INTERVAL: Duration = Duration::from_millis(250);
 const STALENESS_MAX: Duration = Duration::from_millis(1500);
 
 impl Node {
-    /// Registers a caching client. The caller must hold the copy for as long as the tracker lives.
+    /// Registers a caching client. The caller must keep this node a replica, with a `CopyGuard`,
+    /// for as long as the tracker lives.
     pub(crate) fn track(&self) -> Tracker {
         let (tracker, is_first) = self.consensus().trackers().open();
         if is_first {

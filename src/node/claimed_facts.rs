@@ -17,7 +17,8 @@ use crate::time::beat;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// Passes the facts that are announced under `prefix` to `visit`. Needs this node's copy.
+    /// Passes the facts that are announced under `prefix` to `visit`. Reads the local state, so it
+    /// works only on a replica.
     pub(super) fn visit_claimed<T: DeserializeOwned>(
         &self,
         prefix: &'static [u8],
@@ -43,7 +44,8 @@ where
     // Cannot fail: the node owns the sender.
     let _is_open = own.wait_for(|own| *own != T::default()).await.is_ok();
     node.ready().await;
-    // A replica begins as soon as the fleet has light nodes, so that its demotion leaves no gap.
+    // Gossip is enough until the fleet has light nodes. From then on replicas announce too, so that
+    // their facts stay known if they become light.
     while !node.has_light_nodes() {
         beat::next(RETRY_INTERVAL).await;
     }

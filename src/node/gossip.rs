@@ -30,7 +30,8 @@ impl Node {
     }
 }
 
-/// Keeps the node in gossip and in the mesh while it follows the log. Runs until the node ends.
+/// Keeps the node in gossip and in the mesh (the lasting links between replicas) while it follows
+/// the log. Runs until the node ends.
 pub(super) async fn report_links(node: Node) {
     let mut following = node.0.consensus.watch_following();
     loop {
@@ -65,7 +66,8 @@ async fn inform_membership(node: &Node) {
                     return;
                 }
                 let linked = linked.borrow_and_update().clone();
-                // This comes first, because the loss of its link would make a member dead.
+                // Remove the members that have become light first. Otherwise the loss of their
+                // links would mark them as dead.
                 drop_inactive(node, &linked);
                 membership.set_linked(&linked);
                 continue;
@@ -75,12 +77,14 @@ async fn inform_membership(node: &Node) {
         membership.set_slowdown(transport.load().slowdown().max(consensus.pace()));
         let current = linked.borrow().clone();
         drop_inactive(node, &current);
-        // The seeds of a promoted node may all be light, or gone.
+        // A node that has just become a replica joins gossip through its gateway, because its seeds
+        // may all be light, or gone.
         let gateway = *consensus.gateway().borrow();
         if let Some(gateway) = gateway.filter(|_| membership.view().len() == 1) {
             membership.contact(gateway.address);
         }
-        // Without a leader, a session no longer shows which process is at an address.
+        // Without a leader no session expires, so the address of a light node's session may belong
+        // to another process by now.
         let has_leader = consensus.has_leader();
         let has_new_sessions = sessions.borrow_and_update().has_changed();
         let has_new_replicas = replicas.borrow_and_update().has_changed();
@@ -96,7 +100,7 @@ async fn inform_membership(node: &Node) {
     }
 }
 
-/// Removes the members that have left the mesh from the view.
+/// Removes the members that have become light, and so no longer gossip, from the view.
 ///
 /// A member that had no link at that time counts as dead, until a dial to it succeeds.
 fn drop_inactive(node: &Node, linked: &BTreeSet<NodeId>) {

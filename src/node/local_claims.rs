@@ -165,7 +165,8 @@ impl Node {
         self.0.local_claims.has_crashed.store(true, Ordering::Relaxed);
     }
 
-    /// Releases the claims on probation, so that ending the session does not count as a crash.
+    /// Releases the claims that were taken over and not saved since. Otherwise the end of this
+    /// session could count as a crash that their saved state has caused.
     pub(super) async fn release_claims(&self) {
         let local = &self.0.local_claims;
         let consensus = self.consensus();

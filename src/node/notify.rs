@@ -50,7 +50,8 @@ pub(super) async fn run(node: Node) {
         let formation = node.consensus().formation().map_or(0, |id| id.draw ^ id.epoch);
         match announcement {
             Announcement::Noted { flags, notifications } => {
-                // Light nodes must not depend on the flags that only their gateway has.
+                // Events from this node's own flags stay local. Otherwise the events that a light
+                // node gets would depend on its gateway.
                 let is_own = node.0.notify_bits.load(Ordering::Relaxed) == flags.bits()
                     && queue.cluster_flags() != Some(flags);
                 for notification in &notifications {
@@ -87,7 +88,8 @@ pub(super) async fn run(node: Node) {
     }
 }
 
-/// Advances `last` to the next message of the entry `index`. All replicas count alike.
+/// Advances `last` to the next message of the entry `index`. All replicas number the messages in
+/// the same way, so a light node can detect duplicates after a change of gateway.
 fn next_place(last: &mut LogPlace, formation: u64, index: u64) -> LogPlace {
     let is_same_entry = (last.formation, last.index) == (formation, index);
     *last =

@@ -175,7 +175,8 @@ async fn recover(node: &Node, mode: RecoveryMode) -> Result<Body, String> {
 /// it needs no copy.
 pub(crate) async fn backup(node: &Node, format: Request) -> Result<Chunks, String> {
     if !node.has_copy() {
-        // Waits for a gateway. The channel of `Node::backup` could not report a broken stream.
+        // Wait for a gateway, to relay its backup directly. The channel that `Node::backup` returns
+        // could not report a broken stream.
         node.confirm(node.consensus().deadline()).await.map_err(|error| error.to_string())?;
     }
     if node.consensus().gateway().borrow().is_none() {

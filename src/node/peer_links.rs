@@ -36,7 +36,8 @@ pub(super) async fn report_deaths(node: &Node) {
     }
 }
 
-/// Keeps pub/sub's roster current until this node has left. Also marks the node as ready.
+/// Keeps pub/sub's list of replicas and light nodes current until this node has left. Also marks
+/// the node as ready.
 pub(super) async fn maintain_links(node: Node) {
     let consensus = node.consensus();
     let mut sessions = consensus.sessions();
@@ -93,7 +94,8 @@ pub(super) async fn maintain_links(node: Node) {
     }
 }
 
-/// Returns the hand-overs that consensus waits for. Dropping a sender ends its wait.
+/// Returns a channel on which consensus asks pub/sub to move this replica's light nodes to other
+/// gateways. Consensus waits until the received sender is dropped.
 fn hand_over_requests(node: &Node) -> mpsc::Receiver<oneshot::Sender<()>> {
     let (requests, receiver) = mpsc::channel(1);
     node.consensus().set_hand_over_hook(Arc::new(move || {

@@ -114,7 +114,7 @@ impl Node {
     }
 
     /// Returns the members of gossip, and the light nodes that pass `is_wanted` and have a port.
-    /// The caller must hold the copy.
+    /// The caller must keep this node a replica meanwhile, with a `CopyGuard`.
     pub(super) fn view_of_ports(&self, is_wanted: impl Fn(&Placement) -> bool) -> View {
         let mut view = View::clone(&self.0.membership.view());
         let replicas = self.replica_ids();

@@ -37,8 +37,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 pub(crate) trait Query: Tagged + Serialize + DeserializeOwned + Send + Sync {
     type Answer: Serialize + DeserializeOwned + Send;
 
-    /// Runs while the copy of `node` is held. Must not start another query: a node that is being
-    /// demoted would wait for itself.
+    /// Runs on a replica, under a guard that keeps it from becoming light. Must not start another
+    /// query: that one would wait for a pending demotion, which waits for this guard.
     fn run(
         &self,
         node: &Node,

@@ -199,7 +199,8 @@ impl Node {
     }
 }
 
-/// Reads this node's copy of the state, which the caller must hold.
+/// Reads this node's copy of the state. The caller must hold a `CopyGuard`, or the node could
+/// become light and drop the copy meanwhile.
 #[derive(Clone, Copy)]
 pub(super) struct CopyReader<'a> {
     pub(super) node: &'a Node,

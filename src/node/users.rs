@@ -26,8 +26,9 @@ use crate::time::beat;
 /// How often the local copy is confirmed while users are defined.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How long a merge or a users file gets to close an open cluster, before this node does. They know
-/// better what has changed. The port stays closed meanwhile.
+/// How long this node waits before it writes its own users into a cluster that needs no password. A
+/// merge or a users file should come first, since they know better what has changed. The Redis port
+/// does not open to all clients meanwhile.
 const CLOSE_DELAY: Duration = Duration::from_secs(10);
 /// The largest users file. It must fit one log entry.
 const FILE_BYTES_MAX: u64 = 512 * 1024;
@@ -120,7 +121,8 @@ impl Node {
         Ok(file)
     }
 
-    /// Returns `caller` if its writes need an ACL guard in the log, which requires feature level 3.
+    /// Returns `caller` if its writes must be logged with a check that the user is unchanged
+    /// (`keyspace/users.rs`), which requires feature level 3.
     pub(super) fn guarded_caller<'a>(&self, caller: Option<&'a Caller>) -> Option<&'a Caller> {
         caller.filter(|_| self.level() >= Level::V0_3)
     }
@@ -157,7 +159,7 @@ async fn keep_current(node: &Node) {
         }
     }
     if node.0.fleet.machine.is_some() {
-        // Until then, the machine may turn out to have a copy with other users.
+        // Until the node is ready, it may still load a stored state that has other users.
         node.ready().await;
     }
     let mut changes = node.users();
@@ -193,16 +195,18 @@ async fn keep_current(node: &Node) {
     }
 }
 
-/// Ends the time in which the cluster is open to all, and this node still has its earlier users.
+/// Resolves the case in which the cluster needs no password, but this node's earlier users did. The
+/// node keeps those users meanwhile. Otherwise joining an empty cluster would open its Redis port
+/// to everyone.
 struct PortGuard {
-    /// The formation that last confirmed this node's users.
+    /// The formation (Raft history) in which this node last confirmed that its users were current.
     confirmed_in: Option<FormationId>,
     withheld_since: Option<Instant>,
 }
 
 impl PortGuard {
-    /// Opens the port if a command has opened this node's own cluster. Otherwise gives the new
-    /// cluster this node's users.
+    /// Accepts the open access if a command in this node's own cluster has caused it. Otherwise
+    /// writes this node's users into the new cluster, after `CLOSE_DELAY`.
     async fn step(&mut self, node: &Node) {
         let consensus = node.consensus();
         let known = consensus.users().borrow().clone();

@@ -52,7 +52,7 @@ pub enum Kind {
     Votes,
     /// A problem arose or ended, such as a halt or a lost session.
     Trouble,
-    /// The cluster started a new formation.
+    /// The cluster started a new Raft history, by a bootstrap or a recovery.
     Formed,
     /// Claims with a saved state moved to another node.
     Moved,
@@ -83,7 +83,7 @@ pub struct History {
     clock: Clock,
     entries: Mutex<VecDeque<Entry>>,
     moves: Mutex<VecDeque<Move>>,
-    /// The profiles that light nodes have sent here.
+    /// The facts that light nodes have sent about themselves, since they do not gossip.
     pub(super) profiles: Mutex<OrdMap<NodeId, Profile>>,
     change_count: AtomicU64,
     /// Wakes the task that informs the gateway.

@@ -195,8 +195,8 @@ impl Node {
 }
 
 pub(super) async fn serve(node: Node) {
-    // Peers can find the responder only once they are linked to this node. The sessions that
-    // appear during the initial catch-up are no events.
+    // Peers can find the responder only once they are linked to this node. The sessions that appear
+    // during the initial catch-up must not be recorded as joins.
     node.ready().await;
     let record = async {
         tokio::select! {

@@ -97,7 +97,8 @@ impl Node {
     }
 
     pub(super) fn receive_news(&self, News { profile, mut entries, moves }: News) {
-        // A light node sees only that its neighbour has exited, not that it announced a leave.
+        // Drop the events about nodes that have left gracefully. A light node sees only that a
+        // process on its host has exited, not that it announced a leave.
         let view = self.0.membership.view();
         let has_left = |id: NodeId| {
             view.get(&id).is_some_and(|it| it.facts.state == State::Leaving)
@@ -162,7 +163,7 @@ pub(super) async fn run(node: &Node) {
             if gateway.wait_for(Option::is_some).await.is_err() {
                 return;
             }
-            // The other replicas have seen what this node recorded as one of them.
+            // Skip the events from this node's time as a replica: the other replicas saw them too.
             since_ms = history.now().as_millis();
         }
         let now = history.now().as_millis();

@@ -79,7 +79,8 @@ impl Node {
     fn record_process(&self, peer: &SessionPeer, kind: Kind, about: String) {
         let view = self.0.membership.view();
         let member = view.get(&peer.node);
-        // Held until the event is recorded, so that a profile either counts here or revises it.
+        // Hold the lock until the event is recorded. A light node's announcement of its leave is
+        // then either seen here, or finds the event and corrects it.
         let profiles = self.0.history.profiles.lock();
         let profile = profiles.get(&peer.node);
         let is_leaving = member.is_some_and(|it| it.facts.state == State::Leaving)

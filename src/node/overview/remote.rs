@@ -69,7 +69,8 @@ impl Node {
     }
 }
 
-/// Reads the copy that the running query holds. Overdue keys count as missing.
+/// Reads the local state; call it only inside a query. Keys past their deadline count as missing,
+/// even if the log has not expired them yet.
 pub(super) async fn read(node: &Node, requests: &[Request]) -> Vec<Reply> {
     let mut seen = Seen { misses: None, is_overdue: false };
     let answers = node.consensus().look(node.consensus().now(), requests, &mut seen);

@@ -1,7 +1,7 @@
 //! Counts the other replicas that have this node's writes, for `WAIT`.
 //!
 //! Polls the nodes' applied indexes. Invariant: a node counts only by its own reply, in the same
-//! formation, and while it is not known to be gone.
+//! formation (Raft history), and while it is not known to be gone.
 
 use std::pin::pin;
 use std::time::Duration;
