@@ -1,7 +1,7 @@
 //! The topics and listeners of all subscriptions of one presence.
 //!
-//! Each listener has its queue in `pubsub`. Invariant: the upstream is notified, in order, when a
-//! topic gains a listener and when it loses its last.
+//! Each listener has its queue in `pubsub`. Invariant: the source of the messages (`Upstream`) is
+//! notified, in order, when a topic gains a listener and when it loses its last.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};

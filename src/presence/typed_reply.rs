@@ -144,7 +144,7 @@ impl TypedReply {
     }
 
     fn unexpected<T>(self) -> Result<T, Error> {
-        // An excerpt: a reply may be large.
+        // Quote only the start, since a reply may be large.
         let reply = format!("{:?}", self.reply).chars().take(200).collect();
         Err(Error::Unexpected { command: self.command.to_owned(), reply })
     }
