@@ -58,13 +58,15 @@ pub(super) struct State {
     pub(super) interest: Interest,
     pub(super) peer_streams: OrdMap<NodeId, PeerStream>,
     pub(super) arrivals: InboundStreams,
-    /// The return path of each publisher's current incoming stream.
+    /// For each publisher, the direction of its stream that leads back to it, for counts and
+    /// replies.
     pub(super) return_paths: OrdMap<NodeId, Arc<ReturnPath>>,
-    /// Subscribe calls that are waiting for their grafts to be acknowledged.
+    /// Subscribe calls that wait until the publishers confirm that they send the channel again.
     pub(super) graft_waiters: OrdMap<Ticket, oneshot::Sender<()>>,
     pub(super) counts: Collector<Tally>,
     pub(super) queries: Collector<Vec<Answer>>,
-    /// Pending attach requests by id, each with the member that was asked.
+    /// Pending requests for a member to open its stream to this node, by id, each with the member
+    /// that was asked.
     pub(super) pending_attaches: OrdMap<u64, (NodeId, oneshot::Sender<()>)>,
     pub(super) requests: Requests,
     pub(super) replies: ReplyRoutes,
@@ -76,7 +78,7 @@ pub(super) struct State {
     pub(super) downlinks: Downlinks,
     /// Wakes [`Hub::wait_for`].
     changed: watch::Sender<()>,
-    /// Whether a newly linked peer has missed earlier messages.
+    /// Whether this node has sent anything to its peers, which a newly linked peer has then missed.
     pub(super) has_forwarded: bool,
     pub(super) traffic: Traffic,
     /// Position of the last log entry through which this node published, or 0.
@@ -174,7 +176,7 @@ impl fmt::Debug for Hub {
 }
 
 impl State {
-    /// Signals a change of the roster, of a stream or of this node's path.
+    /// Signals a change of the members, of a stream or of this node's gateway.
     pub(super) fn notify_change(&self) {
         self.changed.send_replace(());
     }

@@ -1,6 +1,7 @@
 //! Publishes messages to local subscribers and to the peer streams, and counts their receivers.
 //!
-//! Invariant: a caller's messages keep their order, whether or not it awaits the counts.
+//! Consecutive messages to one channel are handled together, as a *run*. Invariant: a caller's
+//! messages keep their order, whether or not it awaits the counts.
 
 use std::cell::LazyCell;
 use std::sync::Arc;
@@ -28,9 +29,9 @@ const RUN_MAX: usize = 256;
 const RUN_BYTES_MAX: usize = 64 * 1024;
 
 impl State {
-    /// Queues a run for the light nodes that want it, and for every peer that has not pruned its
-    /// channel. A reply goes only to its caller. If `id` is nonzero, the returned tally lists the
-    /// peers that will report counts.
+    /// Queues a run for the light nodes that want it, and for every peer that has not opted out of
+    /// its channel. A reply goes only to its caller. If `id` is nonzero, the returned tally lists
+    /// the peers that will report counts.
     fn forward(
         &mut self,
         (kind, channel): (Kind, &[u8]),
@@ -119,7 +120,8 @@ impl Hub {
         reply: Bytes,
     ) -> Result<Counts, Error> {
         self.check(channel, &payload)?;
-        // Skip the hint if it is too long for a name, or for one frame with the message.
+        // Do not announce the reply channel if it is too long for a name, or for one frame with the
+        // message. The reply then goes to all peers.
         let size = (channel.len() + payload.len() + reply.len()) as u64;
         let is_valid = self.check(&reply, b"").is_ok() && size <= self.config.message_max.as_u64();
         let post = MessageRef { channel, payload: &payload, position: 0 };

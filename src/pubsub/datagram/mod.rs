@@ -105,7 +105,7 @@ impl Hub {
         let gateway = state.gateway_target();
         let has_flow = state.fleet.roster.has_stamps || gateway.is_some();
         let flow = has_flow.then_some(Flow { id, number, hop: Hop::Peer });
-        // During a change of gateway, the message may come back to this node.
+        // Mark the message as seen, because it may come back during a change of gateway.
         state.intake.seen.check_flow(id, number);
         let targets = match gateway {
             Some(gateway) => vec![(Hop::Gateway, gateway)],

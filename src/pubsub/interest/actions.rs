@@ -1,5 +1,6 @@
 //! Executes the interest table's actions: sends frames, resolves subscriptions, reports losses.
 //!
+//! A *prune* tells a publisher to stop sending a channel, and a *graft* tells it to resume.
 //! Invariant: a graft or its acknowledgement is either queued on its stream, or the stream is
 //! broken.
 
@@ -156,7 +157,7 @@ impl State {
         match self.peer_streams.get(&publisher) {
             None => self.forget(publisher),
             Some(stream) if stream.is_confirmed => {}
-            // A peer that is no longer a replica has stopped, or has left the mesh.
+            // A peer that is no longer a replica has stopped, or has become a light node.
             Some(_) if is_clean => self.unlink_cleanly(publisher),
             Some(_) if self.fleet.is_light(publisher) => self.unlink(publisher),
             Some(_) => {}

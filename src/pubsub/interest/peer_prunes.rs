@@ -1,4 +1,5 @@
-//! The publisher's side: a bounded table of which peers have pruned which channel.
+//! The publisher's side: a bounded table of which peers have *pruned* which channel, that is, asked
+//! not to be sent it.
 //!
 //! A full table evicts a rarely used channel, whose peers then receive its messages again.
 

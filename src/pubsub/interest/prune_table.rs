@@ -1,4 +1,5 @@
-//! The subscriber's side: what this node has pruned at which publisher, and its pending grafts.
+//! The subscriber's side: what this node has pruned at which publisher, and its pending grafts. A
+//! *prune* tells a publisher to stop sending a channel, and a *graft* tells it to resume.
 //!
 //! A record is removed only when the publisher certainly no longer withholds the channel: on a
 //! graft's acknowledgement, on a newer stream, or when the publisher stops.
@@ -32,7 +33,7 @@ pub(super) struct PruneTable {
     publishers: OrdMap<NodeId, Publisher>,
     /// Unacknowledged grafts by id. The record of each grafted name refers back to its graft.
     grafts: OrdMap<u64, Graft>,
-    /// How many grafts each ticket waits for.
+    /// How many grafts each pending subscribe call waits for.
     tickets: OrdMap<Ticket, usize>,
     /// The last id assigned to a graft or a ticket.
     last_number: u64,

@@ -1,6 +1,8 @@
-//! Counts unwanted messages by publisher and channel, in a fixed table of hashes.
+//! Counts the messages that found no subscriber here, by publisher and channel, in a fixed table of
+//! hashes.
 //!
-//! Counts are approximate: an eviction resets one, and a hash collision at worst prunes early.
+//! Counts are approximate: an eviction resets one, and a hash collision at worst tells a publisher
+//! early to stop sending a channel.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 

@@ -1,6 +1,8 @@
 //! Waits until everything that is under way between this replica and its peers has arrived.
 //!
-//! `Attach` travels behind this node's messages, and `Attached` behind those of the peer.
+//! This *barrier* sends `Attach` to each peer and waits for its `Attached`. Streams are ordered, so
+//! the answer proves that all earlier messages in both directions have arrived. Without it, a
+//! change of gateway could lose or reorder messages.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
 //! A light node's waits for its gateway: counts, queries, requests, and confirmed subscriptions.
 //!
-//! Every wait has a deadline, and dropping it removes its state.
+//! A *topic* is a subscribed name or a responder's channel. A *sync* is a numbered request that the
+//! gateway answers once all earlier topics are in effect. Every wait has a deadline, and dropping
+//! it removes its state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,7 +96,9 @@ impl SyncWait {
         is_synced
     }
 
-    /// Waits for a subscription. Without an answer, reports a loss now and when the answer comes.
+    /// Waits until the gateway confirms a subscription. After a timeout the subscribe call goes
+    /// ahead, although messages may be missed. Subscribers are therefore told of a loss now, and
+    /// again when the gateway answers.
     pub(crate) async fn confirm(self) {
         let hub = Arc::clone(&self.hub);
         let number = self.number;
@@ -159,7 +163,8 @@ impl State {
         }
     }
 
-    /// Stops waiting for the gateway until it answers the sync that this sends.
+    /// Marks the gateway as unresponsive, so that later calls do not wait for it. Also sends a
+    /// sync, whose answer shows when it is back.
     fn on_gateway_silent(&mut self) {
         self.uplink.is_silent = true;
         self.uplink.sync_wanted += 1;
@@ -183,7 +188,7 @@ impl Hub {
         PendingCall { hub: Arc::clone(self), id, outcome, deadline }
     }
 
-    /// Asks the gateway to confirm the current topics. Returns `None` if this node needs none.
+    /// Asks the gateway to confirm the current topics. Returns `None` if this node uses no gateway.
     pub(crate) fn begin_sync(self: &Arc<Self>, state: &mut State) -> Option<SyncWait> {
         if state.intake.is_direct() {
             return None;
@@ -205,7 +210,8 @@ impl Hub {
         }
     }
 
-    /// Queues a run for the gateway. Returns a wait if its counts will come.
+    /// Queues consecutive messages to one channel for the gateway. Returns a handle for awaiting
+    /// their receiver counts, or `None` if no counts will come.
     pub(crate) fn publish_up(
         self: &Arc<Self>,
         state: &mut State,

@@ -1,7 +1,8 @@
 //! A gateway's state for its light nodes: their subscriptions, and a bounded outbox for each.
 //!
-//! A downlink outlives a broken stream, so that a stalled node still counts as a subscriber. It
-//! ends when the node has moved to another gateway, has stopped, or has lost its session.
+//! The state for one light node is a *downlink*. It outlives a broken stream, so that a stalled
+//! node still counts as a subscriber. It ends when the node has moved to another gateway, has
+//! stopped, or has lost its session.
 
 use std::sync::Arc;
 
@@ -28,10 +29,11 @@ const ALL_CALLS_MAX: usize = 512 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The light node still uses its former path.
+    /// The light node is subscribing here, but has not switched to this gateway yet.
     Opening,
     Active,
-    /// The light node has moved on. The stream stays for the calls that are under way.
+    /// The light node has moved to another gateway or become a replica. The stream stays for the
+    /// calls that are under way.
     Drained,
     /// The light node is dead or has no session. One that leaves may still send its last messages.
     Gone,
@@ -63,7 +65,8 @@ pub(crate) struct Downlinks {
     /// Each unanswered call of any light node holds a permit.
     pub(super) calls: Arc<Semaphore>,
     pub(super) is_serving: bool,
-    /// Whether a hand-over has timed out since the last light node attached.
+    /// Whether a wait for the light nodes to move away has timed out since the last one attached.
+    /// If so, this gateway does not wait for them again.
     pub(super) is_stuck: bool,
     /// The last log entry of which a message or a notification was delivered.
     pub(crate) announced_index: u64,
@@ -123,7 +126,8 @@ impl Downlinks {
         counts.into_iter().filter_map(|(id, count)| Some((self.links.get(&id)?, count)))
     }
 
-    /// Queues a run for the light nodes that want it, and adds their subscriptions to `reached`.
+    /// Queues consecutive messages to `channel` for the light nodes that want it, and adds their
+    /// subscriptions to `reached`.
     pub(crate) fn send(
         &self,
         kind: Kind,
@@ -138,7 +142,8 @@ impl Downlinks {
         });
         for (link, count) in self.matching(kind, channel) {
             if Some(link.node) != publisher {
-                // A full outbox reports its losses. Its subscribers count, since they exist.
+                // If the outbox is full, the light node is told of the loss. Its subscribers still
+                // count as receivers.
                 link.outbox.push_shared(&frames, Some(&*charge));
                 reached.iter_mut().for_each(|sum| *sum = sum.saturating_add(count));
             }
@@ -175,7 +180,8 @@ impl Downlinks {
     }
 }
 
-/// Queues an answer. If even the reserve is full, the light node's wait for it times out.
+/// Queues an answer, even beyond the outbox's limit. If the extra space for that is used up too,
+/// the light node's wait times out.
 pub(super) fn push(outbox: &Outbox, frame: &Down) {
     let _full = outbox.push_urgent_frame(wire::encode(frame));
 }
@@ -301,7 +307,7 @@ impl State {
     }
 
     pub(super) fn on_light_node_moved(&mut self, node: NodeId, to: Attachment) {
-        // A restarted process cannot repeat what the one before it had sent.
+        // The light node has restarted, so its unacknowledged messages will not be sent again.
         if self.remove_downlinks(|it| it.node == node && it.attachment.generation < to.generation) {
             self.broadcast_loss(node, None);
         }

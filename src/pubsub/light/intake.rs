@@ -1,7 +1,8 @@
 //! Decides which arriving messages and loss reports reach this node's own subscribers.
 //!
-//! Invariant: they are fed by one path at a time. During a switch, the messages of the next path
-//! are held until the current one has ended.
+//! Messages arrive on a *path*: directly from the replicas, or through one gateway. A *run* is a
+//! series of messages to one channel. Invariant: the subscribers are fed by one path at a time.
+//! During a switch, the messages of the next path are held until the current one has ended.
 
 use bytes::Bytes;
 
@@ -13,7 +14,7 @@ use crate::pubsub::subscribers::announce::may_match;
 use crate::pubsub::subscribers::deliver::detach;
 use crate::pubsub::{Cause, Kind};
 
-/// A way on which messages reach this node.
+/// The route by which messages reach this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Path {
     /// The peer streams and this node's own log.

@@ -49,7 +49,8 @@ impl PubSub {
         state.notify_change();
     }
 
-    /// Waits until messages take the path that the roster requires, or pub/sub has stopped.
+    /// Waits until this node uses the gateway that `set_roster` has named, or its own peer streams
+    /// if there is none. Also returns when pub/sub has stopped.
     pub(crate) async fn settled(&self) {
         let is_settled = |state: &State| {
             let needs_gateway = state.fleet.roster.is_light && state.uplink.target.is_none();

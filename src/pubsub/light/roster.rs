@@ -1,7 +1,7 @@
 //! Follows the roles in the fleet: links the replicas, and tracks the gateway of each light node.
 //!
-//! Invariant: while a light node has no gateway, no count is complete, since its subscriptions are
-//! unknown.
+//! A node is *in the mesh* while it keeps a peer stream to each replica. Invariant: while a light
+//! node has no gateway, no count of subscribers is complete, since its subscriptions are unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use crate::transport::Peer;
 const STRANGERS_MAX: usize = 8_192;
 /// Interval at which a demoted node checks whether its peer streams are still in use.
 const RETIRE_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of checks after which it ends them anyway.
+/// Number of checks after which a demoted node ends its peer streams even if they are in use.
 const RETIRE_CHECKS_MAX: u32 = 60;
 
 /// The nodes of the fleet and this node's role, as consensus sees them.
@@ -32,7 +32,7 @@ pub(crate) struct Roster {
     pub(crate) members: BTreeSet<NodeId>,
     pub(crate) is_light: bool,
     pub(crate) gateway: Option<Peer>,
-    /// Whether all nodes understand stamps, which need feature level 4.
+    /// Whether all nodes understand the message ids of `stamp.rs`, which need feature level 4.
     pub(crate) has_stamps: bool,
 }
 
@@ -82,7 +82,7 @@ impl Hub {
             state.uplink.target = None;
         }
         if roster.is_light && !state.downlinks.is_serving && state.peer_streams.is_empty() {
-            // It began as a replica, but has linked nobody.
+            // This node started as a replica but has no peer streams, so there are none to end.
             state.fleet.linked = None;
         }
         let before = std::mem::replace(&mut state.fleet.roster, roster);
@@ -119,7 +119,7 @@ impl Hub {
                 state.arrivals.get(*peer).is_some() && !state.return_paths.contains_key(peer);
             let is_demoted = state.fleet.is_light(*peer) && !has_ended;
             match state.peer_streams.get_mut(peer) {
-                // It needs this node's messages until it ends its own peer stream.
+                // A demoted peer needs this node's messages until it ends its own peer stream.
                 Some(stream) if is_demoted => {
                     stream.is_confirmed = false;
                     request_stream(&stream.outbox);
@@ -181,8 +181,9 @@ fn request_stream(outbox: &Outbox) {
 }
 
 impl State {
-    /// Returns `true` if a newly linked peer has missed messages of this node. Those of a demoted
-    /// node have passed a barrier, and so have reached every node on the path that it had then.
+    /// Returns `true` if a newly linked peer has missed messages of this node. That is not so once
+    /// this node has switched to a gateway and serves no light node: the switch has waited until
+    /// its messages had arrived everywhere (`barrier.rs`).
     pub(crate) fn has_earlier_messages(&self) -> bool {
         self.has_forwarded && (self.intake.current == Path::Mesh || self.downlinks.has_active())
     }
@@ -199,7 +200,8 @@ impl State {
             self.unlink_cleanly(peer);
         }
         self.has_forwarded = false;
-        // `gateways` stays: after a quick promotion, a peer may not open a new stream to repeat it.
+        // Keep `gateways`. Peers repeat which light nodes they serve only on a new stream, and may
+        // open none if this node is promoted again soon.
         self.fleet.linked = None;
         self.fleet.detached.clear();
     }
@@ -232,7 +234,7 @@ impl State {
     pub(super) fn announce_served(&mut self, node: NodeId, attachment: Attachment) {
         self.on_served(self.node, node, attachment);
         for stream in self.peer_streams.values() {
-            // If even the reserve is full, the next stream to that peer repeats it.
+            // If the frame does not fit, `repeat_served` sends it on the next stream to that peer.
             let _full = stream.outbox.push_urgent(&Control::Serves { node, attachment });
         }
     }
@@ -242,7 +244,7 @@ impl State {
         if let Some((known, gateway)) = self.fleet.gateways.get_mut(&node)
             && *known <= attachment
         {
-            // No node has this id.
+            // No node has this id, so it stands for "no gateway".
             *gateway = NodeId::default();
             self.find_detached();
         }
@@ -261,7 +263,8 @@ impl State {
         self.fleet.gateways.remove(&node);
     }
 
-    /// Reports a loss if the session of `node` has ended between two gateways.
+    /// Reports a loss if the session of `node` has ended while it had no gateway. It can no longer
+    /// resend the messages that its last gateway had not passed on.
     fn report_if_stranded(&mut self, node: NodeId) {
         let Some(&(_, gateway)) = self.fleet.gateways.get(&node) else { return };
         let is_served = self.downlinks.serves(node) || self.peer_streams.contains_key(&gateway);

@@ -28,13 +28,13 @@ use crate::transport::{FrameReceiver, FrameSender, Inbound};
 
 /// An acknowledgement waits this long for another frame with which it can share a packet.
 const ACK_DELAY: Duration = Duration::from_secs(2);
-/// It does not wait once the calls that it covers have this size.
+/// An acknowledgement is sent at once when the unacknowledged calls reach this size.
 const ACK_BYTES: u64 = 64 * 1024;
 /// Maximum number of unanswered calls of one light node. Beyond it, reading pauses.
 const CALLS_MAX: usize = 256 * 1024;
 /// Maximum number of queued jobs. Beyond it, reading pauses.
 const JOBS_MAX: usize = 4_096;
-/// How long a drained stream stays open for the requests that are under way.
+/// How long a stream stays open for unanswered requests after its light node has moved away.
 const LINGER_MAX: Duration = Duration::from_secs(60);
 const LINGER_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -65,7 +65,8 @@ pub(crate) async fn serve(hub: Arc<Hub>, inbound: Inbound) {
     let Inbound { remote, mut sender, mut receiver, .. } = inbound;
     let hello = timeout(hub.config.attach_timeout, async {
         let frame = receiver.receive().await.ok()??;
-        // Consensus may name a gateway that is still joining the mesh.
+        // Wait until this node can serve. Consensus may name it as a gateway while it is still
+        // linking the other replicas.
         hub.wait_for(|state| state.downlinks.is_serving && state.intake.is_direct()).await;
         wire::decode(frame).ok()
     });
@@ -81,7 +82,8 @@ pub(crate) async fn serve(hub: Arc<Hub>, inbound: Inbound) {
     let all_calls = Arc::clone(&hub.state().downlinks.calls);
     let server = Server { hub, id, node, attachment, outbox, calls, all_calls, unacked, ack_due };
     let (jobs, job_queue) = mpsc::channel(JOBS_MAX);
-    // A drain has its own queue, so that it does not wait for grafts.
+    // `Drain` has its own queue, so that a light node that moves away does not wait until peers
+    // have confirmed its subscriptions.
     let (drains, drain_queue) = mpsc::channel(1);
     let result = tokio::select! {
         biased;
@@ -102,7 +104,8 @@ pub(crate) async fn serve(hub: Arc<Hub>, inbound: Inbound) {
 }
 
 impl Server {
-    /// Locks the hub and returns the downlink's stage, unless this stream has been replaced.
+    /// Locks the hub and returns the stage of this light node's stream. Fails if a newer stream has
+    /// replaced it, or pub/sub has stopped.
     fn lock(&self) -> Result<(MutexGuard<'_, State>, Stage), StreamError> {
         let state = self.hub.state();
         let link = state.downlinks.links.get(&self.id);
@@ -152,7 +155,7 @@ impl Server {
         jobs: &mpsc::Sender<Job>,
         drains: &mpsc::Sender<Job>,
     ) -> Result<(), StreamError> {
-        // A resumed downlink keeps only the subscriptions that are listed again.
+        // After a reconnect, keep only the subscriptions that the light node lists again.
         let mut unlisted: OrdSet<Topic> = self.hub.state().downlink_topics(self.id).collect();
         while let Some(frame) = receiver.receive().await? {
             match wire::decode(frame)? {
@@ -202,7 +205,8 @@ impl Server {
             Up::Behind(position) => {
                 let announced = self.hub.positions.announced(position);
                 let _timed_out = timeout(self.hub.config.causal_wait_max, announced).await;
-                // The peers must wait for that entry too, and for those of other light nodes.
+                // Make the peers deliver that entry's messages before any that this gateway sends
+                // next. The newest delivered entry also covers those of other light nodes.
                 let mut state = self.hub.state();
                 state.logged_position = state.downlinks.message_index;
             }
@@ -247,7 +251,7 @@ impl Server {
             _ => {}
         }
         let Some(mut outcome) = outcome else { return Ok(()) };
-        // The first poll sends a request, ahead of later calls.
+        // Poll once before spawning. That sends a request now, so later calls cannot overtake it.
         if let Some(outcome) = (&mut outcome).now_or_never() {
             finish(&self.outbox, id, outcome);
             return Ok(());
@@ -309,7 +313,8 @@ impl Server {
         {
             let (mut state, stage) = self.lock()?;
             state.mute_downlink(self.id, Stage::Drained);
-            // It has a number, so that the light node first learns of any dropped messages.
+            // This frame is numbered like a message, so that the light node first learns of any
+            // dropped messages.
             let drained = Down::Drained { is_complete: is_complete && stage != Stage::Gone };
             if !self.outbox.push_last(wire::encode(&drained)) {
                 return Err(StreamError::Abandoned);

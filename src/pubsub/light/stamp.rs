@@ -1,4 +1,5 @@
-//! The identity of a message, by which a node recognises one that reaches it on two paths.
+//! A *stamp* is the identity of a message. During a change of gateway or role, a message may arrive
+//! on both the old and the new route (*path*), and its stamp reveals the duplicate.
 //!
 //! Each path keeps a publisher's order, so the highest number seen is all that a node must keep.
 
@@ -15,7 +16,7 @@ const RECENT_MAX: usize = 16_384;
 /// The place of a message or a keyspace notification in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogPlace {
-    /// Identifies the formation. Indices of different formations are not comparable.
+    /// Identifies the Raft history. Indices of different histories are not comparable.
     pub(crate) formation: u64,
     pub(crate) index: u64,
     /// Counts the entry's messages, and separately its notifications.
@@ -119,7 +120,9 @@ impl Seen {
             Stamp::Direct { publisher, generation, number, resumed_at } => {
                 let (last, switches) = self.direct.entry((publisher, generation));
                 if number <= *last {
-                    // If neither end has a reason to repeat it, a later message has overtaken it.
+                    // A duplicate is expected only after the publisher or this node has changed its
+                    // path. Otherwise a later message has overtaken this one, and dropping it is a
+                    // loss.
                     let has_gap = resumed_at == 0 && *switches == self.switches;
                     return Verdict { is_new: false, has_gap };
                 }
@@ -139,7 +142,8 @@ impl Seen {
         Verdict { is_new, has_gap: false }
     }
 
-    /// Records an unreliable message. Returns `true` if it is the newest of its flow.
+    /// Records an unreliable message. Returns `true` if it is the newest of its publisher and
+    /// channel, which `flow` identifies.
     pub(crate) fn check_flow(&mut self, flow: u64, number: u64) -> bool {
         let last = self.flows.entry(flow);
         std::mem::replace(last, number.max(*last)) < number

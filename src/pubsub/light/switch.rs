@@ -1,4 +1,6 @@
-//! Moves this node from one path to the next: to another gateway, into the mesh, or out of it.
+//! Changes the *path* by which this node sends and receives messages: a gateway, or the *mesh* of
+//! peer streams between replicas. It uses a *barrier*, a wait until all messages in flight between
+//! replicas have arrived, and *stamps*, the ids that reveal duplicates.
 //!
 //! 1. Put all subscriptions into effect on the next path, and hold what arrives on it. This node's
 //!    own messages wait, and no new subscription is confirmed.
@@ -26,7 +28,8 @@ use crate::task;
 use crate::transport::Peer;
 
 const DRAIN_TIMEOUT: Duration = BARRIER_TIMEOUT.saturating_mul(2);
-/// How long stamps flag a lost gateway. By then, the replicas report its broken peer streams.
+/// For how long this node's messages say that it has lost its gateway, so that receivers check for
+/// gaps. By then, the replicas have reported that gateway's broken streams themselves.
 const RESUMED_TIME: Duration = Duration::from_secs(10);
 
 /// Keeps this node on the path that the roster requires, until pub/sub has stopped.
@@ -88,7 +91,8 @@ impl Hub {
     }
 
     async fn open_mesh(self: &Arc<Self>) -> Option<(Path, u64)> {
-        // A peer that misses the barrier shows its gap when its stream arrives.
+        // The result can be ignored. If a peer misses the barrier, the sequence numbers on its
+        // stream reveal any loss later.
         self.barrier().await;
         let mut state = self.state();
         // The promotion may have been undone meanwhile.
@@ -105,7 +109,7 @@ impl Hub {
             (state.intake.current, state.downlinks.is_serving)
         };
         let Path::Gateway(number) = current else {
-            // A node that was never ready has promised nothing to its subscribers.
+            // A node that was never ready owes its subscribers no messages from the log.
             return if is_serving { self.drain(position).await } else { self.barrier().await };
         };
         if let Some(link) = self.state().current_link() {
@@ -120,7 +124,8 @@ impl Hub {
         self.state().last_link().is_some_and(|it| it.stage == Stage::Drained { is_complete: true })
     }
 
-    /// Ends a switch with `end`, and sends the calls that have waited for it.
+    /// Calls `end`, which completes or cancels the switch. Then sends the calls that were queued
+    /// meanwhile.
     fn resume(self: &Arc<Self>, end: impl FnOnce(&mut State)) {
         let mut state = self.state();
         end(&mut state);

@@ -1,7 +1,8 @@
 //! A light node's pending output to its gateway: changed topics, and a bounded queue of calls.
 //!
-//! The writer of the stream takes both from here. Invariants: a topic is sent before any later
-//! call; a published message is kept until the gateway has acknowledged it.
+//! A *topic* is a subscribed name or a responder's channel. The writer of the stream takes both
+//! from here. Invariants: a topic is sent before any later call; a published message is kept until
+//! the gateway has acknowledged it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ pub(super) enum Stage {
     /// The gateway has accepted the stream, and is being sent all topics.
     Listing,
     AwaitingListed,
-    /// The topics are in effect, for the log after this position.
+    /// The topics are in effect. The gateway delivers the messages of log entries after this index.
     Listed(u64),
     Active,
     Drained {
@@ -75,15 +76,15 @@ pub(super) struct Told {
 
 #[derive(Debug, Default)]
 pub(crate) struct Uplink {
-    /// The gateway that this node should use, or `None` for the mesh.
+    /// The gateway that this node should use, or `None` if it should link the replicas itself.
     pub(super) target: Option<Peer>,
-    /// The current stream, the next one during a switch, and drained ones with open calls.
+    /// The current stream, the next one during a switch, and former ones with unanswered calls.
     pub(super) links: OrdMap<u64, Link>,
     /// The current stream, if it has ended.
     pub(super) broken: Option<Link>,
     pub(super) queue: VecDeque<(u64, Call)>,
     pub(super) unacked: VecDeque<(u64, Call)>,
-    /// The cost of `queue` and `unacked`.
+    /// The approximate memory of `queue` and `unacked`.
     pub(super) bytes: u64,
     /// The value of `outbox_max`.
     pub(super) limit: u64,
@@ -92,9 +93,11 @@ pub(crate) struct Uplink {
     pub(super) is_silent: bool,
     pub(super) sync_wanted: u64,
     pub(super) synced: watch::Sender<u64>,
-    /// The last sync whose subscription was confirmed without the gateway.
+    /// The number of the last `Up::Sync` for which a subscribe call timed out. Subscribers may miss
+    /// messages until the gateway has answered it.
     pub(super) sync_missed: Option<u64>,
-    /// The `resumed_at` of this node's stamps, and until when they carry it.
+    /// After the loss of a gateway: the number of the first message sent since, and until when
+    /// messages carry that number. Receivers use it to detect a gap.
     pub(super) resumed: Option<(u64, Instant)>,
     /// The last position passed to `follow_logged`, and the last one that it has waited for.
     pub(super) logged_reported: u64,
@@ -116,7 +119,8 @@ pub(super) struct Stats {
 }
 
 impl Call {
-    /// Returns the approximate memory that the call takes. Does not depend on its numbers.
+    /// Returns the approximate memory that the call takes. It stays the same when `resumed_at`
+    /// changes, so the amount that was added to `bytes` is also subtracted.
     pub(super) fn cost(&self) -> u64 {
         let size = match self {
             Self::Publish(run) => {

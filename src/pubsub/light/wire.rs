@@ -59,7 +59,8 @@ pub(super) enum Up {
         id: u64,
         call: Call,
     },
-    /// Asks for all messages that have been sent so far, and the log's up to `position`.
+    /// Asks for all messages still in flight, and those of log entries up to `position`, before the
+    /// light node moves away. The answer is `Down::Drained`.
     Drain {
         position: u64,
     },
@@ -89,7 +90,8 @@ pub(crate) struct Run {
     pub(crate) channel: Bytes,
     pub(crate) payloads: Vec<Bytes>,
     pub(crate) position: u64,
-    /// With `resumed_at`, a part of the first message's stamp.
+    /// The publisher's sequence number of the first message. See `Stamp::Direct`, also for
+    /// `resumed_at`.
     pub(crate) number: u64,
     pub(crate) resumed_at: u64,
     pub(crate) want_count: bool,
@@ -105,7 +107,8 @@ pub(super) enum Down {
         is_resumed: bool,
         next: u64,
     },
-    /// The initial topics are in effect, for the log from the entry after `position` on.
+    /// The initial topics are in effect. The gateway delivers the messages of log entries after
+    /// `position`.
     Listed {
         position: u64,
     },
@@ -121,7 +124,7 @@ pub(super) enum Down {
         id: u64,
         outcome: Outcome,
     },
-    /// Has a number like a message, so that its own loss is noticed.
+    /// Reports lost messages. It is numbered like a message, so that its own loss is noticed.
     Lost {
         loss: Loss,
         count: Option<u64>,

@@ -66,7 +66,8 @@ pub(crate) struct PeerStream {
     /// The id of the current or most recent QUIC stream.
     pub(crate) attempt: u64,
     pub(crate) number: u64,
-    /// The position of the last [`Control::Behind`].
+    /// The log position in the last [`Control::Behind`], which the peer must deliver before later
+    /// frames.
     log_fence: u64,
     /// Counters of the unreliable messages sent to the peer.
     pub(crate) datagrams: Arc<datagram::SendCounters>,
@@ -266,13 +267,14 @@ impl State {
     fn on_disconnected(&mut self, peer: NodeId, outbox: &Arc<Outbox>, since: Instant) -> bool {
         let Some(peer_stream) = self.peer_stream(peer, outbox) else { return false };
         peer_stream.is_up = false;
-        // The last fence may have been lost with the stream.
+        // The last `Behind` frame may have been lost with the stream.
         peer_stream.log_fence = 0;
         let is_expired = !peer_stream.is_confirmed && since.elapsed() >= UNCONFIRMED_TIMEOUT;
         if is_expired {
             self.unlink(peer);
         } else {
-            // New messages are queued for the next stream, which must start without prunes.
+            // New messages are queued for the next stream, which must start with all channels, even
+            // those that the peer had opted out of.
             self.update_interest(Event::PeerReset(peer));
             self.abandon_queries(peer);
             self.update_requests(requests::Event::Down(peer));

@@ -21,10 +21,13 @@ use crate::pubsub::light::wire::Loss;
 use crate::pubsub::{Config, Kind};
 use crate::transport::{FrameReceiver, FrameSender, Inbound, Remote};
 
-/// Capacity of a return path in bytes, raised if needed to fit two maximum-size messages.
+/// Capacity of a return path (the queue of frames back to the publisher) in bytes, raised if needed
+/// to fit two maximum-size messages.
 const RETURN_PATH_CAPACITY: u64 = 32 * 1024 * 1024;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
-/// Above this round-trip time, prune at the first unwanted message whose publisher awaits a count.
+/// Above this round-trip time, a publisher that awaits a count is told to stop sending a channel (a
+/// prune) at the first message without a subscriber. That spares its later publishes the round
+/// trip.
 const DISTANT_RTT: Duration = Duration::from_millis(25);
 /// Maximum number of buffered frames added to a batch, which is processed under one lock.
 pub(crate) const BATCH_MAX: usize = 128;
@@ -98,7 +101,8 @@ async fn write(sender: &mut FrameSender, return_path: &ReturnPath) -> ServeError
     ServeError::NoSpace
 }
 
-/// Waits until the publisher has left a graft unacknowledged for too long.
+/// Waits until the publisher has left a request to resume a channel (a graft) unacknowledged for
+/// too long.
 async fn watch_grafts(hub: &Hub, publisher: NodeId, return_path: &ReturnPath) -> ServeError {
     let limit = hub.config.graft_timeout;
     loop {
@@ -203,8 +207,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Processes frames under one lock, up to the next fence, and replies with their counts.
-    /// Returns the work that must happen outside the lock.
+    /// Processes frames under one lock, up to the next one that must wait for the log, and replies
+    /// with their counts. Returns the work that must happen outside the lock.
     fn process_batch(&self, frames: impl Iterator<Item = Bytes>) -> Result<FrameBatch, ServeError> {
         let mut batch = FrameBatch::default();
         let mut state = self.hub.state();
@@ -291,7 +295,8 @@ impl Reader<'_> {
                 state.report_gap(self.remote.id, gap);
             }
             Control::Attach { id } => {
-                // This may be a barrier, after which a caller has another gateway.
+                // `Attach` is also sent when a light node changes its gateway (`light/barrier.rs`).
+                // Forget the reply routes, which may lead to the old one.
                 state.replies.clear();
                 let Remote { id: peer, address, .. } = *self.remote;
                 if let Some(outbox) = self.hub.link_locked(state, peer, address, false) {

@@ -67,8 +67,8 @@ impl Publication {
     }
 }
 
-/// A control frame. `Counts`, `Answer`, `SeekReply`, `Refused`, `Prune` and `Graft` travel on the
-/// return path; the publisher sends all others.
+/// A control frame. `Counts`, `Answer`, `SeekReply`, `Refused`, `Prune` and `Graft` travel back to
+/// the publisher; the publisher sends all others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Control {
     Hello(Hello),

@@ -14,7 +14,8 @@ use crate::pubsub::{Error, Kind, PubSub};
 pub struct Reach {
     /// The number of subscriptions counted.
     pub count: u64,
-    /// Whether the count is complete: every peer has answered or has pruned the channel.
+    /// Whether the count is complete: every peer has answered or had already reported that it has
+    /// no subscriber for the channel.
     pub is_whole: bool,
 }
 

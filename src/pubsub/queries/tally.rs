@@ -1,4 +1,5 @@
-//! Sums the number of subscriptions that each message of a run has reached.
+//! Sums the number of subscriptions that each message of a *run* (consecutive messages to one
+//! channel) has reached.
 //!
 //! The messages of a run share one id, and a peer answers them in order. Invariant: a peer adds to
 //! each message's count at most once.

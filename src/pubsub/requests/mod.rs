@@ -50,7 +50,7 @@ use crate::ordered::OrdMap;
 
 /// Per-request overhead counted against a responder's byte limit.
 const OVERHEAD: u64 = 256;
-/// Bytes of the return path that are reserved for control frames.
+/// Bytes of the queue back to the requester that replies must leave free for control frames.
 const CONTROL_RESERVE: u64 = 256 * 1024;
 /// Pause before a request looks for a responder again, in a fleet with light nodes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
@@ -174,7 +174,7 @@ impl Hub {
                     was_complete && state.fleet.is_complete(),
                 )
             };
-            // A light node's responder may be on its way to a gateway.
+            // A light node may have a responder that its gateway does not know of yet.
             if is_complete && (!may_be_new || left() <= pause) {
                 return result;
             }

@@ -18,13 +18,13 @@ use crate::pubsub::{Config, Error};
 
 #[derive(Debug)]
 pub(in crate::pubsub) struct Relay {
-    /// One for each channel and downlink.
+    /// One responder for each channel and light node.
     pub(super) responders: Responders,
-    /// Maximum number of channels of one downlink.
+    /// Maximum number of channels of one light node.
     channels_max: usize,
     by_downlink: OrdMap<SubscriberId, OrdMap<Bytes, ResponderId>>,
     downlinks: OrdMap<ResponderId, SubscriberId>,
-    /// The unanswered requests, by downlink and id.
+    /// The unanswered requests, by light node and id.
     sent: OrdMap<(SubscriberId, u64), (ResponderId, Origin)>,
     sent_max: usize,
 }

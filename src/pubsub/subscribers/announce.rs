@@ -1,6 +1,6 @@
 //! Delivers messages and loss reports without sending them to peers.
 //!
-//! Those of the log also reach this node's light nodes.
+//! Those that come from log entries also reach this node's light nodes.
 
 use bytes::Bytes;
 

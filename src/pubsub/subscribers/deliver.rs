@@ -1,7 +1,8 @@
 //! Puts arriving messages into the queues of this node's subscribers.
 //!
-//! All queues share one buffer for each run, with its channel and payloads. Invariant: a queue gets
-//! a run's messages in order, and its owner is woken once.
+//! All queues share one buffer for each *run* of consecutive messages to one channel, with its
+//! channel and payloads. Invariant: a queue gets a run's messages in order, and its owner is woken
+//! once.
 
 use bytes::Bytes;
 
