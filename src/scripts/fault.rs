@@ -42,7 +42,8 @@ impl ScriptError {
     }
 }
 
-/// Chunk name of the prelude. Errors raised there report the script's location instead.
+/// Chunk name of the prelude, the Lua code that sets up the sandbox. Errors raised there report the
+/// script's location instead.
 pub(super) const PRELUDE: &str = "=[prelude]";
 /// Chunk name of our Lua versions of Redis' C functions. As in C, their errors have no location.
 pub(super) const NO_LOCATION: &str = "=[placeless]";

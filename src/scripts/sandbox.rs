@@ -31,7 +31,7 @@ const COMPILED_MAX: usize = 1000;
 #[derive(Debug)]
 pub(super) struct Sandbox {
     pub(super) lua: Lua,
-    /// The prelude's entry point, which takes a script, its callbacks, keys and arguments.
+    /// The Lua function that runs a script, given its callbacks, keys and arguments.
     run: Function,
     /// The compiled scripts, at the indexes in `slots`.
     functions: Table,

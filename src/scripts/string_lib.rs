@@ -24,7 +24,8 @@ impl Limiter {
     }
 }
 
-/// Installs the functions in `library`, and the prelude's helpers in `host`.
+/// Installs the functions in `library`, and the helpers for the sandbox's own Lua code (the
+/// prelude) in `host`.
 pub(super) fn install(
     lua: &Lua,
     library: &Table,
