@@ -1,4 +1,5 @@
-//! Sets the log and the snapshots of a data folder aside, so that its node can begin empty.
+//! Renames the log and snapshot files of a data folder, so that its node can begin empty without
+//! deleting them.
 //!
 //! Invariant: after a power cut, the next start finds all of the old files in place, or none.
 

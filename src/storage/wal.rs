@@ -162,7 +162,8 @@ impl Recovery {
         for number in numbers {
             let path = disk.place(&file_name(number));
             let bytes = read_segment(disk, number)?;
-            // If the previous segment is unsealed, skip the frame number reserved for its seal.
+            // If the previous segment is unsealed, skip the frame number reserved for its seal, the
+            // closing record that names the next segment.
             let expected = match &before {
                 Some((_, before)) if before.sealed.is_some() => before.next_frame,
                 Some((_, before)) => before.next_frame.map(|next| next.saturating_add(1)),
@@ -360,7 +361,8 @@ impl<E> Wal<E> {
         Ok(())
     }
 
-    /// Starts a new segment unless `len` bytes of records and a seal fit in the current one.
+    /// Starts a new segment unless `len` bytes of records and the closing `Seal` record fit in the
+    /// current one.
     fn rotate_if_full(&mut self, len: usize) -> Result<(), Error> {
         let needed = self.end.saturating_add(format::sector_count(0, len) as u64).saturating_add(1);
         if needed.saturating_mul(SECTOR as u64) <= self.layout.segment_bytes || self.is_fresh {
