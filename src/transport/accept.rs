@@ -162,7 +162,8 @@ impl InboundConnections {
         self.0.lock().values().filter_map(with_source).collect()
     }
 
-    /// Returns the sender of the newest connection on demand that `peer` has dialled.
+    /// Returns the datagram sender of the newest connection that `peer` has dialled, among those
+    /// that close when idle (`mesh.rs`).
     pub(super) fn datagram_sender(&self, peer: NodeId) -> Option<Arc<DatagramSender>> {
         let peers = self.0.lock();
         let link = peers.get(&peer)?.1.iter().rfind(|it| it.health.is_on_demand() && it.is_up())?;

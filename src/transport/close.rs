@@ -23,7 +23,7 @@ pub(super) const ABANDONED: VarInt = VarInt::from_u32(4);
 pub(super) const STALLED: VarInt = VarInt::from_u32(5);
 /// The closing node has received no response for too long.
 pub(super) const SILENT: VarInt = VarInt::from_u32(6);
-/// The dialler no longer needs a connection outside the mesh.
+/// The dialler has closed an idle connection to or from a light node (`mesh.rs`).
 pub(super) const UNUSED: VarInt = VarInt::from_u32(7);
 
 /// The error reason when a dialled node is alive but at its handshake limit.

@@ -162,7 +162,8 @@ impl DatagramSender {
 }
 
 fn sender_to(shared: &Shared, peer: &Peer) -> Option<Arc<DatagramSender>> {
-    // Outside the mesh, a node does not dial back.
+    // Between a light node and a replica, only one side may have dialled. Without an outgoing link,
+    // use the peer's connection.
     let Some(link) = shared.links.get(peer) else {
         return shared.inbound.datagram_sender(peer.id?);
     };

@@ -27,7 +27,8 @@ use crate::task;
 const SLOT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Replaces [`SLOT_TIMEOUT`] if the previous dial to the peer failed.
 const RETRY_SLOT_TIMEOUT: Duration = Duration::from_millis(100);
-/// The pause between two dials for the mesh of a large fleet, for each unit of pressure.
+/// The pause between two pub/sub or gossip dials in a large fleet. It is multiplied by
+/// `Load::pressure`, which grows with CPU overload.
 const MESH_SPACING: Duration = Duration::from_millis(150);
 const MESH_SPACING_MAX: Duration = Duration::from_secs(1);
 /// How long a handshake may take once the peer has answered, as a multiple of `handshake_timeout`.
@@ -41,7 +42,8 @@ pub(super) struct DialSlots {
     mesh_max: u16,
     /// Held by the dial that is next in line for `mesh`.
     next: tokio::sync::Mutex<()>,
-    /// For peers with a suspended link: one slot for the mesh, and one for all other traffic.
+    /// For peers with a suspended link: one slot for pub/sub and gossip, and one for all other
+    /// traffic.
     mesh_redial: Arc<Semaphore>,
     redial: Arc<Semaphore>,
 }
@@ -94,7 +96,8 @@ async fn dial_in_turn(shared: &Arc<Shared>, peer: &Peer, class: Class) -> Result
     let slots = &shared.dial_slots;
     let is_mesh = class == Class::Gossip || class == Class::Publish && shared.is_in_mesh();
     if let Some(link) = shared.links.suspended(peer) {
-        // A node has few links on demand, so it can afford to redial them all at once.
+        // A node has few links that it opens only when needed (`mesh.rs`), so it can afford to
+        // redial them all at once.
         if link.health.is_on_demand() && shared.load().slowdown() == 1 {
             return join_dial(shared, peer, None).await;
         }
@@ -129,7 +132,7 @@ async fn dial_in_turn(shared: &Arc<Shared>, peer: &Peer, class: Class) -> Result
     let turn = slots.next.lock().await;
     let pressure = shared.load().pressure();
     if class == Class::Publish && pressure > 0 && !has_failed && shared.links.len() > SMALL_FLEET {
-        // Otherwise the handshakes of a large start take all the time that a machine has.
+        // Without this pause, handshakes use up a machine's CPU when many nodes start at once.
         sleep((MESH_SPACING * pressure).min(MESH_SPACING_MAX)).await;
     }
     // A busy node takes more permits per dial: concurrent handshakes would delay its heartbeats.
@@ -186,7 +189,7 @@ async fn dial(
     outcome_tx: watch::Sender<DialOutcome>,
 ) {
     if start > Instant::now() {
-        // The backoff paces this dial, and must not hold up others.
+        // Free the slot during the backoff, so that other dials need not wait.
         slot = None;
         sleep_until(start).await;
     }
@@ -217,7 +220,7 @@ async fn dial(
     }
 }
 
-/// Reads datagrams and roles until the link closes.
+/// Receives datagrams, and the peer's changes of role (`mesh.rs`), until the link closes.
 async fn maintain(shared: &Shared, link: &Link) {
     let Link { connection, health, remote, .. } = link;
     let Some(mut hello) = link.hello.lock().take() else { return };

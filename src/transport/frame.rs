@@ -35,7 +35,7 @@ pub struct FrameSender {
     is_finished: bool,
 }
 
-// Released traits, which `Breaker` lacks.
+// The released API has these auto traits. `Breaker` does not, so they are implemented by hand.
 impl std::panic::UnwindSafe for FrameSender {}
 impl std::panic::RefUnwindSafe for FrameSender {}
 
@@ -190,7 +190,7 @@ pub struct FrameReceiver {
     is_ended: bool,
 }
 
-// Released traits, which `Breaker` lacks.
+// The released API has these auto traits. `Breaker` does not, so they are implemented by hand.
 impl std::panic::UnwindSafe for FrameReceiver {}
 impl std::panic::RefUnwindSafe for FrameReceiver {}
 

@@ -14,7 +14,8 @@ use tokio::sync::{Notify, watch};
 use super::Error;
 use crate::time::beat;
 
-/// Interval between checks for unused streams and connections outside the mesh.
+/// Interval between checks for unused streams and connections outside the mesh, which consists of
+/// the lasting links between replicas.
 const IDLE_INTERVAL: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Default)]
@@ -26,7 +27,7 @@ pub(super) struct Health {
     pub(super) is_awaited: AtomicBool,
     /// Whether CPU overload at either end has inflated the round-trip time.
     pub(super) is_loaded: AtomicBool,
-    /// Whether either end is outside the mesh.
+    /// Whether either end is outside the mesh. The connection then closes when it is unused.
     is_on_demand: watch::Sender<bool>,
     /// Each half of a stream holds a clone.
     streams: Arc<()>,

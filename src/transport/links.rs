@@ -34,7 +34,7 @@ const BACKOFF_TTL: Duration = Duration::from_secs(30);
 pub(super) struct Link {
     pub(super) connection: quinn::Connection,
     pub(super) health: Arc<Health>,
-    /// Taken by the task that has dialled.
+    /// The connection's first stream, until the dialling task takes it to exchange changes of role.
     pub(super) hello: Mutex<Option<HelloStream>>,
     pub(super) remote: Remote,
     /// The negotiated protocol version.

@@ -6,12 +6,13 @@
 //! probe: flags u8 | 0x80          alarm: node ids, 8 bytes each | 0x80          both are datagrams
 //! ```
 //!
-//! Any outgoing traffic counts as a probe. Links other than those two share a fixed probe budget.
-//! Links to 0.2.0 peers rely on QUIC's idle timeout instead. An alarm never suspends a connection;
-//! only the peer's silence on it does (`monitor.rs`).
+//! Any outgoing traffic counts as a probe. The links to all but the next two nodes share a fixed
+//! probe budget. Links to 0.2.0 peers rely on QUIC's idle timeout instead. An alarm never suspends
+//! a connection; only the peer's silence on it does (`monitor.rs`).
 //!
-//! Connections on demand (`mesh.rs`) take no part in this. They are checked less often, and probed
-//! only while something that was sent has no answer.
+//! This applies to the *mesh*, the lasting links between replicas. The connections of light nodes
+//! are opened *on demand* (`mesh.rs`) and take no part in it. They are checked less often, and
+//! probed only while something that was sent has no answer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -206,7 +207,8 @@ impl Liveness {
             return;
         }
         state.last_on_demand_check = Some(now);
-        // The checks are too far apart to guess when something was sent, so a wait begins now.
+        // The checks are too far apart to guess when something was sent, so the wait for its answer
+        // is counted from now.
         let retry_period = self.config.keep_alive.saturating_mul(load.slowdown());
         let round = Round { before: now, now, load, linger: linger(&self.config), retry_period };
         let mut any_resumed = false;

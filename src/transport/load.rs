@@ -20,7 +20,8 @@ const BUSY_PERIOD: Duration = Duration::from_secs(1);
 const RECOVERY_PERIOD: Duration = Duration::from_secs(8);
 /// Up to this many nodes, background work is too little to matter.
 pub(super) const SMALL_FLEET: usize = 16;
-/// Like [`LAG_STEP`], for background work. It must give way before the voters run late.
+/// Like [`LAG_STEP`], for background work. It is smaller, so that polls and gossip slow down before
+/// the load delays the voters.
 const PACE_STEP: Duration = Duration::from_millis(6);
 const PACE_MAX: u32 = 16;
 const GRACE_FACTOR_MAX: u32 = 4;

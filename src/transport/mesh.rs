@@ -1,4 +1,5 @@
-//! Tells the connections of the mesh from those on demand, and closes the latter when unused.
+//! Tracks which connections belong to the *mesh*, the lasting, probed links between replicas, and
+//! closes the others when unused. Light nodes are outside the mesh.
 //!
 //! A connection is *on demand* while either of its ends is outside the mesh. Each end reports its
 //! own role on the hello stream, which stays open for that:
@@ -30,7 +31,7 @@ const OUTSIDE: &[u8] = &[1];
 pub(super) struct HelloStream {
     sender: FrameSender,
     receiver: FrameReceiver,
-    /// The role that the peer was last told.
+    /// Whether this node last told the peer that it is in the mesh.
     is_in_mesh: bool,
 }
 
@@ -41,7 +42,8 @@ impl HelloStream {
     ) -> Self {
         // Fails only if the stream is already closed.
         let _closed = stream.set_priority(Class::Control.priority());
-        // With a health of its own, the stream outlasts suspensions and does not count as a use.
+        // Use a separate `Health`. With that of the connection, this stream would fail when the
+        // peer is silent for a while, and would keep an idle connection open.
         let breaker = Arc::new(Health::default()).breaker(address);
         Self {
             sender: FrameSender::new(stream, breaker.clone(), Class::Control, hello::SIZE_MAX),
@@ -50,7 +52,7 @@ impl HelloStream {
         }
     }
 
-    /// Sends the hello or the welcome, and this node's role in the same packet.
+    /// Sends the hello or the reply to it, and this node's role in the same packet.
     pub(super) async fn send(&mut self, shared: &Shared, frame: Bytes) -> Result<(), Error> {
         self.is_in_mesh = shared.is_in_mesh();
         let mut frames = vec![frame];
@@ -62,7 +64,8 @@ impl HelloStream {
         self.receiver.receive().await?.ok_or(Error::Malformed { what })
     }
 
-    /// Has the connection monitored as the roles of its ends require. Never returns.
+    /// Exchanges changes of role with the peer, and moves the connection into or out of the mesh.
+    /// Never returns.
     pub(super) async fn track_roles(
         &mut self,
         shared: &Shared,
@@ -97,7 +100,8 @@ impl HelloStream {
     async fn report(&mut self, is_in_mesh: bool) {
         if std::mem::replace(&mut self.is_in_mesh, is_in_mesh) != is_in_mesh {
             let role = Bytes::from_static(if is_in_mesh { INSIDE } else { OUTSIDE });
-            // An older release has stopped reading, and keeps probing this node.
+            // This fails if the peer runs an older release, which then just keeps probing this
+            // node.
             let _stopped = self.sender.send(role).await;
         }
     }

@@ -263,8 +263,8 @@ impl Transport {
         }
     }
 
-    /// Enters or leaves the mesh. The links of a node outside it are not probed while idle, and
-    /// close when unused. A transport starts in the mesh.
+    /// Enters or leaves the mesh, the lasting links between replicas. The links of a node outside
+    /// it are not probed while idle, and close when unused. A transport starts in the mesh.
     pub(crate) fn set_in_mesh(&self, value: bool) {
         self.0.0.in_mesh.send_if_modified(|it| std::mem::replace(it, value) != value);
     }
@@ -482,7 +482,8 @@ impl Shared {
         let address = peer.address;
         let link = dial::link(self, peer, header.purpose.class).await?;
         let breaker = link.health.breaker(address);
-        // A breaker trips only on suspensions after its creation, so check for an earlier one.
+        // A `Breaker` fails its stream only if the link is suspended later, so check whether it is
+        // suspended already.
         if link.health.is_suspended() {
             return Err(Error::Unreachable { address, reason: "it does not answer".to_owned() });
         }

@@ -9,7 +9,8 @@ use tokio::time::Instant;
 use super::{Shared, liveness};
 use crate::time::beat;
 
-/// Runs until the transport is dropped. A node outside the mesh wakes less often.
+/// Runs until the transport is dropped. A light node, which keeps no probed links, wakes less
+/// often.
 pub(super) async fn watch(shared: Weak<Shared>, interval: Duration, mut in_mesh: Receiver<bool>) {
     loop {
         let weight = if *in_mesh.borrow_and_update() { 1 } else { liveness::ON_DEMAND_FACTOR };
@@ -37,7 +38,8 @@ async fn run(shared: &Weak<Shared>, interval: Duration, weight: u32) {
         // Cap the lag, because the first tick's deadline is already in the past.
         let lag = woke_at.saturating_duration_since(due).min(stood);
         shared.liveness.load.lock().record_lag(lag, woke_at);
-        // Only a lag that has lasted for two ticks counts for the time between them.
+        // Fill in the samples between two ticks with the smaller of their lags, so that one late
+        // tick does not count as lasting load.
         let lasting = std::mem::replace(&mut last_lag, lag).min(lag);
         (1..weight).for_each(|_| shared.liveness.load.lock().record_lag(lasting, woke_at));
         if stood > shared.config.idle_timeout {
