@@ -25,8 +25,8 @@ use crate::transport::{FrameReceiver, FrameSender};
 const STREAMS_MAX: usize = 16_384;
 /// Approximate maximum size of one transport write, in bytes.
 const BATCH_MAX: usize = 64 * 1024;
-/// Outside the mesh, a link ends after this many idle checks without a stream, or about 30 s.
-/// Until then, keeping its connection is cheaper than another handshake.
+/// If either end is a light node, a link ends after this many idle checks without a stream, or
+/// about 30 s. Until then, keeping its connection is cheaper than another handshake.
 const IDLE_CHECKS_MAX: u32 = 8;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -137,7 +137,8 @@ impl Link {
         self.failure.borrow().is_none()
     }
 
-    /// Keeps the link from ending as unused. Returns `false` if it takes no more streams.
+    /// Restarts the idle count, so that the link stays open for a new stream. Returns `false` if
+    /// the link has already failed or timed out.
     pub(super) fn reserve(&self) -> bool {
         let mut table = self.table.lock();
         let is_usable = table.idle_checks < IDLE_CHECKS_MAX && self.is_up();
@@ -379,7 +380,8 @@ impl Link {
             () = self.failed() => {}
             reason = receiving => self.fail(&reason),
             reason = sending => self.fail(&reason),
-            // Only the dialling end opens streams, so only it knows that none is on its way.
+            // Only the dialling end may close an idle link. It alone opens streams, so the other
+            // end cannot know whether a new one is on its way.
             () = unused, if services.is_none() => {
                 self.fail("it was not used");
                 sender.finish();
