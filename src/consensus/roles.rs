@@ -19,11 +19,10 @@ use super::{Advice, Consensus, CopyGuard, Directions, Error, SessionPeers};
 use crate::command::entry::SessionRole;
 use crate::ids::{FormationId, NodeId};
 use crate::transport::Peer;
+use crate::time::timeouts;
 
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a call waits for this node to get a copy.
 const COPY_TIMEOUT: Duration = Duration::from_secs(25);
-const COPY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Retry delay for a call that arrives during a change of role.
 const SWITCH_PAUSE: Duration = Duration::from_millis(1);
 /// Number of light nodes at which the others meet when all replicas are gone.
@@ -106,7 +105,7 @@ impl Consensus {
                     "this node has not received the state within {COPY_TIMEOUT:?}"
                 ));
             }
-            sleep(COPY_POLL_INTERVAL).await;
+            sleep(timeouts::FAST_POLL_INTERVAL).await;
         }
     }
 
@@ -168,7 +167,7 @@ impl Consensus {
         let replica = &self.shared.replica;
         let call = Call::Lookup(self.light.lookup());
         let answer =
-            replica.links.call_unformed(peer, &call, replica.stretched(LOOKUP_TIMEOUT)).await;
+            replica.links.call_unformed(peer, &call, replica.stretched(timeouts::CALL_TIMEOUT)).await;
         if let Answer::Directed(directions) = answer.ok()? { Some(*directions) } else { None }
     }
 

@@ -12,6 +12,7 @@ use super::Node;
 use super::life::LifeEvent;
 use crate::ids::NodeId;
 use crate::membership::{Facts, State};
+use crate::time::timeouts;
 
 /// Gossip fact set by a draining node whose configuration allows it to vote.
 const DRAIN_FACT: &str = "drains";
@@ -19,8 +20,7 @@ const DRAIN_FACT: &str = "drains";
 /// draining node also sets this to false while another node can take its vote.
 const VOTE_FACT: &str = "vote";
 /// How long a drain waits for a leader, without which no vote can move.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const LEADER_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(2);
 
 /// Returns `true` if the member is draining. It may then vote regardless of [`VOTE_FACT`].
 pub(super) fn is_draining(facts: &Facts) -> bool {
@@ -53,7 +53,7 @@ self.0.consensus.begin_drain();
                 && self.expects_successor()
                 && last_led.elapsed() < LEADER_TIMEOUT
             {
-                sleep(POLL_INTERVAL).await;
+                sleep(timeouts::STEP_INTERVAL).await;
                 if consensus.has_leader() {
                     last_led = Instant::now();
                 }

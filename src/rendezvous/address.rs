@@ -12,11 +12,10 @@ use tokio::time::{Instant, sleep};
 
 use super::Error;
 use crate::membership::resolve_all;
+use crate::time::timeouts;
 
 const PORT_ATTEMPTS: u16 = 256;
-const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
-const FIRST_WARNING_DELAY: Duration = Duration::from_secs(5);
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const FIRST_WARNING_DELAY: Duration = timeouts::SILENCE_TIMEOUT;
 
 /// Returns the source address that the OS would use to reach `to`.
 fn source_ip(to: SocketAddr) -> io::Result<IpAddr> {
@@ -58,13 +57,13 @@ pub(super) async fn find(seeds: &[String]) -> SocketAddr {
             Err(_) => {}
         }
         if Instant::now() >= next_warning {
-            next_warning = Instant::now() + WARNING_INTERVAL;
+            next_warning = Instant::now() + timeouts::WARNING_INTERVAL;
             tracing::warn!(
                 "this node cannot find its own address, and waits: {}",
                 failures.join("; ")
             );
         }
-        sleep(RESOLVE_INTERVAL).await;
+        sleep(timeouts::IDLE_INTERVAL).await;
     }
 }
 

@@ -17,9 +17,10 @@ use crate::node::config::Url;
 use crate::node::{Config, random};
 use crate::ordered::OrdSet;
 use crate::transport::{self, Capabilities, Identity, LinkInfo, Parts, Peer, Socket, Transport};
+use crate::time::timeouts;
 
 /// How long a seed may take to dial back and answer.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT;
 const MTU_DISCOVERY_WAIT: Duration = Duration::from_secs(1);
 /// The longest round trip between voters that the defaults are tested with.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(200);

@@ -26,9 +26,8 @@ use crate::node::config::{NodeConfig, Url};
 use crate::node::{Config, Machine, Node, Parts, copy_variable};
 use crate::task;
 use crate::transport::Socket;
+use crate::time::timeouts;
 
-/// Interval between attempts to bind the URL's port.
-const REBIND_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a joining process saves the time that it has waited.
 const WAIT_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -115,7 +114,7 @@ async fn open_folder(
 async fn take_over_seed_port(node: Node, first: SocketAddr) {
     let socket = loop {
         tokio::select! {
-            () = tokio::time::sleep(REBIND_INTERVAL) => {}
+            () = tokio::time::sleep(timeouts::UPKEEP_INTERVAL) => {}
             () = node.ends() => return,
         }
         if let Ok(socket) = UdpSocket::bind(first) {

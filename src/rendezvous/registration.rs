@@ -22,8 +22,8 @@ use crate::ids::NodeId;
 use crate::keyspace::Keyspace;
 use crate::node::{LeaveHook, Node};
 use crate::transport::Secret;
+use crate::time::timeouts;
 
-const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the last member waits for joining processes; slower ones load the saved state. PM2
 /// kills a process 1.6 s after its signal, and a game may need 0.5 s of that for its rooms.
 const JOINERS_TIMEOUT: Duration = Duration::from_millis(300);
@@ -31,9 +31,6 @@ const JOINERS_TIMEOUT: Duration = Duration::from_millis(300);
 const LEAVERS_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// How long a leaving member without a successor waits for the entry lock.
 const ENTRY_LOCK_TIMEOUT: Duration = Duration::from_millis(300);
-const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Files are rewritten even if present, because cleaners of temporary files remove old ones.
-const REWRITE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// A node's entry in the cluster folder. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -93,7 +90,7 @@ impl Registration {
 
     /// Rewrites missing or old files until the node ends.
     async fn maintain_files(self, node: Node) {
-        let mut ticks = interval(FILE_CHECK_INTERVAL);
+        let mut ticks = interval(timeouts::UPKEEP_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut written_at = Instant::now();
         loop {
@@ -135,7 +132,7 @@ impl Registration {
 
     fn needs_rewrite(&self, written_at: Instant) -> bool {
         let exists = self.0.dir.has_member_files(self.0.node, self.0.secret.is_some());
-        written_at.elapsed() > REWRITE_INTERVAL || matches!(exists, Ok(false))
+        written_at.elapsed() > timeouts::TOUCH_INTERVAL || matches!(exists, Ok(false))
     }
 
     fn deregister(&self) {
@@ -165,7 +162,7 @@ impl Registration {
                 dir.mark_leaving(*node, *address)?;
                 return Ok(Stage::Leaving);
             }
-            sleep(LOCK_POLL_INTERVAL).await;
+            sleep(timeouts::FAST_POLL_INTERVAL).await;
         }
     }
 
@@ -195,7 +192,7 @@ impl Registration {
                 // The lock's holder is either the last member or bootstrapping a cluster.
                 break;
             }
-            sleep(LOCK_POLL_INTERVAL).await;
+            sleep(timeouts::FAST_POLL_INTERVAL).await;
         }
         self.deregister();
         Ok(Stage::Gone)

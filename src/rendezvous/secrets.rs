@@ -18,11 +18,11 @@ use crate::ids::Label;
 use crate::node::Node;
 use crate::ordered::ColdSort;
 use crate::transport::Secret;
+use crate::time::timeouts;
 
 const LINK_PREFIX: &str = "tag.";
 /// How often links are written again, so that they survive a cleaner of temporary files.
-const REWRITE_INTERVAL: Duration = Duration::from_secs(10);
-const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const REWRITE_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL.saturating_mul(5);
 
 impl ClusterDir {
     /// Returns the tags of all secrets that lead to this folder.
@@ -137,7 +137,7 @@ async fn lock_cluster_name(root: &Folder, cluster: &Label) -> Result<Turn, Error
         if let Some(turn) = root.turn(&format!("{cluster}.turn"), Share::Alone)? {
             return Ok(turn);
         }
-        sleep(LOCK_POLL_INTERVAL).await;
+        sleep(timeouts::FAST_POLL_INTERVAL).await;
     }
     Err(Error::Late { folder: root.path().to_owned(), members: 1, waited: started.elapsed() })
 }

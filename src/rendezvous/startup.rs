@@ -23,9 +23,8 @@ use crate::keyspace::Limits;
 use crate::node::status::State;
 use crate::node::{Config, Node, StartError, copy_variable};
 use crate::transport::Secret;
+use crate::time::timeouts;
 
-/// Interval between attempts to take a lock, whose release cannot be awaited.
-const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often a joining process checks that its seeds are still alive.
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// If all members die, a joining node that has the state gets this long to recover on its own.
@@ -76,7 +75,7 @@ pub(super) async fn join_or_bootstrap_with(
         if startup.has_timed_out() {
             return Err(startup.timeout_error()?);
         }
-        sleep(LOCK_POLL_INTERVAL).await;
+        sleep(timeouts::FAST_POLL_INTERVAL).await;
     }
 }
 
@@ -251,7 +250,7 @@ let Some(copy) = decide_alone(records.clone()).map_err(refusal)? else {
             if self.has_timed_out() {
                 return Err(self.timeout_error()?);
             }
-            sleep(LOCK_POLL_INTERVAL).await;
+            sleep(timeouts::FAST_POLL_INTERVAL).await;
         }
     }
 

@@ -5,6 +5,7 @@
 
 pub mod beat;
 mod clock;
+pub(crate) mod timeouts;
 pub(crate) mod work;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

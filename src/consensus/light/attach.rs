@@ -21,11 +21,9 @@ use crate::consensus::replica::uplink::{Attachment, Uplink};
 use crate::consensus::replica::wire::{Call, LightCall};
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::ordered::OrdMap;
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 use crate::transport::{Class, Error, FrameSender, Peer, Purpose};
 
-/// How long a replica may take to accept this node, dialling included.
-const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before the next replica is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
@@ -232,7 +230,7 @@ async fn find_nearer(shared: &Light, formation: FormationId, gateway: Peer) -> O
         {
             shared
                 .requests
-                .call_leader(&Call::Light(LightCall::Volunteer { session, from }), HELLO_TIMEOUT)
+                .call_leader(&Call::Light(LightCall::Volunteer { session, from }), timeouts::CALL_TIMEOUT)
                 .await;
         }
     }
@@ -285,7 +283,7 @@ async fn search(shared: &Light, formation: FormationId, current: Option<Peer>) -
         let mut peers = candidates(shared).into_iter().filter(|it| Some(*it) != current);
         let mut attempts = FuturesUnordered::new();
         let head_start = replica.stretched(HEAD_START) * if may_be_crowded(shared) { 4 } else { 1 };
-        let head_start = head_start.min(HELLO_TIMEOUT);
+        let head_start = head_start.min(timeouts::CALL_TIMEOUT);
         loop {
             attempts.extend(peers.next().map(|peer| greet(shared, formation, peer, is_urgent)));
             match timeout(head_start, attempts.next()).await {
@@ -325,5 +323,5 @@ async fn greet(
             reader,
         })
     };
-    timeout(shared.replica.stretched(HELLO_TIMEOUT), exchange).await.ok()?
+    timeout(shared.replica.stretched(timeouts::CALL_TIMEOUT), exchange).await.ok()?
 }

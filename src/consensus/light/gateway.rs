@@ -30,13 +30,13 @@ use crate::consensus::replica::feeds::{Feed, Feeds};
 use crate::consensus::requests::reads;
 use crate::ids::{FormationId, NodeId};
 use crate::ordered::OrdMap;
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 use crate::transport::{Error, FrameSender, Inbound};
 use crate::consensus::replica::role::LocalRole;
 
 /// How long a light node may take to start its feed, and this node to catch up with it.
-const START_TIMEOUT: Duration = Duration::from_secs(5);
-const NEWS_INTERVAL: Duration = Duration::from_millis(100);
+const START_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT;
+const NEWS_INTERVAL: Duration = timeouts::POLL_INTERVAL;
 /// Interval for figures, and for new sessions in a large fleet.
 const SLOW_NEWS_INTERVAL: Duration = Duration::from_secs(2);
 const LEADER_CALL_MAX: Duration = Duration::from_secs(30);

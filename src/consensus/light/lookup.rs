@@ -17,16 +17,15 @@ use crate::consensus::replica::wire::{Advice, Directions, Lookup};
 use crate::consensus::survival::probe::is_same_machine;
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
+use crate::time::timeouts;
 
 /// How long an admitted node counts before gossip shows it.
-const ADMISSION_TTL: Duration = Duration::from_secs(4);
+const ADMISSION_TTL: Duration = timeouts::MEETING_TIME.saturating_mul(2);
 const ADMISSIONS_MAX: usize = 256;
 const REFERRALS_MAX: usize = 16;
-/// Time without a leader before a light node moves to a cluster that does not replace its own.
-const YIELD_DELAY: Duration = Duration::from_secs(5);
 /// The same for a cluster of lower rank. It applies only to nodes that cannot join gossip.
 /// With `lost_majority=continue`, `lost_majority_after` may shorten it.
-const YIELD_DELAY_LONG: Duration = Duration::from_secs(20);
+const YIELD_DELAY_LONG: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(4);
 
 impl Light {
     /// Returns `true` if this node may be light, and has neither joined nor promised anything.
@@ -235,8 +234,8 @@ impl Light {
         ours.formation == theirs.formation
             || theirs.replaces(ours)
             || left.contains(&ours.formation)
-            || waited >= YIELD_DELAY && (is_related || has_moved || theirs.outranks(ours))
-            || waited >= long_delay.clamp(YIELD_DELAY, YIELD_DELAY_LONG)
+            || waited >= timeouts::SILENCE_TIMEOUT && (is_related || has_moved || theirs.outranks(ours))
+            || waited >= long_delay.clamp(timeouts::SILENCE_TIMEOUT, YIELD_DELAY_LONG)
                 && !theirs.is_provisional()
                 && self.copy_obstacle().is_some()
     }

@@ -21,23 +21,19 @@ use crate::command::entry::SessionRole;
 use crate::consensus::replica::budget::Demand;
 use crate::consensus::replica::peers::REGION_RTT_MAX;
 use crate::consensus::replica::wire::{Answer, Call, LightCall};
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 use crate::consensus::replica::role::{LocalRole, RoleEvent};
 
-const IDLE_INTERVAL: Duration = Duration::from_millis(500);
-/// Poll interval while the role changes.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long calls may be held up for one attempt to switch.
 const SWITCH_TIMEOUT: Duration = Duration::from_millis(200);
 /// The feed is paused only if the copy lacks fewer entries than this.
 const SWITCH_LAG_MAX: u64 = 1024;
 /// How long light nodes get to move away, and how long a switch must last before the next step.
-const SETTLE_TIME: Duration = Duration::from_secs(2);
+const SETTLE_TIME: Duration = timeouts::CALL_TIMEOUT;
 /// How long a switch to the copy waits for a gateway to report the end of this node's session.
-const SESSION_END_TIMEOUT: Duration = Duration::from_secs(5);
+const SESSION_END_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT;
 /// How long a light node may take to find the other survivors before a recovery.
-const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(20);
+const DISCOVERY_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(4);
 
 /// Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Light>) {
@@ -48,7 +44,7 @@ pub(crate) async fn run(shared: Arc<Light>) {
         tokio::select! {
             biased;
             () = replica.copy.changed.notified() => {}
-            () = beat::next(if is_changing { POLL_INTERVAL } else { IDLE_INTERVAL }) => {}
+            () = beat::next(if is_changing { timeouts::STEP_INTERVAL } else { timeouts::IDLE_INTERVAL }) => {}
         }
         let switches = replica.state.role.watch_light();
         let is_settled = switched_at.elapsed() >= SETTLE_TIME;
@@ -88,7 +84,7 @@ async fn step(shared: &Light, is_settled: bool) {
         leader::call(
             shared,
             Call::Light(LightCall::SetRole { session, from: role, to: wanted }),
-            CALL_TIMEOUT,
+            timeouts::RESPONSE_TIMEOUT,
         )
         .await;
     } else if role.has_copy() {
@@ -206,7 +202,7 @@ pub(crate) async fn prepare_recovery(shared: &Light) -> Result<(), String> {
     follow(shared);
     let settled = async {
         while !shared.survival.census.discovery.borrow().is_settled && !shared.survival.has_leader() {
-            sleep(IDLE_INTERVAL).await;
+            sleep(timeouts::IDLE_INTERVAL).await;
         }
     };
     timeout(DISCOVERY_TIMEOUT, settled)
@@ -243,7 +239,7 @@ async fn switch_to_copy(shared: &Light) {
     // A snapshot does not show which values an ended session still owned, but a feed does.
     let deadline = Instant::now() + SESSION_END_TIMEOUT;
     while replica.has_missed_session_end() && !replica.votes() && Instant::now() < deadline {
-        sleep(POLL_INTERVAL).await;
+        sleep(timeouts::STEP_INTERVAL).await;
     }
     let formation = replica.links.formation();
     let before = state.mirror.lock().history.formation;
@@ -269,7 +265,7 @@ async fn switch_to_copy(shared: &Light) {
     if let Some(session) = state.pending.session() {
         *shared.requests.last_renewal.lock() = Instant::now();
         // A renewal of its own tells the leader that this node can take a vote.
-        leader::call(shared, Call::Renew { session }, CALL_TIMEOUT).await;
+        leader::call(shared, Call::Renew { session }, timeouts::RESPONSE_TIMEOUT).await;
     }
 }
 
@@ -316,7 +312,7 @@ async fn drop_copy(shared: &Light) {
     let release = async {
         let call = Call::Light(LightCall::Release { node: replica.node });
         let Answer::ReadIndex { index, .. } =
-            shared.requests.call_leader(&call, CALL_TIMEOUT).await?
+            shared.requests.call_leader(&call, timeouts::RESPONSE_TIMEOUT).await?
         else {
             return None;
         };
@@ -327,6 +323,6 @@ async fn drop_copy(shared: &Light) {
         tracing::error!(%error, "cannot drop this node's copy");
     }
     if replica.state.is_following() {
-        sleep(CALL_TIMEOUT).await;
+        sleep(timeouts::RESPONSE_TIMEOUT).await;
     }
 }

@@ -17,13 +17,11 @@ use crate::codec;
 use crate::consensus::replica::wire::{Answer, BatchRejection, Call, ForwardedBatch, LightCall};
 use crate::consensus::requests::{propose, writer};
 use crate::ids::NodeId;
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 use crate::transport::{Class, Error, Inbound};
 
 const QUEUE_MAX: usize = 16;
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
-const BACKOFF_MAX: Duration = Duration::from_millis(200);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of empty reports after the last feed has ended. They tell the leader that the silence is
 /// the light node's, not the gateway's.
 const TRAILING_REPORTS: u32 = 12;
@@ -65,10 +63,10 @@ pub(crate) async fn run(shared: Arc<Light>) {
         }
         drop(inbox);
         shared.route.send_replace(None);
-        backoff = if started.elapsed() > BACKOFF_MAX {
+        backoff = if started.elapsed() > timeouts::RETRY_INTERVAL {
             BACKOFF_MIN
         } else {
-            BACKOFF_MAX.min(backoff * 2)
+            timeouts::RETRY_INTERVAL.min(backoff * 2)
         };
         sleep(backoff).await;
     }
@@ -81,7 +79,7 @@ async fn leader_lost(shared: &Light, leader: NodeId) {
         tokio::select! {
             biased;
             changed = metrics.changed() => if changed.is_err() { return },
-            () = beat::next(POLL_INTERVAL) => {}
+            () = beat::next(timeouts::POLL_INTERVAL) => {}
         }
     }
 }

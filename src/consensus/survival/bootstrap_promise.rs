@@ -12,9 +12,10 @@ use crate::consensus::replica::settings::AdoptedSettings;
 use crate::consensus::replica::shared::Replica;
 use crate::consensus::replica::wire::Answer;
 use crate::ids::{FormationId, NodeId};
+use crate::time::timeouts;
 
 /// How long a promise to an initiator that has gone silent is kept.
-const PROMISE_TTL: Duration = Duration::from_secs(10);
+const PROMISE_TTL: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(2);
 
 #[derive(Clone, Copy, Debug)]
 struct Promise {

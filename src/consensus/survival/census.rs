@@ -24,11 +24,8 @@ use super::{proof, resume, split};
 use crate::consensus::replica::record::{Kind, Record};
 use crate::ids::{FormationId, NodeId};
 use crate::ordered::OrdMap;
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 
-const MEMBER_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval between rounds on a node that is in no cluster.
-const OUTSIDER_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause after a round, per node probed. Bounds the probe rate in a large fleet.
 const PAUSE_PER_PROBE: Duration = Duration::from_millis(20);
 /// Delay, per live node, between losing the leader and the first round. Every node probes every
@@ -120,7 +117,7 @@ impl Census {
 pub(crate) async fn run(shared: Arc<Survival>) {
     loop {
         let is_member = shared.replica.is_member();
-        beat::next(if is_member { MEMBER_INTERVAL } else { OUTSIDER_INTERVAL }).await;
+        beat::next(if is_member { timeouts::IDLE_INTERVAL } else { timeouts::POLL_INTERVAL }).await;
         let Some(targets) = targets(&shared) else {
             shared.census.clear_verdict();
             if shared.has_leader() {
@@ -177,7 +174,7 @@ fn targets(shared: &Survival) -> Option<Vec<Candidate>> {
     if replica.has_entries() {
         // Give an ordinary election time to finish first.
         let count = u32::try_from(shared.living.lock().len()).unwrap_or(u32::MAX);
-        let delay = DELAY_PER_NODE.saturating_mul(count).max(MEMBER_INTERVAL);
+        let delay = DELAY_PER_NODE.saturating_mul(count).max(timeouts::IDLE_INTERVAL);
         let voters = replica.voters();
         let is_voter =
             |it: &&Candidate| voters.contains(&it.node) && it.formation == Some(history.formation);

@@ -27,7 +27,7 @@ use crate::host::{self, Evidence};
 use crate::ids::{NodeId, SessionId};
 use crate::keyspace::Keyspace;
 use crate::ordered::{OrdMap, OrdSet};
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 
 /// Timeout and retry interval for reporting a death to the same leader.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,14 +39,10 @@ const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(100);
 const FAST_POLL_WINDOW: Duration = Duration::from_millis(100);
 /// The kernel reports a closed file shortly before it releases the file's lock.
 const UNLOCK_DELAY: Duration = Duration::from_millis(1);
-/// Interval for checking the locks when there are no events.
-const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The same on a light node, whose checks only end a session sooner.
-const LIGHT_IDLE_INTERVAL: Duration = Duration::from_secs(4);
+const LIGHT_IDLE_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL.saturating_mul(2);
 /// Above this many sessions, only the locks of voters and of nodes with this host name are read.
 const SCAN_MAX: usize = 64;
-const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
-const TOUCH_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Handles another node's report that a session's process is dead.
 pub(crate) async fn handle_report(
@@ -121,7 +117,7 @@ impl LockPoller {
             }
             // The lock of a new leader must be seen held before it can prove a death.
             () = vote_changed(shared, vote) => {}
-            () = beat::next(if is_following { IDLE_INTERVAL } else { LIGHT_IDLE_INTERVAL }) => {}
+            () = beat::next(if is_following { timeouts::IDLE_INTERVAL } else { LIGHT_IDLE_INTERVAL }) => {}
         }
     }
 }
@@ -153,13 +149,13 @@ async fn keep_lock(shared: &Survival) {
     let mut renewed = Instant::now();
     let mut has_warned = false;
     loop {
-        beat::next(REPAIR_INTERVAL).await;
+        beat::next(timeouts::UPKEEP_INTERVAL).await;
         if let Err(error) = host.repair(shared.replica.log.is_durable())
             && !std::mem::replace(&mut has_warned, true)
         {
             tracing::warn!(%error, "the lock file of this process is gone, and cannot be created again");
         }
-        if renewed.elapsed() > TOUCH_INTERVAL {
+        if renewed.elapsed() > timeouts::TOUCH_INTERVAL {
             renewed = Instant::now();
             host.renew();
         }

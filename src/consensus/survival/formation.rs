@@ -21,8 +21,8 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
 use crate::ordered::OrdMap;
+use crate::time::timeouts;
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many members are asked for the settings of their cluster at once.
 const SETTINGS_FANOUT: usize = 16;
@@ -217,7 +217,7 @@ async fn renew_promises(shared: &Survival, others: &[Candidate], expect: Expect)
     let call = Call::Bootstrap { initiator, formation, settings };
     let ask = async |other: &Candidate| {
         let peer = replica.links.peer(other.node, &other.placement);
-        replica.links.call_unformed(&peer, &call, CALL_TIMEOUT).await.is_ok()
+        replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await.is_ok()
     };
     join_all(voters.iter().map(ask)).await;
 }
@@ -251,11 +251,11 @@ async fn gather_promises(
         let peer = shared.replica.links.peer(other.node, &other.placement);
         let settings = Box::new(*shared.replica.state.settings.borrow());
         let call = Call::Bootstrap { initiator, formation, settings };
-        let mut answer = shared.replica.links.call_unformed(&peer, &call, CALL_TIMEOUT).await;
+        let mut answer = shared.replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await;
         // The peer's version may be known only after the first call. Fall back for release 0.2.0.
         if !shared.replica.links.supports_levels(&peer) {
             let call = Call::Promise { initiator, formation };
-            answer = shared.replica.links.call_unformed(&peer, &call, CALL_TIMEOUT).await;
+            answer = shared.replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await;
         }
         // An unreachable node must not block the bootstrap, unless it is needed.
         answer.map_or(!needed.contains_key(&other.node), |it| matches!(it, Answer::Done))
@@ -267,7 +267,7 @@ async fn gather_promises(
     let withdraw = async |other: &Candidate| {
         let peer = shared.replica.links.peer(other.node, &other.placement);
         let call = Call::Withdraw { formation };
-        shared.replica.links.call_unformed(&peer, &call, CALL_TIMEOUT).await.is_ok()
+        shared.replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await.is_ok()
     };
     join_all(others.iter().map(withdraw)).await;
     shared.bootstrap_promise.withdraw(&shared.replica, formation);

@@ -12,8 +12,9 @@ use super::arbiter::SurveyAnswer;
 use super::silence::Silence;
 use crate::ids::NodeId;
 use crate::ordered::OrdMap;
+use crate::time::timeouts;
 
-const ANSWER_TTL: Duration = Duration::from_secs(1);
+const ANSWER_TTL: Duration = timeouts::RESPONSE_TIMEOUT;
 /// Delay before the status shows a halt. Shorter halts are ordinary leader changes.
 const HALT_SHOWN_AFTER: Duration = Duration::from_secs(1);
 const HALT_LOGGED_AFTER: Duration = Duration::from_secs(2);

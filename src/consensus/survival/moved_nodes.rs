@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 
@@ -12,18 +11,15 @@ use super::shared::Survival;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::NodeId;
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 
-/// Interval for calling the nodes whose locks are free.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-const CALL_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Voids the locks of moved nodes, so that they do not look dead. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
     let shared = &*shared;
     let mut has_warned = false;
     loop {
-        beat::next(POLL_INTERVAL).await;
+        beat::next(timeouts::IDLE_INTERVAL).await;
         let mut nodes: BTreeSet<NodeId> = shared.replica.voters().into_iter().collect();
         nodes.extend(shared.replica.state.replicas().borrow().values().map(|peer| peer.node));
         nodes.extend(shared.observers.upstream.known_nodes());
@@ -47,6 +43,6 @@ pub(super) async fn is_reachable(shared: &Survival, node: NodeId) -> bool {
         return false;
     };
     let peer = shared.replica.links.peer(node, &placement);
-    let answer = shared.replica.links.call(&peer, &Call::Survey, CALL_TIMEOUT).await;
+    let answer = shared.replica.links.call(&peer, &Call::Survey, timeouts::LOCAL_CALL_TIMEOUT).await;
     matches!(answer, Ok(Answer::Surveyed { .. }))
 }

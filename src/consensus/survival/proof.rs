@@ -22,9 +22,8 @@ use crate::consensus::replica::shared::Replica;
 use crate::consensus::replica::wire::Call;
 use crate::host::Evidence;
 use crate::ids::{NodeId, Placement};
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The nodes that are proven dead.
 #[derive(Debug, Default)]
@@ -113,7 +112,7 @@ pub(crate) async fn report_quorum(shared: Arc<Survival>) {
         };
         tokio::select! {
             biased;
-            () = beat::next(POLL_INTERVAL) => {}
+            () = beat::next(timeouts::IDLE_INTERVAL) => {}
             () = regained, if was_lost => {}
         }
         let lacks_quorum = is_cut_off();
@@ -128,7 +127,7 @@ pub(crate) async fn report_quorum(shared: Arc<Survival>) {
             others.map(|(node, placement)| shared.replica.links.peer(*node, placement)).collect();
         join_all(
             peers.iter().map(|peer| {
-                shared.replica.links.call(peer, &call, POLL_INTERVAL - POLL_INTERVAL / 5)
+                shared.replica.links.call(peer, &call, timeouts::IDLE_INTERVAL - timeouts::IDLE_INTERVAL / 5)
             }),
         )
         .await;

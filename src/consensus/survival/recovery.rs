@@ -22,12 +22,10 @@ use crate::consensus::observers::sources::stale_after;
 use crate::consensus::replica::engine::Phase;
 use crate::consensus::replica::wire::Call;
 use crate::ids::{FormationId, NodeId};
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 
-/// Polling interval while there is a leader with a quorum, or no cluster at all.
-const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Typical upper bound on the age of the census verdict.
-const VERDICT_AGE_MAX: Duration = Duration::from_secs(1);
+const VERDICT_AGE_MAX: Duration = timeouts::IDLE_INTERVAL.saturating_mul(2);
 
 /// Monitors the majority until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
@@ -37,7 +35,7 @@ pub(crate) async fn run(shared: Arc<Survival>) {
             shared.observers.has_live_leader() || !shared.replica.links.formation().is_some();
         // A large fleet cannot afford that all its nodes poll quickly.
         let is_idle = is_idle || shared.replica.pace() > 2;
-        let pause = if is_idle { beat::next(IDLE_INTERVAL) } else { sleep(POLL_INTERVAL) };
+        let pause = if is_idle { beat::next(timeouts::POLL_INTERVAL) } else { sleep(POLL_INTERVAL) };
         tokio::select! {
             _ = dead.changed() => {}
             () = pause => {}

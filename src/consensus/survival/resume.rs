@@ -26,11 +26,10 @@ use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
 use crate::task;
+use crate::time::timeouts;
 
-/// How long a verdict must be stable before branching, so restarted nodes can find each other.
-const BRANCH_DELAY: Duration = Duration::from_secs(2);
 /// Interval between attempts to read a damaged copy.
-pub(super) const READ_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const READ_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL;
 const PROMISES_MAX: usize = 64;
 
 /// The founders that this node has allowed to start a formation.
@@ -146,7 +145,7 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
     let may_branch = replica.local.policy.is_fleet
         || !replica.is_member()
         || replica.voters().iter().any(is_remote);
-    let is_due = !plan.is_branch || view.is_forced || may_branch && age >= BRANCH_DELAY;
+    let is_due = !plan.is_branch || view.is_forced || may_branch && age >= timeouts::MEETING_TIME;
     let is_settled =
         replica.is_member() || !replica.has_entries() && shared.census.discovery.borrow().is_settled;
     if !is_due || !is_settled || replica.state.pending.is_retired() {

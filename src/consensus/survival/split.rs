@@ -23,6 +23,7 @@ use crate::consensus::requests::read_index;
 use crate::ids::{Branch, FormationId, NodeId};
 use crate::keyspace::Keyspace;
 use crate::ordered::OrdMap;
+use crate::time::timeouts;
 
 /// Maximum numbers of former formations that this node reports and remembers.
 const REPORTED_MAX: usize = 16;
@@ -31,10 +32,8 @@ const REMEMBERED_MAX: usize = 1024;
 const LEADERLESS_ELECTIONS: u32 = 4;
 /// Delay before yielding to a higher-ranked cluster, so that gossip can reach both sides.
 const YIELD_DELAY: Duration = Duration::from_secs(1);
-/// Delay before yielding to a lower-ranked cluster, since this node's own may recover.
-const YIELD_DELAY_LONG: Duration = Duration::from_secs(5);
 /// Timeouts for a `Return` call, and for each of the leader's steps in it.
-const RETURN_TIMEOUT: Duration = Duration::from_secs(2);
+const RETURN_TIMEOUT: Duration = timeouts::CALL_TIMEOUT;
 const STEP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The state of a former formation, to be merged into the current cluster.
@@ -151,7 +150,7 @@ impl Survival {
         };
         let inner = self.splits.0.lock();
         let lasting =
-            inner.rivals.iter().filter(|(_, (since, _))| since.elapsed() > YIELD_DELAY_LONG * 2);
+            inner.rivals.iter().filter(|(_, (since, _))| since.elapsed() > timeouts::SILENCE_TIMEOUT * 2);
         let describe = |(other, (_, at)): (&FormationId, &(Instant, SocketAddr))| {
             let text = format!(
                 "the fleet is split: this node is in cluster {ours}, and the node at {at} in {other}. {remedy}"
@@ -199,7 +198,7 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
     }
     // A node without a session has served no client.
     let yields_soon = cluster.outranks(&ours) || shared.has_leader() || !shared.is_current();
-    if age < if yields_soon { YIELD_DELAY } else { YIELD_DELAY_LONG } {
+    if age < if yields_soon { YIELD_DELAY } else { timeouts::SILENCE_TIMEOUT } {
         return;
     }
     let members = view.others.iter().filter(|it| it.report.formation == Some(formation));

@@ -14,14 +14,14 @@ use super::shared::Survival;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId};
+use crate::time::timeouts;
 
-const CALL_TIMEOUT_MIN: Duration = Duration::from_millis(300);
 
 impl Survival {
     pub(crate) fn call_timeout(&self) -> Duration {
         let living = self.living.lock();
         let furthest = living.iter().map(|it| self.replica.links.peers.round_trip(it.node)).max();
-        CALL_TIMEOUT_MIN + furthest.unwrap_or_default() * 2
+        timeouts::LOCAL_CALL_TIMEOUT + furthest.unwrap_or_default() * 2
     }
 
     /// Collects the input of the arbiter. Leaves `silence` and `claim` for the caller to fill in.

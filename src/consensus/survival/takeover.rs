@@ -22,7 +22,6 @@
 //!    waits for them or for an operator.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::formation::{self, Candidate};
 use super::reform;
@@ -30,8 +29,8 @@ use super::shared::Survival;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Claim;
 use crate::ids::NodeId;
+use crate::time::timeouts;
 
-const CALL_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Continues without the other voter, unless that voter claims the formation first.
 pub(crate) async fn take_over(shared: &Arc<Survival>, other: NodeId) {
@@ -59,7 +58,7 @@ pub(crate) async fn follow(shared: &Arc<Survival>, claim: Claim) {
     let peer = shared.replica.links.peer(claim.by, &placement);
     // The claimant may die before it starts that formation, so keep the state until it replies.
     let reply =
-        shared.replica.links.call_in(claim.next, &peer, &Call::GivenVote, CALL_TIMEOUT).await;
+        shared.replica.links.call_in(claim.next, &peer, &Call::GivenVote, timeouts::LOCAL_CALL_TIMEOUT).await;
     if !matches!(reply, Ok(Answer::GivenVote { .. })) {
         return;
     }

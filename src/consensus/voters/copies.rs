@@ -16,10 +16,8 @@ use crate::command::entry::SessionRole;
 use crate::consensus::replica::copy::CopyMode;
 use crate::ids::{Placement, SessionId};
 use crate::ordered::OrdMap;
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of replicas beside the voters.
 const SPARES: usize = 2;
 const ZONES_WANTED: usize = 3;
@@ -33,9 +31,7 @@ const DEMOTION_DELAY: Duration = Duration::from_secs(3);
 /// oldest for a moment before it leaves.
 const OLDEST_DELAY: Duration = Duration::from_secs(30);
 /// How long a new light node may take to announce its machine. Then its host name counts.
-const MACHINE_TIMEOUT: Duration = Duration::from_secs(5);
-/// After this long, another node is promoted beside one that still has no copy. Both go on.
-const PROMOTION_TIMEOUT: Duration = Duration::from_secs(60);
+const MACHINE_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT;
 
 /// A node's condition, from best to worst. [`promotion`] relies on this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -222,7 +218,7 @@ pub(crate) async fn run(shared: Arc<Voters>) {
     let replica = &shared.replica;
     let mut timers = Timers::default();
     loop {
-        beat::next(POLL_INTERVAL).await;
+        beat::next(timeouts::POLL_INTERVAL).await;
         if !replica.is_leader()
             || !shared.observers.has_live_leader()
             || !replica.has_applied_term()
@@ -233,7 +229,7 @@ pub(crate) async fn run(shared: Arc<Voters>) {
         while let Some((session, from, to)) = next_change(&shared, &mut timers) {
             tracing::info!(node = ?replica.state.node_of(session), ?from, ?to, "changing a node's role");
             let _late =
-                timeout(STEP_TIMEOUT, shared.requests.propose(Action::set_role(session, from, to)))
+                timeout(timeouts::CALL_TIMEOUT, shared.requests.propose(Action::set_role(session, from, to)))
                     .await;
             if replica.state.roster.role(session) != Some(to) || !to.has_copy() {
                 break;
@@ -274,7 +270,7 @@ fn next_change(
         timers.catching_up_since.extend(since.map(|since| (session, since)));
         let is_lost = leavers.contains(&peer.node)
             || clocks.idle_time(session) > Some(silence_max)
-            || since.is_some_and(|since| since.elapsed() > PROMOTION_TIMEOUT);
+            || since.is_some_and(|since| since.elapsed() > timeouts::TRANSFER_TIMEOUT);
         let health = match () {
             () if is_lost => Health::Lost,
             () if draining.contains_key(&peer.node) => Health::Draining,

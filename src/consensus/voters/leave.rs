@@ -18,17 +18,16 @@ use crate::consensus::replica::raft::StoredMembership;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{NodeId, Placement, SessionId};
+use crate::time::timeouts;
 
 /// After this, the session is left to expire.
 const END_SESSION_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 1_000, round_trips: 10 };
 /// How long the leader tries to demote a leaving voter before it answers. The voter asks again.
 const DEMOTION_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 1_200, round_trips: 5 };
 /// How long a leaving gateway waits for its light nodes to move. The rest move when it has gone.
-const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// A hand-over that takes longer than this is logged, and is polled at [`SLOW_POLL_INTERVAL`].
+const MOVE_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT;
+/// A hand-over that takes longer than this is logged, and is polled at [`timeouts::POLL_INTERVAL`].
 const SLOW_AFTER: Duration = Duration::from_secs(2);
-const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 const ANNOUNCE_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 100, round_trips: 1 };
 /// A leave is announced again at this interval, because other nodes forget it after a minute.
@@ -53,7 +52,7 @@ pub(crate) async fn hand_over(shared: &Arc<Voters>) {
             && (shared.has_other_gateway(true) || shared.has_successor())
     };
     while !feeds.is_empty() && Instant::now() < deadline && can_move() {
-        sleep(POLL_INTERVAL).await;
+        sleep(timeouts::FAST_POLL_INTERVAL).await;
     }
     shared.run_hand_over_hook().await;
 }
@@ -104,7 +103,7 @@ async fn wait_while_needed(shared: &Voters, started: Instant) {
             // The answer can overtake the entry that removes the vote.
             let has_no_vote = async {
                 while shared.replica.votes() && shared.has_successor() {
-                    sleep(POLL_INTERVAL).await;
+                    sleep(timeouts::FAST_POLL_INTERVAL).await;
                 }
             };
             if timeout(ANNOUNCE_TIMEOUT.duration(shared), has_no_vote).await.is_err()
@@ -114,10 +113,10 @@ async fn wait_while_needed(shared: &Voters, started: Instant) {
             }
             continue;
         }
-        let pause = if started.elapsed() < SLOW_AFTER { POLL_INTERVAL } else { SLOW_POLL_INTERVAL };
+        let pause = if started.elapsed() < SLOW_AFTER { timeouts::FAST_POLL_INTERVAL } else { timeouts::POLL_INTERVAL };
         if let Ok(Err(_)) = timeout(pause, metrics.changed()).await {
             // The engine stopped and may be replaced, so subscribe again.
-            sleep(POLL_INTERVAL).await;
+            sleep(timeouts::FAST_POLL_INTERVAL).await;
             metrics = shared.replica.raft().server_metrics();
         }
     }
@@ -133,7 +132,7 @@ fn has_failed(shared: &Voters) -> bool {
 async fn ask_for_demotion(shared: &Voters, reason: Reason) -> bool {
     let is_pointless = async {
         while shared.reason_to_stay() == Some(reason) {
-            sleep(SLOW_POLL_INTERVAL).await;
+            sleep(timeouts::POLL_INTERVAL).await;
         }
     };
     let deadline = Instant::now() + LEADER_TIMEOUT.duration(shared);
@@ -168,7 +167,7 @@ pub(crate) async fn wait_until_last(shared: &Voters, max_wait: Duration) {
     };
     let deadline = Instant::now() + max_wait;
     while !is_done() && Instant::now() < deadline {
-        sleep(POLL_INTERVAL).await;
+        sleep(timeouts::FAST_POLL_INTERVAL).await;
     }
 }
 
@@ -195,7 +194,7 @@ async fn end_session(shared: &Voters) {
     // Flush receipts first, or ending the session would put back items that clients have confirmed.
     let deadline = Instant::now() + end_timeout / 4;
     while !shared.replica.state.pending.receipts.is_settled() && Instant::now() < deadline {
-        sleep(POLL_INTERVAL).await;
+        sleep(timeouts::FAST_POLL_INTERVAL).await;
     }
     let Some(session) = shared.replica.state.pending.known_session() else {
         // The leader may have opened a session or granted a vote that this node has not yet seen.
@@ -217,7 +216,7 @@ async fn end_session(shared: &Voters) {
         if shared.request_leave(true, deadline).await {
             return shared.confirm_leave();
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(timeouts::FAST_POLL_INTERVAL).await;
     }
     tracing::warn!("the leader did not confirm the leave; the session will expire");
 }
@@ -376,7 +375,7 @@ async fn wait_for_demotion(shared: &Voters, node: NodeId, max_wait: Duration) ->
             let reason = shared.plan().map_or_else(String::new, |decision| decision.reason);
             return Answer::Refused { reason };
         }
-        let next_poll = (Instant::now() + POLL_INTERVAL).min(deadline);
+        let next_poll = (Instant::now() + timeouts::FAST_POLL_INTERVAL).min(deadline);
         if let Ok(Err(_)) = timeout_at(next_poll, metrics.changed()).await {
             // The engine has stopped.
             return Answer::NotLeader { leader: None };

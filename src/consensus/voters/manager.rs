@@ -15,17 +15,10 @@ use super::plan::{Decision, Step, plan};
 use super::shared::Voters;
 use crate::consensus::replica::raft::Types;
 use crate::ids::NodeId;
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Poll interval during [`Step::Wait`].
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(5);
-const RETRY_DELAY: Duration = Duration::from_millis(20);
-const STEP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long one attempt to hand over waits for the successor's log, before it is planned again.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
-/// A successor that is silent for this long ends the attempt sooner.
-const SUCCESSOR_SILENCE_MAX: Duration = Duration::from_secs(1);
 
 const fn step_name(step: &Step) -> &'static str {
     match step {
@@ -55,10 +48,10 @@ fn log_decision(shared: &Voters, decision: &Decision) {
 pub(crate) async fn run(shared: Arc<Voters>) {
     loop {
         let pause = run_step(&shared).await;
-        let pause = if pause < POLL_INTERVAL {
+        let pause = if pause < timeouts::POLL_INTERVAL {
             tokio::time::sleep(pause)
         } else {
-            beat::next(POLL_INTERVAL)
+            beat::next(timeouts::POLL_INTERVAL)
         };
         tokio::select! {
             () = pause => {}
@@ -71,16 +64,16 @@ pub(crate) async fn run(shared: Arc<Voters>) {
 async fn run_step(shared: &Voters) -> Duration {
     let Some(observation) = Observation::capture(shared) else {
         shared.tracker.step_down();
-        return POLL_INTERVAL;
+        return timeouts::POLL_INTERVAL;
     };
     let decision = plan(&observation.view);
     log_decision(shared, &decision);
     match &decision.step {
-        Step::Idle => return POLL_INTERVAL,
+        Step::Idle => return timeouts::POLL_INTERVAL,
         Step::Wait => return FAST_POLL_INTERVAL,
         Step::HandOver(successor) => {
             hand_over(shared, *successor).await;
-            return RETRY_DELAY;
+            return timeouts::STEP_INTERVAL;
         }
         Step::Finish
         | Step::UpdateAddress(_)
@@ -88,15 +81,15 @@ async fn run_step(shared: &Voters) -> Duration {
         | Step::SetVoters(_)
         | Step::RemoveLearners(_) => {}
     }
-    let result = timeout(STEP_TIMEOUT, observation.execute(shared, &decision.step)).await;
+    let result = timeout(timeouts::CALL_TIMEOUT, observation.execute(shared, &decision.step)).await;
     shared.tracker.mark_polled();
     match result {
         Ok(Ok(())) => Duration::ZERO,
         Ok(Err(error)) => {
             tracing::debug!(%error, ?decision, "membership change failed");
-            RETRY_DELAY
+            timeouts::STEP_INTERVAL
         }
-        Err(_) => RETRY_DELAY,
+        Err(_) => timeouts::STEP_INTERVAL,
     }
 }
 
@@ -113,12 +106,12 @@ pub(crate) async fn hand_over(shared: &Voters, successor: NodeId) {
         let matched = metrics.replication.as_ref().and_then(|all| *all.get(&successor)?);
         matched.map(|id| id.index()) >= last || metrics.replication.is_none()
     };
-    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+    let deadline = Instant::now() + timeouts::CATCH_UP_TIMEOUT;
     while !is_up_to_date(&metrics.borrow_watched()) {
-        let has_stopped = matches!(timeout(POLL_INTERVAL, metrics.changed()).await, Ok(Err(_)));
+        let has_stopped = matches!(timeout(timeouts::POLL_INTERVAL, metrics.changed()).await, Ok(Err(_)));
         if has_stopped
             || Instant::now() >= deadline
-            || !shared.replica.is_alive(successor, SUCCESSOR_SILENCE_MAX)
+            || !shared.replica.is_alive(successor, timeouts::RESPONSE_TIMEOUT)
         {
             return;
         }

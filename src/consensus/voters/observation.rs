@@ -19,15 +19,14 @@ use crate::consensus::replica::roster::SessionPeers;
 use crate::host::Evidence;
 use crate::ids::{NodeId, Placement, SessionId};
 use crate::ordered::OrdMap;
+use crate::time::timeouts;
 
 /// The shortest silence that the planner treats as unresponsive.
 const SILENCE_THRESHOLD: Duration = Duration::from_millis(1_001);
 /// Maximum lag, in entries, at which a learner may be promoted.
 const PROMOTION_LAG_MAX: u64 = 256;
-/// How long a learner may lag before another candidate is preferred.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// A learner without a session for this long is considered abandoned.
-const SESSIONLESS_TIMEOUT: Duration = Duration::from_secs(10);
+const SESSIONLESS_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(2);
 
 /// The leader's view of the cluster at one instant.
 pub(super) struct Observation {
@@ -94,7 +93,7 @@ fn build_view(
             &mut timers.lagging_since,
             *id,
             is_learner && !node.is_caught_up,
-            CATCH_UP_TIMEOUT,
+            timeouts::TRANSFER_TIMEOUT,
         );
         let lacks_session = is_learner && node.session.is_none();
         node.is_abandoned =

@@ -16,10 +16,10 @@ use crate::consensus::replica::roster::SessionPeers;
 use crate::consensus::requests::departed::SessionTimeout;
 use crate::ids::{NodeId, SessionId};
 use crate::ordered::OrdMap;
-use crate::time::Timestamp;
+use crate::time::{Timestamp, timeouts};
 
 /// A longer gap between polls means that the leader was stalled.
-const STALL_THRESHOLD: Duration = Duration::from_millis(500);
+const STALL_THRESHOLD: Duration = timeouts::POLL_INTERVAL.saturating_mul(5);
 /// How long a leave is remembered after its last announcement.
 const LEAVER_RETENTION: Duration = Duration::from_secs(60);
 const DEAD_NODES_MAX: usize = 1024;

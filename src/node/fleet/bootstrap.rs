@@ -19,21 +19,16 @@ use crate::membership::{Member, State, View};
 use crate::node::life::LifeEvent;
 use crate::node::{Config, Node};
 use crate::ordered::OrdMap;
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between steps without any event. Consensus forgets a member that no step repeats.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+const REFRESH_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL;
 /// The most intervals between two steps in a large fleet.
 const PACE_MAX: u32 = 5;
-/// How long a new node waits to be dialled by existing members, which retry at least every 1.2 s.
-const INBOUND_WAIT: Duration = Duration::from_secs(2);
-/// How long a seed must be silent, and any cluster absent, before a node bootstraps.
-const SEED_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a busy seed. A node that has left replies "busy" until its process exits.
-const BUSY_SEED_TIMEOUT: Duration = Duration::from_secs(15);
+const BUSY_SEED_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(3);
 /// How long a node waits for a higher-ranked node to bootstrap.
-const DEFER_TIMEOUT: Duration = Duration::from_secs(15);
+const DEFER_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(3);
 /// Default for the URL's `bootstrap_wait`: how long an empty node waits for silent DNS addresses.
 const BOOTSTRAP_WAIT: Duration = Duration::from_secs(300);
 /// A provisional cluster becomes established once most seeds have been members for this long.
@@ -95,7 +90,7 @@ pub(super) fn are_seeds_settled(table: &SeedTable, others: &[Candidate], is_flee
     let answering = table.contacts.values().filter(|it| matches!(it.outcome, DialOutcome::Node(_)));
     let ages =
         answering.filter(|it| matches!(it.origin, Origin::Seed(_))).map(|it| it.since.elapsed());
-    if ages.clone().any(|age| age < INBOUND_WAIT) && ages.clone().all(|age| age < SEED_TIMEOUT) {
+    if ages.clone().any(|age| age < timeouts::MEETING_TIME) && ages.clone().all(|age| age < timeouts::SILENCE_TIMEOUT) {
         return false;
     }
     let is_settled = |outcome: &DialOutcome, since: Instant| match outcome {
@@ -110,14 +105,14 @@ pub(super) fn are_seeds_settled(table: &SeedTable, others: &[Candidate], is_flee
         DialOutcome::Node(id) => others.iter().any(|other| other.node == *id),
         // The seed may belong to this fleet and refuse for a reason that an operator will fix.
         DialOutcome::Refused(_) if is_fleet => false,
-        DialOutcome::NoReply | DialOutcome::Refused(_) => since.elapsed() >= SEED_TIMEOUT,
+        DialOutcome::NoReply | DialOutcome::Refused(_) => since.elapsed() >= timeouts::SILENCE_TIMEOUT,
     };
     let is_listed = |all: &OrdMap<_, _>| all.keys().all(|it| table.contacts.contains_key(it));
     table.resolved.as_ref().is_some_and(is_listed)
         // On a busy node, the first dial may still be queued.
         && table.contacts.values().all(|contact| contact.last_dial.is_some())
         && table.contacts.values().all(|contact| is_settled(&contact.outcome, contact.since))
-        && table.unresolved.values().all(|(_, since)| since.elapsed() >= SEED_TIMEOUT)
+        && table.unresolved.values().all(|(_, since)| since.elapsed() >= timeouts::SILENCE_TIMEOUT)
 }
 
 /// Returns `true` if a seed is this machine or replies. Otherwise the node may just be partitioned.
@@ -225,17 +220,17 @@ impl JoinLoop<'_> {
         let is_rival = |it: &Candidate| {
             it.formation.is_some() && it.formation != consensus.formation_of_copy()
         };
-        if has_answers && !others.iter().any(is_rival) || self.started.elapsed() >= SEED_TIMEOUT {
+        if has_answers && !others.iter().any(is_rival) || self.started.elapsed() >= timeouts::SILENCE_TIMEOUT {
             self.allow_election();
         }
-        let is_settled = has_answers && self.started.elapsed() >= INBOUND_WAIT;
+        let is_settled = has_answers && self.started.elapsed() >= timeouts::MEETING_TIME;
         let stored = others.iter().filter(|it| it.formation.is_none()).filter_map(|it| {
             let index = facts::read(&view.get(&it.node)?.facts, STORED_INDEX)?;
             (index > 0).then_some((it.node, index))
         });
         // A refusing seed prevents an empty bootstrap, but not resuming from stored state.
         let may_resume =
-            are_seeds_settled(&table, others, false) && self.started.elapsed() >= INBOUND_WAIT;
+            are_seeds_settled(&table, others, false) && self.started.elapsed() >= timeouts::MEETING_TIME;
         let machine = node.0.fleet.machine.as_ref();
         consensus.set_surroundings(DiscoveryState {
             is_settled: may_resume
@@ -321,7 +316,7 @@ impl JoinLoop<'_> {
         let now = Instant::now();
         if consensus.formation_of_copy().is_some() || others.iter().any(|it| it.formation.is_some())
         {
-            self.not_before = now + SEED_TIMEOUT;
+            self.not_before = now + timeouts::SILENCE_TIMEOUT;
         }
         let origin = origin.filter(|_| now >= self.not_before && consensus.may_bootstrap());
         self.eligible_since = origin.map(|_| self.eligible_since.unwrap_or(now));
@@ -365,14 +360,14 @@ pub(in crate::node) async fn seek_cluster(
     backup: Option<Backup>,
     started: Instant,
 ) {
-    let mut ticks = beat::every(POLL_INTERVAL);
+    let mut ticks = beat::every(timeouts::POLL_INTERVAL);
     let mut join_loop = JoinLoop {
         node,
         mode,
         backup,
         started,
         // Give gossip a moment, if this node has waited outside it.
-        not_before: Instant::now() + INBOUND_WAIT / 2,
+        not_before: Instant::now() + timeouts::MEETING_TIME / 2,
         eligible_since: None,
         majority_since: None,
         is_election_held: node.0.fleet.machine.is_some() && node.0.consensus.hold_election(true),

@@ -9,7 +9,7 @@ use crate::consensus::{NodeTraits, SessionTimeout, Turnover, with_hysteresis};
 use crate::membership::{Facts, Member, SEEDLESS, State, View};
 use crate::node::{Config, Node};
 use crate::ordered::OrdMap;
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 
 const DISK: &str = "disk";
 const VOTE: &str = "vote";
@@ -30,7 +30,6 @@ const TIMEOUTS: &str = "timeouts";
 /// See `merge.rs`.
 pub(super) const MERGE_PROGRESS: &str = "brought";
 
-const DISTANCE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(in crate::node) fn initial_facts(
     config: &Config,
@@ -129,7 +128,7 @@ async fn gossip_timeouts(node: &Node, gossiped: &mut Vec<SessionTimeout>) {
 /// Forwards traits to consensus and gossips this node's distance, until the node leaves.
 pub(super) async fn run(node: &Node) {
     let mut views = node.0.membership.changes();
-    let mut ticks = beat::every(DISTANCE_POLL_INTERVAL);
+    let mut ticks = beat::every(timeouts::REVIEW_INTERVAL);
     let mut gossiped = Duration::ZERO;
     let mut fetched = None;
     let mut sessions = node.0.consensus.sessions();

@@ -17,30 +17,28 @@ use crate::consensus::{Advice, Directions};
 use crate::node::Node;
 use crate::node::operator::OPERATOR_NAME;
 use crate::ordered::{ColdSort, OrdSet};
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 
 /// Time without a leader after which a light node begins to ask.
 const ORPHAN_DELAY: Duration = Duration::from_millis(1_500);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const RESOLVE_POLL_INTERVAL: Duration = Duration::from_millis(2);
-const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 /// The pauses after the advice to wait, and after the advice to attach.
-const WAIT_INTERVAL: Duration = Duration::from_secs(1);
-const ATTACH_INTERVAL: Duration = Duration::from_secs(2);
+const WAIT_INTERVAL: Duration = timeouts::RETRY_INTERVAL.saturating_mul(5);
+const ATTACH_INTERVAL: Duration = timeouts::CALL_TIMEOUT;
 /// How long after that pause the advice keeps this node from joining gossip by itself.
-const ADVICE_TTL: Duration = Duration::from_secs(2);
+const ADVICE_TTL: Duration = timeouts::MEETING_TIME;
 /// For this long, a node with more than [`FEW_ADDRESSES`] asks only one in each round.
-const START_PERIOD: Duration = Duration::from_secs(2);
+const START_PERIOD: Duration = timeouts::MEETING_TIME;
 const FEW_ADDRESSES: usize = 8;
 /// A round that begins this late shows that the machine is busy.
 const LATE_AFTER: Duration = Duration::from_millis(20);
 const GUIDED_ROUNDS: usize = 8;
 /// Extra delay, for each node ranked ahead, before a node joins gossip by itself.
-const RANK_DELAY: Duration = Duration::from_millis(400);
+const RANK_DELAY: Duration = timeouts::RETRY_INTERVAL.saturating_mul(2);
 /// Number of addresses that are asked in each round, because they are the first to gossip.
 const FIRST_ADDRESSES: usize = 3;
 /// For this long, a busy node counts as one that will give advice.
-const BUSY_PERIOD: Duration = Duration::from_secs(10);
+const BUSY_PERIOD: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(2);
 const IN_FLIGHT_MAX: usize = 16;
 
 /// Searches whenever the node has no leader, until it leaves.
@@ -49,7 +47,7 @@ pub(super) async fn run(node: &Node) {
     let is_lost = || consensus.leader_overdue() > stretched(node, ORPHAN_DELAY);
     let wait_until = async |wanted: bool| {
         while is_lost() != wanted {
-            beat::next(POLL_INTERVAL).await;
+            beat::next(timeouts::IDLE_INTERVAL).await;
         }
     };
     let work = async {
@@ -134,7 +132,7 @@ impl Search<'_> {
         let pause = match record_answer(node, address, outcome, directions) {
             Advice::Attach => ATTACH_INTERVAL,
             Advice::Wait | Advice::Follow => WAIT_INTERVAL,
-            Advice::None if is_busy => ROUND_INTERVAL * 2,
+            Advice::None if is_busy => timeouts::RETRY_INTERVAL * 2,
             Advice::None => {
                 self.guide.take_if(|(guide, _)| *guide == address);
                 self.misses += usize::from(!is_early);
@@ -151,7 +149,7 @@ impl Search<'_> {
         let node = self.node;
         let is_late =
             self.next_round.elapsed() > LATE_AFTER || node.0.transport.load().pressure() > 0;
-        self.next_round = Instant::now() + stretched(node, ROUND_INTERVAL);
+        self.next_round = Instant::now() + stretched(node, timeouts::RETRY_INTERVAL);
         // On a busy machine, each further handshake would only delay the first.
         if is_late && !self.in_flight.is_empty() {
             return Vec::new();
@@ -171,7 +169,7 @@ impl Search<'_> {
             let age = self.started.elapsed();
             let is_wide = !is_late
                 && self.guide.is_none()
-                && (age >= START_PERIOD || age >= ROUND_INTERVAL && known.len() <= FEW_ADDRESSES);
+                && (age >= START_PERIOD || age >= timeouts::RETRY_INTERVAL && known.len() <= FEW_ADDRESSES);
             self.misses +=
                 usize::from(is_wide || self.guide.is_some() || !self.in_flight.is_empty());
             let contacts = &mut node.0.fleet.contacts.lock().contacts;
@@ -273,7 +271,7 @@ fn survey_contacts(
         // Spread the nodes that are not in their own list, or all of them would begin at once.
         let is_listed = is_on_seed || consensus.meeting_points().1.contains(&local);
         let crowd = if is_listed { 0 } else { (consensus.sessions().borrow().len() / 16).max(4) };
-        ROUND_INTERVAL
+        timeouts::RETRY_INTERVAL
             + RANK_DELAY * u32::try_from(rank + spread(node, crowd + 1)).unwrap_or(u32::MAX)
     });
     known.retain(|(address, _)| !is_local(*address));

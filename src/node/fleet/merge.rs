@@ -25,12 +25,12 @@ use crate::membership::Member;
 use crate::node::{Claim, ClaimError, Node};
 use crate::ordered::OrdSet;
 use crate::task;
+use crate::time::timeouts;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait for the other nodes of the losing cluster to yield.
-const YIELD_TIMEOUT: Duration = Duration::from_secs(5);
+const YIELD_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT;
 /// How long to wait for a node with a newer copy to merge.
-const DEFER_TIMEOUT: Duration = Duration::from_secs(120);
+const DEFER_TIMEOUT: Duration = timeouts::TRANSFER_TIMEOUT.saturating_mul(2);
 /// How many keys and bytes go into one log entry, unless one key is larger.
 const BATCH_LIMITS: (usize, u64) = (256, 512 * 1024);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -69,7 +69,7 @@ async fn wait_for_turn(node: &Node, branch: &DivergedState) -> bool {
     let started = Instant::now();
     let rank = (branch.applied, node.0.id);
     loop {
-        sleep(POLL_INTERVAL).await;
+        sleep(timeouts::RETRY_INTERVAL).await;
         let view = node.0.membership.view();
         let progress = |member: &Member| merge_progress(member, branch.formation);
         if view.values().filter_map(progress).any(|(applied, is_done)| is_done && applied >= rank.0)
@@ -203,7 +203,7 @@ impl Batch {
         }
         let mut replies = loop {
             match node.0.consensus.submit(requests.clone()).await {
-                Err(Error::TryAgain | Error::Unknown) => sleep(POLL_INTERVAL).await,
+                Err(Error::TryAgain | Error::Unknown) => sleep(timeouts::RETRY_INTERVAL).await,
                 replies => break replies.unwrap_or_default().into_iter(),
             }
         };

@@ -12,14 +12,14 @@ use crate::ids::FormationId;
 use crate::keyspace::Keyspace;
 use crate::keyspace::merge::MARKER_PREFIX;
 use crate::node::{Claim, ClaimError, Node};
+use crate::time::timeouts;
 
 /// A marker must outlast every stored copy of its branch.
 const RETENTION: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// An upper bound for the size of a marker in the state.
 const SIZE_MAX: u64 = 1024;
 /// How long to wait for another node to release the marker before proceeding without it.
-const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(120);
-const RETRY_DELAY: Duration = Duration::from_millis(200);
+const ACQUIRE_TIMEOUT: Duration = timeouts::TRANSFER_TIMEOUT.saturating_mul(2);
 
 /// An exclusive lock on merging a branch, released on drop.
 pub(super) struct Marker(Claim);
@@ -48,7 +48,7 @@ impl Marker {
                 Err(ClaimError::Unanswered(_)) => {}
                 Ok(None) | Err(_) => break,
             }
-            sleep(RETRY_DELAY).await;
+            sleep(timeouts::RETRY_INTERVAL).await;
         }
         None
     }
@@ -66,7 +66,7 @@ impl Marker {
         let text = format!("{:020} {:020}", merged.max(before.0), begun.max(before.1));
         loop {
             match self.0.save(text.clone().into()).await {
-                Err(ClaimError::Unanswered(_)) => sleep(RETRY_DELAY).await,
+                Err(ClaimError::Unanswered(_)) => sleep(timeouts::RETRY_INTERVAL).await,
                 result => return result.is_ok(),
             }
         }

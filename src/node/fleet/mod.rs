@@ -34,11 +34,12 @@ use super::{Node, StartError};
 use crate::consensus::{Backup, Record};
 use crate::ids::FormationId;
 use crate::transport::{self, Socket};
+use crate::time::timeouts;
 
 /// How long a node that returns to gossip stays there, whatever the seeds advise.
 ///
 /// Two seeds may disagree until both see the node. Each return adds a member to everyone's gossip.
-const REJOIN_STAY: Duration = Duration::from_secs(2);
+const REJOIN_STAY: Duration = timeouts::MEETING_TIME;
 
 /// A fleet node's interface to the other processes and stored state of its machine.
 pub(crate) trait Machine: fmt::Debug + Send + Sync {

@@ -15,20 +15,16 @@ use super::seeds::{Contact, DialOutcome, Origin, SeedTable};
 use crate::ids::NodeId;
 use crate::node::Node;
 use crate::ordered::OrdMap;
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a failure must persist before it is reported.
 const GRACE_PERIOD: Duration = Duration::from_secs(7);
-/// Interval for repeating the log line of a split, or of any problem while the node is not ready.
-const RELOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a one-off incident stays in the status.
 const INCIDENT_RETENTION: Duration = Duration::from_secs(3600);
 /// Number of polls that must find this node starved of CPU before that is reported.
 const LATE_POLLS: u32 = 4;
 /// How long a starting node waits to learn whether its seeds refuse it.
-const REFUSAL_WAIT: Duration = Duration::from_secs(1);
-const REFUSAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const REFUSAL_WAIT: Duration = timeouts::RESPONSE_TIMEOUT;
 const PROBLEMS_MAX: usize = 32;
 const SPLIT_PREFIX: &str = "a split";
 
@@ -88,7 +84,7 @@ impl Node {
                 }
                 Admission::Open | Admission::Refused(_) => {}
             }
-            let interval = if has_warned { POLL_INTERVAL } else { REFUSAL_POLL_INTERVAL };
+            let interval = if has_warned { timeouts::REVIEW_INTERVAL } else { timeouts::FAST_POLL_INTERVAL };
             tokio::time::sleep(interval).await;
         }
     }
@@ -239,7 +235,7 @@ fn spread_problem(node: &Node, since: &mut Option<Instant>) -> Option<(String, S
 
 /// Checks for problems and logs new ones, until the node leaves.
 pub(super) async fn run(node: &Node) {
-    let mut ticks = beat::every(POLL_INTERVAL);
+    let mut ticks = beat::every(timeouts::REVIEW_INTERVAL);
     let mut down_since = OrdMap::new();
     let mut last_wait = None;
     let mut late_polls = 0;
@@ -273,7 +269,7 @@ pub(super) async fn run(node: &Node) {
             }
             let is_split = subject.starts_with(SPLIT_PREFIX);
             let is_recent =
-                |at: &Instant| !(is_split || is_starting) || at.elapsed() < RELOG_INTERVAL;
+                |at: &Instant| !(is_split || is_starting) || at.elapsed() < timeouts::WARNING_INTERVAL;
             let logged_at = before.get(&subject).map(|(_, at)| *at).filter(is_recent);
             match logged_at {
                 None if is_split => tracing::error!("{text}"),

@@ -18,19 +18,16 @@ use crate::ids::NodeId;
 use crate::membership::{View, resolve};
 use crate::node::{Node, operator};
 use crate::ordered::{OrdMap, OrdSet};
-use crate::time::beat;
+use crate::time::{beat, timeouts};
 use crate::transport::{BUSY, Error, LinkInfo, Peer};
 
-const DIAL_INTERVAL: Duration = Duration::from_millis(200);
-/// Interval between DNS lookups until the node joins a cluster.
-const JOIN_RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before redialling an address that refused the connection or belongs to this node.
 const REDIAL_DELAY: Duration = Duration::from_secs(5);
 
 const REFERRALS_MAX: usize = 4;
 /// Each contact adds this to the delay before a node outside gossip is asked again.
 const OUTSIDE_REDIAL_STEP: Duration = Duration::from_millis(10);
-const BUSY_REDIAL_DELAY: Duration = Duration::from_millis(600);
+const BUSY_REDIAL_DELAY: Duration = timeouts::RETRY_INTERVAL.saturating_mul(3);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum DialOutcome {
@@ -195,7 +192,7 @@ pub(super) async fn resolve_loop(node: &Node) {
         let factor =
             u32::try_from(count / 8 + 1).unwrap_or(1).min(4) * node.0.transport.load().slowdown();
         beat::next(if is_alone {
-            JOIN_RESOLVE_INTERVAL * factor
+            timeouts::REVIEW_INTERVAL * factor
         } else {
             config.membership.resolve_interval
         })
@@ -222,7 +219,7 @@ fn dialable(
 async fn dial_loop(node: &Node, stand_by_from: Option<Instant>) {
     let consensus = &node.0.consensus;
     let contacts = &node.0.fleet.contacts;
-    let mut ticks = beat::every(DIAL_INTERVAL);
+    let mut ticks = beat::every(timeouts::RETRY_INTERVAL);
     let mut dials = FuturesUnordered::new();
     let mut in_flight = OrdSet::new();
     while node.life().is_running() {

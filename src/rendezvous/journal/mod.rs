@@ -30,20 +30,19 @@ use crate::ids::NodeId;
 use crate::keyspace::{Keyspace, Limits};
 use crate::node::Node;
 use crate::task;
+use crate::time::timeouts;
 
 /// A journal is rotated once its entries exceed both this size and that of its base.
 const ROTATE_SIZE: ByteSize = ByteSize::mib(16);
 /// How often a process touches its journal and removes those of dead processes.
-const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
-/// How often a failed write is repeated while no entry arrives. Each entry repeats it too.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const CLEANUP_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL.saturating_mul(5);
 /// After a failed rotation, the pause is this many times as long as the attempt was. Otherwise a
 /// state that does not fit would keep the disk busy and full.
 const PAUSE_FACTOR: u32 = 100;
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 /// The least time for which a journal is kept after the set of holders changes. After that, it
 /// stays until the voters confirm that they have theirs.
-const HAND_OVER_GRACE: Duration = Duration::from_secs(60);
+const HAND_OVER_GRACE: Duration = timeouts::TRANSFER_TIMEOUT;
 
 #[derive(Debug)]
 pub(super) struct Journal {
@@ -246,7 +245,7 @@ impl Journal {
         loop {
             self.update(node).await;
             if self.inner.lock().error().is_some() {
-                let _is_due = timeout(RETRY_INTERVAL, self.changed.notified()).await.is_err();
+                let _is_due = timeout(timeouts::IDLE_INTERVAL, self.changed.notified()).await.is_err();
             } else {
                 self.changed.notified().await;
             }
@@ -270,7 +269,7 @@ impl Journal {
         if self.is_rotation_due(node) {
             let started = Instant::now();
             let result = self.rotate(node).await;
-            let length = (started.elapsed() * PAUSE_FACTOR).clamp(RETRY_INTERVAL, PAUSE_MAX);
+            let length = (started.elapsed() * PAUSE_FACTOR).clamp(timeouts::IDLE_INTERVAL, PAUSE_MAX);
             if result.is_err() {
                 self.abandon_rotation().await;
             }

@@ -12,6 +12,7 @@ use crate::consensus::replica::raft::LogId;
 use crate::host::{Claim, Evidence};
 use crate::ids::NodeId;
 use crate::ordered::OrdMap;
+use crate::time::timeouts;
 
 /// A survivor that was cut off for longer before the others died must not continue, because the
 /// votes may have moved to nodes that it does not know.
@@ -19,8 +20,6 @@ pub(crate) const ISOLATION_MAX: Duration = Duration::from_secs(5);
 
 /// A stricter limit for fleets, where nodes join and leave.
 const FLEET_ISOLATION_MAX: Duration = Duration::from_secs(2);
-/// How long the chosen survivor waits to fetch newer entries from another node.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SurveyAnswer {
@@ -276,7 +275,7 @@ fn choose_survivor(view: &View) -> Action {
     // An ineligible node may have acknowledged later writes. Wait to fetch them from it.
     let index = |last: Option<LogId>| last.map(|id| id.index());
     let has_more = |it: &PeerStatus| matches!(it.answer, SurveyAnswer::Free { last } if last > view.last && index(last) > index(view.last));
-    if view.lost_for < CATCH_UP_TIMEOUT
+    if view.lost_for < timeouts::CATCH_UP_TIMEOUT
         && let Some((id, _)) = living.iter().find(|(_, it)| has_more(it))
     {
         return Action::Halt(format!(

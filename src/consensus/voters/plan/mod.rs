@@ -13,9 +13,10 @@ use std::time::Duration;
 use self::view::{Liveness, Nodes};
 pub(super) use self::view::{NodeView, View};
 use crate::ids::NodeId;
+use crate::time::timeouts;
 
 /// How long a leaving voter waits for an available replacement to become ready.
-const REPLACEMENT_WAIT: Duration = Duration::from_secs(1);
+const REPLACEMENT_WAIT: Duration = timeouts::RESPONSE_TIMEOUT;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use crate::ids::{NodeId, SessionId};
 use crate::ordered::OrdMap;
+use crate::time::timeouts;
 
-/// A node that is silent for longer does not count towards a quorum.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before a draining node loses its vote. Lets processes that are stopped together learn of
 /// each other's drains, so that leadership does not bounce between them.
 const DRAIN_DELAY: Duration = Duration::from_millis(250);
@@ -94,7 +93,7 @@ impl View {
             Some(node) if node.is_proven_dead || node.silence > self.replace_after => {
                 Liveness::Dead
             }
-            Some(node) if node.silence <= RESPONSE_TIMEOUT => Liveness::Responsive,
+            Some(node) if node.silence <= timeouts::RESPONSE_TIMEOUT => Liveness::Responsive,
             Some(_) | None => Liveness::Silent,
         }
     }
