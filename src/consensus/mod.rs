@@ -67,6 +67,7 @@ pub(crate) use self::replica::peers::{NodeTraits, with_hysteresis};
 pub(crate) use self::replica::record::{ALL_LOST, Completeness, Kind, Position, Record, newest};
 pub(crate) use self::replica::recorder::Recorder;
 use self::replica::restart::{PROMISE_MAX, VoteGate};
+use self::replica::role::RoleEvent;
 pub use self::replica::roster::{SessionPeer, SessionPeers};
 use self::replica::settings::AdoptedSettings;
 pub(crate) use self::replica::settings::{FleetPolicy, LocalSettings, handshake_settings};
@@ -123,7 +124,6 @@ use crate::keyspace::Limits;
 use crate::task;
 use crate::time::{Clock, Timestamp};
 use crate::transport::{Inbound, Transport};
-use self::replica::role::RoleEvent;
 
 /// Delay before the cluster automatically moves to a feature level that all members support.
 pub(crate) const LEVEL_WAIT: Duration = Duration::from_secs(24 * 60 * 60);

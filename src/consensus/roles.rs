@@ -18,8 +18,8 @@ use super::voters::shared::HandOverHook;
 use super::{Advice, Consensus, CopyGuard, Directions, Error, SessionPeers};
 use crate::command::entry::SessionRole;
 use crate::ids::{FormationId, NodeId};
-use crate::transport::Peer;
 use crate::time::timeouts;
+use crate::transport::Peer;
 
 /// How long a call waits for this node to get a copy.
 const COPY_TIMEOUT: Duration = Duration::from_secs(25);
@@ -166,8 +166,10 @@ impl Consensus {
     pub(crate) async fn look_up(&self, peer: &Peer) -> Option<Directions> {
         let replica = &self.shared.replica;
         let call = Call::Lookup(self.light.lookup());
-        let answer =
-            replica.links.call_unformed(peer, &call, replica.stretched(timeouts::CALL_TIMEOUT)).await;
+        let answer = replica
+            .links
+            .call_unformed(peer, &call, replica.stretched(timeouts::CALL_TIMEOUT))
+            .await;
         if let Answer::Directed(directions) = answer.ok()? { Some(*directions) } else { None }
     }
 

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::consensus::Consensus;
 use crate::consensus::observers::lag::Lag;
@@ -90,7 +90,7 @@ impl Consensus {
     #[must_use]
     pub fn is_in_contact(&self) -> bool {
         let requests = &self.shared.requests;
- requests.path().is_in_contact(requests, requests.replica.timing().session_timeout)
+        requests.path().is_in_contact(requests, requests.replica.timing().session_timeout)
     }
 
     /// Returns the key counts of each database in this node's state.

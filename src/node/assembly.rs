@@ -188,7 +188,7 @@ impl Node {
             started: wall.now(),
             history: History::new(wall),
             life: watch::Sender::new(Life::FIRST),
-abrupt_stop: tokio::sync::OnceCell::new(),
+            abrupt_stop: tokio::sync::OnceCell::new(),
             leave_hook: OnceLock::new(),
             stalled_since: Mutex::new(None),
         }));

@@ -42,7 +42,7 @@ impl Node {
     pub fn drain(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             self.transition(&LifeEvent::DrainRequested);
-self.0.consensus.begin_drain();
+            self.0.consensus.begin_drain();
             if self.0.config.node.vote {
                 self.0.membership.put(DRAIN_FACT, "true").await;
             }

@@ -7,10 +7,10 @@ use tokio::sync::broadcast::error::RecvError;
 
 use super::Event;
 use super::fleet::{self, BootstrapMode};
+use super::life::{Life, LifeEvent};
 use super::{Config, Node, peer_links};
 use crate::consensus::{Backup, Recovered, Refusal};
 use crate::membership::State;
-use super::life::{Life, LifeEvent};
 use crate::task;
 
 impl Node {
@@ -73,8 +73,10 @@ impl Node {
     /// joining or leaving.
     pub fn hand_over(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-self.transition(&LifeEvent::LeaveRequested);
-if self.has_failed() {return;}
+            self.transition(&LifeEvent::LeaveRequested);
+            if self.has_failed() {
+                return;
+            }
             self.before_leave().await;
             self.resign().await;
             self.0.consensus.hand_over().await;
@@ -110,9 +112,11 @@ if self.has_failed() {return;}
     /// has [failed](Node::stopped) has nothing to hand over or save.
     pub fn leave(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-self.transition(&LifeEvent::LeaveRequested);
-if self.has_failed() {self.stop_abruptly().await;
-return self.transition(&LifeEvent::Stopped);}
+            self.transition(&LifeEvent::LeaveRequested);
+            if self.has_failed() {
+                self.stop_abruptly().await;
+                return self.transition(&LifeEvent::Stopped);
+            }
             let is_last = self.before_leave().await;
             self.resign().await;
             tokio::join!(self.announce_leave(), self.release_claims());
@@ -129,7 +133,7 @@ return self.transition(&LifeEvent::Stopped);}
             });
             self.0.membership.stop();
             self.0.transport.close("leaving").await;
-self.transition(&LifeEvent::Stopped);
+            self.transition(&LifeEvent::Stopped);
         })
     }
 

@@ -172,7 +172,7 @@ impl Node {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn ready(&self) {
-self.wait_for(|life| !life.is_before_ready()).await;
+        self.wait_for(|life| !life.is_before_ready()).await;
     }
 
     /// Waits until the node fails, and returns the reason. The program should then exit or start a
@@ -181,8 +181,8 @@ self.wait_for(|life| !life.is_before_ready()).await;
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn stopped(&self) -> String {
-self.wait_for(|life| life.failure().is_some()).await;
-self.life().failure().unwrap_or_default().to_owned()
+        self.wait_for(|life| life.failure().is_some()).await;
+        self.life().failure().unwrap_or_default().to_owned()
     }
 
     /// Waits until the node starts leaving or fails. Other nodes should then not join through it.
@@ -190,13 +190,13 @@ self.life().failure().unwrap_or_default().to_owned()
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn ends(&self) {
-self.wait_for(|life| !life.is_running()).await;
-}
+        self.wait_for(|life| !life.is_running()).await;
+    }
 
-async fn wait_for(&self, condition: fn(&Life) -> bool) {
-let mut life = self.0.life.subscribe();
+    async fn wait_for(&self, condition: fn(&Life) -> bool) {
+        let mut life = self.0.life.subscribe();
         // Cannot fail: the node owns the sender.
-let _reached = life.wait_for(condition).await;
+        let _reached = life.wait_for(condition).await;
     }
 
     /// Runs `work`, and cancels it when the node starts leaving or fails.
@@ -231,7 +231,7 @@ let _reached = life.wait_for(condition).await;
         self.keep_copy_for_notifications();
         self.consensus().notifications().ignore_cluster_flags();
         // The entries of the initial catch-up must not trigger notifications.
-if !self.life().is_before_ready() {
+        if !self.life().is_before_ready() {
             self.consensus().notifications().set_flags(flags);
         }
     }

@@ -128,13 +128,15 @@ fn roster(node: &Node) -> Roster {
 
 async fn become_ready(node: Node, session: SessionId) {
     node.0.pubsub.settled().await;
-        attach_all(&node, session).await;
+    attach_all(&node, session).await;
     fleet::admit(&node).await;
-{let _guard = node.0.notify_lock.lock();
-node.begin_notifying();
-node.0.pubsub.begin_serving();
-node.transition(&LifeEvent::CaughtUp);}
-if !node.life().is_running() {
+    {
+        let _guard = node.0.notify_lock.lock();
+        node.begin_notifying();
+        node.0.pubsub.begin_serving();
+        node.transition(&LifeEvent::CaughtUp);
+    }
+    if !node.life().is_running() {
         // Gossip must keep saying so, or the others would take the exit for a silence.
         return;
     }

@@ -196,22 +196,30 @@ impl Node {
             Some(causes.join("; "))
         };
         let stuck = self.0.consensus.stuck_reason();
-match self.life() {
-            Life::Joining(_) => (State::Joining, stuck.or_else(|| with_causes("in no cluster yet"))),
+        match self.life() {
+            Life::Joining(_) => {
+                (State::Joining, stuck.or_else(|| with_causes("in no cluster yet")))
+            }
             Life::Syncing(_) => {
                 // A node cannot catch up with a halted cluster, so report the halt and its remedy.
                 let halted = stuck.or_else(|| raft.halted.clone());
                 (State::Syncing, halted.or_else(|| with_causes("catching up with the cluster")))
             }
-            Life::Failed{reason, was_ready: false} => (State::Joining, Some(reason)),
-Life::Failed{reason, was_ready: true} => (State::Halted, Some(reason)),
-Life::HandingOver | Life::Leaving{..} | Life::Left{..} => (State::Leaving, plain("leaving")),
+            Life::Failed { reason, was_ready: false } => (State::Joining, Some(reason)),
+            Life::Failed { reason, was_ready: true } => (State::Halted, Some(reason)),
+            Life::HandingOver | Life::Leaving { .. } | Life::Left { .. } => {
+                (State::Leaving, plain("leaving"))
+            }
             Life::Ready | Life::Draining if stuck.is_some() => (State::Halted, stuck),
             Life::Ready | Life::Draining if self.0.consensus.is_between_clusters() => {
                 (State::Syncing, with_causes("taking the state of the cluster that goes on"))
             }
-            Life::Ready | Life::Draining if raft.halted.is_some() => (State::Halted, raft.halted.clone()),
-            Life::Ready | Life::Draining if raft.leader.is_none() => (State::Halted, plain("no leader is known")),
+            Life::Ready | Life::Draining if raft.halted.is_some() => {
+                (State::Halted, raft.halted.clone())
+            }
+            Life::Ready | Life::Draining if raft.leader.is_none() => {
+                (State::Halted, plain("no leader is known"))
+            }
             Life::Ready | Life::Draining if raft.session.is_none() => {
                 (State::Syncing, plain("opening another session"))
             }

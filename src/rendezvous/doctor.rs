@@ -16,8 +16,8 @@ use crate::membership::resolve;
 use crate::node::config::Url;
 use crate::node::{Config, random};
 use crate::ordered::OrdSet;
-use crate::transport::{self, Capabilities, Identity, LinkInfo, Parts, Peer, Socket, Transport};
 use crate::time::timeouts;
+use crate::transport::{self, Capabilities, Identity, LinkInfo, Parts, Peer, Socket, Transport};
 
 /// How long a seed may take to dial back and answer.
 const PROBE_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT;

@@ -25,8 +25,8 @@ use crate::host::Place;
 use crate::node::config::{NodeConfig, Url};
 use crate::node::{Config, Machine, Node, Parts, copy_variable};
 use crate::task;
-use crate::transport::Socket;
 use crate::time::timeouts;
+use crate::transport::Socket;
 
 /// How often a joining process saves the time that it has waited.
 const WAIT_INTERVAL: Duration = Duration::from_secs(5);

@@ -21,8 +21,8 @@ use crate::host::{Place, Share, Turn};
 use crate::ids::NodeId;
 use crate::keyspace::Keyspace;
 use crate::node::{LeaveHook, Node};
-use crate::transport::Secret;
 use crate::time::timeouts;
+use crate::transport::Secret;
 
 /// How long the last member waits for joining processes; slower ones load the saved state. PM2
 /// kills a process 1.6 s after its signal, and a game may need 0.5 s of that for its rooms.

@@ -17,8 +17,8 @@ use crate::host::{Folder, Share, Turn};
 use crate::ids::Label;
 use crate::node::Node;
 use crate::ordered::ColdSort;
-use crate::transport::Secret;
 use crate::time::timeouts;
+use crate::transport::Secret;
 
 const LINK_PREFIX: &str = "tag.";
 /// How often links are written again, so that they survive a cleaner of temporary files.

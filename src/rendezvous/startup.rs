@@ -22,8 +22,8 @@ use crate::host::{Place, Share, Turn};
 use crate::keyspace::Limits;
 use crate::node::status::State;
 use crate::node::{Config, Node, StartError, copy_variable};
-use crate::transport::Secret;
 use crate::time::timeouts;
+use crate::transport::Secret;
 
 /// How often a joining process checks that its seeds are still alive.
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -164,7 +164,7 @@ impl Startup<'_> {
         let copies = copies.assume_all_dead();
         let records = copies.scan().await;
         let refusal = |what| Error::Foreign { folder: self.dir.path().to_owned(), what };
-let Some(copy) = decide_alone(records.clone()).map_err(refusal)? else {
+        let Some(copy) = decide_alone(records.clone()).map_err(refusal)? else {
             return Ok(records.iter().any(Record::has_position).then_some(ALL_LOST));
         };
         let state = copies.load(&copy, limits).await?;

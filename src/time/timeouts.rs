@@ -50,4 +50,5 @@ pub(crate) const CATCH_UP_TIMEOUT: Duration = RESPONSE_TIMEOUT.saturating_mul(10
 pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 // A seed that is merely slow must not count as silent.
-const _: () = assert!(SILENCE_TIMEOUT.as_millis() > MEETING_TIME.saturating_add(CALL_TIMEOUT).as_millis());
+const _: () =
+    assert!(SILENCE_TIMEOUT.as_millis() > MEETING_TIME.saturating_add(CALL_TIMEOUT).as_millis());

@@ -225,12 +225,16 @@ async fn find_nearer(shared: &Light, formation: FormationId, gateway: Peer) -> O
                 return offer;
             }
         }
-        if let Some((session, from)) = shared.replica.recorded_role().filter(|(_, it)| !it.has_copy())
+        if let Some((session, from)) =
+            shared.replica.recorded_role().filter(|(_, it)| !it.has_copy())
             && shared.copy_obstacle().is_none()
         {
             shared
                 .requests
-                .call_leader(&Call::Light(LightCall::Volunteer { session, from }), timeouts::CALL_TIMEOUT)
+                .call_leader(
+                    &Call::Light(LightCall::Volunteer { session, from }),
+                    timeouts::CALL_TIMEOUT,
+                )
                 .await;
         }
     }

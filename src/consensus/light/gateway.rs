@@ -27,12 +27,12 @@ use crate::consensus::replica::feed_wire::{
     closed,
 };
 use crate::consensus::replica::feeds::{Feed, Feeds};
+use crate::consensus::replica::role::LocalRole;
 use crate::consensus::requests::reads;
 use crate::ids::{FormationId, NodeId};
 use crate::ordered::OrdMap;
 use crate::time::{beat, timeouts};
 use crate::transport::{Error, FrameSender, Inbound};
-use crate::consensus::replica::role::LocalRole;
 
 /// How long a light node may take to start its feed, and this node to catch up with it.
 const START_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT;

@@ -234,7 +234,8 @@ impl Light {
         ours.formation == theirs.formation
             || theirs.replaces(ours)
             || left.contains(&ours.formation)
-            || waited >= timeouts::SILENCE_TIMEOUT && (is_related || has_moved || theirs.outranks(ours))
+            || waited >= timeouts::SILENCE_TIMEOUT
+                && (is_related || has_moved || theirs.outranks(ours))
             || waited >= long_delay.clamp(timeouts::SILENCE_TIMEOUT, YIELD_DELAY_LONG)
                 && !theirs.is_provisional()
                 && self.copy_obstacle().is_some()

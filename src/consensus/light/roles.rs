@@ -20,9 +20,9 @@ use crate::command::Level;
 use crate::command::entry::SessionRole;
 use crate::consensus::replica::budget::Demand;
 use crate::consensus::replica::peers::REGION_RTT_MAX;
+use crate::consensus::replica::role::{LocalRole, RoleEvent};
 use crate::consensus::replica::wire::{Answer, Call, LightCall};
 use crate::time::{beat, timeouts};
-use crate::consensus::replica::role::{LocalRole, RoleEvent};
 
 /// How long calls may be held up for one attempt to switch.
 const SWITCH_TIMEOUT: Duration = Duration::from_millis(200);
@@ -77,7 +77,9 @@ async fn step(shared: &Light, is_settled: bool) {
     let wanted = match local {
         _ if shared.is_leaving() => return,
         LocalRole::Light | LocalRole::Following if has_leader => role_of_light_node(shared, role),
-        LocalRole::Replica if shared.survival.has_leader() => role_of_replica(shared, role, is_settled),
+        LocalRole::Replica if shared.survival.has_leader() => {
+            role_of_replica(shared, role, is_settled)
+        }
         LocalRole::Light | LocalRole::Following | LocalRole::Replica | LocalRole::Closing => return,
     };
     if wanted != role {
@@ -184,7 +186,7 @@ pub(crate) fn follow(shared: &Light) {
         if formation.is_some() {
             // Replaying the log could bring back a membership in which this node had a vote.
             replica.state.await_snapshot(mirror.index);
-replica.state.role.apply(RoleEvent::NeedsCopy);
+            replica.state.role.apply(RoleEvent::NeedsCopy);
         } else {
             replica.state.role.apply(RoleEvent::JoinsAsNew);
             replica.copy.unblock();
@@ -201,7 +203,8 @@ pub(crate) async fn prepare_recovery(shared: &Light) -> Result<(), String> {
     let _wish = shared.replica.copy.wish();
     follow(shared);
     let settled = async {
-        while !shared.survival.census.discovery.borrow().is_settled && !shared.survival.has_leader() {
+        while !shared.survival.census.discovery.borrow().is_settled && !shared.survival.has_leader()
+        {
             sleep(timeouts::IDLE_INTERVAL).await;
         }
     };
@@ -298,7 +301,7 @@ async fn demote(shared: &Light) {
     if has_switched {
         replica.uplink.changed.send_replace(());
     } else {
-replica.state.role.apply(RoleEvent::DemotionCancelled);
+        replica.state.role.apply(RoleEvent::DemotionCancelled);
         replica.copy.unblock();
         sleep(SETTLE_TIME).await;
     }

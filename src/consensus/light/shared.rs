@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::consensus::replica::copy::CopyMode;
 use crate::consensus::replica::feed_wire::{Figures, GatewayStatus};
+use crate::consensus::replica::role::LocalRole;
 use crate::consensus::replica::shared::Replica;
 use crate::consensus::replica::wire::{ForwardedBatch, Lookup};
 use crate::consensus::requests::reads::PendingRead;
@@ -20,7 +21,6 @@ use crate::consensus::requests::shared::Requests;
 use crate::consensus::survival::shared::Survival;
 use crate::ids::{FormationId, NodeId};
 use crate::ordered::OrdMap;
-use crate::consensus::replica::role::LocalRole;
 
 /// Above this many sessions, news of light nodes travel more slowly and timeouts are longer.
 pub(super) const CROWD: usize = 64;

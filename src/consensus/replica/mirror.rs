@@ -9,12 +9,12 @@ use super::feed_wire::{Beginning, ClusterConfig, Cursor, Down, EntryOutcome, Fig
 use super::feeds::ended_session;
 use super::history::History;
 use super::record::{Kind, Position, Record};
+use super::role::RoleEvent;
 use super::shared::Replica;
 use super::state::State;
 use crate::command::entry::SessionRole;
 use crate::ids::{FormationId, SessionId};
 use crate::keyspace::{Event, Excerpt, Keyspace, Outcome, Session};
-use super::role::RoleEvent;
 
 /// What a light node keeps in place of a copy: the state of its own session, and its log position.
 ///
@@ -239,7 +239,7 @@ impl Replica {
                 ..Mirror::default()
             };
             debug_assert!(self.copy.is_unused(), "a call still reads the copy");
- state.role.apply(RoleEvent::CopyUnused);
+            state.role.apply(RoleEvent::CopyUnused);
             state.feeds.close_all();
             state.wake_readers();
             Some(())

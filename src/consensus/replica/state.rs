@@ -22,6 +22,7 @@ use super::mirror::Mirror;
 use super::raft::{LogId, SnapshotMeta, StoredMembership};
 use super::record;
 use super::recorder::Recorder;
+use super::role::RoleState;
 use super::roster::{Roster, SessionPeers};
 use super::settings::AdoptedSettings;
 use super::witness::{self, Deed, Look, WitnessHook};
@@ -39,7 +40,6 @@ use crate::keyspace::{
 };
 use crate::ordered::OrdSet;
 use crate::time::{Timestamp, UnixOffset};
-use super::role::RoleState;
 
 /// A cursor into the sequence of vacated claims.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

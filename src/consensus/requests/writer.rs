@@ -24,10 +24,10 @@ use crate::consensus::replica::raft::ServerMetrics;
 use crate::consensus::replica::wire::{Answer, BatchRejection, Call, ForwardedBatch, LightCall};
 use crate::consensus::session::batch::{OutgoingBatch, Submission};
 
+use super::path::Target;
 use crate::task;
 use crate::time::{beat, until};
 use crate::transport::{Peer, Purpose};
-use super::path::Target;
 
 /// Interval for checking deadlines and reconnecting to the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -165,13 +165,13 @@ impl Writer {
         let replica = &self.shared.replica;
         let is_settled = match self.stream {
             Some(_) => replica.state.pending.is_idle(),
-None => replica.state.pending.len() == 0 && self.shared.path().may_rest(&self.shared),
+            None => replica.state.pending.len() == 0 && self.shared.path().may_rest(&self.shared),
         };
         is_settled && self.backlog.is_empty()
     }
 
     fn target(&self) -> Option<Target> {
-self.shared.path().write_target(&self.shared)
+        self.shared.path().write_target(&self.shared)
     }
 
     /// Fails expired requests, and reopens the session and the leader stream if necessary.

@@ -23,7 +23,6 @@ use crate::keyspace::Keyspace;
 use crate::ordered::OrdMap;
 use crate::time::timeouts;
 
-
 /// How many members are asked for the settings of their cluster at once.
 const SETTINGS_FANOUT: usize = 16;
 
@@ -251,7 +250,8 @@ async fn gather_promises(
         let peer = shared.replica.links.peer(other.node, &other.placement);
         let settings = Box::new(*shared.replica.state.settings.borrow());
         let call = Call::Bootstrap { initiator, formation, settings };
-        let mut answer = shared.replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await;
+        let mut answer =
+            shared.replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await;
         // The peer's version may be known only after the first call. Fall back for release 0.2.0.
         if !shared.replica.links.supports_levels(&peer) {
             let call = Call::Promise { initiator, formation };

@@ -13,7 +13,6 @@ use crate::host::Evidence;
 use crate::ids::NodeId;
 use crate::time::{beat, timeouts};
 
-
 /// Voids the locks of moved nodes, so that they do not look dead. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
     let shared = &*shared;
@@ -43,6 +42,7 @@ pub(super) async fn is_reachable(shared: &Survival, node: NodeId) -> bool {
         return false;
     };
     let peer = shared.replica.links.peer(node, &placement);
-    let answer = shared.replica.links.call(&peer, &Call::Survey, timeouts::LOCAL_CALL_TIMEOUT).await;
+    let answer =
+        shared.replica.links.call(&peer, &Call::Survey, timeouts::LOCAL_CALL_TIMEOUT).await;
     matches!(answer, Ok(Answer::Surveyed { .. }))
 }

@@ -24,7 +24,6 @@ use crate::host::Evidence;
 use crate::ids::{NodeId, Placement};
 use crate::time::{beat, timeouts};
 
-
 /// The nodes that are proven dead.
 #[derive(Debug, Default)]
 pub(crate) struct Proofs(Mutex<BTreeSet<NodeId>>);
@@ -125,11 +124,13 @@ pub(crate) async fn report_quorum(shared: Arc<Survival>) {
         let others = membership.nodes().filter(|(node, _)| **node != shared.replica.node);
         let peers: Vec<_> =
             others.map(|(node, placement)| shared.replica.links.peer(*node, placement)).collect();
-        join_all(
-            peers.iter().map(|peer| {
-                shared.replica.links.call(peer, &call, timeouts::IDLE_INTERVAL - timeouts::IDLE_INTERVAL / 5)
-            }),
-        )
+        join_all(peers.iter().map(|peer| {
+            shared.replica.links.call(
+                peer,
+                &call,
+                timeouts::IDLE_INTERVAL - timeouts::IDLE_INTERVAL / 5,
+            )
+        }))
         .await;
     }
 }

@@ -19,11 +19,11 @@ use crate::consensus::replica::raft::{
     LogEntry, LogId, Membership, SnapshotMeta, StoredMembership, Vote, foreign_id,
 };
 use crate::consensus::replica::record::{Kind, Position, Record};
+use crate::consensus::replica::role::RoleEvent;
 use crate::consensus::replica::settings::AdoptedSettings;
 use crate::consensus::replica::witness::Seen;
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
-use crate::consensus::replica::role::RoleEvent;
 
 const READ_BATCH_LEN: u64 = 1024;
 

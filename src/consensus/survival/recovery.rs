@@ -35,7 +35,8 @@ pub(crate) async fn run(shared: Arc<Survival>) {
             shared.observers.has_live_leader() || !shared.replica.links.formation().is_some();
         // A large fleet cannot afford that all its nodes poll quickly.
         let is_idle = is_idle || shared.replica.pace() > 2;
-        let pause = if is_idle { beat::next(timeouts::POLL_INTERVAL) } else { sleep(POLL_INTERVAL) };
+        let pause =
+            if is_idle { beat::next(timeouts::POLL_INTERVAL) } else { sleep(POLL_INTERVAL) };
         tokio::select! {
             _ = dead.changed() => {}
             () = pause => {}

@@ -146,8 +146,8 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
         || !replica.is_member()
         || replica.voters().iter().any(is_remote);
     let is_due = !plan.is_branch || view.is_forced || may_branch && age >= timeouts::MEETING_TIME;
-    let is_settled =
-        replica.is_member() || !replica.has_entries() && shared.census.discovery.borrow().is_settled;
+    let is_settled = replica.is_member()
+        || !replica.has_entries() && shared.census.discovery.borrow().is_settled;
     if !is_due || !is_settled || replica.state.pending.is_retired() {
         return;
     }

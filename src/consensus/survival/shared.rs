@@ -15,11 +15,11 @@ use super::proof::Proofs;
 use super::resume::Promises;
 use super::split::Splits;
 use crate::consensus::observers::shared::Observers;
+use crate::consensus::replica::role::RoleEvent;
 use crate::consensus::replica::shared::Replica;
 use crate::consensus::requests::shared::Requests;
 use crate::consensus::voters::shared::Voters;
 use crate::ids::{FormationId, NodeId};
-use crate::consensus::replica::role::RoleEvent;
 
 pub(crate) struct Survival {
     pub(crate) replica: Arc<Replica>,

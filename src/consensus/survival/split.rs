@@ -149,8 +149,10 @@ impl Survival {
             "One yields as soon as it reaches a leader of the other that is newer than release 0.2.0"
         };
         let inner = self.splits.0.lock();
-        let lasting =
-            inner.rivals.iter().filter(|(_, (since, _))| since.elapsed() > timeouts::SILENCE_TIMEOUT * 2);
+        let lasting = inner
+            .rivals
+            .iter()
+            .filter(|(_, (since, _))| since.elapsed() > timeouts::SILENCE_TIMEOUT * 2);
         let describe = |(other, (_, at)): (&FormationId, &(Instant, SocketAddr))| {
             let text = format!(
                 "the fleet is split: this node is in cluster {ours}, and the node at {at} in {other}. {remedy}"

@@ -16,7 +16,6 @@ use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId};
 use crate::time::timeouts;
 
-
 impl Survival {
     pub(crate) fn call_timeout(&self) -> Duration {
         let living = self.living.lock();

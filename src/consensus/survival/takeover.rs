@@ -31,7 +31,6 @@ use crate::host::Claim;
 use crate::ids::NodeId;
 use crate::time::timeouts;
 
-
 /// Continues without the other voter, unless that voter claims the formation first.
 pub(crate) async fn take_over(shared: &Arc<Survival>, other: NodeId) {
     let before = shared.replica.links.formation();
@@ -57,8 +56,11 @@ pub(crate) async fn follow(shared: &Arc<Survival>, claim: Claim) {
     };
     let peer = shared.replica.links.peer(claim.by, &placement);
     // The claimant may die before it starts that formation, so keep the state until it replies.
-    let reply =
-        shared.replica.links.call_in(claim.next, &peer, &Call::GivenVote, timeouts::LOCAL_CALL_TIMEOUT).await;
+    let reply = shared
+        .replica
+        .links
+        .call_in(claim.next, &peer, &Call::GivenVote, timeouts::LOCAL_CALL_TIMEOUT)
+        .await;
     if !matches!(reply, Ok(Answer::GivenVote { .. })) {
         return;
     }

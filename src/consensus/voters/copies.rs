@@ -228,9 +228,11 @@ pub(crate) async fn run(shared: Arc<Voters>) {
         }
         while let Some((session, from, to)) = next_change(&shared, &mut timers) {
             tracing::info!(node = ?replica.state.node_of(session), ?from, ?to, "changing a node's role");
-            let _late =
-                timeout(timeouts::CALL_TIMEOUT, shared.requests.propose(Action::set_role(session, from, to)))
-                    .await;
+            let _late = timeout(
+                timeouts::CALL_TIMEOUT,
+                shared.requests.propose(Action::set_role(session, from, to)),
+            )
+            .await;
             if replica.state.roster.role(session) != Some(to) || !to.has_copy() {
                 break;
             }

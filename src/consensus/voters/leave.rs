@@ -113,7 +113,11 @@ async fn wait_while_needed(shared: &Voters, started: Instant) {
             }
             continue;
         }
-        let pause = if started.elapsed() < SLOW_AFTER { timeouts::FAST_POLL_INTERVAL } else { timeouts::POLL_INTERVAL };
+        let pause = if started.elapsed() < SLOW_AFTER {
+            timeouts::FAST_POLL_INTERVAL
+        } else {
+            timeouts::POLL_INTERVAL
+        };
         if let Ok(Err(_)) = timeout(pause, metrics.changed()).await {
             // The engine stopped and may be replaced, so subscribe again.
             sleep(timeouts::FAST_POLL_INTERVAL).await;
@@ -176,8 +180,8 @@ pub(crate) async fn leave(shared: &Arc<Voters>) {
     shared.replica.state.pending.retire();
     hand_over(shared).await;
     let replica = &shared.replica;
-    let is_promoted =
-        replica.state.is_light() && replica.recorded_role().is_some_and(|(_, role)| role.has_copy());
+    let is_promoted = replica.state.is_light()
+        && replica.recorded_role().is_some_and(|(_, role)| role.has_copy());
     end_session(shared).await;
     let is_confirmed = shared.has_confirmation();
     if replica.votes() && !is_confirmed {

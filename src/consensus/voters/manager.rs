@@ -108,7 +108,8 @@ pub(crate) async fn hand_over(shared: &Voters, successor: NodeId) {
     };
     let deadline = Instant::now() + timeouts::CATCH_UP_TIMEOUT;
     while !is_up_to_date(&metrics.borrow_watched()) {
-        let has_stopped = matches!(timeout(timeouts::POLL_INTERVAL, metrics.changed()).await, Ok(Err(_)));
+        let has_stopped =
+            matches!(timeout(timeouts::POLL_INTERVAL, metrics.changed()).await, Ok(Err(_)));
         if has_stopped
             || Instant::now() >= deadline
             || !shared.replica.is_alive(successor, timeouts::RESPONSE_TIMEOUT)

@@ -99,7 +99,8 @@ impl Departure {
             last_reason: now,
             first_received: OrdMap::new(),
             awaited: BTreeSet::new(),
-            is_released: false, is_confirmed: false,
+            is_released: false,
+            is_confirmed: false,
             has_resigned: false,
         }
     }

@@ -90,7 +90,9 @@ pub(super) fn are_seeds_settled(table: &SeedTable, others: &[Candidate], is_flee
     let answering = table.contacts.values().filter(|it| matches!(it.outcome, DialOutcome::Node(_)));
     let ages =
         answering.filter(|it| matches!(it.origin, Origin::Seed(_))).map(|it| it.since.elapsed());
-    if ages.clone().any(|age| age < timeouts::MEETING_TIME) && ages.clone().all(|age| age < timeouts::SILENCE_TIMEOUT) {
+    if ages.clone().any(|age| age < timeouts::MEETING_TIME)
+        && ages.clone().all(|age| age < timeouts::SILENCE_TIMEOUT)
+    {
         return false;
     }
     let is_settled = |outcome: &DialOutcome, since: Instant| match outcome {
@@ -105,7 +107,9 @@ pub(super) fn are_seeds_settled(table: &SeedTable, others: &[Candidate], is_flee
         DialOutcome::Node(id) => others.iter().any(|other| other.node == *id),
         // The seed may belong to this fleet and refuse for a reason that an operator will fix.
         DialOutcome::Refused(_) if is_fleet => false,
-        DialOutcome::NoReply | DialOutcome::Refused(_) => since.elapsed() >= timeouts::SILENCE_TIMEOUT,
+        DialOutcome::NoReply | DialOutcome::Refused(_) => {
+            since.elapsed() >= timeouts::SILENCE_TIMEOUT
+        }
     };
     let is_listed = |all: &OrdMap<_, _>| all.keys().all(|it| table.contacts.contains_key(it));
     table.resolved.as_ref().is_some_and(is_listed)
@@ -190,7 +194,9 @@ impl JoinLoop<'_> {
 
     /// Returns `true` if the last step has left something for the next.
     fn has_work(&self) -> bool {
-        self.backup.is_some() || self.is_election_held || self.node.0.fleet.problems.bootstrap.lock().is_some()
+        self.backup.is_some()
+            || self.is_election_held
+            || self.node.0.fleet.problems.bootstrap.lock().is_some()
     }
 
     fn allow_election(&mut self) {
@@ -220,7 +226,9 @@ impl JoinLoop<'_> {
         let is_rival = |it: &Candidate| {
             it.formation.is_some() && it.formation != consensus.formation_of_copy()
         };
-        if has_answers && !others.iter().any(is_rival) || self.started.elapsed() >= timeouts::SILENCE_TIMEOUT {
+        if has_answers && !others.iter().any(is_rival)
+            || self.started.elapsed() >= timeouts::SILENCE_TIMEOUT
+        {
             self.allow_election();
         }
         let is_settled = has_answers && self.started.elapsed() >= timeouts::MEETING_TIME;
@@ -229,8 +237,8 @@ impl JoinLoop<'_> {
             (index > 0).then_some((it.node, index))
         });
         // A refusing seed prevents an empty bootstrap, but not resuming from stored state.
-        let may_resume =
-            are_seeds_settled(&table, others, false) && self.started.elapsed() >= timeouts::MEETING_TIME;
+        let may_resume = are_seeds_settled(&table, others, false)
+            && self.started.elapsed() >= timeouts::MEETING_TIME;
         let machine = node.0.fleet.machine.as_ref();
         consensus.set_surroundings(DiscoveryState {
             is_settled: may_resume
@@ -375,7 +383,7 @@ pub(in crate::node) async fn seek_cluster(
         gossiped_index: 0,
         has_joined: false,
     };
-let mut views = node.0.membership.changes();
+    let mut views = node.0.membership.changes();
     while node.life().is_running() {
         // A step copies the list of members.
         for _ in 0..node.0.consensus.pace().min(PACE_MAX) {
@@ -385,7 +393,9 @@ let mut views = node.0.membership.changes();
         if let Err(error) = join_loop.step().await {
             return node.fail(&error.to_string());
         }
-        let Some(formation) = join_loop.announced.filter(|_| !join_loop.has_work()) else { continue };
+        let Some(formation) = join_loop.announced.filter(|_| !join_loop.has_work()) else {
+            continue;
+        };
         tokio::select! {
             biased;
             () = node.0.consensus.disturbed(formation) => {}

@@ -30,7 +30,6 @@ const TIMEOUTS: &str = "timeouts";
 /// See `merge.rs`.
 pub(super) const MERGE_PROGRESS: &str = "brought";
 
-
 pub(in crate::node) fn initial_facts(
     config: &Config,
     is_durable: bool,

@@ -169,7 +169,8 @@ impl Search<'_> {
             let age = self.started.elapsed();
             let is_wide = !is_late
                 && self.guide.is_none()
-                && (age >= START_PERIOD || age >= timeouts::RETRY_INTERVAL && known.len() <= FEW_ADDRESSES);
+                && (age >= START_PERIOD
+                    || age >= timeouts::RETRY_INTERVAL && known.len() <= FEW_ADDRESSES);
             self.misses +=
                 usize::from(is_wide || self.guide.is_some() || !self.in_flight.is_empty());
             let contacts = &mut node.0.fleet.contacts.lock().contacts;

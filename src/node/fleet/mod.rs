@@ -33,8 +33,8 @@ use self::seeds::Contacts;
 use super::{Node, StartError};
 use crate::consensus::{Backup, Record};
 use crate::ids::FormationId;
-use crate::transport::{self, Socket};
 use crate::time::timeouts;
+use crate::transport::{self, Socket};
 
 /// How long a node that returns to gossip stays there, whatever the seeds advise.
 ///

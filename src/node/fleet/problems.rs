@@ -84,7 +84,8 @@ impl Node {
                 }
                 Admission::Open | Admission::Refused(_) => {}
             }
-            let interval = if has_warned { timeouts::REVIEW_INTERVAL } else { timeouts::FAST_POLL_INTERVAL };
+            let interval =
+                if has_warned { timeouts::REVIEW_INTERVAL } else { timeouts::FAST_POLL_INTERVAL };
             tokio::time::sleep(interval).await;
         }
     }
@@ -187,7 +188,7 @@ fn seed_problems(node: &Node) -> Vec<(String, String)> {
 
 /// Reports members whose link stays down. `down_since` tracks them between calls.
 fn link_problems(node: &Node, down_since: &mut OrdMap<NodeId, Instant>) -> Vec<(String, String)> {
-let sessions = node.0.consensus.linked_replicas();
+    let sessions = node.0.consensus.linked_replicas();
     let up = node.0.transport.round_trips();
     // Without a leader, dead nodes keep their sessions and would be reported.
     let has_leader = node.0.consensus.has_leader();
@@ -268,8 +269,9 @@ pub(super) async fn run(node: &Node) {
                 continue;
             }
             let is_split = subject.starts_with(SPLIT_PREFIX);
-            let is_recent =
-                |at: &Instant| !(is_split || is_starting) || at.elapsed() < timeouts::WARNING_INTERVAL;
+            let is_recent = |at: &Instant| {
+                !(is_split || is_starting) || at.elapsed() < timeouts::WARNING_INTERVAL
+            };
             let logged_at = before.get(&subject).map(|(_, at)| *at).filter(is_recent);
             match logged_at {
                 None if is_split => tracing::error!("{text}"),

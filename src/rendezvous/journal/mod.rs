@@ -245,7 +245,8 @@ impl Journal {
         loop {
             self.update(node).await;
             if self.inner.lock().error().is_some() {
-                let _is_due = timeout(timeouts::IDLE_INTERVAL, self.changed.notified()).await.is_err();
+                let _is_due =
+                    timeout(timeouts::IDLE_INTERVAL, self.changed.notified()).await.is_err();
             } else {
                 self.changed.notified().await;
             }
@@ -269,7 +270,8 @@ impl Journal {
         if self.is_rotation_due(node) {
             let started = Instant::now();
             let result = self.rotate(node).await;
-            let length = (started.elapsed() * PAUSE_FACTOR).clamp(timeouts::IDLE_INTERVAL, PAUSE_MAX);
+            let length =
+                (started.elapsed() * PAUSE_FACTOR).clamp(timeouts::IDLE_INTERVAL, PAUSE_MAX);
             if result.is_err() {
                 self.abandon_rotation().await;
             }
