@@ -489,13 +489,33 @@ impl Consensus {
         tasks::failed(&self.shared, &self.ended).await
     }
 
-    /// Stops the engine. Pending calls fail.
-    pub async fn stop(&self) {
-        self.tasks.lock().abort_all();
+    /// Stops as a crash would, although the process may keep running. Pending calls fail.
+    ///
+    /// The released lock proves to the other processes that this node is dead and its journal is
+    /// final. So it is released last, when nothing can apply an entry or start an engine.
+    pub(crate) async fn abort(&self) {
+        let replica = &self.shared.replica;
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
+        tasks.shutdown().await;
+        self.close_streams();
+        replica.state.pending.fail_all();
+        survival::reform::fail(&self.shared, "this node has failed".to_owned()).await;
+        replica.engines.gate.lock().close();
+        replica.links.host.release(false);
+    }
+
+    /// Ends the streams to the gateway, to light nodes and to the listeners of notifications.
+    fn close_streams(&self) {
         self.shared.replica.uplink.stop();
         self.shared.replica.state.role.apply(RoleEvent::CopyNotNeeded);
         self.shared.replica.state.feeds.close_all();
         self.shared.replica.state.notifications.close();
+    }
+
+    /// Stops the engine. Pending calls fail.
+    pub async fn stop(&self) {
+        self.tasks.lock().abort_all();
+        self.close_streams();
         if let Err(error) = self.shared.replica.raft().shutdown().await {
             tracing::warn!(%error, "consensus did not stop cleanly");
         }

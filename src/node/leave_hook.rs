@@ -18,6 +18,7 @@ pub(crate) trait LeaveHook: fmt::Debug + Send + Sync {
     /// Called after the hand-over. `is_relieved` is `true` if other nodes have taken over.
     fn before_stop(&self, is_relieved: bool) -> BoxFuture<'_, ()>;
 
+    /// Called when consensus has stopped. A node that fails calls this without the other hooks.
     fn after_stop<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, ()>;
 }
 

@@ -19,8 +19,8 @@ pub(super) enum Life {
     Draining,
     /// Serves until the cluster no longer needs its vote and its copy, which may take minutes.
     HandingOver,
-    /// Ends its background tasks and its session. `failure` is what cut the hand-over short.
-    Leaving { failure: Option<String> },
+    /// Ends its background tasks and its session.
+    Leaving,
     /// Has stopped as if its process had crashed.
     Failed { reason: String, was_ready: bool },
     /// [`Node::leave`](super::Node::leave) has completed.
@@ -72,11 +72,7 @@ impl Life {
             (_, Intent::Stay | Intent::Drain, LifeEvent::LeaveRequested) => {
                 Some(self.with_intent(Intent::Leave))
             }
-            (_, Intent::Leave, LifeEvent::Relieved) => Some(Self::Leaving { failure: None }),
-            // The leave goes on, because it may hold locks that other processes are waiting for.
-            (_, Intent::Leave, LifeEvent::Failure(reason)) => {
-                Some(Self::Leaving { failure: Some(reason.clone()) })
-            }
+            (_, Intent::Leave, LifeEvent::Relieved) => Some(Self::Leaving),
             (_, _, LifeEvent::Failure(reason)) => {
                 Some(Self::Failed { reason: reason.clone(), was_ready: self.is_serving() })
             }
@@ -91,7 +87,7 @@ impl Life {
             Self::Ready => Some(Intent::Stay),
             Self::Draining => Some(Intent::Drain),
             Self::HandingOver => Some(Intent::Leave),
-            Self::Leaving { .. } | Self::Failed { .. } | Self::Left { .. } => None,
+            Self::Leaving | Self::Failed { .. } | Self::Left { .. } => None,
         }
     }
 
@@ -126,19 +122,20 @@ impl Life {
 
     /// Returns `true` once the hand-over of a leave has ended.
     pub(super) const fn has_handed_over(&self) -> bool {
-        matches!(self, Self::Leaving { .. } | Self::Left { .. })
+        matches!(self, Self::Leaving | Self::Left { .. })
     }
 
     /// Returns why the node has failed, if it has.
     pub(super) fn failure(&self) -> Option<&str> {
         match self {
             Self::Failed { reason, .. } => Some(reason),
-            Self::Leaving { failure } | Self::Left { failure } => failure.as_deref(),
+            Self::Left { failure } => failure.as_deref(),
             Self::Joining(_)
             | Self::Syncing(_)
             | Self::Ready
             | Self::Draining
-            | Self::HandingOver => None,
+            | Self::HandingOver
+            | Self::Leaving => None,
         }
     }
 }

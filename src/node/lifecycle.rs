@@ -42,9 +42,8 @@ impl Node {
         }
     }
 
-    /// Returns `true` if the node failed before it was asked to leave.
-    fn has_failed(&self) -> bool {
-        matches!(self.life(), Life::Failed { .. }) || self.0.abrupt_stop.initialized()
+    pub(crate) fn has_failed(&self) -> bool {
+        self.life().failure().is_some()
     }
 
     /// Stops a failed node as a crash would: it hands nothing over and saves nothing, because its
@@ -59,7 +58,8 @@ impl Node {
             self.0.pubsub.stop().await;
         };
         let stop = async {
-            tokio::join!(disconnect, self.0.consensus.stop());
+            tokio::join!(disconnect, self.0.consensus.abort());
+            self.after_stop().await;
         };
         self.0.abrupt_stop.get_or_init(|| Box::pin(stop)).await;
     }
@@ -73,13 +73,10 @@ impl Node {
     /// joining or leaving.
     pub fn hand_over(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            self.transition(&LifeEvent::LeaveRequested);
-            if self.has_failed() {
-                return;
-            }
-            self.before_leave().await;
             self.resign().await;
-            self.0.consensus.hand_over().await;
+            if !self.has_failed() {
+                self.0.consensus.hand_over().await;
+            }
         })
     }
 
@@ -87,7 +84,13 @@ impl Node {
     ///
     /// That state ends the tasks that find other nodes, write the journal and follow changes of
     /// users. A node that may wait for minutes, and serves meanwhile, cannot do without them.
-    async fn resign(&self) {
+    /// Returns `true` if this is the last node.
+    async fn resign(&self) -> bool {
+        self.transition(&LifeEvent::LeaveRequested);
+        if self.has_failed() {
+            return false;
+        }
+        let is_last = self.before_leave().await;
         let resign = async {
             tokio::select! {
                 biased;
@@ -98,6 +101,7 @@ impl Node {
         // From now on, discovery directs clients to other nodes.
         tokio::join!(resign, self.advertise_redis_endpoint(None));
         self.transition(&LifeEvent::Relieved);
+        is_last
     }
 
     /// Returns `true` from the start of the hand-over, and after a failure.
@@ -112,13 +116,11 @@ impl Node {
     /// has [failed](Node::stopped) has nothing to hand over or save.
     pub fn leave(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            self.transition(&LifeEvent::LeaveRequested);
+            let is_last = self.resign().await;
             if self.has_failed() {
                 self.stop_abruptly().await;
                 return self.transition(&LifeEvent::Stopped);
             }
-            let is_last = self.before_leave().await;
-            self.resign().await;
             tokio::join!(self.announce_leave(), self.release_claims());
             if is_last {
                 self.0.consensus.leave().await;

@@ -207,7 +207,7 @@ impl Node {
             }
             Life::Failed { reason, was_ready: false } => (State::Joining, Some(reason)),
             Life::Failed { reason, was_ready: true } => (State::Halted, Some(reason)),
-            Life::HandingOver | Life::Leaving { .. } | Life::Left { .. } => {
+            Life::HandingOver | Life::Leaving | Life::Left { .. } => {
                 (State::Leaving, plain("leaving"))
             }
             Life::Ready | Life::Draining if stuck.is_some() => (State::Halted, stuck),

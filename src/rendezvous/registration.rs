@@ -279,6 +279,14 @@ impl LeaveHook for Registration {
     fn after_stop<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut stage = self.0.stage.lock().await;
+            if node.has_failed() {
+                // The state may be damaged. The next process begins with the journals instead.
+                if matches!(*stage, Stage::Last { .. }) {
+                    node.set_unsaved(Some("the node failed before it saved the state".to_owned()));
+                }
+                *stage = Stage::Gone;
+                return;
+            }
             let is_relieved = node.consensus().is_relieved();
             if !matches!(*stage, Stage::Last { .. }) {
                 // The members that stay may all be light, so keep every entry if no replica took over.

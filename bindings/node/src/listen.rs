@@ -134,7 +134,7 @@ pub(crate) async fn forward_events(node: Node, port: Arc<Port>) {
     let put = |value| port.send(ItemKind::Event, 0, value);
     loop {
         tokio::select! {
-            // A failure during a leave also ends the events, and must still be reported.
+            // A leave after a failure ends the events, and the failure must still be reported.
             biased;
             reason = &mut failed => {
                 put(stopped_event(reason, true));

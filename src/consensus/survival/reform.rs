@@ -112,7 +112,7 @@ pub(super) async fn stop(shared: &Survival, next: FormationId) {
 }
 
 /// Stops this node for good, and reports `reason` to its program.
-pub(super) async fn fail(shared: &Survival, reason: String) {
+pub(crate) async fn fail(shared: &Survival, reason: String) {
     let _guard = shared.replica.engines.restart_lock.lock().await;
     shared.replica.engines.phase.send_replace(Phase::Failed(reason));
     // The embedding program may keep running, and must get no further write acknowledged.

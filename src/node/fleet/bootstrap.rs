@@ -322,7 +322,10 @@ impl JoinLoop<'_> {
     ) -> Option<consensus::Origin> {
         let consensus = &self.node.0.consensus;
         let now = Instant::now();
-        if consensus.formation_of_copy().is_some() || others.iter().any(|it| it.formation.is_some())
+        // The last step may be long ago, and the node may have been a member until now.
+        if self.announced.is_some()
+            || consensus.formation_of_copy().is_some()
+            || others.iter().any(|it| it.formation.is_some())
         {
             self.not_before = now + timeouts::SILENCE_TIMEOUT;
         }

@@ -235,7 +235,7 @@ async fn a_sync_failure_stops_the_node_and_a_corrupt_file_prevents_its_start() {
     let write_task = tokio::spawn(async move { run(&writer, hset("never")).await });
     let why = timeout(TEST_TIMEOUT, node.stopped()).await.unwrap();
     assert!(why.starts_with("simulated/log-") && why.contains("cannot sync it"), "{why}");
-    write_task.abort();
+    assert!(timeout(TEST_TIMEOUT, write_task).await.unwrap().unwrap().is_err());
 
     let disk = disk.power_cut(Survival::Nothing);
     let mut names = disk.list().unwrap();

@@ -234,6 +234,18 @@ impl PendingWrites {
         }
     }
 
+    /// Fails every waiting caller, after the writer has stopped. Only the writer enforces their
+    /// deadlines, so they would otherwise wait for ever.
+    pub(crate) fn fail_all(&self) {
+        let mut inner = self.inner.lock();
+        for batch in &mut inner.batches {
+            batch.fail(&Error::Unknown);
+        }
+        for done in std::mem::take(&mut inner.blocked).into_values() {
+            let _gone = done.send(Err(Error::Unknown));
+        }
+    }
+
     /// Returns the requests that `event` answers, as submitted: with scripts, not their effects.
     pub(crate) fn sent(&self, event: &Event) -> Option<Arc<[Request]>> {
         let Event::Replied { session, serial, .. } = event else { return None };

@@ -119,7 +119,9 @@ pub(crate) fn decide(view: &View) -> Verdict {
 ///
 /// `records` are all that the earlier processes have left. The caller must hold the machine's
 /// startup lock and have seen no live member, which proves that there is nobody to wait for.
-pub(crate) fn decide_alone(records: Vec<Record>) -> Result<Option<Record>, String> {
+pub(crate) fn decide_alone(mut records: Vec<Record>) -> Result<Option<Record>, String> {
+    // A record without a state must not favour a lineage, since no newer copy of it can turn up.
+    records.retain(Record::is_stored);
     let report = Report {
         history: Some(History::default()),
         records,

@@ -45,7 +45,7 @@ fn view(voters: u64, others: &[(u64, Evidence, SurveyAnswer)]) -> View {
         claim: None,
         may_vote: true,
         is_fleet: false,
-        lost_for: CATCH_UP_TIMEOUT,
+        lost_for: timeouts::CATCH_UP_TIMEOUT,
         has_promised: false,
     }
 }
@@ -231,7 +231,7 @@ fn the_survivor_first_catches_up_with_a_node_that_must_not_vote() {
     behind.lost_for = Duration::ZERO;
     assert_halts(&behind, "catches up");
     assert_eq!(
-        decide(&View { lost_for: CATCH_UP_TIMEOUT, ..behind }),
+        decide(&View { lost_for: timeouts::CATCH_UP_TIMEOUT, ..behind }),
         Action::Collect(vec![node(3)])
     );
 }
