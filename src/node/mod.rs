@@ -172,7 +172,7 @@ impl Node {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn ready(&self) {
-        self.wait_for(|life| !life.is_before_ready()).await;
+        self.wait_for_life(|life| !life.is_before_ready()).await;
     }
 
     /// Waits until the node fails, and returns the reason. The program should then exit or start a
@@ -181,7 +181,7 @@ impl Node {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn stopped(&self) -> String {
-        self.wait_for(|life| life.failure().is_some()).await;
+        self.wait_for_life(|life| life.failure().is_some()).await;
         self.life().failure().unwrap_or_default().to_owned()
     }
 
@@ -190,10 +190,10 @@ impl Node {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn ends(&self) {
-        self.wait_for(|life| !life.is_running()).await;
+        self.wait_for_life(|life| !life.is_running()).await;
     }
 
-    async fn wait_for(&self, condition: fn(&Life) -> bool) {
+    async fn wait_for_life(&self, condition: fn(&Life) -> bool) {
         let mut life = self.0.life.subscribe();
         // Cannot fail: the node owns the sender.
         let _reached = life.wait_for(condition).await;
