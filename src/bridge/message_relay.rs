@@ -42,8 +42,10 @@ impl MessageRelay {
     pub(super) fn start(shared: &Arc<Shared>) -> Self {
         let (flushes, requests) = mpsc::channel(1);
         let mut tasks = JoinSet::new();
-        tasks.spawn(run(Arc::clone(shared), requests));
-        tasks.spawn(subscribers::mirror(Arc::clone(shared)));
+        tasks.spawn(shared.node.task("bridge messages").watch(run(Arc::clone(shared), requests)));
+        tasks.spawn(
+            shared.node.task("bridge subscribers").watch(subscribers::mirror(Arc::clone(shared))),
+        );
         Self { flushes, _tasks: tasks }
     }
 

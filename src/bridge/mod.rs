@@ -78,10 +78,10 @@ impl Bridge {
         let (failure_tx, failure) = watch::channel(None);
         let driver = Box::pin(stages::run(Arc::clone(&shared), paused, inbox));
         let mut task = JoinSet::new();
-        task.spawn(async move {
+        task.spawn(node.task("bridge").watch(async move {
             let Err(error) = driver.await;
             failure_tx.send_replace(Some(error.to_string()));
-        });
+        }));
         Ok(Some(Self { shared, orders, failure, _task: Arc::new(task) }))
     }
 

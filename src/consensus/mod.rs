@@ -120,7 +120,6 @@ use crate::command::cluster::Capacity;
 use crate::host::Host;
 use crate::ids::{FormationId, NodeId, Placement, SessionId};
 use crate::keyspace::Limits;
-use crate::task;
 use crate::time::{Clock, Timestamp};
 use crate::transport::{Inbound, Transport};
 
@@ -264,7 +263,7 @@ impl Consensus {
         replica.publish_settings();
         // A sole voter has promised no lease to another node, so it may elect itself at once.
         if replica.voters().iter().any(|voter| *voter != node) {
-            replica.gate.delay_elections(replica.raft());
+            replica.gate.delay_elections(replica.raft(), replica.links.transport.task_owner());
         }
         Ok(Self::spawn(Arc::new(replica), clients, notices, parts.submission_max))
     }
@@ -484,7 +483,10 @@ impl Consensus {
         }
         // Spawned, so that a caller that gives up cannot cancel the recovery halfway.
         let shared = Arc::clone(&self.shared);
-        let task = task::spawn(async move { manual_recovery::recover(&shared, mode, true).await });
+        let task = shared
+            .replica
+            .task("manual recovery")
+            .spawn(async move { manual_recovery::recover(&shared, mode, true).await });
         task.await.map_err(|error| Error::Fatal(error.to_string()))?
     }
 

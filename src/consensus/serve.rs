@@ -27,7 +27,6 @@ use crate::consensus::survival::shared::Survival;
 use crate::consensus::survival::{manual_recovery, reform, resume, split, survey};
 use crate::consensus::users;
 use crate::ids::FormationId;
-use crate::task;
 use crate::transport::{Class, Inbound, serve_calls};
 
 /// Maximum number of concurrent calls from one peer.
@@ -41,7 +40,8 @@ pub(super) async fn serve(light: Arc<Light>, inbound: Inbound) {
     if inbound.is_calls {
         let serving = serve_calls(inbound, CALLS_MAX, move |_, request| {
             let light = Arc::clone(&light);
-            async move { answer_bytes(&light, formation, &request).await }
+            let task = light.replica.task("incoming call");
+            task.watch(async move { answer_bytes(&light, formation, &request).await })
         });
         if let Err(error) = serving.await {
             tracing::debug!(%error, "a peer's calls ended");
@@ -182,7 +182,8 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
 
 async fn recover(shared: &Arc<Survival>, mode: Option<RecoveryMode>) -> Answer {
     // Spawned, so that a closed stream cannot cancel the recovery halfway.
-    let done = task::spawn(manual_recovery::answer(Arc::clone(shared), mode)).await;
+    let recovery = manual_recovery::answer(Arc::clone(shared), mode);
+    let done = shared.replica.task("manual recovery").spawn(recovery).await;
     done.unwrap_or_else(|error| Answer::Refused { reason: error.to_string() })
 }
 

@@ -24,6 +24,7 @@ use super::session::batch::Submission;
 use super::survival::shared::Survival;
 use super::survival::{census, deaths, moved_nodes, proof, recovery, retiming};
 use super::voters::{copies, manager};
+use crate::task::Owner;
 
 pub(super) struct Inboxes {
     pub(super) submissions: mpsc::Receiver<Submission>,
@@ -34,13 +35,14 @@ pub(super) struct Inboxes {
 /// Reports on drop that a task has returned or panicked.
 struct ExitGuard {
     task: &'static str,
+    owner: Owner,
     ended: watch::Sender<Option<&'static str>>,
 }
 
 impl ExitGuard {
     /// Boxed, so that the runtime's code for a task is compiled once for all of them.
     fn wrap(self, work: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
-        work.map(move |()| drop(self)).boxed()
+        self.owner.task(self.task).watch(work).map(move |()| drop(self)).boxed()
     }
 }
 
@@ -82,7 +84,8 @@ pub(super) fn start(
 ) -> JoinSet<()> {
     let shared = &light.survival;
     let Survival { replica, observers, requests, voters, .. } = &**shared;
-    let guard = |task| ExitGuard { task, ended: ended.clone() };
+    let owner = replica.links.transport.task_owner();
+    let guard = |task| ExitGuard { task, owner: owner.clone(), ended: ended.clone() };
     let mut tasks = JoinSet::new();
     let writer = writer::Writer::new(Arc::clone(requests), inboxes.submissions);
     tasks.spawn(guard("writer").wrap(writer.run()));

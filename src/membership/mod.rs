@@ -44,6 +44,7 @@ pub(crate) use self::seeds::{resolve, resolve_all};
 use self::view::Roster;
 use crate::ids::{FormationId, Label, NodeId};
 use crate::ordered::OrdSet;
+use crate::task;
 
 /// Maximum length of a fact's key in bytes.
 const KEY_MAX: usize = 64;
@@ -92,6 +93,7 @@ pub struct Membership {
     senders: Mutex<Recent>,
     /// The contacts that were requested while inactive.
     deferred: Mutex<Recent>,
+    owner: task::Owner,
 }
 
 /// The initial state of the next engine.
@@ -175,7 +177,14 @@ impl Membership {
             view,
             signals: Arc::default(),
             stop_reason: watch::Sender::new(None),
+            owner: task::Owner::default(),
         })
+    }
+
+    /// Reports the panics of tasks that start from now on to `owner`.
+    pub(crate) fn owned_by(mut self, owner: &task::Owner) -> Self {
+        self.owner = owner.clone();
+        self
     }
 
     /// Switches gossip on or off. An inactive node has no timers, neither sends nor reads messages,
@@ -217,17 +226,19 @@ impl Membership {
             let mut running = self.running.lock();
             let Some(view_tx) = self.view_tx.lock().clone() else { return Ok(()) };
             let tasks = &mut running.insert(started).tasks;
-            tasks.spawn(rounds::run(
+            tasks.spawn(self.owner.task("gossip rounds").watch(rounds::run(
                 engine.clone(),
                 (roster, rounds),
                 view_tx,
                 Arc::clone(&self.signals),
-            ));
-            tasks.spawn(report_termination(engine.clone(), self.stop_reason.clone()));
+            )));
+            let termination = report_termination(engine.clone(), self.stop_reason.clone());
+            tasks.spawn(self.owner.task("gossip engine").watch(termination));
             if !seeds.names.is_empty() {
                 let view = self.view.clone();
                 let interval = config.resolve_interval;
-                tasks.spawn(contact_seeds(engine, seeds.clone(), own.address, view, interval));
+                let contacts = contact_seeds(engine, seeds.clone(), own.address, view, interval);
+                tasks.spawn(self.owner.task("gossip seeds").watch(contacts));
             }
         }
         // Catch up on what came just too early.

@@ -254,7 +254,8 @@ async fn start_gossip(
         Vec::new(),
         facts,
     )
-    .await?)
+    .await?
+    .owned_by(transport.task_owner()))
 }
 
 /// Also sets the default of `node.host`.
@@ -422,7 +423,7 @@ fn submission_max(config: &Config) -> usize {
 
 pub(super) async fn accept(node: Node, mut incoming: Incoming) {
     while let Some(inbound) = incoming.accept().await {
-        task::spawn(serve(node.clone(), inbound));
+        node.task("inbound stream").spawn(serve(node.clone(), inbound));
     }
 }
 

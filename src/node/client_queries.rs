@@ -26,7 +26,6 @@ use super::ports::NodesWithClients;
 use crate::codec;
 use crate::consensus::SessionPeers;
 use crate::ids::NodeId;
-use crate::task;
 use crate::tunnel::{self, ByteStream, Listener};
 
 const SERVICE: &[u8] = b"quorate.clients";
@@ -176,7 +175,7 @@ async fn accept(node: Node, mut listener: Listener) {
         && let Some(stream) = listener.accept().await
     {
         let node = node.clone();
-        task::spawn(async move {
+        node.task("client query").spawn(async move {
             // Outlast the caller's timeout, so that a truncated reply never looks complete.
             let result = timeout(QUERY_TIMEOUT * 2, serve_query(&node, stream)).await;
             if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {

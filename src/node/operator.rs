@@ -20,7 +20,6 @@ use tokio::time::timeout;
 
 use super::Node;
 use crate::consensus::{KeptState, Recovery, RecoveryMode};
-use crate::task;
 use crate::tunnel::{ByteStream, Listener};
 
 /// The byte-stream service that every node listens on.
@@ -122,7 +121,7 @@ async fn accept(node: Node, mut listener: Listener) {
         && let Some(stream) = listener.accept().await
     {
         let node = node.clone();
-        task::spawn(async move {
+        node.task("operator request").spawn(async move {
             if let Err(error) = serve(&node, stream).await {
                 tracing::debug!(%error, "an operator's command did not get its whole answer");
             }
@@ -197,7 +196,7 @@ pub(super) async fn relay_backup(
 ) -> Result<mpsc::Receiver<Bytes>, String> {
     let mut chunks = backup_at_gateway(node, format).await?;
     let (sender, receiver) = mpsc::channel(1);
-    task::spawn(async move {
+    node.task("relayed backup").spawn(async move {
         while let Ok(permit) = sender.reserve().await
             && let Some(chunk) = chunks.next().await
         {

@@ -17,7 +17,6 @@ use crate::consensus::SessionPeer;
 use crate::ids::SessionId;
 use crate::membership::State;
 use crate::pubsub::Roster;
-use crate::task;
 
 /// Reports this host's dead processes to pub/sub, so it need not wait for their sessions to end.
 pub(super) async fn report_deaths(node: &Node) {
@@ -83,7 +82,7 @@ pub(super) async fn maintain_links(node: Node) {
             // Comes last, so that the roster is current.
             Some(done) = hand_overs.recv() => {
                 let pubsub = node.0.pubsub.clone();
-                task::spawn(async move { pubsub.hand_over().map(|()| drop(done)).await });
+                node.task("message hand-over").spawn(async move { pubsub.hand_over().map(|()| drop(done)).await });
                 Ok(())
             }
         };

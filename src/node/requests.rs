@@ -19,7 +19,6 @@ use crate::command::{Command, ListCommand, Operation, Reply, Request};
 use crate::consensus::{self, Consensus, Receipt};
 use crate::ids::WaitId;
 use crate::keyspace::Size;
-use crate::task;
 use crate::time::Timestamp;
 
 /// Maximum bytes of one call's requests per log entry. A larger request is sent alone.
@@ -226,7 +225,8 @@ impl Node {
         let (interrupt_tx, interrupt_rx) = oneshot::channel();
         let consensus = self.consensus().clone();
         // Spawn, so that the replicated wait is ended even if the caller drops this future.
-        let mut task = task::spawn(wait(consensus, caller, operation, interrupt_rx));
+        let mut task =
+            self.task("blocking call").spawn(wait(consensus, caller, operation, interrupt_rx));
         let mut interrupt = pin!(interrupt);
         let outcome = tokio::select! {
             outcome = &mut task => outcome,

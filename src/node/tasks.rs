@@ -1,12 +1,11 @@
 //! Starts the background tasks of a node, and stops the node when one of them fails.
 //!
 //! A node whose task has died would stay ready, while for example its claims or its journal go
-//! stale. Invariant: a panic in a task that is started here fails the node, with the task's name.
+//! stale. Invariant: a panic in a task of any layer fails the node, with the task's name.
 
-use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 
 use super::{
     Node, assembly, cache, drain, events, fleet, gossip, idle_time, lifecycle, local_claims,
@@ -18,6 +17,7 @@ use crate::transport::Incoming;
 
 /// Starts the tasks that every node has.
 pub(super) fn start(node: &Node, incoming: Incoming, backup: Option<Backup>) {
+    fail_on_panic(node);
     node.spawn_endless("inbound streams", assembly::accept(node.clone(), incoming));
     node.spawn_endless("lifecycle", lifecycle::run(node.clone(), backup));
     node.spawn_endless("events", events::run(node.clone(), node.consensus().notices()));
@@ -37,6 +37,16 @@ pub(super) fn start(node: &Node, incoming: Incoming, backup: Option<Backup>) {
     operator::start(node);
 }
 
+fn fail_on_panic(node: &Node) {
+    // The node holds the owner, so a strong reference would keep both alive for ever.
+    let inner = Arc::downgrade(&node.0);
+    node.task_owner().on_panic(move |name| {
+        if let Some(inner) = inner.upgrade() {
+            Node(inner).fail(&format!("the task '{name}' has panicked"));
+        }
+    });
+}
+
 /// Fails the node if gossip or consensus stops. Each of them watches its own tasks.
 async fn watch_lower_layers(node: Node) {
     let reason = tokio::select! {
@@ -54,7 +64,7 @@ impl Node {
         name: &'static str,
         work: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.supervise(name, Box::pin(work));
+        self.task(name).spawn(work);
     }
 
     /// Like [`Self::spawn`], but also fails the node if `work` returns before the node leaves.
@@ -71,14 +81,14 @@ impl Node {
         );
     }
 
-    fn supervise(&self, name: &'static str, work: BoxFuture<'static, ()>) {
-        let node = self.clone();
-        task::spawn(async move {
-            // The node stops, so nothing relies on state that the panic has left half changed.
-            if AssertUnwindSafe(work).catch_unwind().await.is_err() {
-                node.fail(&format!("the task '{name}' has panicked"));
-            }
-        });
+    /// Prepares a task whose panic fails the node.
+    pub(crate) fn task(&self, name: &'static str) -> task::Task {
+        self.task_owner().task(name)
+    }
+
+    /// Returns the owner that all layers of this node share.
+    pub(crate) fn task_owner(&self) -> &task::Owner {
+        self.0.transport.task_owner()
     }
 }
 

@@ -152,13 +152,13 @@ impl Vacant {
         }
         let node = self.node.clone();
         let query = AwaitVacancies { prefix: self.prefix.clone(), cursor };
-        self.query.spawn(async move {
+        self.query.spawn(node.task("vacant claims").watch(async move {
             match node.hold_or_ask(&query, None).await {
                 Ok(Source::Gateway(batch)) => return Some(batch),
                 Ok(Source::Copy(_)) => {}
                 Err(_) => sleep(RETRY_DELAY).await,
             }
             None
-        });
+        }));
     }
 }

@@ -21,7 +21,6 @@ use crate::ids::NodeId;
 use crate::node::bind::{Bind, BindTo};
 use crate::ordered::{OrdMap, OrdSet};
 use crate::pubsub::{Error, Kind, PubSub};
-use crate::task;
 
 /// The error that Colyseus itself raises for an unanswered call, so that its usual handling
 /// applies.
@@ -114,7 +113,7 @@ impl Calls {
         let reach = self.pubsub.publish_call(topic, payload, reply.clone())?;
         let calls = self.clone();
         let since = Instant::now();
-        task::spawn(async move {
+        self.pubsub.task("remote call").spawn(async move {
             let (reach, receiver) = reach.await;
             if reach.is_nobody() {
                 calls.fail(&reply);
@@ -138,7 +137,7 @@ impl Calls {
         }
         state.pending.push_back(call);
         if !std::mem::replace(&mut state.is_watching, true) {
-            task::spawn(self.clone().watch());
+            self.pubsub.task("pending remote calls").spawn(self.clone().watch());
         }
     }
 

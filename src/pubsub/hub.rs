@@ -30,6 +30,7 @@ use super::traffic::Traffic;
 use super::{Config, Policy, QueueLimits};
 use crate::ids::NodeId;
 use crate::ordered::OrdMap;
+use crate::task;
 
 /// State shared by all pub/sub handles and tasks of a node.
 pub(super) struct Hub {
@@ -85,6 +86,14 @@ pub(super) struct State {
 }
 
 impl Hub {
+    /// Prepares a task whose panic fails the node. A standalone process only logs it.
+    pub(super) fn task(&self, name: &'static str) -> task::Task {
+        match &self.links {
+            Some(links) => links.transport.task(name),
+            None => task::Owner::default().task(name),
+        }
+    }
+
     pub(super) fn new(config: Config, links: Option<Links>, positions: Arc<dyn Positions>) -> Self {
         let (node, generation) =
             links.as_ref().map(|it| (it.node, it.generation)).unwrap_or_default();

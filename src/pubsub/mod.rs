@@ -104,9 +104,14 @@ impl PubSub {
         let links = Links { transport, node, generation };
         let inbox = links.transport.datagrams();
         let hub = Arc::new(Hub::new(config, Some(links), positions));
-        task::spawn(Arc::clone(&hub).receive(inbox));
-        task::spawn(light::switch::run(Arc::clone(&hub)));
+        hub.task("message datagrams").spawn(Arc::clone(&hub).receive(inbox));
+        hub.task("message routing").spawn(light::switch::run(Arc::clone(&hub)));
         Self(Arc::new(Handle(hub)))
+    }
+
+    /// Prepares a task whose panic fails the node.
+    pub(crate) fn task(&self, name: &'static str) -> task::Task {
+        self.hub().task(name)
     }
 
     /// Creates a subscriber with the configured queue limits.
@@ -273,9 +278,9 @@ impl PubSub {
     pub fn handle(&self, inbound: Inbound) {
         let hub = Arc::clone(self.hub());
         if inbound.purpose == light::wire::PURPOSE {
-            task::spawn(light::serve::serve(hub, inbound));
+            hub.task("light node messages").spawn(light::serve::serve(hub, inbound));
         } else {
-            task::spawn(peers::server::serve(hub, inbound));
+            hub.task("incoming messages").spawn(peers::server::serve(hub, inbound));
         }
     }
 

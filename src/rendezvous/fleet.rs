@@ -24,7 +24,6 @@ use crate::consensus::CopyMode;
 use crate::host::Place;
 use crate::node::config::{NodeConfig, Url};
 use crate::node::{Config, Machine, Node, Parts, copy_variable};
-use crate::task;
 use crate::transport::Socket;
 
 /// Interval between attempts to bind the URL's port.
@@ -177,7 +176,7 @@ impl Machine for FleetMachine {
         if !self.copies.keep_state.is_zero() {
             self.journal.get_or_init(|| Journal::new(self.copies.clone(), node));
             let task = persist_wait(node.clone(), self.copies.clone(), self.waited);
-            task::spawn(async move {
+            node.task("time waited").spawn(async move {
                 if let Err(error) = task.await {
                     tracing::warn!(%error, "cannot save how long this machine has waited");
                 }

@@ -3,6 +3,10 @@
 //! Tokio generates about fifty functions for each type of future and each scheduler. These wrappers
 //! erase the type first, at the price of one allocation.
 
+#[cfg(test)]
+mod faults;
+mod owner;
+
 use std::any::Any;
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -11,9 +15,11 @@ use std::task::{Context, Poll};
 use futures_util::future::BoxFuture;
 use tokio::task::{JoinError, JoinHandle};
 
+pub(crate) use self::owner::{Owner, Task};
+
 type AnyOutput = Box<dyn Any + Send>;
 
-/// Runs `work` as a new task, like `tokio::spawn`.
+/// Runs `work` as a new task, like `tokio::spawn`. The tasks of a node use [`Task::spawn`] instead.
 pub(crate) fn spawn<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {

@@ -29,7 +29,6 @@ use super::stream::{self, StreamHeader};
 use super::{Class, Config, Error, Inbound, Remote, Shared, hello};
 use crate::ids::NodeId;
 use crate::ordered::{OrdMap, OrdSet};
-use crate::task;
 
 /// How long duplicates of a dial's first packet are ignored.
 const REPEAT_WINDOW: Duration = Duration::from_millis(100);
@@ -216,7 +215,12 @@ pub(super) async fn run(
         let gate = if shared.links.contains(address) { &known } else { &unknown };
         match gate.try_acquire(address.ip(), &shared.config) {
             Some(slot) => {
-                task::spawn(handle_connection(Arc::clone(&shared), incoming, slot, inbox.clone()));
+                shared.owner.task("incoming link").spawn(handle_connection(
+                    Arc::clone(&shared),
+                    incoming,
+                    slot,
+                    inbox.clone(),
+                ));
                 // Start one handshake per scheduler turn, so a burst cannot delay heartbeats.
                 tokio::task::yield_now().await;
             }
@@ -345,7 +349,7 @@ async fn serve(
                     remote: remote.clone(),
                     inbox: inbox.clone(),
                 };
-                task::spawn(acceptor.run(stream, recv));
+                shared.owner.task("stream header").spawn(acceptor.run(stream, recv));
             }
             Err(error) => {
                 let address = connection.remote_address();

@@ -24,7 +24,6 @@ use super::health::IdleTimer;
 use super::stream::StreamHeader;
 use super::{Error, Inbound, Peer, Purpose, Remote, Shared};
 use crate::ordered::OrdMap;
-use crate::task;
 
 /// Maximum framing overhead of a call, in bytes.
 pub(super) const HEADER_LEN: usize = 9;
@@ -137,7 +136,12 @@ fn caller(shared: &Arc<Shared>, key: Key) -> Arc<Caller> {
     });
     callers.insert(key, Arc::clone(&caller));
     drop(callers);
-    task::spawn(run(Arc::clone(shared), key, Arc::clone(&caller), inbox));
+    shared.owner.task("outgoing calls").spawn(run(
+        Arc::clone(shared),
+        key,
+        Arc::clone(&caller),
+        inbox,
+    ));
     caller
 }
 

@@ -21,7 +21,6 @@ use super::mesh::{HelloStream, close_when_unused};
 use super::monitor::Dialler;
 use super::notice::Kind;
 use super::{Capabilities, Class, Config, Error, Peer, Remote, Shared, hello};
-use crate::task;
 
 /// How long an unanswered dial holds its slot, since its peer may be dead.
 const SLOT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -158,7 +157,13 @@ async fn join_dial(
         }
         Entry::Vacant(outcome_tx, start) => {
             let outcome = outcome_tx.subscribe();
-            task::spawn(dial(Arc::clone(shared), *peer, start, slot, outcome_tx));
+            shared.owner.task("outgoing link").spawn(dial(
+                Arc::clone(shared),
+                *peer,
+                start,
+                slot,
+                outcome_tx,
+            ));
             outcome
         }
     };

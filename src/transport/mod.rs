@@ -184,6 +184,7 @@ struct Shared {
     warnings: notice::WarningLimiter,
     certificates: renewal::Certificates,
     second_port: second_port::SecondPort,
+    owner: task::Owner,
 }
 
 impl Transport {
@@ -211,6 +212,7 @@ impl Transport {
         let (inbox_tx, inbox) = mpsc::channel(INCOMING_MAX);
         let shared = Arc::new(Shared {
             second_port: second_port::SecondPort::new(&inbox_tx),
+            owner: task::Owner::default(),
             liveness: liveness::Liveness::new(identity.node, config.clone()),
             dial_slots: dial::DialSlots::new(&config),
             config,
@@ -228,13 +230,34 @@ impl Transport {
             warnings: notice::WarningLimiter::default(),
             certificates: renewal::Certificates::new(credentials, configs, expiry, fingerprint),
         });
-        task::spawn(accept::run(Arc::clone(&shared), shared.endpoint.clone(), inbox_tx));
+        shared.owner.task("cluster port").spawn(accept::run(
+            Arc::clone(&shared),
+            shared.endpoint.clone(),
+            inbox_tx,
+        ));
         let interval = liveness::check_interval(&shared.config);
-        task::spawn(watchdog::watch(Arc::downgrade(&shared), interval, shared.in_mesh.subscribe()));
+        shared.owner.task("watchdog").spawn(watchdog::watch(
+            Arc::downgrade(&shared),
+            interval,
+            shared.in_mesh.subscribe(),
+        ));
         if shared.certificates.is_reloadable() {
-            task::spawn(renewal::watch(Arc::downgrade(&shared), Clock::system()));
+            shared
+                .owner
+                .task("certificates")
+                .spawn(renewal::watch(Arc::downgrade(&shared), Clock::system()));
         }
         Ok((Self(Arc::new(Handle(shared))), Incoming(inbox)))
+    }
+
+    /// Returns the owner of the node's tasks. It is kept here because the transport starts first.
+    pub(crate) fn task_owner(&self) -> &task::Owner {
+        &self.0.0.owner
+    }
+
+    /// Prepares a task whose panic fails the node.
+    pub(crate) fn task(&self, name: &'static str) -> task::Task {
+        self.task_owner().task(name)
     }
 
     /// Returns the address of the socket.

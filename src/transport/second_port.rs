@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::{Credentials, Error, Inbound, Parts, Transport, accept, close, endpoint, tls};
-use crate::task;
 
 #[derive(Debug)]
 pub(super) struct SecondPort {
@@ -49,7 +48,7 @@ impl Transport {
         let (endpoint, ..) = endpoint::build(&shared.config, tls, parts, Some(address))?;
         shared.second_port.close("another port");
         *shared.second_port.listener.lock() = Some((endpoint.clone(), address));
-        task::spawn(accept::run(Arc::clone(shared), endpoint, inbox));
+        shared.owner.task("second port").spawn(accept::run(Arc::clone(shared), endpoint, inbox));
         Ok(())
     }
 }

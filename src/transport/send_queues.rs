@@ -20,7 +20,6 @@ use super::frame::FrameSender;
 use super::stream::StreamHeader;
 use super::{Error, Peer, Purpose, Shared};
 use crate::ordered::OrdMap;
-use crate::task;
 
 const QUEUE_MAX: usize = 64;
 const QUEUES_MAX: usize = 4_096;
@@ -64,7 +63,12 @@ impl SendQueues {
         let (queue, queue_rx) = mpsc::channel(QUEUE_MAX);
         let is_queued = queue.try_send(message).is_ok();
         queues.insert(to, queue);
-        task::spawn(run(Arc::clone(&self.shared), self.purpose, to, queue_rx));
+        self.shared.owner.task("send queue").spawn(run(
+            Arc::clone(&self.shared),
+            self.purpose,
+            to,
+            queue_rx,
+        ));
         is_queued
     }
 }

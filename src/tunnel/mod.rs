@@ -24,7 +24,6 @@ use self::link::Link;
 pub use self::stream::ByteStream;
 use crate::ids::{FormationId, GroupId, NodeId};
 use crate::ordered::OrdMap;
-use crate::task;
 use crate::transport::{self, Class, Inbound, Peer, Purpose, Transport};
 
 const SERVICE_LEN_MAX: usize = 255;
@@ -148,7 +147,11 @@ impl Tunnels {
         let link = if node == self.transport.identity().node {
             let near = self.new_link(node);
             let far = self.new_link(node);
-            task::spawn(link::run_loopback(Arc::clone(&near), far, Arc::clone(&self.services)));
+            self.transport.task("local tunnel").spawn(link::run_loopback(
+                Arc::clone(&near),
+                far,
+                Arc::clone(&self.services),
+            ));
             near
         } else {
             let group = GroupId::default();
@@ -164,7 +167,7 @@ impl Tunnels {
                 }
             })?;
             let link = self.new_link(node);
-            task::spawn(Arc::clone(&link).run(sender, receiver, None));
+            self.transport.task("tunnel link").spawn(Arc::clone(&link).run(sender, receiver, None));
             link
         };
         *outbound = Arc::downgrade(&link);

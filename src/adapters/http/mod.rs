@@ -117,6 +117,7 @@ impl Server {
         access: Access,
     ) -> BoxFuture<'_, Result<Self, Error>> {
         let source = Arc::new(node.clone());
+        let task = node.task("HTTP port");
         let recover_node = node.clone();
         let recover: RecoverFn = Arc::new(move |mode| {
             let node = recover_node.clone();
@@ -135,12 +136,13 @@ impl Server {
                 let guard = Arc::new(Guard { node, password, has_certificate, token });
                 Ok(routes.route_layer(from_fn_with_state(guard, guard::check)))
             };
-            Self::start(source, recover, complete, config, &access).await
+            Self::start(task, source, recover, complete, config, &access).await
         })
     }
 
     /// `complete` gets the bound address, and adds the routes and checks that need a node.
     async fn start(
+        task: task::Task,
         source: Arc<dyn StatusSource>,
         recover: RecoverFn,
         complete: impl FnOnce(Router, SocketAddr) -> io::Result<Router>,
@@ -160,7 +162,7 @@ impl Server {
         let recover = recover::router(recover);
         let routes = complete(router(source).merge(recover), address).map_err(bind_error)?;
         let serving = axum::serve(bounded, routes.into_make_service_with_connect_info::<Caller>());
-        let task = task::spawn(async move {
+        let task = task.spawn(async move {
             tokio::select! {
                 served = serving.into_future() => served,
                 Some(()) = OptionFuture::from(tls_watcher) => Ok(()),

@@ -20,6 +20,7 @@ use crate::node::dumps::Dumps;
 use crate::node::status::State;
 use crate::node::{self, ClientQueryHandler, Node};
 use crate::pubsub::{self, Draft, Kind, QueueLimits, RequestError, Subscriber, SubscribersReport};
+use crate::task;
 use crate::time::Timestamp;
 
 #[derive(Clone, Debug, Default)]
@@ -47,6 +48,11 @@ pub(super) struct HeldCopy {
 pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
     /// Waits until this node can receive messages from every other node.
     fn ready(&self) -> BoxFuture<'_, ()>;
+
+    /// Prepares a task whose panic fails the node.
+    fn task(&self, name: &'static str) -> task::Task {
+        task::Owner::default().task(name)
+    }
 
     fn key_max(&self) -> usize;
 
@@ -213,6 +219,10 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
 }
 
 impl Backend for Node {
+    fn task(&self, name: &'static str) -> task::Task {
+        self.task_owner().task(name)
+    }
+
     fn ready(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.ready())
     }

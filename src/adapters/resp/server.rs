@@ -43,7 +43,6 @@ use crate::consensus::Client;
 use crate::node::bind::Patterns;
 use crate::node::{ClientQueryHandler, Node};
 use crate::resp::Limits;
-use crate::task;
 use crate::time::Clock;
 use crate::time::beat;
 
@@ -267,7 +266,8 @@ impl Server {
         let handler: Arc<dyn ClientQueryHandler> = Arc::<Shared>::clone(&shared);
         shared.backend.register_port(Arc::downgrade(&handler));
         let (stop, stopped) = oneshot::channel();
-        let task = task::spawn(serve(listeners, shared, is_announced, stopped));
+        let task = shared.backend.task("Redis port");
+        let task = task.spawn(serve(listeners, shared, is_announced, stopped));
         Ok(Self { address, stop: Some(stop), task })
     }
 
@@ -345,10 +345,11 @@ async fn serve(
     // Dropping the set aborts these tasks.
     let mut watchers = JoinSet::new();
     if is_announced {
-        watchers.spawn(discovery::run(Arc::clone(&shared)));
+        watchers.spawn(shared.backend.task("discovery").watch(discovery::run(Arc::clone(&shared))));
     }
     if let Some(handshakes) = &shared.handshakes {
-        watchers.spawn(Arc::clone(&handshakes.server).watch("resp"));
+        let renewal = Arc::clone(&handshakes.server).watch("resp");
+        watchers.spawn(shared.backend.task("Redis certificates").watch(renewal));
     }
     let listener = &listeners.tcp;
     loop {

@@ -24,7 +24,6 @@ use crate::consensus::replica::snapshots::{PendingFile, ReceivedSnapshot, Snapsh
 use crate::consensus::replica::wire::ResumePoint;
 use crate::ids::FormationId;
 use crate::keyspace::Restore;
-use crate::task;
 use crate::time::Timestamp;
 
 /// Maximum number of entry frames queued for the engine.
@@ -238,7 +237,7 @@ fn open_input(shared: &Replica) -> EngineInput {
         inbox.recv().await.map(|request| (request, inbox))
     });
     let raft = shared.raft();
-    let drain = task::spawn(async move {
+    let drain = shared.task("relayed entries").spawn(async move {
         let mut results = Box::pin(raft.stream_append(requests));
         while let Some(result) = results.next().await {
             match result {

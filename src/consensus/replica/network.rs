@@ -28,7 +28,6 @@ use super::state::State;
 use super::wire::{Answer, Call, SnapshotDone, SnapshotHeader};
 use crate::codec;
 use crate::ids::{NodeId, Placement};
-use crate::task;
 use crate::transport::{Class, Peer};
 
 /// How late a heartbeat may be acknowledged, in heartbeat intervals.
@@ -127,7 +126,7 @@ impl Client {
         let late_ack = Arc::clone(&self.late_ack);
         let peer = self.peer();
         let (reply_tx, mut reply) = oneshot::channel();
-        task::spawn(async move {
+        links.transport.task("heartbeat").spawn(async move {
             let answer = links.call(&peer, &call, interval * LATE_HEARTBEATS_MAX).await;
             let unread = reply_tx.send(answer);
             let is_late = matches!(unread, Err(Ok(Answer::Append(AppendEntriesResponse::Success))));

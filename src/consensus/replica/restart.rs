@@ -53,13 +53,13 @@ impl VoteGate {
     }
 
     /// Keeps a new engine from standing for election while the gate is closed.
-    pub(crate) fn delay_elections(&self, raft: Raft) {
+    pub(crate) fn delay_elections(&self, raft: Raft, owner: &task::Owner) {
         if self.is_open() {
             return;
         }
         raft.runtime_config().elect(false);
         let until = self.0.lock().closed_until;
-        task::spawn(async move {
+        owner.task("election delay").spawn(async move {
             tokio::time::sleep_until(until).await;
             raft.runtime_config().elect(true);
         });

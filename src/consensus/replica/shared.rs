@@ -36,6 +36,7 @@ use crate::command::settings::Settings;
 use crate::consensus::config::{Config, Timing, Voting};
 use crate::consensus::error::Error;
 use crate::ids::{FormationId, NodeId, Placement};
+use crate::task;
 use crate::time::Clock;
 use crate::time::until;
 
@@ -63,6 +64,11 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    /// Prepares a task whose panic fails the node.
+    pub(crate) fn task(&self, name: &'static str) -> task::Task {
+        self.links.transport.task(name)
+    }
+
     /// Returns the factor by which to space out polls and retries. It is 1 in a small fleet.
     pub(crate) fn pace(&self) -> u32 {
         self.links.transport.load().pace(self.links.peers.fleet_size())

@@ -25,7 +25,6 @@ use crate::consensus::replica::raft::ServerMetrics;
 use crate::consensus::replica::wire::{Answer, BatchRejection, Call, ForwardedBatch, LightCall};
 use crate::consensus::session::batch::{OutgoingBatch, Submission};
 
-use crate::task;
 use crate::time::{beat, until};
 use crate::transport::{Class, Peer, Purpose};
 
@@ -260,7 +259,7 @@ impl Writer {
         }
         let shared = Arc::clone(&self.shared);
         let nonce = shared.replica.state.pending.nonce();
-        self.open_task = Some(task::spawn(async move {
+        self.open_task = Some(shared.replica.task("session opening").spawn(async move {
             endings::recall_own(&shared, &replica).await;
             let node = shared.replica.node;
             let placement = shared.replica.placement.clone();
@@ -400,7 +399,7 @@ fn open_stream(shared: &Arc<Requests>, target: Target) -> LeaderStream {
         shared.replica.config.batches_in_flight_max.max(pending).saturating_mul(2).max(1);
     let (outbox, mut inbox) = mpsc::channel(capacity);
     let shared = Arc::clone(shared);
-    let task = task::spawn(async move {
+    let task = shared.replica.task("outgoing writes").spawn(async move {
         if target.peer.id == Some(shared.replica.node) {
             propose::run(&shared, &mut inbox).await
         } else {

@@ -121,7 +121,8 @@ impl Survival {
             change,
         )
         .await?;
-        self.replica.gate.delay_elections(self.replica.raft());
+        let owner = self.replica.links.transport.task_owner();
+        self.replica.gate.delay_elections(self.replica.raft(), owner);
         if is_alone && self.replica.gate.is_open() {
             self.elect_alone().await;
         }

@@ -14,7 +14,6 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::ordered::OrdMap;
-use crate::task;
 
 /// Resets the recovery state after this node has started `next`, and notifies the other nodes.
 pub(crate) fn finish_reform(shared: &Arc<Survival>, next: FormationId, origin: String) {
@@ -36,7 +35,7 @@ fn announce(shared: &Arc<Survival>, next: FormationId) {
         let node = shared.replica.node;
         let placement = shared.replica.placement.clone();
         let call = Call::Reformed { formation: next, node, placement };
-        task::spawn(async move {
+        shared.replica.task("announcement").spawn(async move {
             let peer = shared.replica.links.peer(other, &target);
             // A node that misses the call learns the formation by gossip.
             let _answer = shared.replica.links.call(&peer, &call, shared.call_timeout()).await;
@@ -59,7 +58,7 @@ pub(crate) fn handle_announcement(
         return Answer::Refused { reason: format!("in formation {current}") };
     }
     let shared = Arc::clone(shared);
-    task::spawn(async move {
+    shared.replica.task("new formation").spawn(async move {
         follow(&shared, formation).await;
         let member = Candidate { node, placement, formation: Some(formation), is_forming: false };
         formation::step(&shared, &[member], None).await;

@@ -25,7 +25,6 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
-use crate::task;
 
 /// How long a verdict must be stable before branching, so restarted nodes can find each other.
 const BRANCH_DELAY: Duration = Duration::from_secs(2);
@@ -126,7 +125,7 @@ fn promise(
 /// node repeats the call until `next` has started.
 pub(crate) fn answer_legacy(shared: &Arc<Survival>, next: FormationId) -> Answer {
     let (shared, before) = (Arc::clone(shared), shared.replica.links.formation());
-    task::spawn(async move {
+    shared.replica.task("resume from journal").spawn(async move {
         if let Ok(_guard) = shared.promises.founder_lock.try_lock()
             && next.follows(before)
             && !shared.has_leader()

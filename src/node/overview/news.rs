@@ -21,7 +21,6 @@ use crate::membership::State;
 use crate::node::Node;
 use crate::node::lifecycle::Phase;
 use crate::ordered::{ColdSort, OrdMap, OrdSet};
-use crate::task;
 
 /// The pause after each delivery, which batches a burst of events.
 const SEND_INTERVAL: Duration = Duration::from_millis(250);
@@ -112,7 +111,7 @@ impl Node {
         {
             let node = self.clone();
             let query = Bytes::from([PROFILE_PREFIX, &json].concat());
-            task::spawn(async move {
+            self.task("last profile").spawn(async move {
                 join_all(node.replica_nodes().iter().map(|id| node.query_one(*id, &query))).await;
             });
         }

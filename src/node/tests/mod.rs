@@ -11,6 +11,7 @@ mod jobs;
 mod light;
 mod logged_messages;
 mod operators;
+mod panics;
 mod random;
 mod script_pubsub;
 mod tunnels;

@@ -23,7 +23,6 @@ use crate::pubsub::peers::outbox::Outbox;
 use crate::pubsub::peers::peer_stream::FINISH_TIMEOUT;
 use crate::pubsub::peers::wire::{Control, Frame, Question};
 use crate::pubsub::subscribers::table::SubscriberId;
-use crate::task;
 use crate::transport::{FrameReceiver, FrameSender, Inbound};
 
 /// An acknowledgement waits this long for another frame with which it can share a packet.
@@ -253,7 +252,7 @@ impl Server {
             return Ok(());
         }
         let outbox = Arc::clone(&self.outbox);
-        task::spawn(async move {
+        self.hub.task("light node call").spawn(async move {
             tokio::select! {
                 biased;
                 outcome = outcome => finish(&outbox, id, outcome),

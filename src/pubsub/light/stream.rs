@@ -16,7 +16,6 @@ use crate::pubsub::peers::outbox::Outbox;
 use crate::pubsub::peers::peer_stream::FINISH_TIMEOUT;
 use crate::pubsub::peers::server::{BATCH_MAX, return_path_capacity};
 use crate::pubsub::peers::wire::{Control, Frame};
-use crate::task;
 use crate::transport::{FrameReceiver, FrameSender, Peer};
 
 struct Stream {
@@ -47,7 +46,7 @@ impl Hub {
         };
         state.uplink.links.insert(number, link);
         drop(state);
-        task::spawn(async move {
+        self.task("gateway messages").spawn(async move {
             let result = tokio::select! {
                 biased;
                 () = stream.outbox.discarded() => Err(StreamError::Abandoned),

@@ -22,7 +22,6 @@ use super::uplink::{Link, Stage};
 use super::wire::{self, Attachment, Call, Loss, Up};
 use crate::pubsub::STOP_TIMEOUT;
 use crate::pubsub::hub::{Hub, State};
-use crate::task;
 use crate::transport::Peer;
 
 const DRAIN_TIMEOUT: Duration = BARRIER_TIMEOUT.saturating_mul(2);
@@ -150,7 +149,7 @@ impl Hub {
         drop(state);
         for (id, counts) in waits {
             let hub = Arc::clone(self);
-            task::spawn(async move {
+            self.task("receiver counts").spawn(async move {
                 let outcome = counts.outcome().await;
                 hub.state().uplink.finish(id, outcome);
             });

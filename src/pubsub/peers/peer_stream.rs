@@ -24,7 +24,6 @@ use crate::pubsub::hub::{Hub, State};
 use crate::pubsub::interest::Event;
 use crate::pubsub::interest::actions::{self, ProtocolError};
 use crate::pubsub::{datagram, requests};
-use crate::task;
 use crate::transport::{
     self, CAPABILITIES_SINCE, Class, FrameReceiver, FrameSender, Peer, Purpose, Transport,
 };
@@ -141,7 +140,8 @@ impl Hub {
         let first = u64::from(state.has_earlier_messages());
         let limit = self.config.outbox_max.as_u64();
         let outbox = Arc::new(Outbox::starting_at(first, limit));
-        let task = task::spawn(run(Arc::clone(self), peer, Arc::clone(&outbox)));
+        let task =
+            self.task("outgoing messages").spawn(run(Arc::clone(self), peer, Arc::clone(&outbox)));
         let peer_stream = PeerStream {
             outbox: Arc::clone(&outbox),
             address,

@@ -17,6 +17,7 @@ use crate::node::status::{
     ClusterStatus, Counts, ExtendedStatus, FollowStatus, MemberStatus, MessagesStatus, NodeStatus,
     PeerStreamStatus, RaftStatus, RequestsStatus, Role, State, Status, SubscribersStatus,
 };
+use crate::task;
 
 impl StatusSource for Status {
     fn node(&self) -> NodeStatus {
@@ -133,6 +134,7 @@ fn peer_stream(peer: u64, sent: u64) -> PeerStreamStatus {
 async fn open(config: &Config, state: State, reason: Option<&'static str>) -> Server {
     let config = Config { listen: SocketAddr::from(([127, 0, 0, 1], 0)), ..config.clone() };
     Server::start(
+        task::Owner::default().task("HTTP port"),
         Arc::new(status(state, reason)),
         recover(),
         |routes, _| Ok(routes),
@@ -293,6 +295,7 @@ async fn bind_error_names_the_address() {
     let server = open(&Config::default(), State::Ready, None).await;
     let config = Config { listen: server.address(), ..Config::default() };
     let again = Server::start(
+        task::Owner::default().task("HTTP port"),
         Arc::new(status(State::Ready, None)),
         recover(),
         |routes, _| Ok(routes),
