@@ -98,6 +98,7 @@ async fn read_feed(shared: &Light, formation: FormationId, offer: Offer) -> Resu
     let Offer { gateway, mut sender, mut reader } = offer;
     let replica = &shared.replica;
     let uplink = &shared.replica.uplink;
+    debug_assert!(uplink.attachment().is_none(), "the old feed must end before the next begins");
     let _detach = Detach(uplink);
     let before = replica.state.mirror.lock().history.formation;
     sender.send(codec::encode(&Up::Start(replica.cursor(formation)))).await?;

@@ -125,6 +125,7 @@ fn begin(
         Down::Begin(Box::new(Beginning { index, history, config, ended, excerpt, kept, roster }))
     });
     feed.push(&Down::Position(position));
+    debug_assert!(state.applied_index() == index, "a feed must begin between two entries");
     feed.push(&Down::Figures(figures(shared)));
     publish_status(shared);
     let status = shared.status.lock();

@@ -51,7 +51,11 @@ impl LeaderContact {
 
     /// Records that a leader has a quorum now.
     pub(crate) fn renew(&self) {
-        *self.last_quorum.lock() = Some(Instant::now());
+        let mut last = self.last_quorum.lock();
+        // Read under the lock, or another thread could store a later time in between.
+        let now = Some(Instant::now());
+        debug_assert!(*last <= now, "the time of the last quorum must not move back");
+        *last = now;
     }
 
     /// Records that a leader had a quorum `age` ago.

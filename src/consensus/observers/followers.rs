@@ -95,6 +95,10 @@ impl Followers {
             self.ring.lock().reset(Some(applied));
         }
         let number = self.next_slot.fetch_add(1, Ordering::Relaxed);
+        debug_assert!(
+            slots.values().all(|other| other.node != follower.node),
+            "a node must have only one slot"
+        );
         slots.insert(number, follower);
         self.count.send_replace(slots.len());
         drop(slots);

@@ -133,6 +133,7 @@ impl<'a> Intake<'a> {
         let Some(outbox) = &input.outbox else {
             return Err("the way into the engine is closed".to_owned());
         };
+        debug_assert!(is_valid(&request), "the engine must get only what a leader could have sent");
         // If the engine's input has closed, its task reports why.
         let _ended = outbox.send(request).await;
         Ok(())

@@ -59,6 +59,10 @@ impl LagTracker {
 
     /// Removes the announcements up to `applied` and samples their delays.
     pub(crate) fn set_applied(&mut self, clock: Timestamp, applied: u64) {
+        debug_assert!(
+            self.pending.len() <= MARKS_MAX && self.delays.len() <= DELAYS_MAX,
+            "a source must not grow the lists beyond their bounds"
+        );
         while let Some(mark) = self.pending.pop_front_if(|mark| mark.index <= applied) {
             if let Some(at) = mark.at {
                 if self.delays.len() >= DELAYS_MAX {

@@ -65,6 +65,10 @@ impl Ring {
     /// Appends a frame that ends at `last`, and evicts the oldest frames beyond `bytes_max`.
     pub(crate) fn push(&mut self, last: u64, bytes: Bytes, bytes_max: usize) {
         let first = self.head.map_or(last, |head| head.saturating_add(1));
+        debug_assert!(
+            first <= last && self.frames.back().is_none_or(|it| Some(it.last) == self.head),
+            "frames must be consecutive, and end at the head"
+        );
         self.head = Some(last);
         self.bytes = self.bytes.saturating_add(bytes.len());
         self.frames.push_back(Frame { first, last, bytes });

@@ -91,6 +91,10 @@ pub(crate) fn attempts(view: &Candidates) -> Vec<Attempt> {
         ids.iter().map(attempt).collect::<Vec<_>>()
     };
     let closer = if view.far.is_empty() { Vec::new() } else { regional(view) };
+    debug_assert!(
+        !closer.iter().chain(&preferred).chain(&fallbacks).any(leads),
+        "the leader must be asked only as a last resort"
+    );
     [
         ask(&closer, Urgency::Crowded),
         ask(&preferred, Urgency::Ordinary),

@@ -101,6 +101,7 @@ impl Upstream {
                 inner.known.insert(node, (placement, now));
             }
         }
+        debug_assert!(inner.known.len() <= KNOWN_MAX, "the list of sources must stay bounded");
         inner.known.len() > before
     }
 

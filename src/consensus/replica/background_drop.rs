@@ -28,6 +28,7 @@ impl BackgroundDrop {
             return drop(value);
         }
         inner.queue.push(value);
+        debug_assert!(inner.queue.len() <= QUEUE_MAX, "the queue must stay bounded");
         if !inner.has_worker {
             let background = self.clone();
             let thread = std::thread::Builder::new().name("background-drop".to_owned());

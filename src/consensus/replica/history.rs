@@ -86,6 +86,10 @@ impl History {
 
     /// Returns `true` if `other` must yield to this history when both clusters are running.
     pub(crate) fn outranks(&self, other: &Self) -> bool {
+        debug_assert!(
+            !(self.replaces(other) && other.replaces(self)),
+            "two histories must not replace each other"
+        );
         let is_related = self.formation.lineage == other.formation.lineage;
         if self.replaces(other) || other.replaces(self) {
             self.replaces(other)

@@ -31,6 +31,7 @@ impl KnownUsers {
     /// If a snapshot or a new feed would open the node to all clients, the earlier users stay in
     /// effect. Otherwise joining a cluster that began empty would remove the passwords.
     pub(super) fn update(&mut self, users: Arc<Users>, has_skipped: bool) -> bool {
+        let may_open = !has_skipped || self.users.is_open();
         let has_changed = !Arc::ptr_eq(self.of_cluster(), &users);
         if users.is_open() && (self.withheld.is_some() || has_skipped && !self.users.is_open()) {
             self.withheld = Some(users);
@@ -38,6 +39,7 @@ impl KnownUsers {
         } else {
             *self = Self { users, is_current: self.is_current, ..Self::default() };
         }
+        debug_assert!(may_open || !self.users.is_open(), "only a log entry may open the node");
         has_changed
     }
 

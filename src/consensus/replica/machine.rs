@@ -157,6 +157,10 @@ fn finish_apply(
     // Sessions affect the recorded position, which lists a learner only while it has one.
     let changes_sessions = matches!(&entry.payload, EntryPayload::Normal(it)
         if matches!(it.0.action, Action::Open { .. } | Action::Expire { .. }));
+    debug_assert!(
+        state.applied_index() < id.index().max(1),
+        "each entry must be applied once, in log order"
+    );
     let has_moved = state.advance(id, membership);
     if has_moved && let Some(position) = state.applied_position() {
         state.feeds.push_to_all(&Down::Position(position));

@@ -48,6 +48,10 @@ impl VoteGate {
     /// Closes the gate until all promises expire, and returns that instant. Stop the engine first.
     pub(crate) fn close(&self) -> Instant {
         let mut deadlines = self.0.lock();
+        debug_assert!(
+            deadlines.closed_until <= deadlines.promised_until,
+            "a restart must not shorten an earlier promise"
+        );
         deadlines.closed_until = deadlines.promised_until;
         deadlines.closed_until
     }

@@ -229,6 +229,7 @@ impl Requests {
         entry: Entry,
         leader: Option<LeaderId>,
     ) -> Result<Outcome, ProposeError> {
+        debug_assert!(self.order.state.try_lock().is_err(), "proposals must hold the order lock");
         let (responder, outcome) = OneshotResponder::<Types, _>::new_pair();
         let raft = self.replica.raft();
         let mut request = raft.write(Proposal(Arc::new(entry))).responder(responder);

@@ -169,6 +169,10 @@ impl SessionClocks {
         let (timeout, _) = *inner.timeout.insert(longer.unwrap_or((setting, now)));
         let timeout = timeout.saturating_mul(replica.links.transport.load().grace_factor());
         inner.gateways.retain(|_, (_, last)| now - *last <= setting / 2);
+        debug_assert!(
+            !is_fresh || inner.last_seen.values().all(|at| *at == now),
+            "a new or stalled leader must wait a whole timeout itself"
+        );
         inner.silent(now, timeout, |session| replicas.contains_key(session))
     }
 

@@ -358,6 +358,7 @@ impl Writer {
     }
 
     fn send_all(&mut self, all: Vec<OutgoingBatch>) {
+        debug_assert!(all.is_sorted_by_key(|it| it.serial), "batches must leave in order");
         let Some(stream) = &self.stream else {
             return;
         };

@@ -103,6 +103,10 @@ impl PendingBatch {
 
     /// Removes expired shares and fails them with `TryAgain`. The batch must not be in any log.
     pub(crate) fn remove_expired(&mut self, now: Instant) {
+        debug_assert!(
+            !self.may_have_effect(),
+            "a batch that may be in a log must not fail as having no effect"
+        );
         let mut rest = &self.requests[..];
         let mut requests = Vec::new();
         let mut shares = Vec::new();

@@ -76,6 +76,10 @@ impl Inbox {
         let mut pending = self.pending.lock();
         // Cleared under the lock, so that a concurrent `change` sets the flag again.
         self.is_filled.store(false, Ordering::Release);
+        debug_assert!(
+            pending.bytes <= INBOX_MAX || pending.is_all,
+            "a full inbox must invalidate the whole cache"
+        );
         Some(std::mem::take(&mut *pending))
     }
 
@@ -258,6 +262,7 @@ impl Tracker {
             let mut table = self.trackers.table.lock();
             chunk.iter().for_each(|key| table.add(key, self.id));
             table.evict_excess();
+            debug_assert!(table.bytes <= TABLE_MAX, "a full table must invalidate keys");
         }
     }
 

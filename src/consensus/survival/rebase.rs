@@ -215,6 +215,10 @@ impl Survival {
     ) -> Result<(), Error> {
         let replica = &self.replica;
         let state = &self.replica.state;
+        debug_assert!(
+            replica.between_entries(|| ()).is_none(),
+            "the old engine must not apply entries beside a recovery"
+        );
         let history = match basis {
             Basis::Local => {
                 // Take the fork point first: other branches may not share the unapplied entries.

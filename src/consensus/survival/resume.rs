@@ -117,6 +117,10 @@ fn promise(
         }
         shared.loss.mark_promised();
     }
+    debug_assert!(
+        shared.promises.founder_lock.try_lock().is_err(),
+        "a promise needs the lock, or this node could give one while it resumes"
+    );
     shared.promises.give(replica, founder, next);
     true
 }

@@ -117,5 +117,6 @@ pub(crate) fn survey(shared: &Survival, promise: Option<(NodeId, FormationId)>) 
         }
         is_promised = true;
     }
+    debug_assert!(!(is_led && is_promised), "a node with a leader must promise nothing");
     Answer::Surveyed { last: shared.replica.log.last_id(), is_led, is_promised }
 }

@@ -74,6 +74,14 @@ async fn run_step(shared: &Voters) -> Duration {
         return POLL_INTERVAL;
     };
     let decision = plan(&observation.view);
+    if let Step::SetVoters(goal) = &decision.step {
+        let view = &observation.view;
+        debug_assert!(view.configs.len() == 1, "a change of voters must wait for the previous one");
+        debug_assert!(
+            view.configs.iter().chain([goal]).all(|voters| view.has_quorum(voters)),
+            "the old and the new voters must each have a responsive quorum"
+        );
+    }
     log_decision(shared, &decision);
     match &decision.step {
         Step::Idle => return POLL_INTERVAL,

@@ -157,7 +157,14 @@ async fn automatic_level(shared: &Requests, members: &Members) -> Level {
         });
     let outlook = match members.check_level(next) {
         Err(reason) => format!("level {next} has to wait: {reason}"),
-        Ok(()) if remaining.is_zero() => return members.allowed(),
+        Ok(()) if remaining.is_zero() => {
+            debug_assert!(members.have_answered(), "a silent member must hold the level");
+            debug_assert!(
+                members.check_level(members.allowed()).is_ok(),
+                "every member must be able to read the new level"
+            );
+            return members.allowed();
+        }
         Ok(()) => format!("level {next} follows in {} min", remaining.as_secs().div_ceil(60)),
     };
     *shared.features.outlook.lock() = (level < shared.replica.local.supported).then_some(outlook);

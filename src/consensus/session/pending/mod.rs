@@ -392,6 +392,7 @@ impl PendingWrites {
     pub(crate) fn add(&self, submissions: Vec<Submission>) -> Option<OutgoingBatch> {
         let mut inner = self.inner.lock();
         let session = inner.session?;
+        debug_assert!(inner.first_serial() > 0, "each pending batch must have its own serial");
         let (requests, shares) = combine(submissions);
         inner.batches.push_back(PendingBatch {
             requests: Arc::clone(&requests),

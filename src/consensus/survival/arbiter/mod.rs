@@ -285,6 +285,11 @@ fn choose_survivor(view: &View) -> Action {
     }
     let free = living.iter().filter(|(_, other)| matches!(other.answer, SurveyAnswer::Free { .. }));
     let free: Vec<_> = free.map(|(id, _)| **id).collect();
+    debug_assert!(
+        !free.is_empty()
+            || living.iter().all(|(_, it)| matches!(it.answer, SurveyAnswer::Promised { .. })),
+        "a survivor must not continue without the promise of every live node"
+    );
     if free.is_empty() { Action::Reform } else { Action::Collect(free) }
 }
 

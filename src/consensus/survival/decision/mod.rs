@@ -214,6 +214,10 @@ fn decide_for_lineage(
         Verdict::Wait(Wait::Owner { node, placement, is_stored: copy.is_stored() })
     } else {
         let epoch = frontier.iter().map(|it| it.formation().epoch).max().unwrap_or_default();
+        debug_assert!(
+            is_branch || top.compare(base).is_le(),
+            "only the newest copy may continue its branch"
+        );
         Verdict::Resume(Box::new(Plan { copy: copy.clone(), epoch, is_branch }))
     })
 }

@@ -33,6 +33,10 @@ fn goal_keeping(view: &View, current: &Nodes, candidates: &Nodes, at_most: Liven
     let staying: Nodes = current.iter().copied().filter(is_staying).collect();
     let size = voter_count(staying.len() + candidates.len(), view.target);
     let goal = choose(view, &staying, candidates, size);
+    debug_assert!(
+        goal.intersection(&staying).count() >= size.min(staying.len()),
+        "a goal must keep as many voters as its size allows"
+    );
     let has_dead = current.iter().any(|id| view.liveness(*id) == Liveness::Dead);
     let is_leaving = current.iter().any(|id| view.is_leaving(*id));
     // Drop a dead voter only if it is replaced or the smaller set tolerates more failures.

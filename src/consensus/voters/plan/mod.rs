@@ -49,6 +49,10 @@ fn decide(step: Step, reason: impl Into<String>) -> Decision {
 /// A joint configuration is finished before any other step, and never undone. `survival::takeover`
 /// relies on that when it concludes from its log which nodes can still commit.
 pub(super) fn plan(view: &View) -> Decision {
+    debug_assert!(
+        view.liveness(view.leader) == Liveness::Responsive,
+        "the leader must count as responsive"
+    );
     let (Some(current), Some(last)) = (view.configs.first(), view.configs.last()) else {
         return decide(Step::Idle, "there is no group yet");
     };
