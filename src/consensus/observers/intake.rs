@@ -24,7 +24,6 @@ use crate::consensus::replica::snapshots::{PendingFile, ReceivedSnapshot, Snapsh
 use crate::consensus::replica::wire::ResumePoint;
 use crate::ids::FormationId;
 use crate::keyspace::Restore;
-use crate::task;
 use crate::time::Timestamp;
 
 /// Maximum number of entry frames queued for the engine.
@@ -134,6 +133,7 @@ impl<'a> Intake<'a> {
         let Some(outbox) = &input.outbox else {
             return Err("the way into the engine is closed".to_owned());
         };
+        debug_assert!(is_valid(&request), "the engine must get only what a leader could have sent");
         // If the engine's input has closed, its task reports why.
         let _ended = outbox.send(request).await;
         Ok(())
@@ -238,7 +238,7 @@ fn open_input(shared: &Replica) -> EngineInput {
         inbox.recv().await.map(|request| (request, inbox))
     });
     let raft = shared.raft();
-    let drain = task::spawn(async move {
+    let drain = shared.task("relayed entries").spawn(async move {
         let mut results = Box::pin(raft.stream_append(requests));
         while let Some(result) = results.next().await {
             match result {

@@ -48,18 +48,22 @@ impl VoteGate {
     /// Closes the gate until all promises expire, and returns that instant. Stop the engine first.
     pub(crate) fn close(&self) -> Instant {
         let mut deadlines = self.0.lock();
+        debug_assert!(
+            deadlines.closed_until <= deadlines.promised_until,
+            "a restart must not shorten an earlier promise"
+        );
         deadlines.closed_until = deadlines.promised_until;
         deadlines.closed_until
     }
 
     /// Keeps a new engine from standing for election while the gate is closed.
-    pub(crate) fn delay_elections(&self, raft: Raft) {
+    pub(crate) fn delay_elections(&self, raft: Raft, owner: &task::Owner) {
         if self.is_open() {
             return;
         }
         raft.runtime_config().elect(false);
         let until = self.0.lock().closed_until;
-        task::spawn(async move {
+        owner.task("election delay").spawn(async move {
             tokio::time::sleep_until(until).await;
             raft.runtime_config().elect(true);
         });

@@ -25,7 +25,6 @@ use crate::consensus::replica::wire::{Answer, BatchRejection, Call, ForwardedBat
 use crate::consensus::session::batch::{OutgoingBatch, Submission};
 
 use super::path::Target;
-use crate::task;
 use crate::time::{beat, until};
 use crate::transport::{Peer, Purpose};
 
@@ -234,7 +233,7 @@ impl Writer {
         }
         let shared = Arc::clone(&self.shared);
         let nonce = shared.replica.state.pending.nonce();
-        self.open_task = Some(task::spawn(async move {
+        self.open_task = Some(shared.replica.task("session opening").spawn(async move {
             endings::recall_own(&shared, &replica).await;
             let node = shared.replica.node;
             let placement = shared.replica.placement.clone();
@@ -333,6 +332,7 @@ impl Writer {
     }
 
     fn send_all(&mut self, all: Vec<OutgoingBatch>) {
+        debug_assert!(all.is_sorted_by_key(|it| it.serial), "batches must leave in order");
         let Some(stream) = &self.stream else {
             return;
         };
@@ -374,7 +374,7 @@ fn open_stream(shared: &Arc<Requests>, target: Target) -> LeaderStream {
         shared.replica.config.batches_in_flight_max.max(pending).saturating_mul(2).max(1);
     let (outbox, mut inbox) = mpsc::channel(capacity);
     let shared = Arc::clone(shared);
-    let task = task::spawn(async move {
+    let task = shared.replica.task("outgoing writes").spawn(async move {
         if target.peer.id == Some(shared.replica.node) {
             propose::run(&shared, &mut inbox).await
         } else {

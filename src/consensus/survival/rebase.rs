@@ -122,7 +122,8 @@ impl Survival {
             change,
         )
         .await?;
-        self.replica.gate.delay_elections(self.replica.raft());
+        let owner = self.replica.links.transport.task_owner();
+        self.replica.gate.delay_elections(self.replica.raft(), owner);
         if is_alone && self.replica.gate.is_open() {
             self.elect_alone().await;
         }
@@ -215,6 +216,10 @@ impl Survival {
     ) -> Result<(), Error> {
         let replica = &self.replica;
         let state = &self.replica.state;
+        debug_assert!(
+            replica.between_entries(|| ()).is_none(),
+            "the old engine must not apply entries beside a recovery"
+        );
         let history = match basis {
             Basis::Local => {
                 // Take the fork point first: other branches may not share the unapplied entries.

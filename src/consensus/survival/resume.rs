@@ -25,7 +25,6 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
-use crate::task;
 use crate::time::timeouts;
 
 /// Interval between attempts to read a damaged copy.
@@ -117,6 +116,10 @@ fn promise(
         }
         shared.loss.mark_promised();
     }
+    debug_assert!(
+        shared.promises.founder_lock.try_lock().is_err(),
+        "a promise needs the lock, or this node could give one while it resumes"
+    );
     shared.promises.give(replica, founder, next);
     true
 }
@@ -125,7 +128,7 @@ fn promise(
 /// node repeats the call until `next` has started.
 pub(crate) fn answer_legacy(shared: &Arc<Survival>, next: FormationId) -> Answer {
     let (shared, before) = (Arc::clone(shared), shared.replica.links.formation());
-    task::spawn(async move {
+    shared.replica.task("resume from journal").spawn(async move {
         if let Ok(_guard) = shared.promises.founder_lock.try_lock()
             && next.follows(before)
             && !shared.has_leader()
