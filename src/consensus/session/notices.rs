@@ -63,7 +63,11 @@ impl NoticeSender {
             match self.sender.try_send(Notice::Missed { count: self.missed }) {
                 Ok(()) => self.missed = 0,
                 Err(TrySendError::Closed(_)) => return,
-                Err(TrySendError::Full(_)) => {}
+                // Drop this notice too. If the queue drained now, it would overtake the count.
+                Err(TrySendError::Full(_)) => {
+                    self.missed = self.missed.saturating_add(1);
+                    return;
+                }
             }
         }
         if let Err(TrySendError::Full(_)) = self.sender.try_send(notice) {
