@@ -249,6 +249,7 @@ impl Replica {
 
     /// Frees the copy of a light node whose engine has stopped.
     pub(crate) fn free_copy(&self) {
+        debug_assert!(self.copy.is_unused(), "a copy that is in use must not be freed");
         self.state.forget_position();
         let empty = Keyspace::at_start_of_log(self.state.limits());
         self.state.drop_in_background(self.state.replace(empty, |it| it.record_snapshot(0)));

@@ -14,6 +14,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
+use super::path::Target;
 use super::shared::Requests;
 use super::{endings, propose};
 use crate::codec;
@@ -23,8 +24,6 @@ use crate::consensus::replica::long_entry::LONG_EFFORT;
 use crate::consensus::replica::raft::ServerMetrics;
 use crate::consensus::replica::wire::{Answer, BatchRejection, Call, ForwardedBatch, LightCall};
 use crate::consensus::session::batch::{OutgoingBatch, Submission};
-
-use super::path::Target;
 use crate::time::{beat, until};
 use crate::transport::{Peer, Purpose};
 

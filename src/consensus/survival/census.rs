@@ -127,6 +127,11 @@ pub(crate) async fn run(shared: Arc<Survival>) {
         };
         let view = gather(&shared, &targets).await;
         let verdict = decide(&view);
+        debug_assert!(
+            view.local.report.leader.is_none()
+                || !matches!(verdict, Verdict::Resume(_) | Verdict::Bootstrap),
+            "a node with a leader must not begin another cluster"
+        );
         let age = shared.census.set_verdict(&verdict);
         let ours = view.local.report.history();
         let has_met_fleet = matches!(&verdict, Verdict::Join(other) if !other.is_provisional() && other.formation != ours.formation);
