@@ -24,6 +24,7 @@
 //! | start a node, with its page and its Redis port | [`Builder`] |
 //! | read and write the shared state | [`Db`], [`Json`], [`Watch`] |
 //! | know whether a failed call had an effect | [`Error`] |
+//! | see who comes and goes | [`Db::follow`] |
 //! | send and receive messages | [`Db::publish`], [`Subscription`], [`Node::request`] |
 //! | give a room one owner, and reach it | [`Node::claim`], [`Node::connect`] |
 //! | use a node from a loop that is not async | [`TickHandle`] |
@@ -83,8 +84,8 @@ pub mod tunnel;
 #[doc(hidden)]
 pub use self::api::start;
 pub use self::api::{
-    Arg, Args, Builder, Call, Calls, Db, Effect, Error, ErrorKind, FromValue, Json, Message,
-    Pending, Result, Subscription, TickHandle, Ttl, Value, Watch,
+    Arg, Args, Builder, Call, Calls, Change, Db, Effect, Error, ErrorKind, Follower, FromValue,
+    Json, Message, Pending, Result, Subscription, TickHandle, Ttl, Value, Watch,
 };
 #[doc(inline)]
 pub use self::command::StreamId;
@@ -106,6 +107,8 @@ mod manual {
     struct Presence;
     #[doc = include_str!("../docs/bound-state.md")]
     struct BoundState;
+    #[doc = include_str!("../docs/following.md")]
+    struct Following;
     #[doc = include_str!("../docs/messages.md")]
     struct Messages;
     #[doc = include_str!("../docs/claims.md")]

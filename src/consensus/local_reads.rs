@@ -11,7 +11,8 @@ use tokio::time::Instant;
 
 use crate::command::{Operation, Reply, Request};
 use crate::consensus::error::Error;
-use crate::consensus::{Consensus, StreamWait};
+use crate::consensus::{ChangeQueue, Consensus, StreamWait};
+use crate::keyspace::follow::{Contents, FollowedKey};
 use crate::keyspace::{Answer, ELEMENTS_MAX, KeyStats, Notification, Seen, too_many_elements};
 use crate::time::Timestamp;
 
@@ -80,6 +81,12 @@ impl Consensus {
     /// Registers a wait for new entries in the given streams of this node's state.
     pub fn wait_for_streams(&self, database: u8, keys: impl Iterator<Item = Bytes>) -> StreamWait {
         self.shared.replica.state.readers.wait(database, keys)
+    }
+
+    /// Returns the contents of `key` in this node's state, and a queue of its later changes.
+    pub(crate) fn follow_key(&self, key: FollowedKey) -> (Contents, ChangeQueue) {
+        let state = &self.shared.replica.state;
+        state.with(|keyspace| state.key_followers.add(keyspace, key))
     }
 
     /// Replaces each `$` in a stream read with the last ID of that stream.

@@ -90,6 +90,7 @@ use self::requests::speculative::Sequencer;
 pub use self::requests::speculative::Settings as ScriptSettings;
 use self::session::batch::Submission;
 pub use self::session::clients::{BOUND_MAX, Client, Clients};
+pub(crate) use self::session::followers::{ChangeQueue, EntryChanges};
 use self::session::notices;
 pub use self::session::notices::Notice;
 /// The earlier name of [`Announcement`].

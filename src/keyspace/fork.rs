@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::follow::Recording;
 use super::notifications::Notifications;
 use super::records::deferred_drop::Removed;
 use super::records::shards::Database;
@@ -41,6 +42,7 @@ impl Keyspace {
             grown_streams: Grown::default(),
             allowance: self.allowance,
             changes: Changes::default(),
+            follows: Recording::default(),
             excerpt_changes: None,
             eviction: self.eviction.fork(),
             edits: self.edits.clone(),

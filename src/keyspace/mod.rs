@@ -18,6 +18,7 @@ mod edits;
 mod eviction;
 mod excerpt;
 mod expiry;
+pub(crate) mod follow;
 mod fork;
 mod hashes;
 mod keys;
@@ -151,6 +152,8 @@ pub struct Keyspace {
     allowance: Allowance,
     /// Keys that the current entry changed. Not replicated.
     changes: Changes,
+    /// The current entry's changes to followed keys. Not replicated.
+    follows: follow::Recording,
     /// The current entry's changes to claims, if excerpts are tracked. Not replicated.
     excerpt_changes: Option<excerpt::ExcerptChanges>,
     /// Eviction bookkeeping. Not replicated.
@@ -279,6 +282,7 @@ impl Keyspace {
             grown_streams: Grown::default(),
             allowance: Allowance::Limit,
             changes: Changes::default(),
+            follows: follow::Recording::default(),
             excerpt_changes: None,
             eviction: Eviction::default(),
             edits: edits::Edits::default(),
@@ -583,6 +587,7 @@ impl Keyspace {
         let record = self.databases.get_mut(usize::from(database))?.remove(key)?;
         self.bound.detach(database, key);
         self.changes.record(key);
+        self.note_replaced(database, key, Some(&record));
         self.forget_access(database, key);
         self.deletions.record(database, key, self.revision);
         self.waits.mark_gone(database, key);

@@ -17,6 +17,7 @@ mod error;
 pub mod events;
 mod features;
 mod fleet;
+pub(crate) mod follow;
 mod functions;
 mod gossip;
 mod idle_time;

@@ -27,6 +27,7 @@ pub(super) fn start(node: &Node, incoming: Incoming, backup: Option<Backup>) {
     node.spawn("claims", local_claims::run(node.clone()));
     node.spawn("drain", drain::run(node.clone()));
     node.spawn("tunnels", tunnels::run(node.clone()));
+    node.spawn("followers", super::follow::gateway::serve(node.clone()));
     node.spawn("overview", overview::serve(node.clone()));
     node.spawn("memory", memory::watch(node.clone()));
     node.spawn("users", users::run(node.clone()));

@@ -239,6 +239,7 @@ impl Replica {
             };
             state.light.send_replace(true);
             state.feeds.close_all();
+            state.key_followers.close_all();
             state.wake_readers();
             Some(())
         };

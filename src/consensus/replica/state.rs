@@ -28,6 +28,7 @@ use super::witness::{self, Deed, Look, WitnessHook};
 use crate::command::settings::Setting;
 use crate::command::{Entry, Level, Request};
 use crate::consensus::config::Timing;
+use crate::consensus::session::followers::KeyFollowers;
 use crate::consensus::session::notifications::Notifications;
 use crate::consensus::session::pending::PendingWrites;
 use crate::consensus::session::readers::Readers;
@@ -112,6 +113,7 @@ pub(crate) struct State {
     /// This node's counts of hits, misses and expired keys.
     pub(crate) tally: Mutex<KeyStats>,
     pub(crate) trackers: Arc<Trackers>,
+    pub(crate) key_followers: Arc<KeyFollowers>,
     /// Number of keys evicted by the entries applied here.
     pub(crate) evicted: AtomicU64,
     pub(crate) time: ClusterTime,
@@ -156,6 +158,7 @@ impl State {
             readers: Readers::default(),
             tally: Mutex::default(),
             trackers: Arc::default(),
+            key_followers: Arc::default(),
             evicted: AtomicU64::new(0),
             time,
             witness,
@@ -233,6 +236,7 @@ impl State {
         let effects = self.apply_to(&mut keyspace, id, entry);
         // Journal the entry before unlocking, so that no client sees an unrecorded write.
         self.record(|recorder| recorder.record_entry(id.index(), entry));
+        self.key_followers.after_entry(&mut keyspace);
         drop(keyspace);
         self.notify(id, effects)
     }
@@ -244,14 +248,11 @@ impl State {
     }
 
     /// Swaps the keyspace and calls the recorder under one lock. Returns the old keyspace.
-    pub(super) fn replace(
-        &self,
-        keyspace: Keyspace,
-        record: impl FnOnce(&dyn Recorder),
-    ) -> Keyspace {
+    pub(super) fn replace(&self, mut new: Keyspace, note: impl FnOnce(&dyn Recorder)) -> Keyspace {
         let mut locked = self.keyspace.write();
-        self.record(record);
-        std::mem::replace(&mut *locked, keyspace)
+        self.record(note);
+        self.key_followers.before_replace(&mut new);
+        std::mem::replace(&mut *locked, new)
     }
 
     /// Returns `true` if `entry` must be applied to a fork.
@@ -290,6 +291,7 @@ impl State {
     fn apply_to(&self, keyspace: &mut Keyspace, id: LogId, entry: &Arc<Entry>) -> ApplyEffects {
         let flags = self.notifications.flags();
         keyspace.set_flags(flags);
+        self.key_followers.before_entry(keyspace);
         let before = self.witness.is_attached().then(|| witness::before(keyspace, entry));
         let configured = (keyspace.level(), keyspace.shared(), keyspace.notify_choice());
         let vacant = keyspace.claims().last_vacancy();

@@ -7,6 +7,7 @@
 
 pub(super) mod batch;
 pub(super) mod clients;
+pub(super) mod followers;
 pub(super) mod lost_bindings;
 pub(super) mod notices;
 pub(super) mod notifications;

@@ -357,6 +357,9 @@ impl Writer<'_> {
 
     /// Removes one owner's part from a value. The stake must already be out of the table.
     fn remove_part(&mut self, path: &ValuePath, part: OwnedPart) -> Left {
+        if let Some(element) = &path.element {
+            self.will_edit(&path.key, [element]);
+        }
         match part {
             OwnedPart::CoOwned => Left::All,
             OwnedPart::Whole | OwnedPart::Share { is_whole: true, .. } => self.remove_whole(path),

@@ -120,6 +120,7 @@ impl Keyspace {
         request: &Request,
         effects: &mut Effects,
     ) -> Reply {
+        self.end_followed_write();
         let revision = self.revision;
         self.eviction.size_before = self.eviction_limit().map(|_| self.footprint().total);
         let reply = self.request(session, request, effects);

@@ -103,7 +103,8 @@ impl Keyspace {
         while expired.len() < limit
             && let Some(field) = hash.next_expired(clocks)
         {
-            hash.swap_remove(&field);
+            let old = hash.swap_remove(&field);
+            self.follows.removed(number, key, &field, old);
             expired.push(field);
         }
         let after = hash.first_due();

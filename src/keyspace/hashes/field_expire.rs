@@ -95,6 +95,7 @@ impl Writer<'_> {
         if due.is_empty() {
             return;
         }
+        self.will_edit(key, &due);
         let removed =
             self.edit(key, IfMissing::Skip, Some(What::FieldsExpired), |hash: &mut Hash| {
                 due.iter().for_each(|field| drop(hash.swap_remove(field)));
@@ -153,6 +154,7 @@ impl Writer<'_> {
         }
         let clocks = self.clocks();
         let mut outcome = Outcome::default();
+        self.will_edit(key, fields);
         self.edit(key, IfMissing::Skip, None, |hash: &mut Hash| {
             for field in fields {
                 let reply =
@@ -208,6 +210,7 @@ impl Writer<'_> {
             // Redis briefly creates the key, so emit `new` although nothing is stored here.
             self.notify(key, What::New);
         }
+        self.will_edit(key, pairs.iter().map(|(field, _)| field));
         self.edit(key, IfMissing::Create, None, |hash: &mut Hash| {
             for (field, value) in pairs {
                 if is_due {
@@ -241,6 +244,7 @@ impl Writer<'_> {
         if !existing.is_some_and(|hash| fields.iter().any(|field| hash.contains_key(field))) {
             return Ok(Reply::Array(vec![Reply::Nil; fields.len()]));
         }
+        self.will_edit(key, fields);
         let values =
             self.edit(key, IfMissing::Skip, Some(What::DeleteFields), |hash: &mut Hash| {
                 let take = |field: &Bytes| Reply::bulk_or_nil(hash.swap_remove(field));

@@ -109,6 +109,11 @@ impl Hash {
         self.fields.part(number)
     }
 
+    /// Returns the field at `pos` with its value, even if it has expired.
+    pub(crate) fn at(&self, pos: usize) -> Option<(&Bytes, &Bytes)> {
+        self.fields.get_index(pos)
+    }
+
     /// Returns the value of a field, even if it has expired.
     pub(crate) fn get(&self, field: &[u8]) -> Option<&Bytes> {
         self.fields.get(field)

@@ -223,6 +223,7 @@ impl Writer<'_> {
     ) -> Result<usize, Error> {
         // An increment keeps the field's deadline.
         let keep_ttl = what != What::SetFields;
+        self.will_edit(key, pairs.iter().map(|(field, _)| field));
         let added = self.edit(key, IfMissing::Create, Some(what), |hash: &mut Hash| {
             let mut added = 0;
             for (field, value) in pairs {
@@ -306,6 +307,7 @@ impl Writer<'_> {
         if !existing.is_some_and(|hash| fields.iter().any(|field| hash.contains_key(field))) {
             return Ok(Reply::Integer(0));
         }
+        self.will_edit(key, fields);
         let removed =
             self.edit(key, IfMissing::Skip, Some(What::DeleteFields), |hash: &mut Hash| {
                 let remove = |field: &&Bytes| hash.swap_remove(field).is_some();

@@ -162,7 +162,9 @@ impl Writer<'_> {
     fn flush(&mut self, number: u8) {
         self.record_deletions(&[number]);
         if let Some(db) = self.keyspace.databases.get_mut(usize::from(number)) {
-            self.keyspace.removed.add_database(std::mem::take(db));
+            let old = std::mem::take(db);
+            self.keyspace.follows.replaced_database(number, &old, db);
+            self.keyspace.removed.add_database(old);
             self.keyspace.bound.flush(number);
             self.keyspace.flush_accesses(number);
             self.keyspace.changes.record_all();
@@ -174,6 +176,11 @@ impl Writer<'_> {
     fn swap(&mut self, one: u8, other: u8) {
         // For `WATCH`, every key is deleted from one database and changed in the other.
         self.record_deletions(&[one, other]);
+        let before = [one, other].map(|number| self.keyspace.databases.get(usize::from(number)));
+        if let [Some(first), Some(second)] = before {
+            self.keyspace.follows.replaced_database(one, first, second);
+            self.keyspace.follows.replaced_database(other, second, first);
+        }
         self.keyspace.databases.swap(usize::from(one), usize::from(other));
         self.keyspace.bound.swap(one, other);
         self.keyspace.swap_accesses(one, other);

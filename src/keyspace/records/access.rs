@@ -185,6 +185,7 @@ impl Writer<'_> {
             return;
         };
         let old = database.insert(key, record);
+        self.keyspace.note_replaced(self.database, key, old.as_ref());
         self.keyspace.changes.record(key);
         self.keyspace.track_write(self.database, key);
         self.touch_bound(key, None);
@@ -303,6 +304,7 @@ impl Writer<'_> {
         let size_after = slot.value.footprint();
         if matches!(edited, Ok((_, Change::Changed))) {
             *slot.revision = revision;
+            self.keyspace.follows.edited(self.database, key, slot.value);
             let after = slot.value.first_due();
             database.set_first_due(key, before, after);
             self.keyspace.changes.record(key);

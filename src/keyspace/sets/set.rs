@@ -112,6 +112,7 @@ impl Writer<'_> {
     }
 
     fn set_add(&mut self, key: &Bytes, members: &[Bytes]) -> Result<Reply, Error> {
+        self.will_edit(key, members);
         let existing = self.reader().collection::<Set>(key)?;
         if !self.can_skip_stakes() {
             return self.set_add_bound(key, members);
@@ -151,6 +152,7 @@ impl Writer<'_> {
         if !existing.is_some_and(|set| members.iter().any(|member| set.contains(member))) {
             return Ok(Reply::Integer(0));
         }
+        self.will_edit(key, members);
         let removed =
             self.edit(key, IfMissing::Skip, Some(What::RemoveMembers), |set: &mut Set| {
                 let removed = members.iter().filter(|member| set.remove(member)).count();
@@ -168,7 +170,7 @@ impl Writer<'_> {
             Ok((member, change))
         })?;
         let popped = popped.flatten();
-        popped.iter().for_each(|member| self.unbind(key, member));
+        popped.iter().for_each(|member| self.note_popped(key, member));
         Ok(Reply::bulk_or_nil(popped))
     }
 
@@ -189,8 +191,13 @@ impl Writer<'_> {
             Ok(((0..count).filter_map(take).collect::<Vec<_>>(), Change::Changed))
         })?;
         let popped = popped.unwrap_or_default();
-        popped.iter().for_each(|member| self.unbind(key, member));
+        popped.iter().for_each(|member| self.note_popped(key, member));
         Ok(Reply::Set(popped.into_iter().map(Reply::Bulk).collect()))
+    }
+
+    fn note_popped(&mut self, key: &Bytes, member: &Bytes) {
+        self.keyspace.follows.removed(self.database, key, member, Some(Bytes::new()));
+        self.unbind(key, member);
     }
 
     /// As in Redis, a missing source is detected before the destination's type is checked.
