@@ -230,6 +230,12 @@ export interface ByteStream extends Duplex {
   readonly peer: string;
 }
 
+/** An item of `node.follow`. A snapshot replaces all that came before. The members of a set are fields with an empty value. */
+export type Change<T = string> =
+  | { type: "snapshot"; entries: Map<T, T> }
+  | { type: "set"; field: T; value: T }
+  | { type: "removed"; field: T };
+
 export interface Node extends Leaderboard {}
 /** A node for servers that are not Colyseus. Nothing of it but a call under way keeps the event loop alive. */
 export declare class Node implements Commands {
@@ -274,6 +280,9 @@ export declare class Node implements Commands {
   /** Replies to requests; gives a function that ends it. */
   respond(channel: string, responder: (payload: string, channel: string) => Data | number | Promise<Data | number>): Promise<() => void>;
   respond(channel: string, responder: (payload: Buffer, channel: string) => Data | number | Promise<Data | number>, options: { buffers: true }): Promise<() => void>;
+  /** Follows a hash or a set: a snapshot, then each change in commit order. Ends with `break`, with `signal`, or when the node leaves. */
+  follow(key: Data, options?: { buffers?: false; signal?: AbortSignal }): AsyncIterableIterator<Change>;
+  follow(key: Data, options: { buffers: true; signal?: AbortSignal }): AsyncIterableIterator<Change<Buffer>>;
   /** Claims a name; gives null if it has an owner, which may be this process. A state without an owner stays for `keepMs`, by default an hour. */
   claim(name: Data, options?: { keepMs?: number }): Promise<Claim | null>;
   /** Gives the id and the name of the node that owns a name. */

@@ -6,6 +6,7 @@
 const { EventEmitter } = require("node:events");
 const { checkData, checkFunction, checkMessage, checkMilliseconds, checkName, optionsOf } = require("./arguments.cjs");
 const { ask, claim, data, follow } = require("./claim.cjs");
+const { followKey } = require("./follow.cjs");
 const { BOUND, BUFFERS, Handle, word } = require("./handle.cjs");
 const { Leaderboard } = require("./leaderboard.cjs");
 const { Ports } = require("./ports.cjs");
@@ -323,6 +324,12 @@ class Node extends Commands {
       shared.responders.delete(number);
       shared.native.endRespond(number);
     };
+  }
+
+  /** Returns an async iterator over a hash or a set: a snapshot, then each change. */
+  follow(key, options) {
+    checkName("a key", key);
+    return followKey(this.handle.shared, word(key), optionsOf("follow", options, "buffers", "signal"));
   }
 
   /** Claims a name; gives null if it has an owner. */

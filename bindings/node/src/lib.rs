@@ -10,6 +10,7 @@ mod claims;
 pub mod classes;
 pub mod command_line;
 mod driver_call;
+pub mod follow;
 mod listen;
 mod log;
 mod options;

@@ -63,6 +63,7 @@ const own = {
   cleanup: (processId) => driver.cleanup(processId),
   takeCalls: (processId) => presence.subscribe(`p:${processId}`, () => {}).then(() => {}),
   bind: (key, value) => node.bound.set(key, value),
+  bindField: (key, field, value) => node.bound.hset(key, field, value),
   respond: (channel) => node.respond(channel, (payload) => `${payload} from ${process.pid}`).then(() => process.pid),
   async hold(name, state) {
     held = await node.claim(name);
