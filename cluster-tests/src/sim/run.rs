@@ -150,6 +150,7 @@ fn simulate(setup: Setup, mut steps: Vec<Step>, is_verbose: bool) -> (Report, Ve
     check_no_threads(&mut world);
     let mut report = build_report(&world, &lines);
     report.state = state;
+    report.counts.extend(world.ctx.views().counts());
     (report, lines)
 }
 

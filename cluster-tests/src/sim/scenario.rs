@@ -111,6 +111,7 @@ impl Scenario {
         // These features would change the run that the scenario is meant to reproduce.
         (setup.has_jobs, setup.has_rushes, setup.upgrade) = (false, false, self.upgrade);
         (setup.has_newer_commands, setup.eviction) = (false, None);
+        setup.has_followers = false;
         setup.faults.retain(|kind| Kind::ALL.contains(kind) || self.fleet.is_some());
         if let Some(faults) = &self.faults {
             setup.faults.clone_from(faults);

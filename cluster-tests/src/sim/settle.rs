@@ -208,6 +208,7 @@ impl FinalCheck {
             super::clients::jobs::check(node, &self.ctx, REQUEST_TIMEOUT).await;
         }
         self.check_pubsub(node).await;
+        super::clients::follow::check_final_view(node, &self.ctx, REQUEST_TIMEOUT).await;
     }
 
     async fn write(&self, node: &Node) {

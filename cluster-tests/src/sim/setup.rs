@@ -141,6 +141,8 @@ pub struct Setup {
     pub has_jobs: bool,
     /// Whether clients send occasional bursts of register operations.
     pub has_rushes: bool,
+    /// Whether each process changes and follows one shared hash. Ignored during an upgrade.
+    pub has_followers: bool,
     /// Whether clients use level 3 commands. Off during upgrades, where they would raise the level
     /// early.
     pub has_newer_commands: bool,
@@ -222,6 +224,7 @@ impl Setup {
             workloads: random_workloads(&mut load),
             has_jobs: odds(&mut jobs, 40),
             has_rushes: odds(&mut jobs, 60),
+            has_followers: odds(&mut jobs, 60),
             has_leader_lease: !has_freezes || odds(&mut machines, 40),
             upgrade: weighted(&mut root.fork(), &upgrades).flatten(),
             has_newer_commands: false,

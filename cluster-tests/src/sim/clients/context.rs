@@ -12,6 +12,7 @@ use quorate::ids::NodeId;
 
 use super::super::setup::Workload;
 use super::claims::Claims;
+use super::follow::Views;
 use super::jobs::Jobs;
 use super::perform;
 use crate::check::history::{Line, Nanos, Recorder};
@@ -44,6 +45,7 @@ struct Inner {
     findings: Mutex<Vec<String>>,
     jobs: Jobs,
     claims: Claims,
+    views: Views,
 }
 
 /// A key in use.
@@ -86,6 +88,7 @@ impl ClientCtx {
             findings: Mutex::default(),
             jobs: Jobs::default(),
             claims: Claims::default(),
+            views: Views::default(),
         }));
         for workload in workloads {
             let fresh = (0..keys).map(|_| ctx.fresh_key(*workload)).collect();
@@ -199,6 +202,12 @@ impl ClientCtx {
     #[must_use]
     pub fn claims(&self) -> &Claims {
         &self.0.claims
+    }
+
+    /// Returns what the followers have seen.
+    #[must_use]
+    pub fn views(&self) -> &Views {
+        &self.0.views
     }
 
     /// Reports a violation.

@@ -4,6 +4,7 @@
 
 pub mod claims;
 pub mod context;
+pub mod follow;
 pub mod jobs;
 pub(super) mod level3;
 mod listen;
@@ -71,6 +72,11 @@ pub fn start(host: &Host, setup: &Setup, ctx: &ClientCtx, local_from: Duration, 
         let (ctx, leaving, rng) = (ctx.clone(), host.leaving_flag(), rng.fork());
         let setup = setup.clone();
         host.spawn(move |node| Box::pin(level3::run(node, ctx, leaving, setup, rng)));
+    }
+    if setup.has_followers && setup.upgrade.is_none() {
+        host.spawn(|node| follow::follow(node, ctx.clone(), setup.fleet.is_some()));
+        let leaving = host.leaving_flag();
+        host.spawn(|node| follow::write(node, ctx.clone(), leaving, setup.clone(), rng.fork()));
     }
     if setup.has_rushes && setup.workloads.contains(&Workload::Register) {
         let client = new_client(rng);
