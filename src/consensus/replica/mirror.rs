@@ -241,6 +241,7 @@ impl Replica {
             debug_assert!(self.copy.is_unused(), "a call still reads the copy");
             state.role.apply(RoleEvent::CopyUnused);
             state.feeds.close_all();
+            state.key_followers.close_all();
             state.wake_readers();
             Some(())
         };
