@@ -280,8 +280,8 @@ export declare class Node implements Commands {
   owner(name: Data): Promise<{ node: string; name: string; epoch: number } | null>;
   /** Gives what was saved last for a name, without claiming it. */
   saved(name: Data): Promise<Buffer | null>;
-  /** Tells of names with a saved state and no owner, first of those that there are; gives a function that ends it. */
-  vacant(prefix: Data, listener: (name: string) => void): Promise<() => void>;
+  /** Tells of names with a saved state and no owner, first of those that there are; gives a function that ends it. One node is told a moment before the others, so that claims spread evenly, unless `delay` is false. */
+  vacant(prefix: Data, listener: (name: string) => void, options?: { delay?: boolean }): Promise<() => void>;
   /** Takes the byte streams that nodes open to a service of this one; gives a function that ends it. */
   listen(service: Data, listener: (stream: ByteStream) => void): Promise<() => void>;
   /** Opens a byte stream to a service of the node with this id. */

@@ -4,6 +4,7 @@
 //! copy starts again at the beginning, so a name may be repeated but is never skipped.
 
 use std::collections::VecDeque;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,13 +18,17 @@ use super::queries::{Query, Source};
 use super::{Error, Node};
 use crate::consensus::Vacancies;
 use crate::ids::NodeId;
-use crate::time::{Timestamp, beat};
+use crate::ordered::OrdSet;
+use crate::time::{Timestamp, beat, until};
 
 const BATCH_LEN_MAX: usize = 1024;
 /// How long a gateway gathers vacancies. Most names that are handed over have their new owner by
 /// then, and need not be sent to every light node.
 const BATCH_WINDOW: Duration = Duration::from_millis(50);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How much earlier than the others one node reports a name, not counting network delays. It
+/// exceeds [`BATCH_WINDOW`], so that light nodes get their share.
+const HEAD_START: Duration = Duration::from_millis(75);
 
 /// A stream of names that have a saved state and no owner. Created by [`Node::vacant`].
 #[derive(Debug)]
@@ -34,6 +39,9 @@ pub struct Vacant {
     batch: Batch,
     /// The query at the gateway, if any. It is a task so that it outlives a cancelled call.
     query: JoinSet<Option<Batch>>,
+    /// The names that have been read, by the time at which they are reported.
+    delayed: OrdSet<(Instant, Bytes)>,
+    has_delay: bool,
 }
 
 /// The position up to which vacancies have been read.
@@ -79,6 +87,9 @@ impl Query for AwaitVacancies {
 impl Node {
     /// Returns a stream of the names under `prefix` that have a saved state and no owner: first the
     /// existing ones, then each new one.
+    ///
+    /// One node, chosen by the name, reports it at once, and the others about 0.1 s later. So
+    /// processes that claim what they are told get similar shares.
     #[must_use]
     pub fn vacant(&self, prefix: &[u8]) -> Vacant {
         Vacant {
@@ -87,7 +98,36 @@ impl Node {
             vacancies: self.consensus().vacancies(),
             batch: Batch::default(),
             query: JoinSet::new(),
+            delayed: OrdSet::new(),
+            has_delay: true,
         }
+    }
+
+    /// Returns how long this node holds back a vacant name.
+    ///
+    /// The leader learns of a vacancy first, and its claim has the shortest way. Without a delay,
+    /// it would win most names. The delays differ, in case the chosen node does not want the name.
+    fn vacancy_delay(&self, name: &[u8]) -> Duration {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let sessions = self.consensus().sessions();
+        let chosen = {
+            let sessions = sessions.borrow();
+            let index = hasher.hash_one(name) % sessions.len().max(1) as u64;
+            sessions.values().nth(usize::try_from(index).unwrap_or(0)).map(|peer| peer.node)
+        };
+        if chosen.is_none_or(|node| node == self.id()) {
+            return Duration::ZERO;
+        }
+        let round_trip = self.0.transport.round_trips().iter().map(|(_, it)| it.shortest).max();
+        let head_start = HEAD_START + 2 * round_trip.unwrap_or_default();
+        head_start.mul_f64(1.0 + hasher.hash_one((name, self.id())) as f64 / u64::MAX as f64)
+    }
+
+    /// Returns `false` if this node has a copy in which `name` is not vacant.
+    fn may_be_vacant(&self, name: &[u8]) -> bool {
+        let Some(_copy) = self.consensus().hold_copy() else { return true };
+        self.consensus()
+            .with_claims(|claims, _| claims.owner(name).is_none() && claims.saved(name).is_some())
     }
 
     /// Reads up to `limit` names from this node's copy, which the caller must hold.
@@ -112,6 +152,13 @@ impl Node {
 }
 
 impl Vacant {
+    /// Reports each name at once, for a caller that decides by itself which process takes it.
+    #[must_use]
+    pub const fn without_delay(mut self) -> Self {
+        self.has_delay = false;
+        self
+    }
+
     /// Waits for the next vacant name. Returns `None` once the node leaves.
     ///
     /// Another process may have claimed the name by now. After installing a snapshot, or a change
@@ -121,11 +168,24 @@ impl Vacant {
     /// This method is cancel safe.
     pub async fn next(&mut self) -> Option<Bytes> {
         while !self.node.is_leaving() {
+            let due = self.delayed.iter().next().map(|(due, _)| *due);
+            if due.is_some_and(|due| due <= Instant::now()) {
+                match self.delayed.pop_first() {
+                    Some((_, name)) if self.node.may_be_vacant(&name) => return Some(name),
+                    _ => continue,
+                }
+            }
             if self.batch.names.is_empty() && self.query.is_empty() {
                 self.refill();
             }
-            if let Some(name) = self.batch.names.pop_front() {
-                return Some(name);
+            if self.delayed.len() < BATCH_LEN_MAX
+                && let Some(name) = self.batch.names.pop_front()
+            {
+                if !self.has_delay {
+                    return Some(name);
+                }
+                self.delayed.insert((Instant::now() + self.node.vacancy_delay(&name), name));
+                continue;
             }
             tokio::select! {
                 biased;
@@ -136,6 +196,7 @@ impl Vacant {
                 }
                 // A change of role counts as a change.
                 changed = self.vacancies.changed() => changed.ok()?,
+                () = until(due) => {}
                 () = self.node.ends() => return None,
             }
         }

@@ -188,15 +188,16 @@ async function claim(shared, name, keepMs) {
  * @param {"vacant" | "listen"} method
  * @param {Data} name
  * @param {(...values: any[]) => void} listener
+ * @param {...unknown} options further arguments of the method
  */
-async function follow(shared, method, name, listener) {
+async function follow(shared, method, name, listener, ...options) {
   const number = shared.next();
   const end = () => {
     shared.responders.delete(number);
     shared.native.endRespond(number);
   };
   shared.responders.set(number, listener);
-  await ask(shared, method, name, number).catch((error) => {
+  await ask(shared, method, name, number, ...options).catch((error) => {
     end();
     throw error;
   });

@@ -342,9 +342,9 @@ class Node extends Commands {
   }
 
   /** Calls `listener(name)` for each name with a saved state and no owner; gives a function that ends it. */
-  async vacant(prefix, listener) {
+  async vacant(prefix, listener, options) {
     checkFunction("a listener", listener);
-    return follow(this.handle.shared, "vacant", data("a prefix", prefix), listener);
+    return follow(this.handle.shared, "vacant", data("a prefix", prefix), listener, options?.delay === false);
   }
 
   /** Calls `listener(stream)` for each byte stream that a node opens to a service; gives a function that ends it. */

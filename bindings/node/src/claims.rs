@@ -135,7 +135,13 @@ impl NativeNode {
 
     /// Reports vacant names under `number` until `end_respond`.
     #[napi]
-    pub fn vacant(&self, call: u32, prefix: Word, number: u32) -> Result<()> {
+    pub fn vacant(
+        &self,
+        call: u32,
+        prefix: Word,
+        number: u32,
+        at_once: Option<bool>,
+    ) -> Result<()> {
         let prefix = bytes(prefix);
         let port = Arc::clone(&self.port);
         let begin =
@@ -148,7 +154,8 @@ impl NativeNode {
             })?;
         self.with_node(call, async move |node| {
             node.ready().await;
-            begin(node.vacant(&prefix))
+            let vacant = node.vacant(&prefix);
+            begin(if at_once == Some(true) { vacant.without_delay() } else { vacant })
         })
     }
 }

@@ -170,7 +170,7 @@ class Fleet {
     if (this.hasCluster) this.#stops.push(...(await this.router.listen()), await acceptArrivals(this));
     this.#stops.push(await this.listings.listen());
     await this.processes.enter();
-    this.#stops.push(await this.node.vacant(PREFIX, (name) => this.vacancies.note(name)));
+    this.#stops.push(await this.node.vacant(PREFIX, (name) => this.vacancies.note(name), { delay: false }));
     if (this.settings.moveEveryMs > 0) keepMoving(this, this.settings.moveEveryMs);
   }
 
