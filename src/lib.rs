@@ -25,7 +25,9 @@
 //! | read and write the shared state | [`Db`], [`Json`], [`Watch`] |
 //! | know whether a failed call had an effect | [`Error`] |
 //! | send and receive messages | [`Db::publish`], [`Subscription`], [`Node::request`] |
-//! | give a room one owner, and reach it | [`Node::claim`], [`Node::connect`] |
+//! | run game rooms that outlive deploys and crashes | [`room`] |
+//! | run a task on one process of the fleet | [`Node::singleton`] |
+//! | give a name one owner, and reach it | [`Node::claim`], [`Node::connect`] |
 //! | use a node from a loop that is not async | [`TickHandle`] |
 //! | list rooms as Colyseus does | [`presence`] |
 //!
@@ -80,6 +82,7 @@ pub mod time;
 pub mod transport;
 pub mod tunnel;
 
+pub use self::api::room;
 #[doc(hidden)]
 pub use self::api::start;
 pub use self::api::{
@@ -102,6 +105,8 @@ mod manual {
     struct OneMachine;
     #[doc = include_str!("../docs/rust.md")]
     struct Rust;
+    #[doc = include_str!("../docs/rust-rooms.md")]
+    struct RustRooms;
     #[doc = include_str!("../docs/presence.md")]
     struct Presence;
     #[doc = include_str!("../docs/bound-state.md")]

@@ -14,6 +14,8 @@ mod commands;
 mod db;
 mod error;
 mod job;
+pub mod room;
+mod singleton;
 pub mod start;
 mod subscription;
 #[cfg(test)]

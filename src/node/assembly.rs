@@ -190,6 +190,7 @@ impl Node {
             phase: watch::Sender::new(Phase::Joining),
             failure: watch::Sender::new(None),
             leave_hook: OnceLock::new(),
+            leave_steps: Default::default(),
             stalled_since: Mutex::new(None),
         }));
         spawn_tasks(&node, incoming, backup);

@@ -33,6 +33,7 @@ impl Node {
     }
 
     pub(super) async fn before_leave(&self) -> bool {
+        self.await_leave_delays().await;
         match self.0.leave_hook.get() {
             Some(hook) => hook.before_leave(self).await,
             None => false,

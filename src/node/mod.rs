@@ -20,6 +20,7 @@ mod fleet;
 mod functions;
 mod gossip;
 mod idle_time;
+mod leave_delay;
 mod leave_hook;
 mod lifecycle;
 mod local_claims;
@@ -73,6 +74,7 @@ pub use self::error::{Error, StartError};
 pub use self::events::{Event, Events};
 use self::fleet::Fleet;
 pub(crate) use self::fleet::Machine;
+pub(crate) use self::leave_delay::{LeaveDelay, LeaveStep};
 pub(crate) use self::leave_hook::LeaveHook;
 use self::lifecycle::Phase;
 use self::meter::Meter;
@@ -140,6 +142,7 @@ struct Inner {
     failure: watch::Sender<Option<String>>,
     /// An optional hook that preserves the state when this node leaves.
     leave_hook: OnceLock<Box<dyn LeaveHook>>,
+    leave_steps: leave_delay::LeaveSteps,
     stalled_since: stall::StalledSince,
 }
 

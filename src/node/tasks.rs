@@ -57,6 +57,17 @@ impl Node {
         self.supervise(name, Box::pin(work));
     }
 
+    /// Like [`Self::spawn`], but cancels `work` when the node starts leaving or fails.
+    pub(crate) fn spawn_until_end(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let node = self.clone();
+        let work = work.boxed();
+        self.spawn(name, async move { node.run_until_end(work).await });
+    }
+
     /// Like [`Self::spawn`], but also fails the node if `work` returns before the node leaves.
     fn spawn_endless(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
         let node = self.clone();

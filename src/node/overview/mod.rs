@@ -35,11 +35,12 @@ use tokio::time::Instant;
 
 pub(crate) use self::history::Entry;
 pub use self::history::{Happening, History, Kind};
-pub(super) use self::moves::ROOM_PREFIX;
+pub(crate) use self::moves::ROOM_PREFIX;
 pub(crate) use self::news::Profile;
 pub(crate) use self::process::Process;
 pub(super) use self::process::process_facts;
 pub(crate) use self::remote::{Call, PageQuery};
+pub(crate) use self::rooms::RUST_ROOMS_KEY;
 use super::Node;
 use crate::ids::NodeId;
 

@@ -9,7 +9,7 @@ use super::history::{Entry, Kind};
 use crate::ordered::{ColdSort, OrdSet};
 
 /// The claim prefix for rooms. Must match `PREFIX` in `bindings/node/lib/colyseus/match.cjs`.
-pub(in crate::node) const ROOM_PREFIX: &str = "room:";
+pub(crate) const ROOM_PREFIX: &str = "room:";
 
 /// Moves from one process form a single event if they are at most this far apart.
 const SERIES_GAP_MS: u64 = 10_000;

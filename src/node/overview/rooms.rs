@@ -1,4 +1,4 @@
-//! Lists Colyseus rooms for the status page.
+//! Lists the rooms of Colyseus and of Rust games for the status page.
 //!
 //! Invariants: the response size is bounded; rooms of dead processes are omitted; unparsable rows
 //! are counted. Source: `@colyseus/redis-driver` 0.14 to 0.18, whose hash `roomcaches` maps room
@@ -20,6 +20,8 @@ use crate::ordered::{ColdSort, OrdMap};
 use crate::task;
 
 const ROOMS_KEY: &[u8] = b"roomcaches";
+/// The hash in which Rust games list their rooms, with rows of the same form.
+pub(crate) const RUST_ROOMS_KEY: &[u8] = b"quorate:rooms";
 /// The hash with one field per Colyseus process, even if the process has no rooms.
 const PROCESSES_KEY: &[u8] = b"roomcount";
 /// The hash in which `quorate/colyseus` records why a room cannot migrate.
@@ -50,6 +52,8 @@ struct Row<'a> {
     locked: bool,
     #[serde(default)]
     private: bool,
+    /// Why a room of a Rust game cannot move.
+    quorate_obstacle: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Serialize)]
@@ -85,7 +89,7 @@ struct Obstacle {
 /// Totals over all rooms, and one page of matching rooms.
 #[derive(Debug, PartialEq, Serialize)]
 pub(super) struct Rooms {
-    /// Whether Colyseus uses this cluster.
+    /// Whether Colyseus uses this cluster, or it has rooms.
     is_game: bool,
     total: usize,
     players: u64,
@@ -107,7 +111,9 @@ struct Owners {
 
 impl Owners {
     fn read(node: &Node) -> Self {
-        Self { holders: node.element_owners(0, ROOMS_KEY), processes: node.processes() }
+        let mut holders = node.element_owners(0, ROOMS_KEY);
+        holders.extend(node.element_owners(0, RUST_ROOMS_KEY));
+        Self { holders, processes: node.processes() }
     }
 
     /// A row outlives its process until the session ends, which requires a leader.
@@ -139,7 +145,7 @@ pub(super) async fn search(node: &Node, from: usize, query: String) -> Result<Ro
         let command = HashCommand::GetAll { key: Bytes::from_static(key) };
         Request::One(Operation::new(0, command.into()))
     };
-    let requests = [ROOMS_KEY, PROCESSES_KEY, OBSTACLES_KEY].map(request);
+    let requests = [ROOMS_KEY, RUST_ROOMS_KEY, PROCESSES_KEY, OBSTACLES_KEY].map(request);
     let replies = remote::read(node, &requests).await;
     let mut owners = Owners::read(node);
     // Only a search needs the names of light nodes. Otherwise the browser fills them in.
@@ -153,9 +159,10 @@ pub(super) async fn search(node: &Node, from: usize, query: String) -> Result<Ro
     // Parsing the rooms of a large fleet would hold up consensus.
     let list = move || {
         let mut hashes = replies.into_iter().map(hash_entries);
-        let mut rooms = list_rooms(&hashes.next().unwrap_or_default(), &owners, from, &query);
+        let rows: Vec<_> = hashes.by_ref().take(2).flatten().collect();
+        let mut rooms = list_rooms(&rows, &owners, from, &query);
         rooms.is_game |= hashes.next().is_some_and(|processes| !processes.is_empty());
-        rooms.obstacles = obstacles(&hashes.next().unwrap_or_default());
+        rooms.obstacles.extend(obstacles(&hashes.next().unwrap_or_default()));
         rooms
     };
     task::spawn_blocking(list).await.map_err(|_| Error::Stopped)
@@ -196,6 +203,7 @@ fn list_rooms(texts: &[Bytes], owners: &Owners, from: usize, query: &str) -> Roo
     let mut total = 0usize;
     let mut players = 0u64;
     let mut unreadable = 0usize;
+    let mut stuck = Vec::new();
     let mut matching: Vec<(Row<'_>, Cow<'_, str>)> = Vec::new();
     for pair in texts.chunks_exact(2) {
         let [id, text] = pair else { continue };
@@ -208,6 +216,9 @@ fn list_rooms(texts: &[Bytes], owners: &Owners, from: usize, query: &str) -> Roo
             continue;
         };
         players = players.saturating_add(row.clients);
+        if let Some(reason) = &row.quorate_obstacle {
+            stuck.extend([id.clone(), Bytes::from(reason.clone())]);
+        }
         let (node, name) = owners.node_of(id).unzip();
         let process = name.unwrap_or_else(|| row.process_id.clone());
         add(&mut processes, (node, process.clone()), row.clients);
@@ -238,7 +249,7 @@ fn list_rooms(texts: &[Bytes], owners: &Owners, from: usize, query: &str) -> Roo
         found: count,
         from,
         rooms: matching.into_iter().skip(from).take(ROOMS_MAX).map(room).collect(),
-        obstacles: Vec::new(),
+        obstacles: obstacles(&stuck),
     }
 }
 

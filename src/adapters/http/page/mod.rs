@@ -5,7 +5,7 @@
 //! GET /page/cluster[?light=IDS] all members, and the reports of the replicas and of these light nodes
 //! GET /page/history             recent events
 //! GET /page/profiles            the names, versions and stalls of light nodes
-//! GET /page/rooms/FROM[/FIND]   one page of the Colyseus rooms that match FIND
+//! GET /page/rooms/FROM[/FIND]   one page of the rooms that match FIND
 //! GET /page/key/NAME            one key: type, expiry, owners
 //! ```
 //!

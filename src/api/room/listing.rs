@@ -1,0 +1,133 @@
+//! The listing of rooms: one bound hash, which the page reads too.
+//!
+//! A room's owner writes its row, and the next owner overwrites it. So a room stays listed during
+//! a hand-over, and vanishes with a process that dies.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use tokio::time::sleep;
+
+use super::game::from_json;
+use super::placement::Kind;
+use super::stage::Stage;
+use crate::api::{Arg, Call, Json, Result};
+use crate::ids::NodeId;
+use crate::node::Node;
+use crate::node::overview::RUST_ROOMS_KEY as KEY;
+use crate::ordered::OrdMap;
+
+/// Gives a node that has lost its session the time to restore its bound rows.
+const STALE_DELAY: Duration = Duration::from_secs(5);
+const REMOVE_IF_PREFIX: &str = "local row = redis.call('HGET', KEYS[1], ARGV[1]) \
+    if row and row:sub(1, #ARGV[2]) == ARGV[2] then redis.call('HDEL', KEYS[1], ARGV[1]) end";
+
+/// A running room, as of its last save.
+#[derive(Clone, Debug)]
+pub struct Listing(Row);
+
+/// The page reads these fields under the names that Colyseus gives them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Row {
+    /// Must come first, for [`remove_stale`].
+    epoch: u64,
+    room_id: String,
+    name: String,
+    node: NodeId,
+    clients: usize,
+    metadata: Box<RawValue>,
+    quorate_obstacle: Option<String>,
+}
+
+impl Listing {
+    /// Returns the room's id.
+    #[must_use]
+    pub fn id(&self) -> &str {
+        &self.0.room_id
+    }
+
+    /// Returns the node that runs the room.
+    #[must_use]
+    pub const fn node(&self) -> NodeId {
+        self.0.node
+    }
+
+    /// Returns how many players have a seat.
+    #[must_use]
+    pub const fn players(&self) -> usize {
+        self.0.clients
+    }
+
+    /// Returns what the room has passed to [`Context::set_metadata`](super::Context::set_metadata).
+    ///
+    /// # Errors
+    /// Fails if that is no `T`. Use an `Option` for rooms that may have set nothing.
+    pub fn metadata<T: DeserializeOwned>(&self) -> Result<T> {
+        from_json(self.0.metadata.get().as_bytes())
+    }
+
+    /// Returns why the room cannot be saved or moved, if an attempt has failed.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<&str> {
+        self.0.quorate_obstacle.as_deref()
+    }
+
+    pub(super) fn row(
+        kind: &str,
+        stage: &Stage,
+        epoch: u64,
+        obstacle: Option<String>,
+    ) -> Result<Bytes> {
+        let row = Row {
+            epoch,
+            room_id: stage.id.clone(),
+            name: kind.to_owned(),
+            node: stage.node.id(),
+            clients: stage.players().count(),
+            metadata: from_json(&stage.metadata)?,
+            quorate_obstacle: obstacle,
+        };
+        Json(row).to_bytes()
+    }
+}
+
+pub(super) fn put(node: &Node, path: &str, row: &Bytes) -> Call<bool> {
+    node.db().bound().hset(KEY, path, row)
+}
+
+pub(super) fn remove(node: &Node, path: &str) -> Call<u64> {
+    node.db().hdel(KEY, path)
+}
+
+/// Removes a room's row in the background, unless a later owner has replaced it.
+///
+/// A process that was only stalled restores its bound rows. Without this, it would list rooms that
+/// have finished elsewhere in the meantime.
+pub(super) fn remove_stale(node: &Node, path: String, epoch: u64) {
+    let db = node.db();
+    node.spawn_until_end("stale room", async move {
+        let prefix = format!(r#"{{"epoch":{epoch},"#);
+        loop {
+            sleep(STALE_DELAY).await;
+            if db.eval::<()>(REMOVE_IF_PREFIX, KEY, (&path, &prefix)).await.is_ok() {
+                return;
+            }
+        }
+    });
+}
+
+pub(super) async fn find(kind: &Kind, id: &str) -> Result<Option<Listing>> {
+    let row: Option<Bytes> = kind.node.db().hget(KEY, kind.path(id)).await?;
+    row.map(|row| from_json(&row).map(Listing)).transpose()
+}
+
+pub(super) async fn list(kind: &Kind) -> Result<Vec<Listing>> {
+    let prefix = kind.path("");
+    let mut rows: Vec<(String, Bytes)> = kind.node.db().hgetall(KEY).await?;
+    rows.retain(|(path, _)| path.starts_with(&prefix));
+    OrdMap::from_iter(rows).values().map(|row| from_json(row).map(Listing)).collect()
+}

@@ -1,0 +1,198 @@
+//! The messages on a byte stream to a host, and their framing.
+//!
+//! Invariant: variants and fields keep their order, because two releases talk during a deploy.
+
+use std::future::poll_fn;
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::api::{Error, ErrorKind, Result};
+use crate::codec;
+use crate::ids::NodeId;
+use crate::tunnel::ByteStream;
+
+pub(super) const MESSAGE_MAX: usize = 256 * 1024;
+/// The limit on the [`cost`] of each queue of a seat.
+pub(super) const BACKLOG_MAX: usize = 1024 * 1024;
+pub(super) const SEATS_MAX: usize = 1024;
+/// How long a seat looks for a room that it has lost.
+pub(super) const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
+const HEADER_LEN: usize = 4;
+
+/// Returns about how much memory a queued message takes.
+pub(super) const fn cost(message: &Bytes) -> usize {
+    message.len() + 32
+}
+
+pub(super) fn check_message(json: Bytes) -> Result<Bytes> {
+    let size = json.len();
+    if size > MESSAGE_MAX {
+        let text = format!("a message of {size} bytes exceeds the limit of {MESSAGE_MAX} bytes");
+        return Err(Error::new(ErrorKind::Invalid, text));
+    }
+    Ok(json)
+}
+
+/// Numbers an output: the epoch of the claim under which it was sent, and a counter.
+///
+/// A counter alone would go back with a crash. New outputs would then pass for received ones.
+pub(super) type OutputId = (u64, u64);
+
+/// A request to a host. One of the first two begins each stream.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Request {
+    /// [`FromSeat`] and [`ToSeat`] follow.
+    Attach(Ticket),
+    /// Asks whether the host can run this save, and reserves a place. Gets an [`Answer`].
+    Offer { room: String, save: Bytes },
+    /// Tells the host to claim the offered room. Gets an [`Answer`].
+    Take { is_handed_over: bool },
+}
+
+/// The number of rooms on the host, or why it refuses.
+pub(super) type Answer = Result<usize, String>;
+
+/// What a seat presents to each owner of its room.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Ticket {
+    pub(super) room: String,
+    pub(super) player: String,
+    /// A random number that tells the seats of one player apart.
+    pub(super) seat: u64,
+    /// Whether an owner has welcomed this seat before.
+    pub(super) is_returning: bool,
+    pub(super) received: OutputId,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum FromSeat {
+    Input(Bytes),
+    Received(OutputId),
+    /// No more inputs follow.
+    Leave,
+    /// The seat will not connect again, so the room can forget it.
+    Gone,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum ToSeat {
+    /// The room has handled this many inputs, and expects the next one.
+    Welcome(u64),
+    Output(OutputId, Bytes),
+    /// The room's save includes this many inputs.
+    Saved(u64),
+    Moved(NodeId),
+    End(Ending),
+}
+
+/// Why a seat has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Ending {
+    /// The player has left or was dismissed, or the room has finished.
+    Done,
+    NoRoom,
+    Full,
+    Replaced,
+    TooSlow,
+    /// The seat was away for too long.
+    Forgotten,
+    /// The room lacks what the seat was told is saved, after a split or the loss of a majority.
+    Diverged,
+    Unreadable(String),
+}
+
+/// A byte stream that carries messages, each behind its length.
+#[derive(Debug)]
+pub(super) struct Wire {
+    stream: ByteStream,
+    incoming: BytesMut,
+    outgoing: BytesMut,
+}
+
+impl Wire {
+    pub(super) fn new(stream: ByteStream) -> Self {
+        Self { stream, incoming: BytesMut::new(), outgoing: BytesMut::new() }
+    }
+
+    pub(super) fn peer(&self) -> NodeId {
+        self.stream.peer()
+    }
+
+    /// Queues a message. The caller bounds how much it queues without an answer.
+    pub(super) fn push(&mut self, message: &impl Serialize) {
+        let start = self.outgoing.len();
+        self.outgoing.put_u32(0);
+        codec::encode_into(message, &mut self.outgoing);
+        let (header, body) = self.outgoing[start..].split_at_mut(HEADER_LEN);
+        header.copy_from_slice(&u32::try_from(body.len()).unwrap_or(u32::MAX).to_be_bytes());
+    }
+
+    /// Writes as much as the stream takes. Only reading reports a broken stream, so that the
+    /// peer's last messages are not missed.
+    pub(super) fn flush(&mut self, context: &mut Context<'_>) {
+        while !self.outgoing.is_empty()
+            && let Poll::Ready(written) =
+                Pin::new(&mut self.stream).poll_write(context, &self.outgoing)
+        {
+            self.outgoing.advance(written.unwrap_or(self.outgoing.len()));
+        }
+    }
+
+    /// Closes the stream after `message`, which is lost if the stream is congested.
+    pub(super) fn close_with(mut self, message: &impl Serialize) {
+        self.push(message);
+        self.flush(&mut Context::from_waker(Waker::noop()));
+    }
+
+    /// Reads the next message. Returns `None` if the stream has ended, broken or gone wrong.
+    pub(super) fn poll_receive<T: DeserializeOwned>(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<T>> {
+        let Some(frame) = ready!(self.poll_frame(context)) else { return Poll::Ready(None) };
+        Poll::Ready(codec::decode(&frame).inspect_err(|error| self.report(error)).ok())
+    }
+
+    /// Writes the queued messages while it waits for the next one.
+    pub(super) async fn receive<T: DeserializeOwned>(&mut self) -> Option<T> {
+        poll_fn(|context| {
+            self.flush(context);
+            self.poll_receive(context)
+        })
+        .await
+    }
+
+    fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<Option<BytesMut>> {
+        loop {
+            if let Some((header, rest)) = self.incoming.split_first_chunk::<HEADER_LEN>() {
+                let size = u32::from_be_bytes(*header) as usize;
+                if size > codec::LIMIT {
+                    self.report(&format!("{size} bytes exceed the limit of {}", codec::LIMIT));
+                    return Poll::Ready(None);
+                }
+                if rest.len() >= size {
+                    self.incoming.advance(HEADER_LEN);
+                    return Poll::Ready(Some(self.incoming.split_to(size)));
+                }
+            }
+            let mut space = [MaybeUninit::uninit(); 4096];
+            let mut buffer = ReadBuf::uninit(&mut space);
+            let read = ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer));
+            if read.is_err() || buffer.filled().is_empty() {
+                return Poll::Ready(None);
+            }
+            self.incoming.extend_from_slice(buffer.filled());
+        }
+    }
+
+    fn report(&self, error: &dyn std::fmt::Display) {
+        tracing::warn!(node = %self.peer(), %error, "a message about a room cannot be read");
+    }
+}
