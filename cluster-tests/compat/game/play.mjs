@@ -20,9 +20,14 @@ process.on("exit", () => {
   rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
 });
 
+const probe = createServer();
+await once(probe.listen(0, "127.0.0.1"), "listening");
+const clusterPage = `127.0.0.1:${probe.address().port}`;
+await once(probe.close(), "close");
+
 async function start() {
   const env = { ...process.env, QUORATE_RENDEZVOUS: folder, QUORATE_URL: "" };
-  const child = spawn(program, ["127.0.0.1:0"], { env, stdio: ["ignore", "pipe", "inherit"] });
+  const child = spawn(program, ["127.0.0.1:0", clusterPage], { env, stdio: ["ignore", "pipe", "inherit"] });
   children.push(child);
   const ended = once(child, "exit");
   for await (const line of createInterface(child.stdout)) {
@@ -84,6 +89,15 @@ async function endOwner(players, signal) {
   assert.deepEqual([await board(moved), await board(stays), stays.sockets], [before, before, sockets]);
 }
 
+/** The page of the cluster must list both rooms, and count the players. */
+async function checkClusterPage() {
+  const page = await browsers[0].newPage();
+  await page.goto(`http://${clusterPage}`);
+  assert.match(await says(page, "#rooms-kinds", "match", "lobby"), /match\s+1\s+2/);
+  if (pictures) await page.screenshot({ path: join(pictures, "cluster.png"), fullPage: true });
+  await page.close();
+}
+
 try {
   const [first, second] = [await start(), await start()];
   const ann = await enter("<b>ann</b>", first);
@@ -96,6 +110,7 @@ try {
   await round(red, yellow);
   await endOwner(players, "SIGTERM");
   await round(red, yellow);
+  await checkClusterPage();
   await endOwner(players, "SIGKILL");
   await round(red, yellow);
   await red.page.reload();

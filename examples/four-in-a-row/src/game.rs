@@ -1,4 +1,4 @@
-//! The rules, and the whole state of a match.
+//! The rules of the game.
 //!
 //! Knows neither the network nor the cluster. Invariant: a move that is sent twice counts once.
 
@@ -31,13 +31,6 @@ pub struct Board {
     pub turn: usize,
     pub is_over: bool,
     pub winner: Option<Seat>,
-}
-
-/// The state that a room saves for its next owner.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct Game {
-    pub players: [Player; 2],
-    pub board: Board,
 }
 
 impl Board {

@@ -13,8 +13,8 @@ const CHANGED: &str = "wins-changed";
 /// How long a match stays marked as recorded. Must outlast the room's saved state.
 const RECORDED_TTL: Duration = Claim::KEEP.saturating_mul(2);
 
-pub async fn record(db: &Db, room: &[u8], winner: &str) -> Result<()> {
-    let recorded = [b"recorded:", room].concat();
+pub async fn record(db: &Db, room: &str, winner: &str) -> Result<()> {
+    let recorded = format!("recorded:{room}");
     let watch = db.watch(&recorded).await?;
     if !db.exists(&recorded).await? {
         let mark = db.set_ex(&recorded, true, RECORDED_TTL);

@@ -1,51 +1,55 @@
-//! Matchmaking: one lobby in the whole cluster pairs players in the order in which they come.
+//! Matchmaking: one room in the whole cluster pairs players in the order in which they come.
 //!
-//! The lobby saves no state: when it moves, the waiting player reconnects. Invariant: a room is
-//! saved before its players are notified.
+//! Invariant: a match exists before its players are told of it.
 
-use std::future::pending;
-
-use anyhow::Result;
-use tokio::task::JoinSet;
+use quorate::Result;
+use quorate::room::{Context, Event, Room, Rooms};
+use serde::{Deserialize, Serialize};
 
 use crate::game::Player;
-use crate::host::Service;
-use crate::room;
-use crate::wire::{Update, Wire};
+use crate::room::{self, Match, Update};
 
+/// The kind of the lobby, and its id.
 pub const NAME: &str = "lobby";
 
-pub async fn run(Service { db, listener, .. }: &mut Service) -> Result<()> {
-    let mut arriving = JoinSet::new();
-    let mut waiting: Option<(Player, Wire)> = None;
-    loop {
-        tokio::select! {
-            biased;
-            () = leaves(&mut waiting) => waiting = None,
-            Some(arrived) = arriving.join_next() => {
-                let Ok(second) = arrived? else { continue };
-                let second: (Player, Wire) = second;
-                // A player who connects again is not matched with the old connection.
-                match waiting.take().filter(|first| first.0.token != second.0.token) {
-                    Some(first) => {
-                        let room = room::create(db, [first.0, second.0]).await?;
-                        for mut wire in [first.1, second.1] {
-                            // A player who has just left loses the match on time.
-                            let _left = wire.send(&Update::Matched { room }).await;
-                        }
-                    }
-                    None => waiting = Some(second),
-                }
-            }
-            Some(stream) = listener.accept() => drop(arriving.spawn(Wire::greet(stream))),
+#[derive(Default, Serialize, Deserialize)]
+pub struct Lobby {
+    waiting: Option<Player>,
+}
+
+impl Room for Lobby {
+    /// The name under which the player wants to play.
+    type Input = String;
+    type Output = Update;
+
+    async fn handle(&mut self, lobby: &mut Context<Self>, event: Event<String>) -> Result<()> {
+        match event {
+            Event::Input(token, name) => match self.waiting.take().filter(|it| it.token != token) {
+                Some(first) => pair(lobby, [first, Player { name, token }]).await?,
+                None => self.waiting = Some(Player { name, token }),
+            },
+            Event::Left(token) => drop(self.waiting.take_if(|it| it.token == token)),
+            _ => {}
         }
+        Ok(())
     }
 }
 
-/// A waiting player sends nothing, so any event on the stream counts as leaving.
-async fn leaves(waiting: &mut Option<(Player, Wire)>) {
-    match waiting {
-        Some((_, wire)) => drop(wire.receive::<()>().await),
-        None => pending().await,
+/// Sends two players to a new match. If that fails, their browsers come back to the lobby.
+async fn pair(lobby: &mut Context<Lobby>, players: [Player; 2]) -> Result<()> {
+    let create = async {
+        let id = lobby.node().db().incr("rooms").await?.to_string();
+        let matches = Rooms::client(lobby.node(), room::KIND)?;
+        matches.create(&id, Match::new(players.clone())).await?;
+        Ok(Update::Matched { room: id })
+    };
+    let created = create.await;
+    for player in players {
+        if let Ok(update) = &created {
+            lobby.send(&player.token, update)?;
+        }
+        lobby.dismiss(&player.token);
     }
+    lobby.save();
+    created.map(drop)
 }

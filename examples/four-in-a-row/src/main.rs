@@ -1,14 +1,10 @@
 //! Four in a row for any number of processes, with no other server. README.md explains the parts.
-//!
-//! Invariant: on SIGTERM, a process releases its rooms before its node leaves.
 
 mod game;
-mod host;
 mod leaderboard;
 mod lobby;
 mod room;
 mod web;
-mod wire;
 
 use anyhow::{Context, bail};
 use quorate::Node;
@@ -16,7 +12,8 @@ use tokio::net::TcpListener;
 #[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::host::Host;
+use crate::lobby::Lobby;
+use crate::web::App;
 
 const USAGE: &str = "usage: four-in-a-row GAME_IP:PORT [CLUSTER_PAGE_IP:PORT]";
 /// Filters out routine logs from quorate's dependencies.
@@ -35,8 +32,10 @@ async fn main() -> anyhow::Result<()> {
         builder = builder.http(page);
     }
     let node = builder.start().await?;
-    let host = Host::new(node.clone());
-    tokio::spawn(host.clone().adopt_rooms());
+    let matches = node.rooms(room::KIND).await?;
+    let lobbies = node.rooms(lobby::NAME).await?;
+    lobbies.create(lobby::NAME, Lobby::default()).await?;
+    let app = App { db: node.db(), lobbies, matches };
 
     #[cfg(unix)]
     let mut terminate = signal(SignalKind::terminate())?;
@@ -44,12 +43,11 @@ async fn main() -> anyhow::Result<()> {
     let mut terminate = tokio::signal::windows::ctrl_break()?;
     println!("node {} plays at http://{}", node.id(), listener.local_addr()?);
     tokio::select! {
-        served = axum::serve(listener, web::routes(host.clone())) => served?,
+        served = axum::serve(listener, web::routes(app)) => served?,
         why = node.stopped() => bail!("the node stopped: {why}"),
         _ = terminate.recv() => {}
         _ = tokio::signal::ctrl_c() => {}
     }
-    host.release_all().await;
     node.leave().await;
     Ok(())
 }

@@ -1,88 +1,107 @@
-//! One match, on the process that owns its claim.
+//! One match. Its players join under their secret tokens.
 //!
-//! The turn timer and the players' streams restart when the room moves. Invariant: a move is saved
-//! before a player sees it, so a crash loses no visible move.
+//! Invariant: a move is saved before a player sees it, so a crash loses no visible move.
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use quorate::tunnel::ByteStream;
-use quorate::{Arg, Db, Json};
-use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
+use quorate::Result;
+use quorate::room::{Context, Event, Room};
+use serde::{Deserialize, Serialize};
 
-use crate::game::{Board, Game, Move, Player, Seat};
-use crate::host::Service;
+use crate::game::{Board, Move, Player, Seat};
 use crate::leaderboard;
-use crate::wire::{Update, Wire};
 
-pub const PREFIX: &str = "room:";
+pub const KIND: &str = "match";
 /// The time for a move, and how long a finished match can still be seen.
 const TURN_TIME: Duration = Duration::from_secs(60);
 
-pub fn name(room: u64) -> String {
-    format!("{PREFIX}{room}")
+/// A message to the browser.
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+pub enum Update {
+    Matched {
+        room: String,
+    },
+    State {
+        board: Box<Board>,
+        names: [String; 2],
+        seat: Seat,
+        host: String,
+    },
+    /// The room does not exist, or has no seat for this player.
+    Gone,
 }
 
-/// Saves a new match without an owner. The first process to claim it runs it.
-pub async fn create(db: &Db, players: [Player; 2]) -> Result<u64> {
-    let room = db.incr("rooms").await?.try_into()?;
-    let claim = db.node().claim(name(room).as_bytes()).await?.context("the room exists")?;
-    claim.release(Some(Json(Game { players, board: Board::default() }).to_bytes()?)).await?;
-    Ok(room)
+#[derive(Serialize, Deserialize)]
+pub struct Match {
+    players: [Player; 2],
+    board: Board,
 }
 
-pub async fn run(Service { db, claim, listener }: &mut Service) -> Result<()> {
-    let Some(saved) = claim.saved() else { return Ok(claim.finish().await?) };
-    let mut game: Game = serde_json::from_slice(saved)?;
-    let shown = watch::Sender::new(game.clone());
-    let (mover, mut moves) = mpsc::channel(16);
-    loop {
-        if let Some(winner) = game.board.winner {
-            leaderboard::record(db, claim.name(), &game.players[winner].name).await?;
-        }
-        let deadline = Instant::now() + TURN_TIME;
-        loop {
-            tokio::select! {
-                Some(stream) = listener.accept() => {
-                    let host = db.node().id().to_string();
-                    tokio::spawn(serve_player(stream, host, shown.subscribe(), mover.clone()));
-                }
-                Some((seat, chosen)) = moves.recv() => if game.board.play(seat, chosen) { break },
-                () = sleep_until(deadline) => {
-                    if game.board.is_over {
-                        return Ok(claim.finish().await?);
-                    }
-                    game.board.forfeit();
-                    break;
+impl Room for Match {
+    type Input = Move;
+    type Output = Update;
+
+    async fn handle(&mut self, room: &mut Context<Self>, event: Event<Move>) -> Result<()> {
+        match event {
+            Event::Created => room.after("turn", TURN_TIME),
+            Event::Joined(token) if self.seat_of(&token).is_none() => {
+                room.send(&token, &Update::Gone)?;
+                room.dismiss(&token);
+            }
+            Event::Joined(_) | Event::Moved | Event::Restored => self.show(room)?,
+            Event::Input(token, chosen) => {
+                let is_legal = self.seat_of(&token).is_some_and(|it| self.board.play(it, chosen));
+                if is_legal {
+                    self.end_turn(room)?;
                 }
             }
+            Event::Timer(name) if name == "record" => self.record(room).await?,
+            Event::Timer(_) if self.board.is_over => room.finish(),
+            Event::Timer(_) => {
+                self.board.forfeit();
+                self.end_turn(room)?;
+            }
+            _ => {}
         }
-        claim.save(Json(&game).to_bytes()?).await?;
-        shown.send_replace(game.clone());
+        Ok(())
     }
 }
 
-/// Serves one player until the player or the room is gone.
-async fn serve_player(
-    stream: ByteStream,
-    host: String,
-    mut shown: watch::Receiver<Game>,
-    mover: mpsc::Sender<(Seat, Move)>,
-) -> Result<()> {
-    let (player, mut wire) = Wire::greet(stream).await?;
-    let seat = shown.borrow().players.iter().position(|seated| seated.token == player.token);
-    let Some(seat) = seat else { return wire.send(&Update::Gone).await };
-    shown.mark_changed();
-    loop {
-        tokio::select! {
-            changed = shown.changed() => {
-                changed?;
-                let Game { players, board } = shown.borrow_and_update().clone();
-                let names = players.map(|player| player.name);
-                wire.send(&Update::State { board: board.into(), names, seat, host: host.clone() }).await?;
-            }
-            chosen = wire.receive() => mover.send((seat, chosen?)).await?,
+impl Match {
+    pub fn new(players: [Player; 2]) -> Self {
+        Self { players, board: Board::default() }
+    }
+
+    fn seat_of(&self, token: &str) -> Option<Seat> {
+        self.players.iter().position(|player| player.token == token)
+    }
+
+    fn end_turn(&self, room: &mut Context<Self>) -> Result<()> {
+        room.after("turn", TURN_TIME);
+        if self.board.is_over {
+            // This fires after the save, and again until the result is recorded.
+            room.every("record", Duration::from_millis(250));
         }
+        room.save();
+        self.show(room)
+    }
+
+    async fn record(&self, room: &mut Context<Self>) -> Result<()> {
+        if let Some(winner) = self.board.winner {
+            leaderboard::record(&room.node().db(), room.id(), &self.players[winner].name).await?;
+        }
+        room.cancel("record");
+        Ok(())
+    }
+
+    fn show(&self, room: &mut Context<Self>) -> Result<()> {
+        for (seat, player) in self.players.iter().enumerate() {
+            let board = self.board.clone().into();
+            let names = self.players.clone().map(|player| player.name);
+            let host = room.node().id().to_string();
+            room.send(&player.token, &Update::State { board, names, seat, host })?;
+        }
+        Ok(())
     }
 }

@@ -1,11 +1,8 @@
 //! The HTTP routes: the page, the leaderboard, and WebSockets to the lobby and the rooms.
 //!
-//! Any process accepts any player, and relays to the owner. Invariant: a WebSocket stays open while
-//! its room moves.
+//! Any process accepts any player. Invariant: a WebSocket stays open while its room moves.
 
-use std::time::Duration;
-
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use axum::Router;
 use axum::extract::ws::{Message, WebSocket};
 use axum::extract::{Query, State, WebSocketUpgrade};
@@ -14,18 +11,22 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use futures_util::StreamExt;
+use quorate::Db;
+use quorate::room::{Room, Rooms, Seat};
 use serde::Deserialize;
-use tokio::time::{Instant, sleep};
 
-use crate::game::{Move, Player};
-use crate::host::Host;
-use crate::wire::{MESSAGE_MAX, Update, Wire};
-use crate::{leaderboard, lobby, room};
+use crate::leaderboard;
+use crate::lobby::{self, Lobby};
+use crate::room::{Match, Update};
 
-const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How long a process looks for an owner. The browser then connects again, perhaps to another
-/// process.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+const MESSAGE_MAX: usize = 4096;
+
+#[derive(Clone)]
+pub struct App {
+    pub db: Db,
+    pub lobbies: Rooms<Lobby>,
+    pub matches: Rooms<Match>,
+}
 
 #[derive(Deserialize)]
 struct PlayQuery {
@@ -35,86 +36,70 @@ struct PlayQuery {
     room: Option<u64>,
 }
 
-pub fn routes(host: Host) -> Router {
+pub fn routes(app: App) -> Router {
     let script = ([(header::CONTENT_TYPE, "text/javascript")], include_str!("../web/game.js"));
     Router::new()
         .route("/", get(Html(include_str!("../web/index.html"))))
         .route("/game.js", get(script))
         .route("/leaderboard", get(follow_leaderboard))
         .route("/play", get(play))
-        .with_state(host)
+        .with_state(app)
 }
 
-async fn follow_leaderboard(State(host): State<Host>) -> Response {
+async fn follow_leaderboard(State(app): State<App>) -> Response {
     let event = |best: quorate::Result<_>| anyhow::Ok(Event::default().json_data(best?)?);
-    match leaderboard::follow(host.db()).await {
+    match leaderboard::follow(app.db).await {
         Ok(best) => Sse::new(best.map(event)).keep_alive(KeepAlive::default()).into_response(),
         Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()).into_response(),
     }
 }
 
 async fn play(
-    State(host): State<Host>,
-    Query(PlayQuery { name, token, room }): Query<PlayQuery>,
+    State(app): State<App>,
+    Query(query): Query<PlayQuery>,
     upgrade: WebSocketUpgrade,
 ) -> Response {
-    if !(1..=20).contains(&name.chars().count()) || !(16..=64).contains(&token.len()) {
+    if !(1..=20).contains(&query.name.chars().count()) || !(16..=64).contains(&query.token.len()) {
         let rule = "a name has 1 to 20 characters, and a token 16 to 64 bytes";
         return (StatusCode::BAD_REQUEST, rule).into_response();
     }
-    let service = room.map_or(lobby::NAME.to_owned(), room::name);
     let upgrade = upgrade.max_message_size(MESSAGE_MAX).max_frame_size(MESSAGE_MAX);
     upgrade.on_upgrade(async move |mut socket| {
-        if let Err(error) = relay(&host, &service, &Player { name, token }, &mut socket).await {
-            tracing::info!(service, %error, "a WebSocket ends");
+        if let Err(error) = visit(&app, query, &mut socket).await {
+            tracing::info!(%error, "a WebSocket ends");
         }
     })
 }
 
-/// Relays between a browser and each owner of a service in turn.
-async fn relay(host: &Host, service: &str, player: &Player, socket: &mut WebSocket) -> Result<()> {
-    loop {
-        let Some(mut wire) = connect(host, service, player).await? else {
-            return send(socket, &Update::Gone).await;
-        };
-        loop {
-            tokio::select! {
-                update = wire.receive() => {
-                    // A stream ends when its owner has left or died.
-                    let Ok(update) = update else { break };
-                    send(socket, &update).await?;
-                    if !matches!(update, Update::State { .. }) {
-                        return Ok(());
-                    }
-                }
-                message = socket.recv() => match message.transpose()? {
-                    Some(Message::Text(text)) if service != lobby::NAME => {
-                        let chosen: Move = serde_json::from_str(&text).context("no move")?;
-                        // The browser sends a lost move again when the next owner shows the board.
-                        if wire.send(&chosen).await.is_err() {
-                            break;
-                        }
-                    }
-                    Some(Message::Ping(_) | Message::Pong(_)) => {}
-                    Some(Message::Text(_) | Message::Binary(_)) => bail!("no move"),
-                    Some(Message::Close(_)) | None => return Ok(()),
-                },
-            }
-        }
-        sleep(RETRY_DELAY).await;
+async fn visit(app: &App, query: PlayQuery, socket: &mut WebSocket) -> Result<()> {
+    let Some(room) = query.room else {
+        let mut seat = app.lobbies.join(lobby::NAME, &query.token).await?;
+        seat.send(query.name).await?;
+        return connect(seat, socket, |_| bail!("the lobby takes no messages")).await;
+    };
+    match app.matches.join(&room.to_string(), &query.token).await {
+        Err(error) if error.code() == Some("NOROOM") => send(socket, &Update::Gone).await,
+        seat => connect(seat?, socket, |text| Ok(serde_json::from_str(text)?)).await,
     }
 }
 
-async fn connect(host: &Host, service: &str, player: &Player) -> Result<Option<Wire>> {
-    let deadline = Instant::now() + CONNECT_TIMEOUT;
+/// Passes messages between a seat and a browser until one of them ends.
+async fn connect<R: Room<Output = Update>>(
+    mut seat: Seat<R>,
+    socket: &mut WebSocket,
+    parse: fn(&str) -> Result<R::Input>,
+) -> Result<()> {
     loop {
-        let attempt = async {
-            let Some(mut wire) = host.connect(service).await? else { return Ok(None) };
-            wire.send(player).await.map(|()| Some(wire))
-        };
-        match attempt.await {
-            Err(_) if Instant::now() < deadline => sleep(RETRY_DELAY).await,
-            outcome => return outcome,
+        tokio::select! {
+            update = seat.next() => match update {
+                Some(update) => send(socket, &update?).await?,
+                None => return Ok(()),
+            },
+            message = socket.recv() => match message.transpose()? {
+                Some(Message::Text(text)) => seat.send(parse(&text)?).await?,
+                Some(Message::Ping(_) | Message::Pong(_)) => {}
+                Some(Message::Binary(_) | Message::Close(_)) | None => return Ok(()),
+            },
         }
     }
 }

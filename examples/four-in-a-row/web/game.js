@@ -4,7 +4,7 @@
 /**
  * @typedef {{ columns: number[][], turn: number, is_over: boolean, winner: number | null }} Board
  * @typedef {{ type: "state", board: Board, names: string[], seat: number, host: string }} State
- * @typedef {State | { type: "matched", room: number } | { type: "gone" }} Update
+ * @typedef {State | { type: "matched", room: string } | { type: "gone" }} Update
  * @typedef {{ name: string, token: string, room?: string }} Visit
  */
 
@@ -81,7 +81,7 @@ function go(visit) {
  * @param {Update} update
  */
 function receive(visit, update) {
-  if (update.type === "matched") return go({ ...visit, room: String(update.room) });
+  if (update.type === "matched") return go({ ...visit, room: update.room });
   if (update.type === "gone") {
     for (const button of columns) button.disabled = true;
     say("This match has ended.");
