@@ -5,6 +5,7 @@
 pub mod bound;
 pub mod durable;
 pub mod rendezvous;
+pub mod rooms;
 pub mod rounds;
 pub mod schedule;
 pub mod slow;
@@ -38,6 +39,8 @@ pub enum Scenario {
     Durable(durable::DurableArgs),
     /// Starts, kills and restarts processes that find each other on this machine
     Rendezvous(rendezvous::RendezvousArgs),
+    /// Plays in rooms of a Rust game through a rolling deploy and a kill
+    Rooms(rooms::RoomsArgs),
     /// Repeatedly subscribes on one node and immediately publishes on another
     Rounds(rounds::RoundsArgs),
     /// Checks that a busy channel sends little to nodes without a listener
@@ -74,6 +77,7 @@ impl Scenario {
             Self::Bound(args) => bound::run(args).await,
             Self::Durable(args) => durable::run(args).await,
             Self::Rendezvous(args) => rendezvous::run(args).await,
+            Self::Rooms(args) => rooms::run(args).await.map(passed),
             Self::Rounds(args) => rounds::run(args).await.map(passed),
             Self::Traffic(args) => traffic::run(args, network).await.map(passed),
             Self::Slow(args) => slow::run(args).await,
