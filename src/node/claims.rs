@@ -234,7 +234,7 @@ impl Node {
     /// # Cancel safety
     /// This method is cancel safe: a name acquired by a cancelled call is released.
     pub async fn claim(&self, name: &[u8]) -> Result<Option<Claim>, ClaimError> {
-        self.claim_keeping(name, Claim::KEEP).await
+        self.take_claim(name, Claim::KEEP, true).await
     }
 
     /// Like [`Node::claim`], but `keep` sets how long the saved state outlives its last owner.
@@ -248,6 +248,16 @@ impl Node {
         &self,
         name: &[u8],
         keep: Duration,
+    ) -> Result<Option<Claim>, ClaimError> {
+        self.take_claim(name, keep, true).await
+    }
+
+    /// Claims a name. The page tells of the change of owner only if it `is_move`.
+    pub(crate) async fn take_claim(
+        &self,
+        name: &[u8],
+        keep: Duration,
+        is_move: bool,
     ) -> Result<Option<Claim>, ClaimError> {
         self.check_size("name", name, Setting::KeyMax)?;
         self.raise_epochs().await?;
@@ -278,6 +288,7 @@ impl Node {
         if is_given_up {
             self.record_discarded_state(&name);
         } else if let Reply::Integer(former) = former
+            && is_move
             && !is_marker(&name)
         {
             self.0.local_claims.count_move(former.cast_unsigned(), &name);

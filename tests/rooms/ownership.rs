@@ -19,6 +19,7 @@ async fn rooms_are_spread_evenly_and_listed_again_after_a_flush() {
     assert_eq!(shares().await, [6, 6, 6]);
     nodes[0].db().call::<()>("FLUSHALL").await.unwrap();
     eventually(async || shares().await == [6, 6, 6]).await;
+    assert!(nodes[0].history().await.iter().all(|event| !event.text.contains("moved")));
     network.isolate(nodes[2].address());
     eventually(async || shares().await == [9, 9, 0]).await;
 }

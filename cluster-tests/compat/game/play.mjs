@@ -94,6 +94,7 @@ async function checkClusterPage() {
   const page = await browsers[0].newPage();
   await page.goto(`http://${clusterPage}`);
   assert.match(await says(page, "#rooms-kinds", "match", "lobby"), /match\s+1\s+2/);
+  assert.ok((await page.evaluate(async () => (await fetch("/page/key/1")).json())).room);
   if (pictures) await page.screenshot({ path: join(pictures, "cluster.png"), fullPage: true });
   await page.close();
 }

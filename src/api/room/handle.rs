@@ -12,7 +12,7 @@ use super::host::Host;
 use super::listing::{self, Listing};
 use super::placement::Kind;
 use super::relay;
-use super::save::Save;
+use super::save::{Notice, Save};
 use super::seat::{Queues, Seat};
 use crate::api::{Arg, Error, ErrorKind, Json, Result};
 use crate::codec;
@@ -147,7 +147,7 @@ fn create<'a>(kind: &'a Kind, id: &'a str, state: Bytes) -> BoxFuture<'a, Result
             return Err(Error::new(ErrorKind::Unavailable, text));
         };
         claim.release(Some(save)).await?;
-        host.start(&kind.path(id), true).await;
+        host.start(&kind.path(id), Notice::Created).await;
         Ok(true)
     })
 }

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::game::Rules;
 use super::placement::Kind;
 use super::runner::{Mail, Runner};
-use super::save::{Notice, Save};
+use super::save::Save;
 use super::stage::RoomClock;
 use super::wire::{Answer, Request, Wire};
 use super::{departure, recovery};
@@ -136,7 +136,7 @@ impl Host {
                     Err(error) => wire.close_with(&Answer::Err(error.to_string())),
                 }
             }
-            Some(Request::Take { .. }) | None => {}
+            Some(Request::Take(_)) | None => {}
         }
     }
 
@@ -156,8 +156,7 @@ impl Host {
             wire.push(&Answer::Ok(self.load()));
             match wire.receive().await {
                 Some(Request::Offer { save, .. }) => check(save)?,
-                Some(Request::Take { is_handed_over: true }) => break Notice::Moved,
-                Some(Request::Take { is_handed_over: false }) => break Notice::Restored,
+                Some(Request::Take(arrival)) => break arrival,
                 Some(Request::Attach(_)) | None => {
                     return Err(Error::new(ErrorKind::Refused, "the offer was withdrawn"));
                 }

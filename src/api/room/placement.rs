@@ -11,6 +11,7 @@ use bytes::Bytes;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
+use super::save::Notice;
 use super::wire::{Answer, Request, Wire};
 use crate::api::{Error, ErrorKind, Result};
 use crate::ids::NodeId;
@@ -140,8 +141,8 @@ impl Successor {
     }
 
     /// Has the host claim and run the room. If that fails, `recovery.rs` finds it another host.
-    pub(super) async fn start(mut self, path: &str, is_handed_over: bool) {
-        if let Err(error) = self.ask(Request::Take { is_handed_over }).await {
+    pub(super) async fn start(mut self, path: &str, arrival: Notice) {
+        if let Err(error) = self.ask(Request::Take(arrival)).await {
             tracing::info!(room = path, %error, "the chosen process has not started a room");
         }
     }

@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::placement::Kind;
-use super::save::Save;
+use super::save::{Notice, Save};
 use crate::api::Result;
 use crate::ordered::OrdMap;
 
@@ -87,7 +87,7 @@ async fn try_restore(kind: &Kind, id: &str, awaits_successor: bool) -> Result<bo
         return Ok(false);
     }
     if let Some(host) = kind.find_host(id, &save, None).await? {
-        host.start(&kind.path(id), false).await;
+        host.start(&kind.path(id), Notice::Restored).await;
     }
     Ok(false)
 }

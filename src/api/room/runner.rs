@@ -83,7 +83,8 @@ impl Runner {
     ) -> Result<Self> {
         let refused = |text| Error::new(ErrorKind::Refused, text);
         let path = kind.path(id);
-        let claim = kind.node.claim(&kind.claim_name(id)).await?;
+        let is_move = arrival != Notice::Created;
+        let claim = kind.node.take_claim(&kind.claim_name(id), Claim::KEEP, is_move).await?;
         let claim = Arc::new(claim.ok_or_else(|| refused("another process has taken the room"))?);
         if claim.is_given_up() {
             tracing::error!(room = path, "a room is given up: each process that took it died");
@@ -91,7 +92,7 @@ impl Runner {
         let mut save = Save::decode(claim.saved().ok_or_else(|| refused("the room is gone"))?)?;
         let is_new = save.notices.contains(&Notice::Created);
         if !is_new {
-            save.notices.insert(0, arrival);
+            save.notices.insert(0, if is_move { arrival } else { Notice::Restored });
         }
         let saved_state = save.state.clone();
         let stage = Stage::restore(kind.node.clone(), id.to_owned(), clock, claim.epoch(), save);
@@ -320,7 +321,7 @@ impl Runner {
             seat.redirect(successor.as_ref().map(Successor::node));
         }
         if let Some(successor) = successor {
-            successor.start(&self.path, true).await;
+            successor.start(&self.path, Notice::Moved).await;
         }
         Ok(())
     }

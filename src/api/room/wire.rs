@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::save::Notice;
 use crate::api::{Error, ErrorKind, Result};
 use crate::codec;
 use crate::ids::NodeId;
@@ -52,8 +53,8 @@ pub(super) enum Request {
     Attach(Ticket),
     /// Asks whether the host can run this save, and reserves a place. Gets an [`Answer`].
     Offer { room: String, save: Bytes },
-    /// Tells the host to claim the offered room. Gets an [`Answer`].
-    Take { is_handed_over: bool },
+    /// Tells the host to claim the offered room, and why it comes. Gets an [`Answer`].
+    Take(Notice),
 }
 
 /// The number of rooms on the host, or why it refuses.

@@ -134,10 +134,14 @@ impl Owners {
 
 /// Returns the name of the live process that hosts `room`, if any.
 pub(super) fn process_of(node: &Node, room: &[u8]) -> Option<String> {
-    if Owners::read(node).is_gone(room) {
-        return None;
-    }
-    node.owners_of_elements(0, ROOMS_KEY).remove(room)
+    let owners = Owners::read(node);
+    // The field of a Rust room is `KIND/ID`.
+    let suffix = [b"/".as_slice(), room].concat();
+    let mut rows =
+        [ROOMS_KEY, RUST_ROOMS_KEY].into_iter().flat_map(|key| node.owners_of_elements(0, key));
+    let is_match =
+        |field: &[u8]| (field == room || field.ends_with(&suffix)) && !owners.is_gone(field);
+    rows.find(|(field, _)| is_match(field)).map(|(_, process)| process)
 }
 
 pub(super) async fn search(node: &Node, from: usize, query: String) -> Result<Rooms, Error> {
