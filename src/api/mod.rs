@@ -15,6 +15,8 @@ mod db;
 mod error;
 mod follower;
 mod job;
+pub mod room;
+mod singleton;
 pub mod start;
 mod subscription;
 #[cfg(test)]

@@ -190,6 +190,7 @@ impl Node {
             life: watch::Sender::new(Life::FIRST),
             abrupt_stop: tokio::sync::OnceCell::new(),
             leave_hook: OnceLock::new(),
+            leave_steps: Default::default(),
             stalled_since: Mutex::new(None),
         }));
         spawn_tasks(&node, incoming, backup);

@@ -21,6 +21,7 @@ pub(crate) mod follow;
 mod functions;
 mod gossip;
 mod idle_time;
+mod leave_delay;
 mod leave_hook;
 mod life;
 mod lifecycle;
@@ -75,6 +76,7 @@ pub use self::error::{Error, StartError};
 pub use self::events::{Event, Events};
 use self::fleet::Fleet;
 pub(crate) use self::fleet::Machine;
+pub(crate) use self::leave_delay::{LeaveDelay, LeaveStep};
 pub(crate) use self::leave_hook::LeaveHook;
 use self::life::Life;
 use self::meter::Meter;
@@ -144,6 +146,7 @@ struct Inner {
     abrupt_stop: tokio::sync::OnceCell<()>,
     /// An optional hook that preserves the state when this node leaves.
     leave_hook: OnceLock<Box<dyn LeaveHook>>,
+    leave_steps: leave_delay::LeaveSteps,
     stalled_since: stall::StalledSince,
 }
 
