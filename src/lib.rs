@@ -27,6 +27,7 @@
 //! | send and receive messages | [`Db::publish`], [`Subscription`], [`Node::request`] |
 //! | give a room one owner, and reach it | [`Node::claim`], [`Node::connect`] |
 //! | use a node from a loop that is not async | [`TickHandle`] |
+//! | test a game under cuts and crashes | [`testing`] |
 //! | list rooms as Colyseus does | [`presence`] |
 //!
 //! In the repository, `docs/rust.md` is the guide, `config/node.toml` explains each key of
@@ -70,6 +71,7 @@ pub mod scripts;
 #[doc(hidden)]
 pub mod storage;
 mod task;
+mod testbed;
 #[cfg(test)]
 mod tidy;
 #[cfg(test)]
@@ -82,6 +84,7 @@ pub mod tunnel;
 
 #[doc(hidden)]
 pub use self::api::start;
+pub use self::api::testing;
 pub use self::api::{
     Arg, Args, Builder, Call, Calls, Db, Effect, Error, ErrorKind, FromValue, Json, Message,
     Pending, Result, Subscription, TickHandle, Ttl, Value, Watch,
@@ -104,6 +107,8 @@ mod manual {
     struct Rust;
     #[doc = include_str!("../docs/presence.md")]
     struct Presence;
+    #[doc = include_str!("../docs/testing-your-game.md")]
+    struct TestingYourGame;
     #[doc = include_str!("../docs/bound-state.md")]
     struct BoundState;
     #[doc = include_str!("../docs/messages.md")]

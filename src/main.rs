@@ -33,6 +33,7 @@ fn main() -> ExitCode {
     let result = match arguments.command {
         Some(Command::Admin(command)) => command.run(),
         Some(Command::Restore(restore)) => restore.run(),
+        Some(Command::Chaos(chaos)) => chaos.run(),
         Some(Command::CheckConfig(flags)) => cli::settings::check_config(&flags.file)
             .and_then(|()| cli::answer(&format!("{}: ok\n", flags.file.display()))),
         Some(Command::Follow(flags)) if flags.url.is_none() => {

@@ -11,7 +11,11 @@ const NODE_SELECTION_HELP: &str = "Without --http, --url or --cluster, this asks
 
 /// The command line of `npx quorate`.
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version, about = "Inspect, back up and recover a quorate cluster")]
+#[command(
+    name = "quorate",
+    version,
+    about = "Inspect, back up, recover and test a quorate cluster"
+)]
 pub(super) struct Arguments {
     #[command(subcommand)]
     pub(super) command: AnyCommand,
@@ -24,6 +28,8 @@ pub(super) enum AnyCommand {
     Basic(Command),
     /// Replace the state of a stopped cluster with a backup
     Restore(Restore),
+    /// Run a game several times on this machine, under cuts, delays and crashes
+    Chaos(super::Chaos),
 }
 
 /// The arguments of `restore`.

@@ -4,7 +4,7 @@
 //! never becomes a voter. A 0.2.0 node sees only a handshake: no byte stream is opened to it.
 
 use std::io::{self, Read};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -17,9 +17,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::target::Target;
 use super::{Failure, plain};
 use crate::membership::resolve_all;
+use crate::node::config::Url;
 use crate::node::operator::{OPERATOR_NAME, Request, SERVICE, exchange};
 use crate::ordered::OrdSet;
-use crate::rendezvous::{guest_transport, lookup};
+use crate::rendezvous::{self, guest_transport, lookup};
 use crate::transport::{Incoming, Remote, Transport};
 use crate::tunnel::{ByteStream, Tunnels};
 
@@ -43,7 +44,7 @@ pub(super) enum NodePreference<'a> {
     Newest,
 }
 
-struct StatusError {
+pub(super) struct StatusError {
     reason: String,
     /// Whether a node completed the handshake at the address.
     is_alive: bool,
@@ -55,7 +56,7 @@ pub(super) struct FleetConnection {
     runtime: Runtime,
 }
 
-struct Client {
+pub(super) struct Client {
     transport: Transport,
     tunnels: Tunnels,
     _incoming: Incoming,
@@ -68,16 +69,12 @@ impl FleetConnection {
             let seeds = resolve_seeds(target).await?;
             let to_failure = |error| Failure::of_meeting(&error);
             let (socket, local) = lookup::socket_for(&seeds).map_err(to_failure)?;
-            let (transport, incoming) = guest_transport(&target.url, socket, OPERATOR_NAME, None)
-                .await
-                .map_err(to_failure)?;
-            let tunnels = Tunnels::new(transport.clone());
-            let client = Client { transport, tunnels, _incoming: incoming };
+            let client = Client::new(&target.url, socket).await.map_err(to_failure)?;
             let seeds = seeds.into_iter().filter(|seed| seed.is_ipv4() == local.is_ipv4());
             match client.choose(seeds.collect(), preference).await {
                 Ok(node) => Ok((client, node)),
                 Err(reason) => {
-                    client.transport.close("done").await;
+                    client.close().await;
                     let hint = match target.url.cluster {
                         Some(_) => "",
                         None => ". If the game names its cluster, give that name with --cluster",
@@ -98,7 +95,7 @@ impl FleetConnection {
 
 impl Drop for FleetConnection {
     fn drop(&mut self) {
-        self.runtime.block_on(self.client.transport.close("done"));
+        self.runtime.block_on(self.client.close());
     }
 }
 
@@ -110,6 +107,15 @@ async fn resolve_seeds(target: &Target) -> Result<Vec<SocketAddr>, Failure> {
 }
 
 impl Client {
+    pub(super) async fn new(url: &Url, socket: UdpSocket) -> Result<Self, rendezvous::Error> {
+        let (transport, incoming) = guest_transport(url, socket, OPERATOR_NAME, None).await?;
+        Ok(Self { tunnels: Tunnels::new(transport.clone()), transport, _incoming: incoming })
+    }
+
+    pub(super) async fn close(&self) {
+        self.transport.close("done").await;
+    }
+
     /// Fetches the status of the seeds, then of the members they list, until a node matches.
     async fn choose(
         &self,
@@ -180,7 +186,7 @@ impl Client {
             .ok_or_else(|| format!("no node answers: {}", failures.join("; ")))
     }
 
-    async fn status(&self, address: SocketAddr) -> Result<(Remote, Value), StatusError> {
+    pub(super) async fn status(&self, address: SocketAddr) -> Result<(Remote, Value), StatusError> {
         let mut is_alive = false;
         let fetch = async {
             let reached = self.transport.reach(address).await.map_err(|error| error.to_string())?;

@@ -1,10 +1,11 @@
-//! Operator commands: `status`, `doctor`, `keygen`, `backup`, `restore` and `recover`.
+//! Operator commands: `status`, `doctor`, `keygen`, `backup`, `restore`, `recover` and `chaos`.
 //!
 //! Shared by the `quorate` program and `npx quorate`. Only `restore` starts a node. Usage errors
 //! are [`Failure::Usage`], all others [`Failure::Fatal`]; each prints one line to standard error.
 
 mod arguments;
 mod backup;
+mod chaos;
 mod connection;
 mod doctor;
 mod fleet;
@@ -23,6 +24,7 @@ use std::io::{self, Write};
 use clap::Parser;
 
 pub use self::arguments::{Backup, Command, Doctor, Keygen, Recover, Restore, Status};
+pub use self::chaos::Chaos;
 use crate::node::StartError;
 use crate::node::config::Url;
 use crate::rendezvous;
@@ -88,6 +90,7 @@ impl arguments::AnyCommand {
         match self {
             Self::Basic(command) => command.run(),
             Self::Restore(restore) => restore.run(),
+            Self::Chaos(chaos) => chaos.run(),
         }
     }
 }

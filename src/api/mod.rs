@@ -16,6 +16,7 @@ mod error;
 mod job;
 pub mod start;
 mod subscription;
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod tick;

@@ -65,7 +65,9 @@ impl Discovery {
         url: Option<Url>,
         preference: Preference,
     ) -> Result<Self, config::Error> {
+        let test_fleet = Url::of_test_fleet().filter(|_| preference != Preference::Alone);
         let url = match (preference, url) {
+            _ if test_fleet.is_some() => test_fleet,
             (Preference::Alone, Some(_)) => {
                 return Err(config::Error::Both { one: "url", other: "alone" });
             }

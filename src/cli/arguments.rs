@@ -40,6 +40,8 @@ pub(crate) enum Command {
     Serve(Box<Serve>),
     /// Run a whole cluster in one process, to try quorate
     Dev(Dev),
+    /// Run a game several times on this machine, under cuts, delays and crashes
+    Chaos(quorate::admin::Chaos),
     #[command(flatten)]
     Admin(quorate::admin::Command),
     /// Replace the state of a stopped cluster with a backup

@@ -20,6 +20,7 @@ mod fleet;
 mod functions;
 mod gossip;
 mod idle_time;
+mod kill;
 mod leave_hook;
 mod lifecycle;
 mod local_claims;

@@ -210,7 +210,7 @@ impl Options {
                 None if !self.is_local => Url::from_env_for(&config),
                 url => Ok(url.clone()),
             };
-            if let Some(url) = url.map_err(StartError::Config)? {
+            if let Some(url) = Url::of_test_fleet().or(url.map_err(StartError::Config)?) {
                 config.cluster.id = name;
                 return self.begin_in_fleet(&url, config, None).await;
             }

@@ -30,6 +30,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("tunnel", 4),
     ("node", 5),
     ("bridge", 6),
+    ("testbed", 6),
     ("rendezvous", 7),
     ("presence", 7),
     ("adapters", 7),

@@ -38,6 +38,8 @@ mod peer;
 pub(crate) mod port_tls;
 #[cfg(feature = "redis")]
 pub(crate) mod provider;
+#[cfg(feature = "admin")]
+pub(crate) mod relay;
 mod renewal;
 mod second_port;
 mod send_queues;

@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// `npx quorate`: status, doctor, keygen, backup, restore and recover.
+// `npx quorate`: status, doctor, keygen, backup, restore, recover and chaos.
 // The addon shares these commands with the `quorate` program.
 "use strict";
 
@@ -11,6 +11,10 @@ function main() {
     throw new Error(
       `these commands need the addon for ${require("../lib/platform.cjs").platform}, which is not installed`,
     );
+  // `chaos` ends its processes on a signal. The default handlers of Node.js would not let it.
+  if (process.argv[2] === "chaos") for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => {});
+  // See `testing.cjs`.
+  if (process.env.QUORATE_GAME_NODE_OPTIONS) process.env.NODE_OPTIONS = process.env.QUORATE_GAME_NODE_OPTIONS;
   return addon.runCommandLine(process.argv.slice(2));
 }
 

@@ -3,7 +3,7 @@
 //! Invariant: neither errors nor `Debug` reveal the secret, wherever it appears in the text.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -53,6 +53,27 @@ pub struct Url {
     vote: Option<bool>,
     voters: Option<u16>,
     zone: Option<String>,
+    test_machine: Option<Box<TestMachine>>,
+}
+
+/// The option `test_machine=NAME,LISTEN,ADVERTISE`, by which `quorate chaos` makes a process a
+/// machine of its own behind the relay. It is not for users, and overrides the game's settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct TestMachine {
+    name: Label,
+    listen: SocketAddr,
+    advertise: SocketAddr,
+}
+
+impl TestMachine {
+    fn parse(text: &str) -> Option<Box<Self>> {
+        let mut parts = text.splitn(3, ',');
+        Some(Box::new(Self {
+            name: parts.next()?.parse().ok()?,
+            listen: parts.next()?.parse().ok()?,
+            advertise: parts.next()?.parse().ok()?,
+        }))
+    }
 }
 
 fn url_error(message: impl Into<String>) -> Error {
@@ -147,6 +168,7 @@ impl FromStr for Url {
             vote: None,
             voters: None,
             zone: None,
+            test_machine: None,
         };
         for option in options.split('&').filter(|option| !option.is_empty()) {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
@@ -178,6 +200,12 @@ impl Url {
         let text = std::env::var_os(Self::VARIABLE).unwrap_or_default();
         let text = text.to_string_lossy();
         (!text.trim().is_empty()).then(|| text.parse()).transpose()
+    }
+
+    /// Returns `QUORATE_URL` if `quorate chaos` has set it. It then replaces the game's own URL and
+    /// seeds, which may be those of a real fleet.
+    pub(crate) fn of_test_fleet() -> Option<Self> {
+        Self::from_env().ok()?.filter(|url| url.test_machine.is_some())
     }
 
     /// Like [`Url::from_env`], but warns and returns `None` if `config` has its own seeds or
@@ -221,6 +249,14 @@ impl Url {
         if let Some(zone) = self.zone.as_ref().filter(|_| node.zone.is_empty()) {
             node.zone.clone_from(zone);
         }
+        if let Some(machine) = &self.test_machine {
+            node.name.get_or_insert_with(|| machine.name.clone());
+            node.host = Some(machine.name.to_string());
+            node.listen = machine.listen;
+            node.advertise = Some(machine.advertise);
+            node.seeds.clone_from(&self.seeds);
+            cluster.secret_file = None;
+        }
     }
 
     fn set_option(&mut self, name: &str, value: &str) -> Result<(), Error> {
@@ -242,6 +278,11 @@ impl Url {
             ("voters", "1" | "3" | "5") => self.voters = value.parse().ok(),
             ("voters", _) => return Err(expected("1, 3 or 5")),
             ("zone", _) => self.zone = Some(value.to_owned()),
+            ("test_machine", _) => {
+                let machine = TestMachine::parse(value);
+                self.test_machine =
+                    Some(machine.ok_or_else(|| expected("a name and two addresses"))?);
+            }
             ("advertise", _) => {
                 self.advertise = Some(value.parse().map_err(|_| expected("an IP address"))?)
             }

@@ -1,0 +1,68 @@
+// `quorate/testing` and `quorate chaos`, with the shop of the manual as the game.
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { readFileSync, readdirSync } from "node:fs";
+import { describe, it } from "node:test";
+import { fileURLToPath } from "node:url";
+import { Fleet } from "quorate/testing";
+import { place } from "./cluster.mjs";
+
+const cwd = fileURLToPath(new URL("..", import.meta.url));
+const page = readFileSync(new URL("../../../docs/testing-your-game.md", import.meta.url), "utf8");
+const SHOP = /\/\/ shop\.mjs\n(.*?)```/s.exec(page)[1];
+const program = (text) => [process.execPath, "--input-type=module", "--eval", text];
+// These fleets have no other replica.
+delete process.env.QUORATE_COPY;
+
+const chaos = (...words) =>
+  new Promise((resolve) => {
+    const done = (error, stdout, stderr) => resolve({ code: error?.code ?? 0, stdout, stderr });
+    execFile(process.execPath, ["bin/quorate.cjs", "chaos", ...words], { cwd }, done);
+  });
+
+describe("a test fleet", { concurrency: true }, () => {
+  it("shows the manual's mistake, restarts a machine, and leaves nothing behind", async () => {
+    const TMPDIR = place();
+    // The shell stays as the game's parent, and the game asks for another cluster.
+    const game = program(SHOP.replace("Node.start()", 'Node.start({ cluster: "shop", isolateTests: true })'));
+    const fleet = await Fleet.start(["sh", "-c", '"$@"; exit', "sh", ...game], { cwd, env: { TMPDIR } });
+    const ask = async (machine, path) => (await fetch(fleet.url(machine, path))).json();
+    assert.deepEqual([await ask(0, "/open"), await ask(1, "/open")], [true, false]);
+    await assert.rejects(fleet.cut([0], [3]), /no machine 3; the fleet has 0 to 2/);
+    await assert.rejects(fleet.cut([0], []), /no link/);
+    await assert.rejects(fleet.lose([0], [1], 20), /0 to 1, not 20/);
+    await assert.rejects(fleet.delay([0], [1], 60_001), /limit of 60s/);
+    await assert.rejects(fleet.kill("all"), /wrong arguments/);
+
+    await fleet.cut([0], [1, 2]);
+    await fleet.until(() => ask(1, "/open"));
+    assert.deepEqual([await ask(0, "/buy"), await ask(1, "/buy")], [true, true]);
+
+    await fleet.kill(0);
+    await assert.rejects(ask(0, "/open"));
+    await Promise.all([fleet.heal(), fleet.restart(0), fleet.settle()]);
+    assert.equal(await ask(0, "/open"), false);
+    await fleet.close();
+    await assert.rejects(ask(1, "/open"));
+    await assert.rejects(fleet.heal(), /has ended/);
+    assert.deepEqual(readdirSync(TMPDIR), []);
+  });
+
+  it("says why it cannot start", async () => {
+    await assert.rejects(Fleet.start(["sh", "-c", "exit 7"]), /has ended by itself \(exit status: 7\)/);
+    await assert.rejects(Fleet.start(["./no-such-game"]), /cannot run/);
+    await assert.rejects(Fleet.start(["sh"], { machines: 65 }), /1 to 64/);
+    await assert.rejects(Fleet.start(["sh"], { size: 3 }), /size is not an option/);
+    await assert.rejects(Fleet.start(["sleep", "60"], { timeoutMs: 200 }), /not settled within 200ms/);
+  });
+
+  it("prints a timeline of seeded faults, until the check fails", async () => {
+    const file = `${place()}/checks`;
+    const check = `echo $PORTS >> ${file}; [ $(wc -w < ${file}) -lt 9 ]`;
+    const flags = ["--rng-seed=1", "--hold=100ms", "--faults=cut,one-way", `--check=${check}`];
+    const { code, stdout, stderr } = await chaos(...flags, "--", ...program(SHOP));
+    assert.match(stderr, /the check has failed .*--rng-seed 1/);
+    assert.deepEqual(stdout.match(/cut .*/g), ["cut one way, from [0, 2] to [1]", "cut between [1] and [0, 2]"]);
+    assert.equal(code, 1);
+  });
+});

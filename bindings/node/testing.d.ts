@@ -1,0 +1,62 @@
+// The types of `quorate/testing`: a game's real processes, on a network that a test can cut.
+
+export interface FleetOptions {
+  /** How many times to run the game: 1 to 64, by default 3. */
+  machines?: number;
+  cwd?: string | URL;
+  /** Added to the environment of each process. */
+  env?: Record<string, string | undefined>;
+  /** Options for the fleet's URL, such as `lost_majority=continue`. */
+  urlOptions?: string;
+  /** Whether `start` and `settle` wait until each process listens at its `PORT`. Default `true`. */
+  waitForPort?: boolean;
+  /** How long `start`, `settle`, `stop` and `until` wait. Default 60,000. */
+  timeoutMs?: number;
+  /** Seeds the loss of packets. */
+  rngSeed?: number;
+  /** Prints `log` to standard error as it grows. */
+  verbose?: boolean;
+}
+
+/** Machines, numbered from 0, that each run one process of a game. Steps take effect in the order of the calls. */
+export declare class Fleet {
+  private constructor();
+  /**
+   * Runs a command, such as `["node", "server.mjs"]`, once for each machine, and waits until the fleet has settled.
+   * Each process gets `QUORATE_URL`, `PORT` and `QUORATE_MACHINE`. `{port}` and `{machine}` in arguments are replaced.
+   */
+  static start(command: string[], options?: FleetOptions): Promise<Fleet>;
+  /** The `PORT` of each machine. It stays the same after a restart. */
+  readonly ports: readonly number[];
+  /** The last million characters of the timeline and of the processes' output. */
+  readonly log: string;
+  /** Gives `http://127.0.0.1:PORT` of a machine, followed by `path`. No fault affects connections to it. */
+  url(machine: number, path?: string): string;
+  /** Cuts a machine off from all others. */
+  isolate(machine: number): Promise<void>;
+  /** Drops all packets between two groups of machines. */
+  cut(one: number[], other: number[]): Promise<void>;
+  /** Drops the packets from one group to another, but not those in the other direction. */
+  cutOneWay(from: number[], to: number[]): Promise<void>;
+  /** Makes each packet between two groups take a whole number of milliseconds, up to 60,000. */
+  delay(one: number[], other: number[], delayMs: number): Promise<void>;
+  /** Drops a share, from 0 to 1, of the packets between two groups. */
+  lose(one: number[], other: number[], share: number): Promise<void>;
+  /** Ends all cuts, delays and losses. */
+  heal(): Promise<void>;
+  /** Sends SIGKILL, and waits until the process has ended. */
+  kill(machine: number): Promise<void>;
+  /** Sends SIGTERM, and waits until the process has ended. */
+  stop(machine: number): Promise<void>;
+  /** Starts a new process, after killing one that still runs. `settle` waits until it is ready. */
+  restart(machine: number): Promise<void>;
+  /**
+   * Waits until all running nodes are ready under one leader, the votes are spread, and the sessions of killed nodes
+   * have ended. Gives the leader's machine.
+   */
+  settle(): Promise<number>;
+  /** Calls `condition` until it gives a truthy value, and gives that. An exception counts as "not yet". */
+  until<T>(condition: () => T | Promise<T>): Promise<NonNullable<T>>;
+  /** Kills the processes and removes their folders. Rejects if one that should run has ended by itself. */
+  close(): Promise<void>;
+}

@@ -1,0 +1,252 @@
+//! The machines of a run: their ports, their processes, and the effect of each step.
+//!
+//! Invariant: every wait has a deadline, and a process that ends by itself is an error.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::ops::Range;
+use std::process::Command;
+use std::time::Duration;
+
+use rand::RngExt as _;
+use rand::rngs::StdRng;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep};
+
+use super::Chaos;
+use super::process::{Process, write_line};
+use super::step::Step;
+use crate::admin::fleet::Client;
+use crate::node::Config;
+use crate::node::config::Url;
+use crate::rendezvous::FOLDER_VARIABLE;
+use crate::task;
+use crate::testbed::{Testbed, check_size, settled_leader};
+use crate::transport::relay::{self, RelayPort};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Below the ports that systems assign by themselves, so none is taken while its process is down.
+const PORTS: Range<u16> = 12_000..32_000;
+const PORT_ATTEMPTS: usize = 100;
+
+struct Machine {
+    /// The game's TCP address, which is also the UDP address of its relay port.
+    public: SocketAddr,
+    /// The UDP address at which its node listens.
+    private: SocketAddr,
+    /// Keeps other runs from choosing `private`; see [`reserve_port`].
+    _reservation: TcpListener,
+    process: Option<Process>,
+}
+
+pub(super) struct Machines<'a> {
+    flags: &'a Chaos,
+    // Dropped before the testbed, so that no process writes into a removed folder.
+    machines: Vec<Machine>,
+    testbed: Testbed,
+    url: Url,
+    started: Instant,
+}
+
+/// Binds one port number for both UDP and TCP.
+///
+/// The caller frees one of the two for the game and keeps the other. Since every run needs both,
+/// parallel runs never choose the same number.
+fn reserve_port(rng: &mut StdRng) -> io::Result<(UdpSocket, TcpListener)> {
+    let mut bind = || -> io::Result<_> {
+        let address = (Ipv4Addr::LOCALHOST, rng.random_range(PORTS));
+        Ok((UdpSocket::bind(address)?, TcpListener::bind(address)?))
+    };
+    (1..PORT_ATTEMPTS).find_map(|_| bind().ok()).map_or_else(bind, Ok)
+}
+
+fn new_machine(rng: &mut StdRng) -> io::Result<(Machine, RelayPort)> {
+    let (_, reservation) = reserve_port(rng)?;
+    let port = RelayPort::new(reserve_port(rng)?.0, reservation.local_addr()?)?;
+    let RelayPort { public, private, .. } = port;
+    Ok((Machine { public, private, _reservation: reservation, process: None }, port))
+}
+
+impl<'a> Machines<'a> {
+    /// Starts the relay, which ends with the runtime, and one process for each machine.
+    pub(super) fn start(
+        flags: &'a Chaos,
+        rng_seed: u64,
+        port_rng: &mut StdRng,
+    ) -> Result<Self, String> {
+        check_size(flags.machines)?;
+        let bound: io::Result<(Vec<Machine>, Vec<RelayPort>)> =
+            (0..flags.machines).map(|_| new_machine(port_rng)).collect();
+        let (machines, ports) = bound.map_err(|error| format!("cannot open a port: {error}"))?;
+        let addresses = machines.iter().map(|machine| machine.public).collect();
+        let options = flags.url_options.as_deref().unwrap_or_default();
+        let testbed = Testbed::new(addresses, options, rng_seed)?;
+        let url = testbed.url.parse::<Url>().map_err(|error| error.to_string())?;
+        let started = Instant::now();
+        let relaying = relay::run(testbed.network.clone(), ports);
+        task::spawn(async move {
+            if let Some(error) = relaying.await {
+                write_line(&mut io::stderr(), started, &format!("the relay has failed: {error}"));
+            }
+        });
+        let mut fleet = Self { flags, machines, testbed, url, started };
+        fleet.note(&format!("start with seed {rng_seed}, on the ports {:?}", fleet.ports()));
+        (0..flags.machines).try_for_each(|machine| fleet.spawn(machine))?;
+        Ok(fleet)
+    }
+
+    pub(super) fn ports(&self) -> Vec<u16> {
+        self.machines.iter().map(|machine| machine.public.port()).collect()
+    }
+
+    /// Adds a line to the timeline. With `--control`, standard output is kept for the answers.
+    pub(super) fn note(&self, text: &str) {
+        if self.flags.control {
+            write_line(&mut io::stderr(), self.started, text);
+        } else {
+            write_line(&mut io::stdout(), self.started, text);
+        }
+    }
+
+    /// Executes `step`. Returns the leader's machine after [`Step::Settle`].
+    pub(super) async fn apply(&mut self, step: &Step) -> Result<Option<usize>, String> {
+        self.note(&step.to_string());
+        match step {
+            Step::Isolate(machine) => self.testbed.isolate(*machine)?,
+            Step::Cut(one, other) => self.testbed.cut(one, other)?,
+            Step::CutOneWay(from, to) => self.testbed.cut_one_way(from, to)?,
+            Step::Delay(one, other, ms) => {
+                self.testbed.delay(one, other, Duration::from_millis(*ms))?
+            }
+            Step::Lose(one, other, share) => self.testbed.lose(one, other, *share)?,
+            Step::Heal => self.testbed.heal(),
+            Step::Kill(machine) => self.end(*machine, Process::kill).await?,
+            Step::Stop(machine) => self.end(*machine, Process::terminate).await?,
+            Step::Restart(machine) => {
+                self.end(*machine, Process::kill).await?;
+                self.spawn(*machine)?;
+            }
+            Step::Settle => return Box::pin(self.settle()).await.map(Some),
+        }
+        Ok(None)
+    }
+
+    fn spawn(&mut self, machine: usize) -> Result<(), String> {
+        let Machine { public, private, .. } = self.machines[machine];
+        let port = public.port().to_string();
+        let number = machine.to_string();
+        let fill = |word: &String| word.replace("{port}", &port).replace("{machine}", &number);
+        let (program, arguments) = self.flags.command.split_first().ok_or("no command is given")?;
+        let url = format!("{}&test_machine=machine-{machine},{private},{public}", self.testbed.url);
+        let mut command = Command::new(program);
+        command.args(arguments.iter().map(fill));
+        command.env(Url::VARIABLE, url).env(FOLDER_VARIABLE, self.testbed.folder(machine));
+        command.env("PORT", &port).env("QUORATE_MACHINE", &number);
+        let process = Process::spawn(command, number, self.started);
+        let process = process.map_err(|error| format!("cannot run {program}: {error}"))?;
+        self.machines[machine].process = Some(process);
+        Ok(())
+    }
+
+    /// Signals a machine's process, if it has one, and waits until it is gone.
+    async fn end(&mut self, machine: usize, signal: fn(&mut Process)) -> Result<(), String> {
+        self.testbed.address(machine)?;
+        let Some(mut process) = self.machines[machine].process.take() else { return Ok(()) };
+        signal(&mut process);
+        self.wait_until_gone(&mut process, &format!("machine {machine}")).await?;
+        if let Some(code @ 1..) = process.exit_status().and_then(|status| status.code()) {
+            self.note(&format!("machine {machine} has ended with the exit code {code}"));
+        }
+        Ok(())
+    }
+
+    async fn wait_until_gone(&self, process: &mut Process, name: &str) -> Result<(), String> {
+        let since = Instant::now();
+        while !process.is_gone() {
+            if since.elapsed() > self.flags.timeout {
+                return Err(format!("{name} has not ended within {:?}", self.flags.timeout));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Fails if a process has ended without being told to.
+    pub(super) fn check_running(&mut self) -> Result<(), String> {
+        for (number, machine) in self.machines.iter_mut().enumerate() {
+            if let Some(status) = machine.process.as_mut().and_then(Process::exit_status) {
+                return Err(format!("machine {number} has ended by itself ({status})"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets `time` pass, but fails early like [`Self::check_running`].
+    pub(super) async fn wait(&mut self, time: Duration) -> Result<(), String> {
+        let since = Instant::now();
+        while since.elapsed() < time {
+            let running = self.check_running();
+            // Also lets the last output of a crashed process appear before the error.
+            sleep(POLL_INTERVAL).await;
+            running?;
+        }
+        Ok(())
+    }
+
+    /// Runs the command of `--check`, if there is one.
+    pub(super) async fn check(&self) -> Result<(), String> {
+        let Some(line) = &self.flags.check else { return Ok(()) };
+        let (shell, flag) = if cfg!(windows) { ("cmd", "/C") } else { ("sh", "-c") };
+        let ports: Vec<_> = self.ports().iter().map(ToString::to_string).collect();
+        let mut command = Command::new(shell);
+        // An inherited URL would lead the check to a real fleet.
+        command.arg(flag).arg(line).env("PORTS", ports.join(" ")).env_remove(Url::VARIABLE);
+        let process = Process::spawn(command, "check".to_owned(), self.started);
+        let mut process = process.map_err(|error| format!("cannot run {shell}: {error}"))?;
+        self.wait_until_gone(&mut process, "the check").await?;
+        let failure = process.exit_status().filter(|status| !status.success());
+        failure.map_or(Ok(()), |status| Err(format!("the check has failed ({status})")))
+    }
+
+    async fn settle(&mut self) -> Result<usize, String> {
+        let Chaos { timeout, wait_for_port, .. } = *self.flags;
+        let running = self.machines.iter().enumerate().filter(|(_, it)| it.process.is_some());
+        let running: Vec<_> = running.map(|(number, it)| (number, it.private, it.public)).collect();
+        let mut config = Config::default();
+        self.url.apply(&mut config);
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).map_err(|it| it.to_string())?;
+        let client = Client::new(&self.url, socket).await.map_err(|it| it.to_string())?;
+        let inspect = async || {
+            let mut statuses = Vec::new();
+            for &(machine, private, public) in &running {
+                // The private address is not behind the relay, so a node answers during a cut too.
+                let silent =
+                    |_| format!("machine {machine} runs no node with the given QUORATE_URL");
+                statuses.push((machine, client.status(private).await.map_err(silent)?.1));
+                if wait_for_port && TcpStream::connect(public).await.is_err() {
+                    return Err(format!("machine {machine} does not listen at its PORT, {public}"));
+                }
+            }
+            settled_leader(&statuses, &config.cluster)
+        };
+        let mut reason = "not all nodes answer".to_owned();
+        let settled = async {
+            loop {
+                match inspect().await {
+                    Ok(leader) => return leader,
+                    Err(text) => reason = text,
+                }
+                sleep(POLL_INTERVAL * 2).await;
+            }
+        };
+        let leader = tokio::select! {
+            leader = settled => Ok(Some(leader)),
+            waited = self.wait(timeout) => waited.map(|()| None),
+        };
+        client.close().await;
+        let unsettled = || format!("the fleet has not settled within {timeout:?}: {reason}");
+        let leader = leader?.ok_or_else(unsettled)?;
+        self.note(&format!("settled; machine {leader} leads"));
+        Ok(leader)
+    }
+}
