@@ -6,10 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{cluster, failure, nodes, start};
+use super::{cluster, failure, nodes};
+use crate::api::testing::Fleet;
 use crate::api::{Effect, Error, ErrorKind, Json, Result, Value};
 use crate::node::Config;
-use crate::transport::MemoryNetwork;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Player {
@@ -54,7 +54,7 @@ async fn values_come_back_as_they_were_written() -> Result<()> {
 async fn refused_call_reports_its_effect() -> Result<()> {
     let mut config = Config::default();
     (config.cluster.key_max.0, config.cluster.value_max.0) = (1024, 4096);
-    let [db] = cluster(&MemoryNetwork::new(1), &config).await;
+    let [db] = cluster(config).await;
     db.sadd("set", "a").await?;
     let error = db.incr("set").await.unwrap_err();
     assert_eq!((error.kind(), error.code()), (ErrorKind::Refused, Some("WRONGTYPE")));
@@ -96,12 +96,11 @@ async fn refused_call_reports_its_effect() -> Result<()> {
 
 #[tokio::test(start_paused = true)]
 async fn isolated_node_reports_unknown_write_effect_and_serves_local_reads() -> Result<()> {
-    let network = MemoryNetwork::new(1);
-    let dbs: [_; 3] = cluster(&network, &short_timeout_config()).await;
-    let leader = dbs[0].node().status().raft.leader;
-    let db = dbs.iter().find(|db| Some(db.node().id()) == leader).unwrap();
+    let mut fleet = Fleet::builder().config(short_timeout_config()).start(3).await?;
+    let leader = fleet.settle().await?;
+    let db = fleet.node(leader).db();
     db.set("n", 1).await?;
-    network.isolate(db.node().address());
+    fleet.isolate(leader);
     assert_eq!(failure(db.incr("m").await), (ErrorKind::Unavailable, Effect::Unknown));
     assert_eq!(failure(db.get::<i64>("n").await), (ErrorKind::Unavailable, Effect::None));
     assert_eq!(db.local().get("n").await?, Some(1_i64));
@@ -110,7 +109,9 @@ async fn isolated_node_reports_unknown_write_effect_and_serves_local_reads() -> 
 
 #[tokio::test(start_paused = true)]
 async fn node_that_never_gets_ready_fails_its_calls() {
-    let db = start(&MemoryNetwork::new(1), 1, 3, short_timeout_config()).await.db();
+    let mut fleet = Fleet::builder().config(short_timeout_config()).start(3).await.unwrap();
+    fleet.isolate(0);
+    let db = fleet.restart(0).await.unwrap().db();
     let not_ready = (ErrorKind::Unavailable, Effect::None);
     assert_eq!(failure(db.incr("n").await), not_ready);
     assert_eq!(failure(db.subscribe::<String>("news").await), not_ready);

@@ -6,7 +6,6 @@ use tokio::time::timeout;
 use super::{TIMEOUT, cluster, failure, nodes};
 use crate::api::{Effect, ErrorKind, FromValue, Json, Result, Subscription};
 use crate::node::Config;
-use crate::transport::MemoryNetwork;
 
 async fn next<T: FromValue>(subscription: &mut Subscription<T>) -> Result<T> {
     timeout(TIMEOUT, subscription.next()).await.unwrap().unwrap().map(|it| it.payload)
@@ -49,7 +48,7 @@ async fn transaction_publishes_only_if_applied_at_any_feature_level() -> Result<
     for level_max in [None, Some(2)] {
         let mut config = Config::default();
         config.cluster.feature_level_max = level_max;
-        let [db, other, _] = cluster(&MemoryNetwork::new(1), &config).await;
+        let [db, other, _] = cluster(config).await;
         let mut news = other.subscribe::<String>("news").await?;
         let watch = db.watch("n").await?;
         db.incr("n").await?;
