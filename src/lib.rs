@@ -30,6 +30,7 @@
 //! | run a task on one process of the fleet | [`Node::singleton`] |
 //! | give a name one owner, and reach it | [`Node::claim`], [`Node::connect`] |
 //! | use a node from a loop that is not async | [`TickHandle`] |
+//! | test a game under cuts and crashes | [`testing`] |
 //! | list rooms as Colyseus does | [`presence`] |
 //!
 //! In the repository, `docs/rust.md` is the guide, `config/node.toml` explains each key of
@@ -75,6 +76,7 @@ pub mod scripts;
 #[doc(hidden)]
 pub mod storage;
 mod task;
+mod testbed;
 #[cfg(test)]
 mod tidy;
 #[cfg(test)]
@@ -88,6 +90,7 @@ pub mod tunnel;
 pub use self::api::room;
 #[doc(hidden)]
 pub use self::api::start;
+pub use self::api::testing;
 pub use self::api::{
     Arg, Args, Builder, Call, Calls, Change, Db, Effect, Error, ErrorKind, Follower, FromValue,
     Json, Message, Pending, Result, Subscription, TickHandle, Ttl, Value, Watch,
@@ -112,6 +115,8 @@ mod manual {
     struct RustRooms;
     #[doc = include_str!("../docs/presence.md")]
     struct Presence;
+    #[doc = include_str!("../docs/testing-your-game.md")]
+    struct TestingYourGame;
     #[doc = include_str!("../docs/bound-state.md")]
     struct BoundState;
     #[doc = include_str!("../docs/following.md")]

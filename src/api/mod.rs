@@ -19,6 +19,7 @@ pub mod room;
 mod singleton;
 pub mod start;
 mod subscription;
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod tick;

@@ -21,6 +21,7 @@ pub(crate) mod follow;
 mod functions;
 mod gossip;
 mod idle_time;
+mod kill;
 mod leave_delay;
 mod leave_hook;
 mod life;
