@@ -20,8 +20,10 @@ impl Level {
     pub const V0_3: Self = Self(3);
     /// The features of release 0.4.0.
     pub const V0_4: Self = Self(4);
+    /// The features of release 0.5.0.
+    pub const V0_5: Self = Self(5);
     /// The highest level that this release supports.
-    pub const NEWEST: Self = Self::V0_4;
+    pub const NEWEST: Self = Self::V0_5;
 
     /// Creates a level from its number, which may belong to a later release.
     #[must_use]
@@ -42,6 +44,7 @@ impl Level {
             Self::V0_2 => Some("0.2.0"),
             Self::V0_3 => Some("0.3.0"),
             Self::V0_4 => Some("0.4.0"),
+            Self::V0_5 => Some("0.5.0"),
             _ => None,
         }
     }

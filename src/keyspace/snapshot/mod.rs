@@ -17,7 +17,8 @@
 //! last     End with the number of chunks and items before it and the digest of those chunks
 //! ```
 //!
-//! The format number equals the state's feature level. Format 3 lacks `Role`. Format 2 also lacks
+//! The format number equals the state's feature level. Formats 4 and 5 have the same items.
+//! Format 3 lacks `Role`. Format 2 also lacks
 //! `Shared`, `Notify`, `LoadedScript`, `Library`, `Messages`, `Epochs`, `Claim` and the users.
 //! Format 1 has only the variants up to `Served` and no Unix deadlines; it is read as level 2.
 
