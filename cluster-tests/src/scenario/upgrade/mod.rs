@@ -116,7 +116,7 @@ impl Fleet {
         self.replace_each(Program::New).await.map_err(|it| it.during("the second upgrade"))?;
         self.expect_status("/cluster/level", &self.released_level.into()).await?;
         if self.kind == Kind::Url {
-            self.raise_level().await.map_err(|it| it.during("the rise to level 4"))?;
+            self.raise_level().await.map_err(|it| it.during("the rise of the level"))?;
         } else {
             self.reconfigure_and_roll_back().await?;
         }
