@@ -1,4 +1,4 @@
-//! Read access to the claims in this node's state.
+//! Read access to the claims and the own bound fields in this node's state.
 //!
 //! `keyspace/claims.rs` stores them, and `node/claims.rs` has the public calls. Invariant: one read
 //! sees claims and sessions of the same instant.
@@ -43,6 +43,14 @@ impl Consensus {
             |excerpt| Some(excerpt.claims.get(name)?.0),
             |claims, session| Some(claims.owner(name).filter(|(owner, _)| *owner == session)?.1),
         )?
+    }
+
+    /// Returns a field of a hash, if it is bound to this node's session. The read is local.
+    pub(crate) fn owned_field(&self, key: &'static str, field: Bytes) -> Option<Bytes> {
+        let session = self.session()?;
+        let mirrored =
+            self.shared.replica.with_mirror(|it| it.excerpt.owned_field(key, field.clone()));
+        mirrored.unwrap_or_else(|| self.with_state(|state| state.owned_field(session, key, field)))
     }
 
     /// Returns the names that this node's session owns, and whether each is on probation.

@@ -49,6 +49,12 @@ impl Excerpt {
         owners.into_iter().collect()
     }
 
+    /// Like [`Keyspace::owned_field`], for the session of this excerpt.
+    pub(crate) fn owned_field(&self, key: &'static str, field: Bytes) -> Option<Bytes> {
+        let place = field_place(self.session.as_ref()?.0, key, field);
+        field_value(self.values.get(&place)?)
+    }
+
     pub(crate) fn bound_len(&self) -> usize {
         self.values.len()
     }
@@ -93,6 +99,14 @@ impl Outcome {
     }
 }
 
+fn field_place(session: SessionId, key: &'static str, field: Bytes) -> (Owner, ValuePath) {
+    (Owner { session, client: 0 }, ValuePath { database: 0, key: key.into(), element: Some(field) })
+}
+
+fn field_value(what: &TakenWhat) -> Option<Bytes> {
+    if let TakenWhat::Field { value, .. } = what { Some(value.clone()) } else { None }
+}
+
 fn update<K: Ord, V>(map: &mut OrdMap<K, V>, key: K, value: Option<V>) {
     match value {
         Some(value) => map.insert(key, value),
@@ -101,6 +115,18 @@ fn update<K: Ord, V>(map: &mut OrdMap<K, V>, key: K, value: Option<V>) {
 }
 
 impl Keyspace {
+    /// Returns a field of a hash in database 0, if it is bound to the node of `session` and has no
+    /// deadline.
+    pub(crate) fn owned_field(
+        &self,
+        session: SessionId,
+        key: &'static str,
+        field: Bytes,
+    ) -> Option<Bytes> {
+        let (owner, path) = field_place(session, key, field);
+        field_value(&self.bound_value(owner, &path)?)
+    }
+
     /// Returns the excerpt of the open session of `node`. It is empty if there is none.
     pub(crate) fn excerpt(&self, node: NodeId) -> Excerpt {
         let last_epoch = self.claims.last_epoch();

@@ -175,6 +175,8 @@ impl Node {
             local_claims: super::local_claims::LocalClaims::default(),
             dumps: Dumps::new(dump_path(&config, fleet.folder.as_deref(), id), wall.clone()),
             rooms: tokio::sync::Mutex::default(),
+            deferred: super::deferred::Table::default(),
+            count_readers: super::deferred::Readers::default(),
             ports: super::ports::Addresses::default(),
             users_file: Mutex::new(users.map(Arc::new)),
             config,

@@ -11,6 +11,7 @@ mod claimed_facts;
 mod claims;
 mod client_queries;
 pub mod config;
+mod deferred;
 mod drain;
 pub(crate) mod dumps;
 mod error;
@@ -124,6 +125,8 @@ struct Inner {
     local_claims: local_claims::LocalClaims,
     dumps: Arc<dumps::Dumps>,
     rooms: tokio::sync::Mutex<crate::rooms::Cache>,
+    deferred: deferred::Table,
+    count_readers: deferred::Readers,
     patterns: Patterns,
     ports: ports::Addresses,
     /// The most recently read contents of `cluster.users_file`.

@@ -16,13 +16,14 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::claims::{OwnerOf, SavedState, SurveyClaims};
+use super::deferred::AwaitCounts;
 use super::functions::AcknowledgeFunction;
 use super::idle_time::IdleTimes;
 use super::overview::PageQuery;
 use super::ports::{IsPortAnnounced, NodesWithClients};
 use super::reads::{Read, Watch};
 use super::redis_endpoints::ListEndpoints;
-use super::rooms::{FindRooms, RoomSessions};
+use super::rooms::{FindRooms, LocateRooms, RoomSessions};
 use super::script_pubsub::MayCallPubSub;
 use super::streams::{AwaitEntries, ReadStreams};
 use super::vacant::AwaitVacancies;
@@ -88,6 +89,8 @@ queries! {
     NodesWithClients,
     PageQuery,
     SurveyClaims,
+    AwaitCounts,
+    LocateRooms,
 }
 
 /// Why a gateway has no answer.

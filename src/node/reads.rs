@@ -17,6 +17,7 @@ use crate::codec;
 use crate::command::{self, Reply, Request};
 use crate::consensus::{self, Consensus};
 use crate::keyspace::{Notification, Seen, What};
+use crate::rooms::{ROOMS_KEY, access};
 use crate::time::Timestamp;
 
 /// How long a local read waits for the log to expire or extend an overdue key.
@@ -103,6 +104,10 @@ impl Query for Watch {
     async fn run(&self, node: &Node, deadline: Instant) -> Result<u64, Error> {
         let consensus = node.consensus();
         let mut at = node.confirm(deadline).await?;
+        if self.database == 0 && self.keys.iter().any(|key| key == ROOMS_KEY) {
+            // Written later, an earlier count would abort the transaction.
+            node.await_counts(deadline).await?;
+        }
         while consensus.has_overdue(at, self.database, &self.keys) {
             // Each entry expires the longest-overdue keys first, so several may be needed.
             consensus.pass(consensus.deadline()).await.map_err(|error| node.read_error(error))?;
@@ -207,7 +212,46 @@ pub(super) struct CopyReader<'a> {
 }
 
 impl CopyReader<'_> {
+    /// Executes reads. If they show listings whose counts may be deferred, waits for those
+    /// first. A local read only asks for them.
     pub(super) async fn read(
+        &self,
+        requests: &[Request],
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<Found, Error> {
+        if !access::reads_counts(requests) {
+            return self.read_stored(requests, freshness, deadline).await;
+        }
+        Box::pin(self.read_with_counts(requests, freshness, deadline)).await
+    }
+
+    async fn read_with_counts(
+        &self,
+        requests: &[Request],
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<Found, Error> {
+        let at = match freshness {
+            Freshness::Confirmed => self.node.confirm(deadline).await?,
+            Freshness::AfterWrite => Timestamp::ZERO,
+            Freshness::Unconfirmed => {
+                self.node.request_counts();
+                return Ok(self.read_local(requests).await);
+            }
+        };
+        loop {
+            self.node.await_counts(deadline).await?;
+            let found = self.read_confirmed(at, requests, deadline).await?;
+            // A stalled owner may have restored its listings in between.
+            if self.node.request_counts() {
+                return Ok(found);
+            }
+        }
+    }
+
+    /// Executes reads without regard to deferred counts.
+    pub(super) async fn read_stored(
         &self,
         requests: &[Request],
         freshness: Freshness,

@@ -19,6 +19,7 @@ use crate::command::{Command, ListCommand, Operation, Reply, Request};
 use crate::consensus::{self, Consensus, Receipt};
 use crate::ids::WaitId;
 use crate::keyspace::Size;
+use crate::rooms::access;
 use crate::task;
 use crate::time::Timestamp;
 
@@ -134,7 +135,13 @@ impl Node {
                 replies.extend(writes.iter().chain(&trailing).map(|_| Ok(users::outdated())));
                 return replies;
             }
-            self.write_into(caller, writes, &mut deadline, &mut replies).await;
+            let rooms = access::written_rooms(&writes);
+            if rooms.is_empty() && !access::reads_counts(&writes) {
+                self.write_into(caller, writes, &mut deadline, &mut replies).await;
+            } else {
+                let written = self.write_after_counts(caller, writes, rooms, &mut deadline);
+                replies.extend(written.boxed().await);
+            }
             if replies.last().is_some_and(Result::is_ok) {
                 // The applied write follows all earlier ones, so no read index is needed.
                 freshness = Freshness::AfterWrite;
@@ -322,7 +329,7 @@ impl Node {
     }
 
     /// Submits `requests` in order, one log entry at a time.
-    async fn write_into(
+    pub(super) async fn write_into(
         &self,
         caller: Option<&Caller>,
         mut requests: Vec<Request>,

@@ -25,6 +25,9 @@ impl Node {
         }
         let consensus = self.consensus();
         let has_peers = consensus.sessions().borrow().values().any(|peer| peer.node != self.0.id);
+        if has_peers {
+            self.0.deferred.set_hidden(true);
+        }
         if has_peers && consensus.hide_bound() {
             let time = since.elapsed();
             tracing::warn!(?time, "the program hangs: its rooms and bound state are hidden");
@@ -41,7 +44,9 @@ impl Node {
             self.0.history.mark_changed();
         }
         let mut events = self.events();
-        if !self.consensus().show_bound() {
+        let was_hidden = self.consensus().show_bound();
+        self.0.deferred.set_hidden(false);
+        if !was_hidden {
             return;
         }
         let restored = async {

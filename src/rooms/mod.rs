@@ -2,6 +2,7 @@
 //!
 //! `presence/driver` has the public calls. Invariant: nothing here does I/O or reads a clock.
 
+pub(crate) mod access;
 mod cache;
 mod filter;
 mod row;

@@ -41,6 +41,7 @@ pub(crate) use self::process::Process;
 pub(super) use self::process::process_facts;
 pub(crate) use self::remote::{Call, PageQuery};
 use super::Node;
+use super::deferred::{READERS_QUERY, RECALL_QUERY};
 use crate::ids::NodeId;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -159,7 +160,11 @@ impl Node {
         join_all(nodes.into_iter().map(timed_query)).await
     }
 
-    async fn query_one(&self, node: NodeId, query: &[u8]) -> Result<Box<RawValue>, String> {
+    pub(super) async fn query_one(
+        &self,
+        node: NodeId,
+        query: &[u8],
+    ) -> Result<Box<RawValue>, String> {
         if node == self.0.id {
             return self.answer_query(query).ok_or_else(|| "not understood".to_owned());
         }
@@ -181,6 +186,11 @@ impl Node {
             HISTORY_QUERY => to_raw_value(&self.local_history()),
             MOVES_QUERY => to_raw_value(&self.0.history.moves()),
             POSITION_QUERY => to_raw_value(&self.position()),
+            READERS_QUERY => to_raw_value(&self.has_count_readers()),
+            RECALL_QUERY => {
+                self.recall_counts();
+                to_raw_value(&())
+            }
             PROFILES_QUERY => {
                 to_raw_value(&Vec::from_iter(self.0.history.profiles.lock().values()))
             }

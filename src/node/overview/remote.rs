@@ -71,6 +71,10 @@ impl Node {
 
 /// Reads the copy that the running query holds. Overdue keys count as missing.
 pub(super) async fn read(node: &Node, requests: &[Request]) -> Vec<Reply> {
+    if crate::rooms::access::reads_counts(requests) {
+        // The page must work without a leader, so it shows the counts that it can get.
+        let _is_late = node.await_counts(Instant::now() + super::REPLY_TIMEOUT / 4).await.is_err();
+    }
     let mut seen = Seen { misses: None, is_overdue: false };
     let answers = node.consensus().look(node.consensus().now(), requests, &mut seen);
     Consensus::complete(answers).await

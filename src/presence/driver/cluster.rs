@@ -107,7 +107,7 @@ impl ClusterDriver {
             return Ok(true);
         }
         for _ in 0..ATTEMPTS_MAX {
-            let row = self.row(budget, room_id).await?;
+            let row = self.stored_row(budget, room_id).await?;
             let Some(row) = row.filter(|row| row.text("processId") == Some(process_id)) else {
                 return Ok(false);
             };
@@ -136,6 +136,87 @@ impl ClusterDriver {
         let channel = Bytes::from(format!("p:{process_id}"));
         let reaches = self.node.pubsub().listeners(Kind::Channel, vec![channel]).await;
         Ok(reaches.iter().any(|reach| !reach.is_nobody()))
+    }
+
+    /// Like [`Driver::persist`], but a change of `clients` alone may stay in this process until
+    /// somebody reads it. Only [`Self::locate`] and [`Self::locate_by_ids`] can tell.
+    ///
+    /// # Errors
+    /// As [`Driver::persist`].
+    #[doc(hidden)]
+    pub async fn persist_or_defer(&self, row: &Row) -> Result<bool, Error> {
+        self.store(row, true).await
+    }
+
+    /// Like [`Driver::find_one`], for a caller that ignores the `clients` of the result.
+    ///
+    /// # Errors
+    /// As [`Driver::find_one`].
+    #[doc(hidden)]
+    pub async fn locate(&self, conditions: &Conditions, sort: &Sort) -> Result<Option<Row>, Error> {
+        let search = Search::first(conditions, sort);
+        Ok(self.locate_all(&mut self.new_budget(), &search).await?.pop())
+    }
+
+    /// Like [`Driver::find_by_ids`], for a caller that ignores the `clients` of the results.
+    ///
+    /// # Errors
+    /// As [`Driver::find_by_ids`].
+    #[doc(hidden)]
+    pub async fn locate_by_ids(&self, room_ids: &[String]) -> Result<BTreeMap<String, Row>, Error> {
+        if !self.node.can_locate_rooms() {
+            return self.find_by_ids(room_ids).await;
+        }
+        let budget = &mut self.new_budget();
+        budget.charge(self.order.settled()).await;
+        let rows = self.locate_ids(budget, room_ids.iter().map(|id| field(id)).collect()).await?;
+        let mut found = BTreeMap::new();
+        for row in rows {
+            found.insert(row.room_id().to_owned(), row);
+        }
+        Ok(found)
+    }
+
+    async fn locate_ids(
+        &self,
+        budget: &mut RetryBudget,
+        ids: Vec<Bytes>,
+    ) -> Result<Vec<Row>, Error> {
+        let query = |deadline| self.node.locate_ids(ids.clone(), deadline);
+        self.attempt(budget, Retry::Allowed, query).await
+    }
+
+    async fn locate_all(
+        &self,
+        budget: &mut RetryBudget,
+        search: &Search,
+    ) -> Result<Vec<Row>, Error> {
+        budget.charge(self.order.settled()).await;
+        let query = |deadline| self.node.locate_rooms(search, deadline);
+        self.attempt(budget, Retry::Allowed, query).await
+    }
+
+    /// Returns a row as the log has it, as the base of a removal.
+    async fn stored_row(
+        &self,
+        budget: &mut RetryBudget,
+        room_id: &str,
+    ) -> Result<Option<Row>, Error> {
+        if !self.node.can_locate_rooms() {
+            return self.row(budget, room_id).await;
+        }
+        Ok(self.locate_ids(budget, vec![field(room_id)]).await?.pop())
+    }
+
+    async fn store(&self, row: &Row, may_defer: bool) -> Result<bool, Error> {
+        let budget = &mut self.new_budget();
+        let guard = self.order.begin(row.room_id());
+        budget.charge(guard.wait_for_earlier()).await;
+        if may_defer && self.node.defer_count(row) || self.set(budget, row).await? {
+            Ok(true)
+        } else {
+            self.persist_foreign(budget, row).await
+        }
     }
 
     fn new_budget(&self) -> RetryBudget {
@@ -354,14 +435,7 @@ impl Driver for ClusterDriver {
     }
 
     async fn persist(&self, row: &Row) -> Result<bool, Error> {
-        let budget = &mut self.new_budget();
-        let guard = self.order.begin(row.room_id());
-        budget.charge(guard.wait_for_earlier()).await;
-        if self.set(budget, row).await? {
-            Ok(true)
-        } else {
-            self.persist_foreign(budget, row).await
-        }
+        self.store(row, false).await
     }
 
     async fn update(
@@ -397,7 +471,7 @@ impl Driver for ClusterDriver {
         let budget = &mut self.new_budget();
         let mut removed = 0usize;
         for _ in 0..ATTEMPTS_MAX {
-            let mut rows = self.search(budget, &Search::of_process(process_id)).await?;
+            let mut rows = self.locate_all(budget, &Search::of_process(process_id)).await?;
             rows.retain(|row| row.text("processId") == Some(process_id));
             let _guard = self.order.begin("");
             let count = self.remove_all(budget, &rows).await?;

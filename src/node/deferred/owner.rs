@@ -1,0 +1,202 @@
+//! The side of a room's owner: when it defers counts, and how it sets and removes its marker.
+//!
+//! This runs in the node, so a reader never waits for the game's thread. Invariant: the marker is
+//! removed only after all counts, and in the same log entry as the last of them.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::table::Mode;
+use super::{AwaitCounts, DEFER_MAX, MARKERS_KEY, READERS_QUERY};
+use crate::command::bound::Exchange;
+use crate::command::entry::Binding;
+use crate::command::settings::Setting;
+use crate::command::users::Caller;
+use crate::command::{HashCommand, Level, Operation, Reply, Request};
+use crate::node::{Error, Node};
+use crate::rooms::{ROOMS_KEY, Row, access};
+
+/// How often a busy owner asks the replicas whether the readers have gone.
+const START_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+impl Node {
+    /// Defers the write of `row`, if only its count differs from the listing that this node owns,
+    /// and nobody reads counts. Returns `false` if the caller must write it.
+    pub(crate) fn defer_count(&self, row: &Row) -> bool {
+        let table = &self.0.deferred;
+        let mut state = table.state.lock();
+        let field = Bytes::copy_from_slice(row.room_id().as_bytes());
+        let value = row.bytes();
+        let held = self.consensus().owned_field(ROOMS_KEY, field.clone());
+        let Some(held) = held.filter(|held| access::differs_only_in_count(held, &value)) else {
+            return false;
+        };
+        match state.mode {
+            Mode::On if self.may_defer() && self.has_marker() => {
+                return state.defer(Exchange { field, held, value: Some(value) });
+            }
+            Mode::On => table.stop(&mut state),
+            Mode::Off => {
+                // The marker costs two entries, which rare changes would not save.
+                let earlier = state.missed_at.replace(Instant::now());
+                if earlier.is_some_and(|at| at.elapsed() < DEFER_MAX)
+                    && state.stopped_at.is_none_or(|at| at.elapsed() >= START_INTERVAL)
+                    && self.may_defer()
+                {
+                    state.mode = Mode::Starting;
+                    self.spawn("deferred counts", run(self.clone()));
+                }
+            }
+            Mode::Starting | Mode::Stopping => {}
+        }
+        false
+    }
+
+    fn may_defer(&self) -> bool {
+        // A reader waits for a silent owner until its session ends, and must not time out first.
+        let session_timeout = self.settings().duration(Setting::SessionTimeout);
+        session_timeout <= self.config().consensus.request_timeout / 2
+            && !self.is_leaving()
+            && !self.has_count_readers()
+    }
+
+    fn marker(&self) -> Bytes {
+        self.id().to_string().into()
+    }
+
+    fn has_marker(&self) -> bool {
+        self.consensus().owned_field(MARKERS_KEY, self.marker()).is_some()
+    }
+
+    /// Begins to write all counts and to remove the marker, because a reader waits.
+    pub(in crate::node) fn recall_counts(&self) {
+        let mut state = self.0.deferred.state.lock();
+        self.0.deferred.stop(&mut state);
+        // A recovery can bring back a marker that this node had removed.
+        if state.mode == Mode::Off && self.has_marker() {
+            state.mode = Mode::Stopping;
+            self.spawn("deferred counts", run(self.clone()));
+        }
+    }
+
+    /// Like [`Node::write_into`], for requests that read listings or write those of `rooms`. They
+    /// take effect after the deferred counts that concern them.
+    pub(in crate::node) async fn write_after_counts(
+        &self,
+        caller: Option<&Caller>,
+        mut requests: Vec<Request>,
+        rooms: Vec<Bytes>,
+        deadline: &mut Instant,
+    ) -> Vec<Result<Reply, Error>> {
+        if access::reads_counts(&requests)
+            && self.level() >= Level::V0_5
+            && let Err(error) = self.query_by(&AwaitCounts, *deadline).await
+        {
+            return vec![Err(error); requests.len()];
+        }
+        let Ok(write) = timeout_at(*deadline, self.0.deferred.begin_write(rooms)).await else {
+            return vec![Err(Error::TryAgain); requests.len()];
+        };
+        let counts = write.counts();
+        let added = usize::from(counts.is_some());
+        if let Some(counts) = counts {
+            requests.insert(0, counts);
+        }
+        let mut replies = Vec::new();
+        self.write_into(caller, requests, deadline, &mut replies).await;
+        let has_counts = replies.drain(..added).all(|it| matches!(it, Ok(Reply::Integer(_))));
+        if has_counts && replies.iter().all(Result::is_ok) {
+            write.confirm();
+        }
+        replies
+    }
+}
+
+/// Defers counts until a reader comes. Then writes them, and removes the marker.
+async fn run(node: Node) {
+    let table = &node.0.deferred;
+    let is_stopping = table.state.lock().mode == Mode::Stopping;
+    if is_stopping {
+        withdraw(&node).await;
+    } else if is_unread(&node).await {
+        node.run_until_end(Box::pin(defer_until_stopped(&node))).await;
+        withdraw(&node).await;
+    }
+    let mut state = table.state.lock();
+    state.mode = Mode::Off;
+    state.stopped_at = Some(Instant::now());
+}
+
+/// Returns `true` if every replica says that it has no readers. They read for the light nodes too.
+async fn is_unread(node: &Node) -> bool {
+    for replica in node.replica_nodes() {
+        if !node.query_one(replica, READERS_QUERY).await.is_ok_and(|it| it.get() == "false") {
+            return false;
+        }
+    }
+    true
+}
+
+fn bound(command: HashCommand) -> Request {
+    Request::One(Operation { database: 0, binding: Binding::Node, command: command.into() })
+}
+
+async fn defer_until_stopped(node: &Node) {
+    let table = &node.0.deferred;
+    let pairs = vec![(node.marker(), Bytes::new())];
+    let mark = bound(HashCommand::Set { key: MARKERS_KEY.into(), pairs, reply_ok: false });
+    // Ask again: a reader that came just before the marker has not seen it, and may now be waiting
+    // for a notification instead of reading.
+    if node.consensus().submit(vec![mark]).await.is_err() || !is_unread(node).await {
+        return;
+    }
+    loop {
+        let waited = {
+            let mut state = table.state.lock();
+            if state.mode == Mode::Stopping {
+                return;
+            }
+            state.mode = Mode::On;
+            state.longest_wait()
+        };
+        if waited < DEFER_MAX {
+            let _is_due = timeout(DEFER_MAX - waited, table.changed.notified()).await.is_err();
+        } else if write_counts(node, None).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Writes all counts and removes the marker. Retries until that is done or the node has stopped.
+async fn withdraw(node: &Node) {
+    let table = &node.0.deferred;
+    table.state.lock().mode = Mode::Stopping;
+    loop {
+        let unmark = HashCommand::Delete { key: MARKERS_KEY.into(), fields: vec![node.marker()] };
+        let outcome = write_counts(node, Some(bound(unmark))).await;
+        if matches!(outcome, Ok(()) | Err(Error::Stopped)) {
+            return;
+        }
+        let delay = if table.state.lock().is_hidden { DEFER_MAX } else { RETRY_DELAY };
+        let _is_due = timeout(delay, table.changed.notified()).await.is_err();
+    }
+}
+
+/// Writes all deferred counts and then `last`, in one log entry.
+async fn write_counts(node: &Node, last: Option<Request>) -> Result<(), Error> {
+    let rooms = node.0.deferred.state.lock().rooms();
+    let write = node.0.deferred.begin_write(rooms).await;
+    let requests: Vec<_> = write.counts().into_iter().chain(last).collect();
+    if !requests.is_empty() {
+        let replies = node.consensus().submit(requests).await;
+        for reply in replies.map_err(|error| node.client_error(error))? {
+            if let Reply::Error(error) = reply {
+                tracing::warn!(%error, "the counts of players in this node's listings were refused, and are outdated until they change again");
+            }
+        }
+    }
+    if write.confirm() { Ok(()) } else { Err(Error::TryAgain) }
+}
