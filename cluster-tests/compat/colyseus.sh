@@ -1,12 +1,13 @@
 # Plays Colyseus games of 0.15 to 0.18 whose processes are the cluster themselves (ClusterPresence, ClusterDriver), with
 # two and four processes; compares the 33 methods with RedisPresence; kills, stalls and replaces processes, also by PM2. --bench
 # measures. The words from `moves` on are about rooms that move; --rounds and --rooms size those with many players.
+# `counts` checks that each kind of reader sees the counts of clients that joins have kept out of the log.
 # `edits` moves rooms between edited releases of a game; colyseus/edits.mjs lists its options.
 # `oldest` plays on the first version of each line; `tools` tries Vite, devMode, a test, a debugger and the deploy script of PM2.
 # `port` plays a game with RedisPresence at the Redis ports of three nodes, and again with bound keys and kills.
 # Invariant: what cannot be installed or started fails; the redis-server beside which things are measured is the test's own.
 options="[--redis] [--bench] [--line 0.18|0.17|0.16|0.15|CORE+TRANSPORT]... [--rounds N] [--rooms N]
-  [port|play|oldest|tools|compare|death|reload|query|matchmaking|idle|overload|moves|shapes|deploys|browser|deploy|kill|kill-apart|freeze|cut|cost|saving]...
+  [port|play|counts|oldest|tools|compare|death|reload|query|matchmaking|idle|overload|moves|shapes|deploys|browser|deploy|kill|kill-apart|freeze|cut|cost|saving]...
   [edits [-- OPTION...]]"
 
 words=() lines=() place=embedded is_bench= rounds=2 rooms= wrapper=()
@@ -17,7 +18,7 @@ while (($#)); do
     --line) lines+=("${2:?$options}") && shift ;;
     --rounds) rounds=${2:?$options} && shift ;;
     --rooms) rooms=${2:?$options} && shift ;;
-    port | play | oldest | tools | compare | death | reload | query | matchmaking | idle | overload) words+=("$1") ;;
+    port | play | counts | oldest | tools | compare | death | reload | query | matchmaking | idle | overload) words+=("$1") ;;
     moves | shapes | deploys | browser | deploy | kill | kill-apart | freeze | cut | cost | saving) words+=("$1") ;;
     edits) words+=("$1") ;;
     --) shift && break ;;
@@ -26,7 +27,7 @@ while (($#)); do
   shift
 done
 if ((!${#words[@]})); then
-  if [[ $is_bench ]]; then words=(query matchmaking idle); else words=(play oldest tools compare death reload); fi
+  if [[ $is_bench ]]; then words=(query matchmaking idle); else words=(play counts oldest tools compare death reload); fi
 fi
 ((${#lines[@]})) || lines=(0.18 0.17 0.16 0.15)
 
@@ -66,6 +67,7 @@ for word in "${words[@]}"; do
       wrapper=("$tools" with --config "$here/compat/colyseus/bind.toml" --)
       [[ $place == redis ]] || run 0.18 300 crash.mjs
       ;;
+    counts) for line in "${lines[@]}"; do [[ $place == redis || $line == 0.1[56]* ]] || run "$line" 300 counts.mjs; done ;;
     moves | shapes | deploys) for line in "${lines[@]}"; do [[ $line == 0.1[56]* ]] || run "$line" 900 "$word.mjs"; done ;;
     edits) run "$newest" 3600 edits.mjs "$@" ;;
     browser) run 0.18 200 moving-browser.mjs ;;

@@ -77,4 +77,4 @@ function warn(error) {
     process.emitWarning(`a listing or a count could not be written: ${error.message}`, "QuorateWarning");
 }
 
-module.exports = { Bookkeeping, isOutage };
+module.exports = { Bookkeeping, isOutage, warn };

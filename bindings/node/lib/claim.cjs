@@ -123,7 +123,7 @@ class Claim {
    * @param {Data | undefined} state
    */
   async #use(verb, state) {
-    const queue = verb === "save" && this.#shared.batchQueue;
+    const queue = verb !== "release" && this.#shared.batchQueue;
     const isOwner = queue
       ? await this.#shared.ask((/** @type {number} */ call) => queue.save(call, this.#number, state))
       : await ask(this.#shared, "useClaim", this.#number, verb, state);

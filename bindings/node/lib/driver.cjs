@@ -6,7 +6,7 @@
 "use strict";
 
 const { isOutage } = require("./bookkeeping.cjs");
-const { meetColyseus, throwWithStatus } = require("./matchmaker.cjs");
+const { isSearchOfJoin, meetColyseus, throwWithStatus } = require("./matchmaker.cjs");
 
 /**
  * What the driver asks of the handle around the native node. Every call waits by itself until the node is ready.
@@ -19,6 +19,8 @@ const { meetColyseus, throwWithStatus } = require("./matchmaker.cjs");
  *   JSON object, `sort` a JSON array of `[field, 1 | -1]`
  * @property {(conditions: string, sort: string) => Promise<string | null>} driverFindOne the first row of that
  * @property {(roomIds: string[]) => Promise<string>} driverFindByIds a JSON array of rows and `null`, in the order asked
+ * @property {Handle["driverFindOne"]} driverLocate like `driverFindOne`, but the `clients` of the result may be outdated
+ * @property {Handle["driverFindByIds"]} driverLocateByIds the same for `driverFindByIds`
  * @property {(roomId: string, row: string) => Promise<boolean>} driverInsert true when the room was not listed before
  * @property {(roomId: string, row: string) => Promise<void>} driverPersist
  * @property {(roomId: string) => Promise<boolean>} driverRemove true when the room was listed
@@ -65,6 +67,8 @@ class ClusterDriver {
     }
     this.handle = presence?.handle ?? require("./shared.cjs").open();
     this.booted = false;
+    /** Whether the game may look at `clients` in the results of Colyseus' own searches, as a subclass can. */
+    this.showsCounts = this.findOne !== ClusterDriver.prototype.findOne;
   }
 
   /** Resolves when the node is in sync. Colyseus 0.15 and 0.16 know no `boot`: there the first calls wait instead. */
@@ -100,35 +104,41 @@ class ClusterDriver {
 
   /** Every join begins here. Colyseus 0.15 gives the order afterwards, by a call of `sort` on the result. */
   findOne(conditions = {}, sort) {
-    const search = () => this.search(conditions, sort).catch(throwWithStatus);
+    const needsCount = !this.booted || this.showsCounts || !isSearchOfJoin();
+    const search = () => this.search(conditions, sort, needsCount).catch(throwWithStatus);
     if (this.booted || sort !== undefined || conditions?.roomId !== undefined) return search();
     const found = Promise.resolve().then(search);
     return Object.assign(found, { sort: (wanted) => ((sort = wanted), found) });
   }
 
-  async search(conditions, sort) {
+  /** A search that needs the count of clients makes all processes write each change of it, for a while. */
+  async search(conditions, sort, needsCount = true) {
     if (conditions.roomId !== undefined) {
+      if (!needsCount) return watchCount(this, (await this.locateByIds([conditions.roomId])).get(conditions.roomId));
       return (await this.findByIds([conditions.roomId])).get(conditions.roomId);
     }
     // With these conditions Colyseus looks for a seat.
     const admission = conditions.locked === false && conditions.private === false && this.handle.shared?.admission;
-    return admission ? admission.admit(() => this.first(conditions, sort)) : this.first(conditions, sort);
+    const first = () => this.first(conditions, sort, needsCount);
+    return admission ? admission.admit(first) : first();
   }
 
-  async first(conditions, sort) {
+  async first(conditions, sort, needsCount = true) {
     const [asked, rest] = this.split(conditions);
     if (asked === undefined) return undefined;
     if (rest.length > 0) return (await this.query(conditions, sort))[0];
-    const row = await this.handle.driverFindOne(asked, order(sort));
-    return row === null ? undefined : this.row(JSON.parse(row));
+    const text = await (needsCount ? this.handle.driverFindOne(asked, order(sort)) : this.handle.driverLocate(asked, order(sort)));
+    const row = text === null ? undefined : this.row(JSON.parse(text));
+    return needsCount ? row : watchCount(this, row);
   }
 
   async findByIds(roomIds) {
-    const found = new Map();
-    if (roomIds.length === 0) return found;
-    const rows = JSON.parse(await this.handle.driverFindByIds(roomIds.map(String)));
-    for (const [index, row] of rows.entries()) if (row !== null) found.set(roomIds[index], this.row(row));
-    return found;
+    return byIds(this, roomIds, (ids) => this.handle.driverFindByIds(ids));
+  }
+
+  /** Like `findByIds`, for a caller that ignores `clients`, which may be outdated. */
+  async locateByIds(roomIds) {
+    return byIds(this, roomIds, (ids) => this.handle.driverLocateByIds(ids));
   }
 
   /** Lists a room unless one of this id is listed: true for exactly one of those who ask. */
@@ -192,6 +202,29 @@ class ClusterDriver {
     }
     return [JSON.stringify(asked), rest];
   }
+}
+
+async function byIds(driver, roomIds, read) {
+  const found = new Map();
+  if (roomIds.length === 0) return found;
+  const rows = JSON.parse(await read(roomIds.map(String)));
+  for (const [index, row] of rows.entries()) if (row !== null) found.set(roomIds[index], driver.row(row));
+  return found;
+}
+
+/** Returns `row`. If something reads its `clients` after all, such as a wrapper of the driver, later searches get exact counts. */
+function watchCount(driver, row) {
+  if (!row) return row;
+  let { clients } = row;
+  return Object.defineProperty(row, "clients", {
+    get() {
+      driver.showsCounts = true;
+      return clients;
+    },
+    set(value) {
+      clients = value;
+    },
+  });
 }
 
 /** Whether a row meets a condition that asks for `undefined`: Colyseus 0.16 does not mind whether the field is there. */

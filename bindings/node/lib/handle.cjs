@@ -10,6 +10,7 @@ const { Bookkeeping } = require("./bookkeeping.cjs");
 const BUFFERS = 1;
 const BOUND = 2;
 const PATIENT = 4;
+const BACKGROUND = 8;
 
 /** An argument as Redis clients send it. */
 const word = (value) => {
@@ -152,6 +153,14 @@ class Handle {
     return this.drive("findByIds", ...roomIds);
   }
 
+  driverLocate(conditions, sort) {
+    return this.drive("locate", conditions, sort);
+  }
+
+  driverLocateByIds(roomIds) {
+    return this.drive("locateByIds", ...roomIds);
+  }
+
   driverInsert(_roomId, row) {
     return this.shared.admission.track(this.drive("insert", row));
   }
@@ -177,4 +186,4 @@ class Handle {
   }
 }
 
-module.exports = { Handle, BUFFERS, BOUND, PATIENT, word };
+module.exports = { Handle, BACKGROUND, BUFFERS, BOUND, PATIENT, word };

@@ -18,6 +18,7 @@ const LINES = ["0.15", "0.16", "0.17", "0.18"];
  */
 const LINES_WITH_WORDS = ["0.15", "0.16"];
 const CORE_FILE = /@colyseus[\\/]core[\\/]/;
+const MATCHMAKER_FILE = /@colyseus[\\/]core[\\/]\w+[\\/]MatchMaker\./;
 const FRAMES_MAX = 16;
 /**
  * The error codes for which a retry cannot help (HTTP 500). All others mean that the cluster is unavailable (HTTP 503).
@@ -37,14 +38,50 @@ const guarded = new WeakSet();
  */
 const known = new Map();
 
-/** Returns the files of the callers, as they were loaded and not as source maps name them. @returns {string[]} */
-function callingFiles() {
+/** Returns the frames of the call stack. @returns {NodeJS.CallSite[]} */
+function callSites() {
   const { prepareStackTrace, stackTraceLimit } = Error;
-  Error.prepareStackTrace = (_error, sites) => sites.map((site) => String(site.getFileName()));
+  Error.prepareStackTrace = (_error, sites) => sites;
   Error.stackTraceLimit = FRAMES_MAX;
-  const files = new Error().stack;
+  const sites = new Error().stack;
   Object.assign(Error, { prepareStackTrace, stackTraceLimit });
-  return Array.isArray(files) ? files : [];
+  return Array.isArray(sites) ? sites : [];
+}
+
+/** Returns the files of the callers, as they were loaded and not as source maps name them. */
+const callingFiles = () => callSites().map((site) => String(site.getFileName()));
+
+/**
+ * Returns the names of the matchmaker's functions that have led to this call, the innermost first. An anonymous one
+ * is "". Wrappers of the presence or the driver are skipped, and the list ends at a caller outside the matchmaker.
+ */
+function matchmakerCallers() {
+  const names = [];
+  for (const site of callSites()) {
+    const file = String(site.getFileName());
+    // A function that only awaits the result has not made the call.
+    if (/** @type {any} */ (site).isAsync?.()) break;
+    if (MATCHMAKER_FILE.test(file)) names.push(site.getFunctionName() ?? "");
+    else if (names.length > 0 || CORE_FILE.test(file)) break;
+  }
+  return names;
+}
+
+/**
+ * Returns whether Colyseus is looking for the room of a join. From 0.17 on, it shows that listing to nobody, and does
+ * not read its `clients`. A game that calls `findOneRoomAvailable` itself may do so. Source: `@colyseus/core` 0.17 and
+ * 0.18, `MatchMaker.ts`.
+ */
+function isSearchOfJoin() {
+  const [caller, outer] = matchmakerCallers();
+  if (caller === "findOneRoomAvailable") return outer !== undefined;
+  return caller === "joinById" || caller === "reconnect" || (caller === "" && outer === "fulfill");
+}
+
+/** Returns whether Colyseus is releasing the lock of `joinOrCreate`. */
+function isUnlockOfJoin() {
+  const [caller] = matchmakerCallers();
+  return caller === "fulfill";
 }
 
 /** Returns the version of the package that a file belongs to. Some lines do not export their `package.json`. @param {string} file */
@@ -137,4 +174,4 @@ function isCalledByColyseus() {
   return CORE_FILE.test(callingFiles().find((file) => !file.startsWith(__dirname)) ?? "");
 }
 
-module.exports = { isCalledByColyseus, meetColyseus, throwWithStatus, versionOf };
+module.exports = { isCalledByColyseus, isSearchOfJoin, isUnlockOfJoin, meetColyseus, throwWithStatus, versionOf };

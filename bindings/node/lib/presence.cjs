@@ -5,13 +5,15 @@
 "use strict";
 
 const { EventEmitter } = require("node:events");
-const { isOutage } = require("./bookkeeping.cjs");
+const { isOutage, warn } = require("./bookkeeping.cjs");
+const { BACKGROUND, PATIENT } = require("./handle.cjs");
 const { Leaderboard } = require("./leaderboard.cjs");
 const { Lobby, LOBBY } = require("./lobby.cjs");
 const { LostMessages } = require("./lost-messages.cjs");
-const { isCalledByColyseus, meetColyseus, throwWithStatus } = require("./matchmaker.cjs");
+const { isCalledByColyseus, isUnlockOfJoin, meetColyseus, throwWithStatus } = require("./matchmaker.cjs");
 const { Ports } = require("./ports.cjs");
 const { checkReply } = require("./projects.cjs");
+const { RoomCounts } = require("./room-counts.cjs");
 const { open } = require("./shared.cjs");
 
 /** The hash in which Colyseus counts the rooms of each process, and how those begin in which it counts joins under way. */
@@ -62,6 +64,14 @@ function record(list) {
   return fields;
 }
 
+const isOwnProcess = (presence, processId) => presence.subscriptions.listenerCount(PROCESS_TOPICS + processId) > 0;
+
+/** Writes the statistics of a process, if need be after an outage. */
+function writeCount(handle, processId, value, manner) {
+  const written = handle.command(["HSET", ROOM_COUNTS, processId, value], manner).then((count) => count > 0);
+  return handle.books.keep(`count ${processId}`, written, false, () => writeCount(handle, processId, value, manner));
+}
+
 /** A method that only passes a command on is not `async`, which would hold one more promise for each call. */
 class ClusterPresence extends Leaderboard {
   constructor(options) {
@@ -69,7 +79,7 @@ class ClusterPresence extends Leaderboard {
     this.subscriptions = new EventEmitter();
     this.handle = open(options);
     this.lobby = new Lobby(this);
-    this.roomCounts = { isLarge: false };
+    this.roomCounts = new RoomCounts();
     this.colyseus = { line: undefined };
     this.handle.onMessage = (topic, message) => this.handleSubscription(topic, message);
     this.handle.topics = () => this.subscriptions.eventNames();
@@ -136,6 +146,7 @@ class ClusterPresence extends Leaderboard {
   }
 
   del(key) {
+    if (key === ROOM_COUNTS) this.roomCounts.forget();
     return settled(this.handle.command(["DEL", key]));
   }
 
@@ -165,8 +176,10 @@ class ClusterPresence extends Leaderboard {
 
   hset(key, field, value) {
     // An `await` here would keep the value in memory until the answer comes.
-    const written = this.handle.command(["HSET", key, field, value]).then((count) => count > 0);
-    return key === ROOM_COUNTS ? this.handle.books.keep(`count ${field}`, written, false, () => this.hset(key, field, value)) : written;
+    if (key !== ROOM_COUNTS) return this.handle.command(["HSET", key, field, value]).then((count) => count > 0);
+    const writeLater = () => writeCount(this.handle, field, value, PATIENT | BACKGROUND).catch(warn);
+    if (isOwnProcess(this, field) && this.roomCounts.hold(value, writeLater)) return Promise.resolve(false);
+    return writeCount(this.handle, field, value, PATIENT);
   }
 
   hincrby(key, field, value) {
@@ -174,10 +187,14 @@ class ClusterPresence extends Leaderboard {
   }
 
   async hincrbyex(key, field, value, expireInSeconds) {
-    const written = this.handle.transaction([
+    this.roomCounts.flush();
+    // Colyseus calls the new room next. That call does not depend on the unlock, so it need not wait for it.
+    const isUnlock = value === -1 && `${key}`.startsWith(JOIN_COUNTS) && isUnlockOfJoin();
+    const commands = [
       ["HINCRBY", key, field, value],
       ["EXPIRE", key, expireInSeconds],
-    ]);
+    ];
+    const written = this.handle.transaction(commands, isUnlock ? PATIENT | BACKGROUND : PATIENT);
     if (`${key}`.startsWith(JOIN_COUNTS)) this.handle.shared.admission.track(written);
     // Colyseus would not catch the error. Its next step fails too, and refuses the join.
     const [sum] = await written.catch((error) => (isOutage(error) && `${key}`.startsWith(JOIN_COUNTS) ? [] : Promise.reject(error)));
@@ -207,7 +224,10 @@ class ClusterPresence extends Leaderboard {
 
   async hdel(key, field) {
     // Colyseus begins its shutdown by removing the count of its own process.
-    if (key === ROOM_COUNTS && this.subscriptions.listenerCount(PROCESS_TOPICS + field) > 0) this.handle.shared.beginDrain(field);
+    if (key === ROOM_COUNTS && isOwnProcess(this, field)) {
+      this.roomCounts.forget();
+      this.handle.shared.beginDrain(field);
+    }
     const written = this.handle.command(["HDEL", key, field]).then((count) => count > 0);
     return key === ROOM_COUNTS ? this.handle.books.keep(`count ${field}`, written, false, () => this.hdel(key, field)) : written;
   }
@@ -254,6 +274,7 @@ class ClusterPresence extends Leaderboard {
 
   /** Uses the node no more. The driver's `shutdown`, which Colyseus awaits, is what leaves the cluster. */
   shutdown() {
+    this.roomCounts.flush();
     this.handle.mark();
   }
 

@@ -38,6 +38,11 @@ impl CallFlags {
     pub(crate) const fn is_presence(self) -> bool {
         self.0 & 4 != 0
     }
+
+    /// Whether later messages and subscriptions may overtake this write of a presence.
+    const fn is_background(self) -> bool {
+        self.0 & 8 != 0
+    }
 }
 
 pub(crate) type ParseResult = Result<Command, command::Error>;
@@ -59,6 +64,7 @@ pub(crate) enum Call {
     Presence {
         request: Asked,
         class: Class,
+        flags: CallFlags,
         size: usize,
     },
     /// A blocking presence command.
@@ -72,6 +78,8 @@ pub(crate) enum Call {
         claim: Arc<Claim>,
         state: Bytes,
     },
+    /// The end of a claim, which shares a log entry in the same way.
+    Finish(Arc<Claim>),
     /// Publishes a message. Resolves to the receiver count if `is_counted`.
     Publish {
         channel: Bytes,
@@ -159,13 +167,13 @@ impl Call {
             && limits.check(&words).is_ok()
             && let Some(class) = Class::by_name(&words)
         {
-            return Self::Presence { request: Asked::one(words), class, size };
+            return Self::Presence { request: Asked::one(words), class, flags, size };
         }
         let command = limits.parse(&words);
         match command.as_ref().map(Class::of) {
             Ok(Class::Unordered) if flags.is_presence() => Self::Wait { words },
             Ok(class) if flags.is_presence() => {
-                Self::Presence { request: Asked::one(words), class, size }
+                Self::Presence { request: Asked::one(words), class, flags, size }
             }
             Ok(_) | Err(_) => Self::Command { command, flags, size },
         }
@@ -175,7 +183,7 @@ impl Call {
         if flags.is_presence() {
             let size = commands.iter().flatten().map(Bytes::len).sum();
             let request = Asked::transaction(commands);
-            return Self::Presence { request, class: Class::Write, size };
+            return Self::Presence { request, class: Class::Write, flags, size };
         }
         let commands = commands.iter().map(|words| limits.parse(words)).collect();
         Self::Transaction { commands, flags }
@@ -191,9 +199,17 @@ impl Call {
             | Self::Subscribe { .. }
             | Self::Unsubscribe { .. }
             | Self::Channels { .. } => Class::Message,
-            Self::Wait { .. } | Self::Request { .. } | Self::Save { .. } => Class::Unordered,
+            Self::Wait { .. } | Self::Request { .. } | Self::Save { .. } | Self::Finish(_) => {
+                Class::Unordered
+            }
             Self::Flush => Class::Flush,
         }
+    }
+
+    /// Returns `true` for a write that later messages must wait for.
+    pub(crate) fn holds_messages(&self) -> bool {
+        self.class() == Class::Write
+            && !matches!(self, Self::Presence { flags, .. } if flags.is_background())
     }
 
     /// Returns the approximate size in bytes, or `None` if the call cannot be batched.

@@ -3,7 +3,7 @@
 //! Also waits for a starting node. Queued writes are batched into one log entry. Invariants: a read
 //! sees every earlier write of the queue and no later one; writes take effect in order; driver
 //! calls begin in order, and the driver keeps that order; a message leaves after earlier writes,
-//! unless they take longer than [`MESSAGE_WAIT`].
+//! unless they take longer than [`MESSAGE_WAIT`] or are marked as background writes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -86,6 +86,8 @@ struct CallQueue {
     reads: usize,
     writes: usize,
     messages: usize,
+    /// Whether messages wait for the write in flight. There is at most one, or one batch.
+    holds_messages: bool,
     running: Running,
 }
 
@@ -128,6 +130,7 @@ pub(crate) async fn run(
         reads,
         writes,
         messages,
+        holds_messages: false,
         running,
     };
     let mut is_open = true;
@@ -243,7 +246,7 @@ impl CallQueue {
             let may_start = match class {
                 Class::Read => self.writes == 0,
                 Class::Write => self.reads + self.writes == 0,
-                Class::Message if self.writes > 0 => {
+                Class::Message if self.holds_messages => {
                     let deadline = next.since.checked_add(MESSAGE_WAIT)?;
                     if deadline > Instant::now() {
                         return Some(deadline);
@@ -269,10 +272,12 @@ impl CallQueue {
         let (class, numbers, future) = match self.dispatch(&first.call, waited) {
             Dispatch::Ready(value) => return self.port.answer(first.number, value),
             Dispatch::Pending(future) => {
+                self.holds_messages |= first.call.holds_messages();
                 (class, vec![first.number], future.map(|value| vec![value]).boxed())
             }
             Dispatch::Batch => {
                 let (class, all) = self.take_batch(class, first);
+                self.holds_messages |= all.iter().any(|job| job.call.holds_messages());
                 let (numbers, calls) = all.into_iter().map(|job| (job.number, job.call)).unzip();
                 let future = call::batch(self.node.clone(), self.presence.clone(), calls, waited);
                 (class, numbers, future.boxed())
@@ -340,6 +345,9 @@ impl CallQueue {
             Call::Save { claim, state } => {
                 Dispatch::Pending(async move { claims::outcome(claim.save(state).await) }.boxed())
             }
+            Call::Finish(claim) => {
+                Dispatch::Pending(async move { claims::outcome(claim.finish().await) }.boxed())
+            }
             Call::Publish { channel, payload, is_counted } => Dispatch::from_result(
                 listen::publish(&node, &self.presence, &channel, payload, is_counted),
             ),
@@ -361,7 +369,10 @@ impl CallQueue {
         let Completion { class, numbers, values } = completion;
         match class {
             Class::Read => self.reads -= 1,
-            Class::Write => self.writes -= 1,
+            Class::Write => {
+                self.writes -= 1;
+                self.holds_messages = false;
+            }
             Class::Message | Class::Driver => self.messages -= 1,
             Class::Unordered | Class::Flush => {}
         }

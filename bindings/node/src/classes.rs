@@ -487,14 +487,17 @@ impl NativeCallQueue {
         self.enqueue(call, size, Call::Driver(driver_call))
     }
 
-    /// Enqueues a save of the claim `number`. Resolves to false if the claim has ended.
+    /// Enqueues a save of the claim `number`, or its end if there is no `state`. Resolves to false
+    /// if the claim has ended before.
     #[napi]
-    pub fn save(&self, call: u32, number: u32, state: Word) -> Result<()> {
+    pub fn save(&self, call: u32, number: u32, state: Option<Word>) -> Result<()> {
         let Some(claim) = self.claims.lock().get(&number).cloned() else {
             self.port.answer(call, Value::Boolean(false));
             return Ok(());
         };
-        let state = bytes(state);
+        let Some(state) = state.map(bytes) else {
+            return self.enqueue(call, 0, Call::Finish(claim));
+        };
         self.enqueue(call, state.len(), Call::Save { claim, state })
     }
 

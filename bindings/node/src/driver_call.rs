@@ -15,6 +15,8 @@ pub(crate) enum DriverCall {
     Query { conditions: String, sort: String },
     FindOne { conditions: String, sort: String },
     FindByIds(Vec<String>),
+    Locate { conditions: String, sort: String },
+    LocateByIds(Vec<String>),
     Insert(String),
     Persist(String),
     Remove(String),
@@ -29,12 +31,16 @@ impl DriverCall {
         if name == "findByIds" {
             return Some(Self::FindByIds(words));
         }
+        if name == "locateByIds" {
+            return Some(Self::LocateByIds(words));
+        }
         let mut words = words.into_iter();
         let mut word = || words.next().unwrap_or_default();
         Some(match name {
             "has" => Self::Has(word()),
             "query" => Self::Query { conditions: word(), sort: word() },
             "findOne" => Self::FindOne { conditions: word(), sort: word() },
+            "locate" => Self::Locate { conditions: word(), sort: word() },
             "insert" => Self::Insert(word()),
             "persist" => Self::Persist(word()),
             "remove" => Self::Remove(word()),
@@ -68,8 +74,17 @@ impl DriverCall {
                 let rows = driver.find_by_ids(&rooms).await?;
                 Value::Text(json_array(rooms.iter().map(|room| rows.get(room))))
             }
+            Self::Locate { conditions, sort } => {
+                let conditions = Conditions::parse(&conditions)?;
+                let sort = parse_sort(&sort)?;
+                driver.locate(&conditions, &sort).await?.as_ref().map_or(Value::Null, text)
+            }
+            Self::LocateByIds(rooms) => {
+                let rows = driver.locate_by_ids(&rooms).await?;
+                Value::Text(json_array(rooms.iter().map(|room| rows.get(room))))
+            }
             Self::Insert(row) => Value::Boolean(driver.insert(&Row::parse(row)?).await?),
-            Self::Persist(row) => Value::Boolean(driver.persist(&Row::parse(row)?).await?),
+            Self::Persist(row) => Value::Boolean(driver.persist_or_defer(&Row::parse(row)?).await?),
             Self::Remove(room) => Value::Boolean(driver.remove(&room).await?),
             Self::RemoveOf { room, process, expected } => {
                 let expected = Row::parse(expected).ok();

@@ -58,7 +58,7 @@ test("all searches share the polls for all vacant rooms, and read a save only if
     let [reads, polls, surveys] = [0, 0, 0];
     const bytes = pack(kind, { name: "game", seats: { players: [] }, maxClients: 2, ...marks });
     const gaps = new Gaps({
-      driver: { findByIds: async (ids) => new Set(++polls > 3 ? ids : []) },
+      driver: { locateByIds: async (ids) => new Set(++polls > 3 ? ids : []) },
       node: { saved: async () => (reads++, bytes) },
       survey: new Survey(async (all, length) => (surveys++, all.map(() => [false, bytes.subarray(-length)]))),
       processes: { count: async () => 3 },

@@ -51,6 +51,10 @@ const answers = {
   lock: (roomId, locked) => matchMaker.remoteRoomCall(roomId, locked ? "lock" : "unlock"),
   publish: (topic, data) => matchMaker.presence.publish(topic, data),
   presence: (method, args) => matchMaker.presence[method](...args),
+  driver: (method, args) => matchMaker.driver[method](...args),
+  matchMaker: (method, args) => matchMaker[method](...args),
+  configure: (method, value) => void matchMaker.getHandler("game")[method](value),
+  loggedClients: async (roomId) => (await matchMaker.driver.locateByIds([roomId])).get(roomId).clients,
   listen: async (topic) => {
     heard.set(topic, []);
     await matchMaker.presence.subscribe(topic, (message) => heard.get(topic).push(message));

@@ -1,6 +1,7 @@
 // Rooms in the shapes of real games are moved within one process, by `testMove` beside `@colyseus/testing`: `node shapes.mjs [part of a name]`.
 // `deploys.mjs` has what needs several processes. Invariant: no room here has a hook for its saves, unless that is its point.
 import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
 import { EventEmitter } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -833,6 +834,24 @@ await play(
       [ids, journal.splice(0), matchMaker.stats.local.roomCount],
       [Array(3).fill(game.room.roomId), ["created"], 1],
     );
+  },
+);
+await play(
+  "a room whose first save fails is not created",
+  class extends Room {
+    onCreate({ bytes = 0 }) {
+      this.bytes = bytes;
+    }
+    onCacheRoom() {
+      return { ballast: randomBytes(this.bytes) };
+    }
+  },
+  {},
+  async ({ name, room }) => {
+    for (const bytes of [-1, 17 * 2 ** 20])
+      await assert.rejects(matchMaker.createRoom(name, { bytes }), bytes < 0 ? /out of range/ : /value_max/);
+    const listed = (await matchMaker.query({ name })).map(({ roomId }) => roomId);
+    assert.deepEqual([listed, matchMaker.stats.local.roomCount], [[room.roomId], 1]);
   },
 );
 finish();

@@ -118,7 +118,7 @@ class Gaps {
     for (this.#isPolling = true; this.#polled.size > 0; await sleep(pauseMs)) {
       const gaps = [...this.#polled.keys()];
       try {
-        const rows = await driver.findByIds(gaps.map(({ roomId }) => roomId));
+        const rows = await driver.locateByIds(gaps.map(({ roomId }) => roomId));
         for (const gap of gaps)
           if (rows.has(gap.roomId) || performance.now() >= gap.end) this.#settle(gap, rows.has(gap.roomId));
         await Promise.all(

@@ -72,6 +72,8 @@ function interceptLeaves(match) {
     );
   const free = (/** @type {Client} */ client) => {
     seats.leave(client);
+    // Colyseus is about to end an empty room, which deletes its save. If the room stays, it is saved after all.
+    if (seats.all.size === 0 && room.autoDispose) return void setImmediate(() => match.saver.save());
     // Colyseus writes the listing next, so batch that write with the save.
     match.fleet.driver.handle.batchWithSaves();
     match.saver.save();

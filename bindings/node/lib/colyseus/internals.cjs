@@ -300,6 +300,11 @@ class Internals {
     return room["_internalState"] === this.core.RoomInternalState.DISPOSING;
   }
 
+  /** Disposes of a room whose creation has failed. @param {Room} room */
+  discard(room) {
+    room["_events"].emit("dispose");
+  }
+
   /** Stops a room at once, without touching its listing. Resolves when Colyseus has forgotten it. @param {Room} room @param {number} code */
   stop(room, code) {
     room["_listing"].roomId = undefined;

@@ -17,6 +17,8 @@ const POLL_MS = 25;
 const POLL_MAX_MS = 500;
 
 class Listings {
+  /** Whether this Colyseus lists a room by `insert`, which it calls right after `onCreate`. Earlier versions do not. */
+  areInserted = false;
   /** @type {Gaps} */
   #gaps;
   /** The rooms that have begun to move lately. @type {Map<string, NodeJS.Timeout>} */
@@ -49,6 +51,11 @@ class Listings {
     };
   }
 
+  /** Finds a listing without waiting. Its `clients` may be outdated. @param {string} roomId */
+  async locate(roomId) {
+    return (await this.driver.locateByIds([roomId])).get(roomId);
+  }
+
   listen() {
     return this.fleet.node.subscribe(PAUSES, (roomId) => this.#noteMove(String(roomId)));
   }
@@ -72,6 +79,7 @@ class Listings {
     // Colyseus removes a listing by its id alone, which may by now be that of a successor.
     driver.remove = (/** @type {string} */ roomId) => {
       const match = fleet.matches.get(roomId);
+      match?.finishIfEmpty();
       return match ? this.#removeOnce(fleet.internals.listing(match.room), roomId) : remove(roomId);
     };
     const guarded = (/** @type {Function} */ write) => async (/** @type {any} */ row, /** @type {boolean} */ isNew) => {
@@ -79,7 +87,13 @@ class Listings {
       if (fleet.singletons.isSurplus(row.roomId)) return true;
       return fleet.arrivals.has(row.roomId) && (isNew || write === insert) ? this.replace(row) : write(row, isNew);
     };
-    driver.insert = guarded(insert);
+    const insertGuarded = guarded(insert);
+    driver.insert = (/** @type {any} */ row, /** @type {boolean} */ isNew) => {
+      const match = fleet.matches.get(row.roomId);
+      if (!match || fleet.internals.listing(match.room) !== row) return insertGuarded(row, isNew);
+      this.areInserted = true;
+      return match.withFirstSave(insertGuarded(row, isNew));
+    };
     driver.persist = guarded((/** @type {any} */ row, /** @type {boolean} */ isNew) =>
       fleet.matches.has(row.roomId) ? this.#inTurn(row, persist) : persist(row, isNew),
     );
@@ -177,7 +191,7 @@ class Listings {
    */
   yieldToTwin(room) {
     this.#duplicates.add(this.fleet.internals.listing(room));
-    return until(() => this.find({ roomId: room.roomId }), TWIN_WAIT_MS, POLL_MS, POLL_MAX_MS);
+    return until(() => this.locate(room.roomId), TWIN_WAIT_MS, POLL_MS, POLL_MAX_MS);
   }
 
   /**

@@ -6,6 +6,7 @@
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
+const { throwWithStatus } = require("../matchmaker.cjs");
 const { outside, watchPromises } = require("./ambient.cjs");
 const { Calls } = require("./calls.cjs");
 const { Contents } = require("./contents.cjs");
@@ -57,6 +58,10 @@ class Match {
   kind = "";
   /** Why this package has ended the match. @type {string | undefined} */
   #cause;
+  /** The save of a new room, if it shares a log entry with the listing. @type {Promise<void> | undefined} */
+  #firstSave;
+  /** The deletion of the claim, once it has begun. @type {Promise<boolean> | undefined} */
+  #finished;
 
   /**
    * @param {Fleet} fleet
@@ -154,8 +159,28 @@ class Match {
     this.own(claim);
     // Save before any client sees the state. After a crash, the next owner needs the schema's id counter to avoid
     // reusing ids.
-    await this.saver.write();
+    const saving = this.saver.write();
+    if (fleet.listings.areInserted && this.saver.hasCaptured && !this.plan.isSingleton) {
+      fleet.driver.handle.batchWithSaves();
+      // `withFirstSave` reports a failure, unless Colyseus discards the room before it lists it.
+      (this.#firstSave = saving).catch(() => {});
+    } else {
+      await saving;
+    }
     return true;
+  }
+
+  /**
+   * Resolves like `inserted`, once the room is saved too. Colyseus takes no call for the room until then. If the save
+   * fails, this discards the room, as Colyseus does after an error in `onCreate`.
+   *
+   * @param {Promise<boolean>} inserted the write of the new room's listing
+   */
+  async withFirstSave(inserted) {
+    const [saved] = await Promise.allSettled([this.#firstSave, inserted]);
+    if (saved.status === "fulfilled") return inserted;
+    this.internals.discard(this.room);
+    return throwWithStatus(saved.reason);
   }
 
   /** @param {Claim} claim */
@@ -312,11 +337,29 @@ class Match {
       this.internals.abandonSeats(room);
       return fleet.forget(this);
     }
+    if (await this.#conclude().finally(() => fleet.forget(this))) await onDispose();
+  }
+
+  /**
+   * Deletes the claim of an ending room in the log entry that removes its listing. If a player or a move is left to
+   * wait for, `dispose` does it later.
+   */
+  finishIfEmpty() {
+    const { fleet, room } = this;
+    if (this.stage !== "playing" || !this.internals.isDisposing(room) || this.frozen) return;
+    if (this.seats.all.size + this.leaving.size + room.clients.length > 0 || fleet.arrivals.has(room.roomId)) return;
+    fleet.driver.handle.batchWithSaves();
+    this.#conclude();
+  }
+
+  /** Stops the room and deletes its claim, once. */
+  #conclude() {
+    if (this.#finished) return this.#finished;
     this.report(undefined);
     this.stage = "over";
     this.saver.stop();
     this.activity.end(this.#cause !== undefined);
-    if (await this.#finish().finally(() => fleet.forget(this))) await onDispose();
+    return (this.#finished = this.#finish());
   }
 
   /** Deletes the claim. Returns false if another process has the room. */

@@ -224,7 +224,7 @@ class Router {
       if (owner) return owner.node === (await fleet.id) ? undefined : { node: owner.node, isMovable: true };
       const [{ isSaved }, listing] = await Promise.all([
         fleet.survey.of(PREFIX + roomId),
-        fleet.listings.find({ roomId }),
+        fleet.listings.locate(roomId),
       ]);
       if (isSaved || listing?.processId === fleet.matchMaker.processId) return undefined;
       if (!listing) return null;

@@ -34,6 +34,8 @@ class Saver {
    * @type {number | undefined}
    */
   overrunMs;
+  /** Whether the room has ever been captured without an error. `write` captures it before its first `await`. */
+  hasCaptured = false;
   /** Why the last save failed. @type {unknown} */
   error;
   /** @type {Promise<boolean> | undefined} */
@@ -114,6 +116,7 @@ class Saver {
       const saved = capture(match);
       const bytes = pack(match.markFor(saved), saved);
       [this.#savedId, this.#blockedAt] = [saved.nextId, undefined];
+      this.hasCaptured = true;
       await this.#store(bytes, saved.elapsed, maySkip && !this.error);
       [this.#players, this.error] = [players, undefined];
       if (!match.fleet.isLeaving) match.report(undefined);

@@ -41,6 +41,8 @@ const CALLS = {
   query: (ask, conditions, sort) => list(wanted(all(ask), conditions, sort)),
   findOne: (ask, conditions, sort) => wanted(all(ask), conditions, sort)[0] ?? null,
   findByIds: (ask, ...rooms) => list(rooms.map((room) => ask("HGET", KEY, room))),
+  locate: (...words) => CALLS.findOne(...words),
+  locateByIds: (...words) => CALLS.findByIds(...words),
   insert: (ask, row) => ask("HGET", KEY, JSON.parse(row).roomId) === null && CALLS.persist(ask, row),
   persist: (ask, row) => {
     ask("HSET", KEY, JSON.parse(row).roomId, row);
