@@ -73,7 +73,8 @@ control({
   async open(labels) {
     for (const label of labels) await matchMaker.handleCreateRoom("arena", { label, isPermanent: true });
   },
-  rooms: async () => (await matchMaker.query({})).length,
+  // A query would make the owners write each count of clients.
+  rooms: () => presence.hlen("roomcaches"),
   roomId: async (label) => (await driver.findOne({ label })).roomId,
   /** Reads a property of a room `count` times, `pauseMs` apart. */
   async callRoom(roomId, count, pauseMs) {

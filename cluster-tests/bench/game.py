@@ -23,7 +23,7 @@ from servers import Fleet, Servers, free_ports, http, printed, redis, until
 SIZE = 2000
 PLAYERS = 8
 # The most log entries for each. Colyseus also writes its statistics by the clock, which adds more on a slow machine.
-ENTRIES_MAX = {"join": 4, "creation": 12}
+ENTRIES_MAX = {"join": 1.5, "creation": 12}
 # Milliseconds between the steps of a single player, so that they share no entry or packet.
 PAUSE_MS = 10
 COLYSEUS = HERE.parent / "compat/colyseus"
@@ -105,6 +105,15 @@ def counts(theirs: Game, ours: Game, count: int) -> dict[str, dict[str, float]]:
         }
     client.close()
     return found
+
+
+def check_entries(found: dict[str, dict[str, float]]) -> None:
+    entries = {kind: figures["quorate: log entries"] for kind, figures in found.items()}
+    same(
+        f"log entries above the limits {ENTRIES_MAX}",
+        {kind: count for kind, count in entries.items() if count > ENTRIES_MAX[kind]},
+        {},
+    )
 
 
 def remote_call(game: Game, count: int) -> dict[str, float]:
@@ -208,9 +217,4 @@ def run(size: int, options: Namespace) -> None:
         table(calls | {"6 nodes": remote_call(ours, lone_joins)})
         if options.calls:
             list_calls(ours)
-    entries = {kind: figures["quorate: log entries"] for kind, figures in found.items()}
-    same(
-        f"log entries above the limits {ENTRIES_MAX}",
-        {kind: count for kind, count in entries.items() if count > ENTRIES_MAX[kind]},
-        {},
-    )
+    check_entries(found)

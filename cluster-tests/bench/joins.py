@@ -1,4 +1,7 @@
-"""The processor time of a join of Colyseus against the number of game processes, beside the same game on redis-server."""
+"""What a join of Colyseus costs against the number of game processes, beside the same game on redis-server.
+
+Processor time is measured with eight players at once. Log entries and packets are counted with one, so that joins share none.
+"""
 
 import socket
 from argparse import Namespace
@@ -7,7 +10,7 @@ from pathlib import Path
 
 from counters import at_rest, for_each, own_network
 from figures import medians, plot, table
-from game import Game, install_game, start
+from game import Game, check_entries, counts, install_game, start
 from packages import addon
 from servers import Fleet, free_ports, redis
 
@@ -37,6 +40,11 @@ def run(size: int, options: Namespace) -> None:
             for game in games:
                 game.open(processes)
                 game.play("join", WARM_UP * processes * size // SIZE)
+            print(f"\n{processes} processes, one player at a time")
+            table(counted := counts(*games, max(30, size // 3)))
+            # In a larger fleet, these few joins leave each process too idle to defer its counts.
+            if processes <= PROCESSES[0]:
+                check_entries(counted)
             for label, rooms in ROOMS.items():
                 for game in games:
                     game.open(rooms * processes)
