@@ -143,12 +143,12 @@ async fn a_new_command_raises_the_level_and_an_old_node_is_then_told_why_it_cann
     retire(nodes.remove(0)).await;
     until("voters", || nodes[0].consensus.shared.replica.membership().nodes().count() == 3).await;
     let follower = nodes.iter().find(|node| !leads(node)).unwrap();
-    assert_eq!(run(follower, "QUORATE.UPGRADE").await, Reply::Integer(4));
+    assert_eq!(run(follower, "QUORATE.UPGRADE").await, Reply::Integer(5));
     let late = start_node(&network, 9, supporting(Level::V0_2)).await;
     join(&late, follower).await;
     let reason = late.transport.refusal().unwrap();
     assert!(
-        ["node-9 is too old", "0.2.0", "level 4"].iter().all(|it| reason.contains(it)),
+        ["node-9 is too old", "0.2.0", "level 5"].iter().all(|it| reason.contains(it)),
         "{reason}"
     );
 }
