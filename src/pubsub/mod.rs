@@ -25,6 +25,7 @@ mod queries;
 mod replies;
 mod report;
 mod requests;
+mod room_calls;
 mod subscribers;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -18,6 +18,7 @@ use crate::pubsub::interest::actions::{ProtocolError, ReturnPath};
 use crate::pubsub::interest::{Event, Name};
 use crate::pubsub::light::intake::Path;
 use crate::pubsub::light::wire::Loss;
+use crate::pubsub::room_calls::{ALL_CALLS, ROOM_PREFIX};
 use crate::pubsub::{Config, Kind};
 use crate::transport::{FrameReceiver, FrameSender, Inbound, Remote};
 
@@ -248,7 +249,7 @@ impl Reader<'_> {
                     batch.fence = Some(position);
                     break;
                 }
-                Frame::Control(control) => self.handle_control(state, control)?,
+                Frame::Control(control) => self.handle_control(state, control, batch)?,
                 // The sender has already failed any request that it queued for an earlier stream.
                 Frame::Request(request) if request.attempt == self.stream.attempt() => {
                     state.on_request(request, &self.return_path.outbox);
@@ -284,7 +285,12 @@ impl Reader<'_> {
         links.and_then(|links| links.transport.min_rtt(&self.remote.peer())) > Some(DISTANT_RTT)
     }
 
-    fn handle_control(&self, state: &mut State, control: Control) -> Result<(), ServeError> {
+    fn handle_control(
+        &self,
+        state: &mut State,
+        control: Control,
+        batch: &mut FrameBatch,
+    ) -> Result<(), ServeError> {
         match control {
             Control::Run { first } => {
                 let gap = state.arrivals.start_run(self.remote.id, self.stream, first)?;
@@ -309,6 +315,9 @@ impl Reader<'_> {
             Control::ReplyTo { channel, reply } => {
                 if state.listeners(Kind::Channel, &channel) > 0 {
                     state.replies.expect(&reply, self.remote.id);
+                }
+                if channel.starts_with(ROOM_PREFIX) {
+                    state.on_unwanted(self.remote.id, ALL_CALLS, false, &mut batch.prunes);
                 }
             }
             Control::Serves { node, attachment } => {

@@ -11,6 +11,8 @@ use super::*;
 pub(super) struct MockPositions {
     written: watch::Sender<u64>,
     pub(super) applied: watch::Sender<u64>,
+    /// The owner of the room with the id `room`.
+    pub(super) room_owner: watch::Sender<Option<NodeId>>,
 }
 
 impl Positions for MockPositions {
@@ -20,6 +22,10 @@ impl Positions for MockPositions {
 
     fn applied(&self) -> u64 {
         *self.applied.borrow()
+    }
+
+    fn room_owner(&self, room_id: &[u8]) -> Option<NodeId> {
+        self.room_owner.borrow().filter(|_| room_id == b"room")
     }
 
     fn reached(&self, position: u64) -> BoxFuture<'_, ()> {
@@ -38,8 +44,7 @@ struct Fixture {
 
 /// Creates a standalone node with a causal subscriber of channel `c`.
 fn fixture() -> Fixture {
-    let (written, applied) = (watch::Sender::new(0), watch::Sender::new(0));
-    let positions = Arc::new(MockPositions { written, applied });
+    let positions = Arc::new(MockPositions::default());
     let hub = Hub::new(Config::default(), None, Arc::clone(&positions) as Arc<dyn Positions>);
     let pubsub = PubSub(Arc::new(Handle(Arc::new(hub))));
     let subscriber = pubsub.subscriber().causal();

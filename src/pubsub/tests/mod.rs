@@ -9,6 +9,7 @@ mod patterns;
 mod queue;
 mod reach;
 mod requests;
+mod room_calls;
 mod routes;
 mod switches;
 mod table;
