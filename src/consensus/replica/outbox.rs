@@ -154,10 +154,7 @@ impl Outbox {
         if let Some(entry) = request.entries.iter().rfind(|entry| self.is_awaited(entry)) {
             self.awaited_index = entry.index();
         }
-        // All reads wait for a delegated entry, so delegate only for the follower's own clients.
-        let is_own = |entry| self.origin(entry) == Some(self.follower);
-        let is_urgent = request.entries.iter().any(is_own);
-        if is_urgent && last.index() > self.sent_commit && self.delegate(last) {
+        if self.should_delegate(request) && last.index() > self.sent_commit && self.delegate(last) {
             (self.sent_commit, self.delegated) = (last.index(), Some(last));
             return vec![COMMIT_NEXT, frame];
         }
@@ -175,6 +172,18 @@ impl Outbox {
     /// Returns the number of voters, if the follower is one and the membership is stable.
     fn voters(&self) -> Option<usize> {
         self.state.stable_voter_count(self.follower, || self.links.log().membership_index())
+    }
+
+    /// Returns `true` if the follower should commit `request` on receipt, where that is safe.
+    ///
+    /// That saves a commit notice with its reply, and a round trip for writers behind the follower.
+    /// But all reads wait for a delegated entry. So the leader's own writes, which would get no
+    /// faster, are not delegated, and a follower in another region commits only its own.
+    fn should_delegate(&self, request: &Request) -> bool {
+        let leader = request.vote.leader_id.node_id;
+        let is_near = !self.links.peers.is_far(self.follower);
+        let mut origins = request.entries.iter().filter_map(|entry| self.origin(entry));
+        origins.any(|node| node == self.follower || is_near && node != leader)
     }
 
     /// Lets the follower commit `id` on receipt, if it and the leader are a majority. A durable

@@ -113,9 +113,9 @@ async fn a_batch_is_bounded_and_a_large_entry_is_sent_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_commits_early_only_its_own_entries_and_only_if_supported() {
+async fn a_follower_commits_early_only_forwarded_entries_and_only_if_supported() {
     for (can_commit, origin, commits) in
-        [(true, NEEDED, true), (true, LEADER, false), (true, SPARE, false), (false, NEEDED, false)]
+        [(true, NEEDED, true), (true, LEADER, false), (true, SPARE, true), (false, NEEDED, false)]
     {
         let mut fixture = Fixture::new(can_commit).await;
         let request = fixture.request(1001, origin, 1);
