@@ -10,11 +10,13 @@
 //! time, because clocks may run at different rates. Only an election that the leader itself
 //! requests bypasses this promise, so a leader that hands over takes no further lease.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use super::raft::Vote;
+use crate::ids::NodeId;
 
 /// A lease lasts a fifth of the promised time, so clock rates may differ by a factor of five.
 const SAFETY_DIVISOR: u32 = 5;
@@ -48,6 +50,7 @@ struct Inner {
     current: Option<GrantedLease>,
     /// The vote under which this node started a leadership transfer. It allows no more leases.
     renounced: Option<Vote>,
+    last_majority: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Default)]
@@ -87,8 +90,17 @@ impl Lease {
         due.map(|it| it.renew_at = it.until).is_some()
     }
 
+    /// Returns the voters that confirmed this leader last. It only decides whom to ask first.
+    pub(crate) fn last_majority(&self) -> BTreeSet<NodeId> {
+        self.0.lock().last_majority.clone()
+    }
+
+    pub(crate) fn set_last_majority(&self, voters: BTreeSet<NodeId>) {
+        self.0.lock().last_majority = voters;
+    }
+
     /// Drops the lease, and refuses new ones under `vote`.
     pub(crate) fn renounce(&self, vote: Option<Vote>) {
-        *self.0.lock() = Inner { current: None, renounced: vote };
+        *self.0.lock() = Inner { renounced: vote, ..Inner::default() };
     }
 }

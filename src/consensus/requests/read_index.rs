@@ -35,6 +35,8 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::NodeId;
 
 const VOTE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a round waits for the last round's majority, before it asks the other voters too.
+const SPARE_DELAY: Duration = Duration::from_millis(5);
 /// Maximum number of rounds in flight. Further requests queue up and share the next round.
 const ROUNDS_MAX: usize = 4;
 
@@ -166,7 +168,10 @@ impl Requests {
         let mut confirmed = BTreeSet::from([self.replica.node]);
         let voters: BTreeSet<_> = leader.configs.iter().flatten().copied().collect();
         let others = voters.into_iter().filter(|id| *id != self.replica.node);
-        let mut replies: FuturesUnordered<_> = others.map(|id| self.vote_of(id)).collect();
+        let last = self.replica.lease.last_majority();
+        let is_spare = |id| leader.is_majority(&last) && !last.contains(&id);
+        let mut replies: FuturesUnordered<_> =
+            others.map(|id| self.vote_of(id, is_spare(id))).collect();
         let mut promised = self.replica.timing().election_max;
         while !leader.is_majority(&confirmed) {
             let (voter, vote, holds_for) = replies.next().await?;
@@ -175,6 +180,7 @@ impl Requests {
                 promised = promised.min(holds_for);
             }
         }
+        self.replica.lease.set_last_majority(confirmed);
         // A leader that is being removed will soon hand over, so it takes no lease.
         let stays = leader.configs.iter().all(|voters| voters.contains(&self.replica.node));
         if stays && self.replica.config.leader_lease {
@@ -184,7 +190,10 @@ impl Requests {
     }
 
     /// Requests a voter's last vote and the duration of its promise.
-    async fn vote_of(&self, voter: NodeId) -> (NodeId, Option<Vote>, Duration) {
+    async fn vote_of(&self, voter: NodeId, is_spare: bool) -> (NodeId, Option<Vote>, Duration) {
+        if is_spare {
+            tokio::time::sleep(SPARE_DELAY).await;
+        }
         let call = async {
             let peer = self.replica.links.peer(voter, &self.observers.placement_of(voter)?);
             let reply =

@@ -176,3 +176,22 @@ async fn concurrent_read_index_requests_share_rounds() {
     let sent = network.trace().sent - sent;
     assert!(sent < 100, "{sent} datagrams for a thousand questions");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_round_asks_the_spare_voter_only_if_the_other_is_silent() {
+    let network = MemoryNetwork::new(1);
+    let nodes = group(&network, 3).await;
+    let (leader, others) = leader_and_followers(&nodes);
+    write(leader, "f", "1").await.unwrap();
+    let sent = network.trace().sent;
+    for _ in 0..100 {
+        shared(leader).requests.index_by_majority().await.unwrap();
+    }
+    let sent = network.trace().sent - sent;
+    assert!(sent < 350, "{sent} datagrams; asking both voters takes 400");
+    let last = shared(leader).replica.lease.last_majority();
+    let asked = others.iter().find(|it| last.contains(&it.candidate.node)).unwrap();
+    network.isolate(asked.candidate.placement.address);
+    shared(leader).requests.index_by_majority().await.unwrap();
+    assert_ne!(shared(leader).replica.lease.last_majority(), last);
+}
