@@ -212,15 +212,21 @@ async fn find_better(shared: &Light, formation: FormationId, gateway: Peer) -> O
 }
 
 /// While the gateway is far, looks for a replica in this node's region or offers to become one.
+/// While it is near but does not vote, looks for one of the [`faster_gateways`].
 async fn find_nearer(shared: &Light, formation: FormationId, gateway: Peer) -> Offer {
     let transport = &shared.replica.links.transport;
     let is_far = |peer: &Peer| transport.min_rtt(peer).is_some_and(|it| it > REGION_RTT_MAX);
     loop {
         sleep(NEARER_INTERVAL).await;
-        if !is_far(&gateway) || transport.load().pressure() > 0 {
+        if transport.load().pressure() > 0 {
             continue;
         }
-        for peer in candidates(shared).into_iter().filter(|it| *it != gateway) {
+        let peers = if is_far(&gateway) {
+            candidates(shared)
+        } else {
+            faster_gateways(shared, gateway).into_iter().filter(|it| !is_far(it)).collect()
+        };
+        for peer in peers.into_iter().filter(|it| *it != gateway) {
             if let Some(offer) =
                 greet(shared, formation, peer, false).await.filter(|_| !is_far(&peer))
             {
@@ -228,6 +234,7 @@ async fn find_nearer(shared: &Light, formation: FormationId, gateway: Peer) -> O
             }
         }
         if let Some((session, from)) = shared.replica.role().filter(|(_, it)| !it.has_copy())
+            && is_far(&gateway)
             && shared.copy_obstacle().is_none()
         {
             shared
@@ -236,6 +243,30 @@ async fn find_nearer(shared: &Light, formation: FormationId, gateway: Peer) -> O
                 .await;
         }
     }
+}
+
+/// Returns the followers that are placed as well as `gateway`, if that is an observer.
+///
+/// One of three voters is a majority with the leader. It gets its entries first hand, and its reads
+/// need no lease, which saves a write one trip and a sparse read two. A large fleet stays spread
+/// over all replicas, because there their load matters more.
+fn faster_gateways(shared: &Light, gateway: Peer) -> Vec<Peer> {
+    let replica = &shared.replica;
+    let configs = replica.state.mirror.lock().position.voters.clone();
+    let [voters] = &configs[..] else { return Vec::new() };
+    let votes = |peer: &Peer| peer.id.is_some_and(|id| voters.contains(&id));
+    if voters.len() > 3 || votes(&gateway) || may_be_crowded(shared) {
+        return Vec::new();
+    }
+    let distance = |peer: &Peer| {
+        let replicas = replica.state.roster.replicas.borrow();
+        let other = &replicas.values().find(|it| Some(it.node) == peer.id)?.placement;
+        Some((other.zone != replica.placement.zone, other.host != replica.placement.host))
+    };
+    let leader = replica.uplink.status().leader;
+    let mut peers = candidates(shared);
+    peers.retain(|it| votes(it) && it.id != leader && distance(it) <= distance(&gateway));
+    peers
 }
 
 /// Returns the replicas in the order in which this node tries them.
