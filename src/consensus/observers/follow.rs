@@ -23,6 +23,7 @@ use super::intake::{Intake, PartialSnapshot};
 use super::shared::Observers;
 use super::sources::{self, Attempt, Candidates, RoleStatus};
 use crate::codec;
+use crate::consensus::replica::peers::REGION_RTT_MAX;
 use crate::consensus::replica::raft::{Vote, foreign_id};
 use crate::consensus::replica::wire::{
     Answer, Call, FollowRequest, RelayFrame, ResumePoint, SourceStatus, Urgency,
@@ -37,7 +38,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Heartbeat intervals without data after which the source counts as lost.
 const SILENT_HEARTBEATS: u32 = 10;
-/// How long to follow a source in another region before switching to a closer one.
+/// How long to follow a source in another region before switching to a closer one. A voter in
+/// this region is tried sooner, with pauses that grow to this time, since it may refuse.
 const FAR_SOURCE_GRACE: Duration = Duration::from_secs(20);
 /// Frames above this size get a longer timeout, for slow links.
 const LARGE_FRAME_BYTES: usize = 64 * 1024;
@@ -91,6 +93,22 @@ impl Observers {
         }
     }
 
+    /// Returns the voters that do not lead: those in this region, and those in others.
+    ///
+    /// It reads the links directly. The smoothed distances take seconds to trust a new link, and
+    /// meanwhile each write of this node would wait for a far source.
+    fn near_and_far_voters(&self) -> (Vec<NodeId>, Vec<NodeId>) {
+        let leader = self.leader().map(|(id, _)| id);
+        let mut near = Vec::new();
+        let mut far = Vec::new();
+        for (id, times) in self.replica.links.transport.round_trips() {
+            if Some(id) != leader && self.replica.is_voter(id) {
+                if times.shortest > REGION_RTT_MAX { far.push(id) } else { near.push(id) }
+            }
+        }
+        (near, far)
+    }
+
     fn candidates(&self, lost: Option<NodeId>) -> Candidates {
         let sessions = self.replica.state.replicas();
         let open: Vec<_> = sessions.borrow().values().map(|peer| peer.node).collect();
@@ -101,8 +119,14 @@ impl Observers {
         let voters = self.replica.voters();
         let peers = &self.replica.links.peers;
         let all = || voters.iter().chain(&others).copied();
-        let far = all().filter(|id| peers.is_far(*id)).collect();
-        let close = all().filter(|id| peers.is_close(*id) && open.contains(id)).collect();
+        let mut far: BTreeSet<_> = all().filter(|id| peers.is_far(*id)).collect();
+        let mut close: BTreeSet<_> =
+            all().filter(|id| peers.is_close(*id) && open.contains(id)).collect();
+        let (near_voters, far_voters) = self.near_and_far_voters();
+        if !near_voters.is_empty() {
+            close.extend(near_voters);
+            far.extend(far_voters);
+        }
         let linked =
             self.replica.links.transport.round_trips().into_iter().map(|(id, ..)| id).collect();
         Candidates { me: self.replica.node, leader, voters, others, lost, far, close, linked }
@@ -157,6 +181,7 @@ async fn try_sources(
             continue;
         }
         let peer = shared.replica.links.peer(attempt.source, &placement);
+        let engine = shared.replica.engines.phase.borrow().clone();
         let end = follow(shared, &peer, attempt, partial).await;
         let source = placement.name;
         match end {
@@ -170,7 +195,9 @@ async fn try_sources(
             FollowEnd::Failed(reason) => tracing::debug!(source, reason, "no source"),
             FollowEnd::Closed(reason) => {
                 tracing::info!(source, reason, "seeking another source");
-                return Some(attempt.source);
+                // A restart of this node's engine is no reason to prefer a worse source.
+                let has_restarted = *shared.replica.engines.phase.borrow() != engine;
+                return (!has_restarted || partial.is_some()).then_some(attempt.source);
             }
         }
         if !shared.must_follow() || shared.replica.links.formation() != formation {
@@ -386,6 +413,17 @@ impl SourceStream<'_> {
         self.shared.upstream.record_status(formation, alive, clock, applied);
     }
 
+    /// Returns `true` if the source is a far voter, and it is time to try a near one.
+    fn has_nearer_voter(&self) -> bool {
+        if self.shared.replica.links.peers.is_close(self.source) {
+            return false;
+        }
+        let (near, far) = self.shared.near_and_far_voters();
+        far.contains(&self.source)
+            && !near.is_empty()
+            && self.shared.upstream.try_early_switch(FAR_SOURCE_GRACE)
+    }
+
     /// Returns a reason to leave this source, if any. `silent` is the time since the last byte, not
     /// the last status: on a slow link, any source's status queues behind large frames.
     fn reason_to_leave(&self, silent: Duration) -> Option<&'static str> {
@@ -395,6 +433,9 @@ impl SourceStream<'_> {
         }
         let (since, alive) = shared.upstream.source_status()?;
         let stale_after = sources::stale_after(shared.replica.timing().election_max);
+        if self.is_accepted && self.snapshot_started.is_none() && self.has_nearer_voter() {
+            return Some("a voter is closer");
+        }
         // Keep even a last-resort source for a while, and to the end of its snapshot.
         if since <= stale_after || self.snapshot_started.is_some() {
             return None;

@@ -19,6 +19,7 @@ use crate::time::Timestamp;
 const KNOWN_MAX: usize = 1024;
 /// How long to remember a source after its last report. Dead ones slow down the search.
 const KNOWN_TTL: Duration = Duration::from_secs(30);
+const SWITCH_PAUSE_MIN: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, Debug)]
 struct Source {
@@ -32,6 +33,8 @@ struct Source {
 struct Inner {
     source: Option<Source>,
     lag: LagTracker,
+    /// When this node last left a far source early, and the pause before it may again.
+    last_early_switch: Option<(Instant, Duration)>,
     /// Total number of snapshot chunks received.
     chunks: u64,
     /// The size of the state in the last whole snapshot, and how long that took to arrive.
@@ -80,6 +83,19 @@ impl Upstream {
     pub(crate) fn source_status(&self) -> Option<(Duration, Option<SourceStatus>)> {
         let upstream = self.0.lock().source?;
         Some((upstream.since.elapsed(), upstream.status.map(|(_, alive)| alive)))
+    }
+
+    /// Records an early switch to a nearer source, or returns `false` if the last one is too
+    /// recent. The pause between repeated switches doubles up to `pause_max`.
+    pub(crate) fn try_early_switch(&self, pause_max: Duration) -> bool {
+        let mut inner = self.0.lock();
+        let pause = match inner.last_early_switch {
+            Some((at, pause)) if at.elapsed() < pause => return false,
+            Some((at, pause)) if at.elapsed() < pause_max * 2 => pause_max.min(pause * 2),
+            Some(_) | None => SWITCH_PAUSE_MIN,
+        };
+        inner.last_early_switch = Some((Instant::now(), pause));
+        true
     }
 
     pub(crate) fn known_nodes(&self) -> Vec<NodeId> {

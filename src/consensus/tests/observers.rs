@@ -13,6 +13,7 @@ use openraft::ChangeMembers;
 use tokio::time::timeout;
 
 use super::*;
+use crate::consensus::replica::wire::Call;
 use crate::transport::{Link, MemoryNetwork};
 
 /// Starts a node that joins the cluster of `member`.
@@ -392,4 +393,26 @@ async fn the_relay_pause_does_not_delay_sequential_writes_of_an_observer() {
         write(&voters[0], &format!("g{round}"), "v").await.unwrap();
     }
     until_equal([&voters[0], &observer].into_iter()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_observer_soon_leaves_a_far_voter_for_a_near_one() {
+    let network = MemoryNetwork::new(1);
+    let mut nodes = voters(&network, 3, &Config::default()).await;
+    nodes.sort_by_key(|node| node.consensus.status().role == Role::Leader);
+    let [near, far] = [&nodes[0], &nodes[1]];
+    let slow = Link { delay: Duration::from_millis(60), ..Link::default() };
+    network.set_link(far.candidate.placement.address, address(10), slow);
+    let observer = join(&network, 10, far, Config::default()).await;
+    until_following([&observer].into_iter()).await;
+    let follows =
+        |node: &TestNode| observer.consensus.status().follows == Some(node.candidate.node);
+    assert!(follows(far));
+    // A whole node has a link to each replica for its messages.
+    let links = &observer.consensus.shared.replica.links;
+    let peer = links.peer(near.candidate.node, &near.candidate.placement);
+    links.call(&peer, &Call::Clock, TEST_TIMEOUT).await.unwrap();
+    timeout(Duration::from_secs(1), until("the near voter", || follows(near))).await.unwrap();
+    write(&observer, "own", "v").await.unwrap();
+    until_equal(nodes.iter().chain([&observer])).await;
 }
