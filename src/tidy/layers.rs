@@ -73,7 +73,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("ureq", &["admin"]),
     ("std::time::SystemTime", &["time"]),
     ("std::time::UNIX_EPOCH", &["time"]),
-    ("std::time::Instant", &[]),
+    ("std::time::Instant", &["time"]),
     ("std::time::*", &[]),
     ("std::thread::sleep", &[]),
     ("thread::sleep", &[]),

@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 
 pub use self::clock::{Clock, Reading};
 
+/// For implementing the traits of libraries. Get its values from Tokio, whose clock can be paused.
+pub(crate) type StdInstant = std::time::Instant;
+
 /// An instant for libraries that accept only a `SystemTime`. See [`monotonic_moment`].
 pub(crate) type Moment = SystemTime;
 

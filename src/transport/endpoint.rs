@@ -12,12 +12,13 @@ use bytesize::ByteSize;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
     AsyncUdpSocket, ClientConfig, Endpoint, EndpointConfig, IdleTimeout, ServerConfig, TimeSource,
-    TokioRuntime, TransportConfig, VarInt,
+    TransportConfig, VarInt,
 };
 use quinn_proto::HashedConnectionIdGenerator;
 use ring::{hkdf, hmac};
 use tokio::time::Instant;
 
+use super::runtime::QuicRuntime;
 use super::tls::{Tls, derive};
 use super::{Config, Error, Parts, liveness};
 use crate::time::{Moment, monotonic_moment};
@@ -121,7 +122,7 @@ pub(super) fn build(
         Socket::Simulated(socket) => Ok(socket),
     };
     let endpoint = socket.and_then(|socket| {
-        let runtime = Arc::new(TokioRuntime);
+        let runtime = Arc::new(QuicRuntime);
         Endpoint::new_with_abstract_socket(endpoint_config, Some(server), socket, runtime)
     });
     let endpoint =
@@ -133,7 +134,7 @@ fn register_socket(socket: UdpSocket) -> std::io::Result<Arc<dyn AsyncUdpSocket>
     #[cfg(target_os = "linux")]
     return Ok(Arc::new(super::socket::ReadPolledSocket::new(socket)?));
     #[cfg(not(target_os = "linux"))]
-    quinn::Runtime::wrap_udp_socket(&TokioRuntime, socket)
+    quinn::Runtime::wrap_udp_socket(&QuicRuntime, socket)
 }
 
 /// The endpoint's keys outside of TLS.

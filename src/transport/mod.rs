@@ -39,6 +39,7 @@ pub(crate) mod port_tls;
 #[cfg(feature = "redis")]
 pub(crate) mod provider;
 mod renewal;
+mod runtime;
 mod second_port;
 mod send_queues;
 mod silence;

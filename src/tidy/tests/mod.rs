@@ -59,7 +59,7 @@ fn each_rule_finds_its_planted_violation() {
         (
             "src/node/a.rs",
             "//! h\nuse std::time::{Duration, Instant};",
-            "'std::time::Instant' is not allowed",
+            "'std::time::Instant' belongs to 'time' alone",
         ),
         ("src/node/a.rs", "//! h\nuse std::{time::SystemTime, fmt};", "belongs to 'time' alone"),
         ("src/keyspace/a.rs", &long, "a.rs:2: function 'long' of 72 lines exceeds 70"),
