@@ -41,6 +41,7 @@ pub(crate) mod provider;
 #[cfg(feature = "admin")]
 pub(crate) mod relay;
 mod renewal;
+mod runtime;
 mod second_port;
 mod send_queues;
 mod silence;

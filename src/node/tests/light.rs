@@ -128,6 +128,27 @@ async fn check_calls_survive(node: &Node, other: &Node, change: impl Future<Outp
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_call_to_a_listed_room_skips_the_other_replicas() {
+    let mut fleet = TestFleet::start(CopyMode::Never).await;
+    let _gateway = fleet.take_gateway();
+    let caller = &fleet.replicas[0];
+    let rooms = fleet.light.subscriber();
+    // Each room is called once, so that no replica prunes its channel.
+    for number in 0..12 {
+        let listing = command(&format!("HSET roomcaches r{number} row"));
+        fleet.light.bound().command(listing).await.unwrap();
+        let channel = format!("$r{number}");
+        rooms.subscribe(Kind::Channel, channel.as_bytes()).unwrap().in_effect().await;
+        exec(caller, "HLEN roomcaches").await;
+        let call = caller.pubsub().publish_call(channel.as_bytes(), "call".into(), "reply".into());
+        assert_eq!(call.unwrap().await.0.count, 1);
+        assert!(in_time(rooms.receive()).await.unwrap().message().is_some());
+    }
+    let withheld: u64 = caller.pubsub().peer_stream_report().iter().map(|it| it.withheld).sum();
+    assert_eq!(withheld, 12 - u64::from(crate::pubsub::Config::default().prune_after));
+}
+
+#[tokio::test(start_paused = true)]
 async fn reads_and_transactions_run_at_the_gateway() {
     let TestFleet { replicas, light, other, .. } = TestFleet::start(CopyMode::Never).await;
     exec(&replicas[0], "SET k 1").await;
@@ -402,4 +423,18 @@ async fn a_far_region_gets_one_replica_as_its_gateway() {
     // Long enough for a demotion, or for the leader to accept a second volunteer.
     assert!(timeout(Duration::from_secs(35), eventually(|| !is_served())).await.is_err());
     assert_eq!(exec(&light, "INCR n").await, Reply::Integer(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn light_nodes_of_a_small_fleet_move_from_observers_to_voters() {
+    let network = MemoryNetwork::new(1);
+    let replicas = join_all([1, 2, 3, 4, 5].map(|it| join(&network, it, CopyMode::Always))).await;
+    eventually(|| replicas.iter().filter(|it| it.consensus().votes()).count() == 3).await;
+    let light = join_all([6, 7, 8, 9].map(|it| join(&network, it, CopyMode::Never))).await;
+    let is_at_voter = |node: &Node| {
+        let gateway = node.consensus().gateway().borrow().and_then(|it| it.id);
+        replicas.iter().any(|it| Some(it.id()) == gateway && it.consensus().votes())
+    };
+    let mover = light.iter().find(|it| !is_at_voter(it)).expect("a node at an observer");
+    check_calls_survive(mover, &replicas[0], eventually(|| light.iter().all(is_at_voter))).await;
 }
