@@ -211,7 +211,8 @@ impl Consensus {
         if !self.is_light() {
             return Default::default();
         }
-        let (replicas, all) = (self.replicas().borrow().clone(), self.sessions());
+        let replicas = self.replicas().borrow().clone();
+        let all = self.sessions();
         let all = all.borrow();
         let light = all.iter().filter(|(id, _)| !replicas.contains_key(id)).take(MEETING_POINTS);
         let light = light.map(|(_, it)| it.placement.address).collect();

@@ -45,7 +45,8 @@ impl Node {
 /// Delivers the notifications and messages of applied entries until consensus stops.
 pub(super) async fn run(node: Node) {
     let queue = node.consensus().notifications().clone();
-    let (mut last_message, mut last_notification) = Default::default();
+    let mut last_message = Default::default();
+    let mut last_notification = Default::default();
     while let Some((index, announcement)) = queue.next_indexed().await {
         let formation = node.consensus().formation().map_or(0, |id| id.draw ^ id.epoch);
         match announcement {

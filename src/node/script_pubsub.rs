@@ -48,8 +48,14 @@ impl Query for MayCallPubSub {
 
     async fn run(&self, node: &Node, _deadline: Instant) -> Result<bool, Error> {
         Ok(self.0.iter().cloned().any(|(name, body)| {
-            let (keys, arguments, bindings) = Default::default();
-            let run = Run { name, body, keys, arguments, is_read_only: false, bindings };
+            let run = Run {
+                name,
+                body,
+                keys: Default::default(),
+                arguments: Default::default(),
+                is_read_only: false,
+                bindings: Default::default(),
+            };
             node.consensus().with_state(|state| state.may_ask_pubsub(&run))
         }))
     }

@@ -205,8 +205,8 @@ impl Vacant {
 
     /// Reads the next name from this node's copy, or starts a query at the gateway.
     fn refill(&mut self) {
-        let (generation, cursor) =
-            (self.vacancies.borrow_and_update().generation, self.batch.cursor);
+        let generation = self.vacancies.borrow_and_update().generation;
+        let cursor = self.batch.cursor;
         if let Some(_copy) = self.node.consensus().hold_copy() {
             self.batch = self.node.read_vacancies(&self.prefix, cursor, generation, 1);
             return;

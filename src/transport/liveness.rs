@@ -91,8 +91,14 @@ pub(super) struct Liveness {
 
 impl Liveness {
     pub(super) fn new(local_id: NodeId, config: Config) -> Self {
-        let (state, linked, load, link_up) = Default::default();
-        Self { local_id, config, state, linked, load, link_up }
+        Self {
+            local_id,
+            config,
+            state: Default::default(),
+            linked: Default::default(),
+            load: Default::default(),
+            link_up: Default::default(),
+        }
     }
 
     /// Watches the set of monitored peers that are connected in both directions.
@@ -154,7 +160,8 @@ impl Liveness {
 
     /// Checks all connections. `before` is the time of the previous check.
     pub(super) fn check(&self, before: Instant, now: Instant) {
-        let (load, mut state) = (*self.load.lock(), self.state.lock());
+        let load = *self.load.lock();
+        let mut state = self.state.lock();
         let was_stalled = now.saturating_duration_since(before) > self.config.idle_timeout;
         if was_stalled {
             let State { peers, on_demand, .. } = &mut *state;

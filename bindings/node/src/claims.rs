@@ -73,7 +73,8 @@ impl NativeNode {
         verb: String,
         state: Option<Word>,
     ) -> Result<()> {
-        let (claim, state) = (self.claims.lock().get(&number).cloned(), state.map(bytes));
+        let claim = self.claims.lock().get(&number).cloned();
+        let state = state.map(bytes);
         self.with_node(call, async move |_| {
             let Some(claim) = claim else { return Value::Boolean(false) };
             let result = match verb.as_str() {

@@ -102,7 +102,8 @@ async fn check(key: &str, contents: &str, right: &str, wrong: &str) {
 #[tokio::test]
 async fn every_route_with_data_needs_the_right_password() {
     let users = "user root on >right ~* &* +@all\nuser app on >own ~app:* +@all\nuser default";
-    let (off, limited) = (format!("{users} off"), format!("{users} on nopass ~public:* +@read"));
+    let off = format!("{users} off");
+    let limited = format!("{users} on nopass ~public:* +@read");
     let checks = [
         check("http.password_file", "right", ANYONE_RIGHT, DEFAULT_WRONG),
         check("resp.password_file", "right", NAMELESS_RIGHT, DEFAULT_WRONG),

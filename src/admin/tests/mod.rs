@@ -33,8 +33,8 @@ struct Machine {
 
 impl Machine {
     fn new() -> Self {
-        let (folder, closed) =
-            (tempfile::tempdir().unwrap(), tokio::net::TcpSocket::new_v4().unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let closed = tokio::net::TcpSocket::new_v4().unwrap();
         closed.bind(any_port()).unwrap();
         let http = format!("http://{}", closed.local_addr().unwrap());
         let environment = Environment { url: None, folder: folder.path().join("meet"), http };
@@ -98,7 +98,8 @@ fn selector(flags: &str) -> NodeSelector {
 
 #[test]
 fn keygen_generates_valid_unique_secrets() {
-    let (one, other) = (keygen(None).unwrap(), keygen(None).unwrap());
+    let one = keygen(None).unwrap();
+    let other = keygen(None).unwrap();
     assert!(one.len() == 65 && one.ends_with('\n') && one != other);
     assert!(Secret::from_text(&one).is_ok());
     assert!(
@@ -146,7 +147,8 @@ fn local_cluster_is_found_by_name_without_joining() {
 
 #[test]
 fn fleet_is_found_by_its_url_and_backed_up() {
-    let (mut machine, elsewhere) = (Machine::new(), Machine::new());
+    let mut machine = Machine::new();
+    let elsewhere = Machine::new();
     let seed = UdpSocket::bind(any_port()).unwrap().local_addr().unwrap();
     let url = keygen(Some(&seed.to_string())).unwrap().trim().to_owned();
     let node = machine.start("chess", "a", Options::default().url(url.parse().unwrap()));
@@ -193,7 +195,8 @@ fn halted_fleet_shows_its_status_and_is_recovered() {
         machine.runtime.block_on(node.ready());
         node
     };
-    let (here, lost) = (Machine::new(), [Machine::new(), Machine::new()]);
+    let here = Machine::new();
+    let lost = [Machine::new(), Machine::new()];
     let survivor = start(&here, "a", None);
     let others = [start(&lost[0], "b", Some(&survivor)), start(&lost[1], "c", Some(&survivor))];
     here.wait_until(|| survivor.status().voters.len() == 3);
@@ -275,7 +278,8 @@ fn restore_replaces_the_state_of_a_stopped_cluster() {
 
 #[test]
 fn backup_over_https_takes_the_token_or_the_password() {
-    let (machine, other) = (Machine::new(), tempfile::tempdir().unwrap());
+    let machine = Machine::new();
+    let other = tempfile::tempdir().unwrap();
     let node = machine.start("game", "one", Options::default());
     let file = |name: &str| Some(machine.folder.path().join(name));
     let mut ports = Ports::default().http(any_port());

@@ -36,7 +36,8 @@ async fn local_nodes_find_each_other_by_cluster_name() -> Result<()> {
 
 #[tokio::test]
 async fn node_with_a_url_joins_a_configured_cluster() -> Result<()> {
-    let (folder, secret) = (tempfile::tempdir().unwrap(), "5e".repeat(32));
+    let folder = tempfile::tempdir().unwrap();
+    let secret = "5e".repeat(32);
     let mut config = Config::default();
     config.cluster.secret_file = Some(folder.path().join("secret"));
     config.node.lock_dir = Some(folder.path().to_owned());
@@ -60,7 +61,8 @@ async fn ports_live_as_long_as_the_node() -> Result<()> {
     std::fs::write(&file, utf16.collect::<Vec<_>>()).unwrap();
     for builder in [Node::builder().http("localhost:0"), Node::builder().config_file(&file)] {
         let node = builder.alone().redis("127.0.0.1:0").start().await?;
-        let (http, redis) = (node.http_address(), node.redis_address());
+        let http = node.http_address();
+        let redis = node.redis_address();
         node.db().set("n", 41).await?;
         assert_eq!(send_request(redis, "INCR n\r\n").await, ":42\r\n");
         assert!(send_request(http, "GET /readyz HTTP/1.0\r\n\r\n").await.contains(" 200 OK"));
@@ -99,7 +101,8 @@ async fn start_reports_configuration_errors() {
 #[tokio::test]
 async fn restore_starts_from_a_file_unless_the_cluster_runs() -> Result<()> {
     let folder = tempfile::tempdir().unwrap();
-    let (builder, file) = (Node::builder().folder(folder.path()), folder.path().join("dump.rdb"));
+    let builder = Node::builder().folder(folder.path());
+    let file = folder.path().join("dump.rdb");
     let first = builder.clone().start().await?;
     first.db().set("n", 41).await?;
     let snapshot = first.consensus().with_state(crate::keyspace::Keyspace::snapshot);

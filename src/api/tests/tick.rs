@@ -65,7 +65,8 @@ async fn full_queue_rejects_calls_until_drained() -> Result<()> {
 fn handle_that_is_dropped_finishes_its_calls_and_leaves() -> Result<()> {
     let folder = tempfile::tempdir().unwrap();
     let start = || Node::builder().cluster("ticks").folder(folder.path()).start_blocking();
-    let (first, second) = (start()?, start()?);
+    let first = start()?;
+    let second = start()?;
     let db = first.db();
     assert!(first.send(db.bound().hset("players", "ann", 1)).wait()?);
     let node = first.node().clone();

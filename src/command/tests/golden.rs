@@ -63,8 +63,8 @@ const COMMANDS: &[&str] = &[
 ];
 
 fn agree() -> Action {
-    let (configured, capacity) =
-        (Settings::default(), Capacity { value_max: 31 << 20, state_max: 1 << 30 });
+    let configured = Settings::default();
+    let capacity = Capacity { value_max: 31 << 20, state_max: 1 << 30 };
     Action::Agree(Box::new(Agreement { level: Level::V0_3, configured, capacity }))
 }
 
@@ -108,7 +108,9 @@ fn open_session() -> Action {
 }
 
 fn set_field() -> BoundCommand {
-    let (key, field, value) = (Bytes::from("h"), Bytes::from("f"), Bytes::from("v"));
+    let key = Bytes::from("h");
+    let field = Bytes::from("f");
+    let value = Bytes::from("v");
     BoundCommand::SetField { key, field, value }
 }
 
@@ -169,7 +171,8 @@ fn functions() -> [(&'static str, Bytes); 4] {
 
 fn claims() -> [(&'static str, Bytes); 5] {
     use crate::command::ClaimCommand::{Finish, RaiseEpochs, Release, Save, Take};
-    let (name, state) = (|| Bytes::from("n"), || Bytes::from("s"));
+    let name = || Bytes::from("n");
+    let state = || Bytes::from("s");
     let commands = [
         ("@take", Take { name: name(), keep: std::time::Duration::from_millis(1500) }),
         ("@save", Save { name: name(), epoch: 7, state: state() }),
@@ -230,14 +233,16 @@ fn eviction() -> [(&'static str, Bytes); 2] {
 fn ran() -> Command {
     let command = Written(command("INCR n"));
     let write = Write { after: 2, database: 3, binding: Binding::Client(5), command };
-    let (kept, reply) = (Some(Bytes::from("x")), Reply::Integer(1));
+    let kept = Some(Bytes::from("x"));
+    let reply = Reply::Integer(1);
     let ran = Ran { revision: Some(1_000_000), writes: vec![write], calls: 4, kept, reply };
     Command::Script(ScriptCommand::Ran(Box::new(ran)))
 }
 
 /// Returns a `RESTORE` command for each value type.
 fn restore() -> Vec<KeyCommand> {
-    let (id, text) = (StreamId { millis: 5, sequence: 6 }, || Bytes::from("a"));
+    let id = StreamId { millis: 5, sequence: 6 };
+    let text = || Bytes::from("a");
     let field = rdb::Field { name: text(), value: text(), deadline: Some(7) };
     let pending = vec![rdb::Pending { id, at: 8, deliveries: 2 }];
     let consumer = rdb::Consumer { name: text(), seen: 9, active: None, pending };
@@ -262,7 +267,8 @@ fn restore() -> Vec<KeyCommand> {
 
 /// Returns a reply with the variants that only scripts produce.
 fn script_reply() -> Reply {
-    let (channel, payload) = (Bytes::from("c"), Bytes::from("p"));
+    let channel = Bytes::from("c");
+    let payload = Bytes::from("p");
     let message = Message { is_sharded: true, channel, payload };
     let items = vec![Reply::Text("fine".to_owned()), Reply::Boolean(true)];
     Reply::Published(vec![message], Box::new(Reply::Array(items)))

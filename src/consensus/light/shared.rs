@@ -47,7 +47,6 @@ pub(crate) struct Light {
 
 impl Light {
     pub(crate) fn new(survival: Arc<Survival>, reads: mpsc::Sender<PendingRead>) -> Self {
-        let (handler, route, status, figures, admitted, last_regional) = Default::default();
         let replica = Arc::clone(&survival.replica);
         let requests = Arc::clone(&survival.requests);
         Self {
@@ -55,12 +54,12 @@ impl Light {
             requests,
             survival,
             reads,
-            handler,
-            route,
-            status,
-            figures,
-            admitted,
-            last_regional,
+            handler: Default::default(),
+            route: Default::default(),
+            status: Default::default(),
+            figures: Default::default(),
+            admitted: Default::default(),
+            last_regional: Default::default(),
         }
     }
 

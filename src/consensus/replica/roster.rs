@@ -40,8 +40,12 @@ pub(crate) struct Roster {
 
 impl Default for Roster {
     fn default() -> Self {
-        let (all, replicas, roles) = Default::default();
-        Self { all, replicas, roles, ended: broadcast::Sender::new(ENDED_QUEUE_MAX) }
+        Self {
+            all: Default::default(),
+            replicas: Default::default(),
+            roles: Default::default(),
+            ended: broadcast::Sender::new(ENDED_QUEUE_MAX),
+        }
     }
 }
 

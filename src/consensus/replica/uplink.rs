@@ -58,9 +58,16 @@ pub(crate) struct Uplink {
 
 impl Default for Uplink {
     fn default() -> Self {
-        let (inner, filled, gateway, changed, referrals, pause) = Default::default();
         let slots = Semaphore::new(QUESTIONS_MAX);
-        Self { inner, slots, filled, gateway, changed, referrals, pause }
+        Self {
+            inner: Default::default(),
+            slots,
+            filled: Default::default(),
+            gateway: Default::default(),
+            changed: Default::default(),
+            referrals: Default::default(),
+            pause: Default::default(),
+        }
     }
 }
 

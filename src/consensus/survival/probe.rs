@@ -165,7 +165,8 @@ impl Survival {
         let replica = &self.replica;
         let (applied, committed) = replica.state.position();
         let last = replica.log.last_id().max(applied).filter(|_| replica.is_member())?;
-        let (sessions, latest) = (replica.state.replicas().borrow().clone(), replica.membership());
+        let sessions = replica.state.replicas().borrow().clone();
+        let latest = replica.membership();
         // The engine's metrics can lag behind the state.
         let latest = if latest.log_id() > committed.log_id() { &*latest } else { &committed };
         let position = Position::new(last, latest.membership(), &sessions);

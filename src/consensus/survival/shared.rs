@@ -42,7 +42,6 @@ impl Survival {
     pub(crate) fn new(voters: Arc<Voters>) -> Self {
         let bootstrap_promise = BootstrapPromise::default();
         let loss = MajorityLoss::default();
-        let (living, proofs, splits, census, promises) = Default::default();
         Self {
             replica: Arc::clone(&voters.replica),
             observers: Arc::clone(&voters.observers),
@@ -51,11 +50,11 @@ impl Survival {
             bootstrap_promise,
             loss,
             dead: watch::Sender::default(),
-            living,
-            proofs,
-            splits,
-            census,
-            promises,
+            living: Default::default(),
+            proofs: Default::default(),
+            splits: Default::default(),
+            census: Default::default(),
+            promises: Default::default(),
         }
     }
 

@@ -33,7 +33,8 @@ async fn an_idle_cluster_keeps_its_leader_with_half_of_the_heartbeats() {
     let follower =
         nodes.iter().map(|node| &node.consensus.shared).find(|node| !node.replica.is_leader());
     let follower = follower.unwrap();
-    let (vote, mut beats) = (follower.replica.log.vote(), BTreeSet::new());
+    let vote = follower.replica.log.vote();
+    let mut beats = BTreeSet::new();
     for _ in 0..1000 {
         tokio::time::sleep(Duration::from_millis(10)).await;
         beats.insert(follower.observers.contact.last_quorum());

@@ -53,7 +53,8 @@ async fn finish(network: &MemoryNetwork, founder: &TestNode, others: &[TestNode]
 
 #[tokio::test(start_paused = true)]
 async fn voters_that_restart_before_their_first_vote_are_asked_again() {
-    let (network, disks) = (MemoryNetwork::new(1), [SimDisk::new(), SimDisk::new()]);
+    let network = MemoryNetwork::new(1);
+    let disks = [SimDisk::new(), SimDisk::new()];
     let founder = durable_node(&network, 1, &SimDisk::new()).await;
     let killed =
         [durable_node(&network, 2, &disks[0]).await, durable_node(&network, 3, &disks[1]).await];
@@ -79,7 +80,8 @@ async fn voters_that_gave_up_their_promise_are_asked_again_once_all_are_free() {
         shared.bootstrap_promise.withdraw(&shared.replica, shared.replica.links.formation());
     }
     // The last voter takes part in another bootstrap.
-    let (last, rival) = (&others[1].consensus.shared, FormationId::first(7));
+    let last = &others[1].consensus.shared;
+    let rival = FormationId::first(7);
     last.bootstrap_promise.promise(&last.replica, NodeId::from_random(77), rival);
     network.heal();
     until("the promise to expire", || {
@@ -131,7 +133,8 @@ async fn a_late_request_for_a_promise_does_not_reset_a_member() {
 #[tokio::test(start_paused = true)]
 async fn a_late_request_for_a_promise_does_not_bring_a_node_back() {
     let network = MemoryNetwork::new(1);
-    let (founder, voter) = (node(&network, 1).await, node(&network, 2).await);
+    let founder = node(&network, 1).await;
+    let voter = node(&network, 2).await;
     let left = FormationId::first(7);
     assert!(gets_promise(&founder, &voter, left).await);
     voter.consensus.shared.abandon(left.next(1)).await.unwrap();
@@ -143,7 +146,8 @@ async fn a_late_request_for_a_promise_does_not_bring_a_node_back() {
 async fn a_node_that_is_getting_a_state_enters_no_other_cluster_until_its_source_is_gone() {
     let network = MemoryNetwork::new(1);
     let source = single_node(&network, 1, &"v".repeat(50_000)).await;
-    let (late, rival) = (node(&network, 2).await, single_node(&network, 3, "other").await);
+    let late = node(&network, 2).await;
+    let rival = single_node(&network, 3, "other").await;
     let slow = Link { rate: std::num::NonZeroU32::new(30_000), ..Link::default() };
     network.set_link(address(1), address(2), slow);
     join(&late, &source).await;
@@ -165,7 +169,8 @@ async fn a_node_that_is_getting_a_state_enters_no_other_cluster_until_its_source
 async fn a_withdrawn_promise_does_not_take_a_node_out_of_the_cluster_that_it_has_joined() {
     let network = MemoryNetwork::new(1);
     let member = single_node(&network, 1, "v").await;
-    let (late, founder) = (node(&network, 2).await, node(&network, 3).await);
+    let late = node(&network, 2).await;
+    let founder = node(&network, 3).await;
     assert!(gets_promise(&founder, &late, FormationId::first(7)).await);
     join(&late, &member).await;
     let shared = &late.consensus.shared;
@@ -178,7 +183,8 @@ async fn a_withdrawn_promise_does_not_take_a_node_out_of_the_cluster_that_it_has
 async fn a_promise_to_a_founder_that_loads_for_long_is_reported_to_its_rival() {
     use crate::consensus::survival::{probe, resume};
     let network = MemoryNetwork::new(1);
-    let (holder, from) = (node(&network, 1).await, FormationId::first(7));
+    let holder = node(&network, 1).await;
+    let from = FormationId::first(7);
     let shared = &holder.consensus.shared;
     let founder = |number| (NodeId::from_random(number), shared.replica.placement.clone());
     resume::answer(shared, founder(2), from, from.next(2)).await;

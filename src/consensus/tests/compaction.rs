@@ -82,7 +82,8 @@ async fn a_voter_catches_up_although_the_log_outgrows_its_limit_during_the_snaps
     // The snapshot takes two seconds. Meanwhile the log grows by four times its limit.
     let rate = std::num::NonZeroU32::new(1_000_000);
     for node in &nodes {
-        let (from, to) = (node.candidate.placement.address, behind.candidate.placement.address);
+        let from = node.candidate.placement.address;
+        let to = behind.candidate.placement.address;
         network.set_link(from, to, Link { rate, ..Link::default() });
     }
     let applied = |node: &TestNode| node.consensus.status().applied;
@@ -106,7 +107,8 @@ async fn peak_log_size_with_slow_voter(state_mib: usize) -> usize {
     }
     let rate = std::num::NonZeroU32::new(1_000_000);
     for node in &nodes {
-        let (from, to) = (node.candidate.placement.address, slow.candidate.placement.address);
+        let from = node.candidate.placement.address;
+        let to = slow.candidate.placement.address;
         network.set_link(from, to, Link { rate, ..Link::default() });
     }
     let mut largest = 0;

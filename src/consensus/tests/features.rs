@@ -11,7 +11,8 @@ const DAY: Duration = LEVEL_WAIT;
 
 fn supporting(supported: Level) -> LocalSettings {
     let capacity = Capacity { value_max: 31 << 20, state_max: u64::MAX };
-    let (configured, level_wait) = (Settings::default(), Duration::from_secs(20));
+    let configured = Settings::default();
+    let level_wait = Duration::from_secs(20);
     LocalSettings {
         configured,
         capacity,
@@ -94,7 +95,8 @@ async fn a_new_cluster_is_at_the_highest_level_before_its_first_session() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_command_is_refused_while_any_member_is_too_old_and_other_writes_go_on() {
-    let (old, new) = (supporting(Level::V0_2), supporting(Level::NEWEST));
+    let old = supporting(Level::V0_2);
+    let new = supporting(Level::NEWEST);
     // The old node is the leader, a voter or an observer.
     let capped = LocalSettings { allowed: Level::V0_2, ..new };
     for (members, expected) in [

@@ -29,7 +29,9 @@ fn encoded_messages() -> Vec<(&'static str, Bytes)> {
         EntryPayload::Membership(members.clone()),
     ];
     let entries = (2..).zip(payloads).map(|(at, payload)| LogEntry { log_id: id(at), payload });
-    let (prev_log_id, leader_commit, last) = (Some(id(1)), Some(id(3)), Some(id(4)));
+    let prev_log_id = Some(id(1));
+    let leader_commit = Some(id(3));
+    let last = Some(id(4));
     let append =
         AppendEntriesRequest { vote, prev_log_id, entries: entries.collect(), leader_commit };
     let appended = [

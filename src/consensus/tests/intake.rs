@@ -64,7 +64,8 @@ async fn a_snapshot_covered_by_the_log_truncates_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_covered_by_the_log_is_accepted_only_if_the_log_is_durable() {
-    let (network, disk) = (MemoryNetwork::new(1), SimDisk::new());
+    let network = MemoryNetwork::new(1);
+    let disk = SimDisk::new();
     let store = Store::open(Arc::new(disk.clone()), NodeId::from_random(1)).unwrap();
     let node = node_with_store(&network, 1, Config::default(), &Place::Nowhere, store).await;
     let shared = &node.consensus.shared;
@@ -136,7 +137,8 @@ async fn possibly_committed_entries_stay_until_a_snapshot_covers_them() {
 
 /// Relays entry `index` of term 3 under the vote of `term`, and waits until it is applied.
 async fn relay_entry(node: &TestNode, term: u64, index: u64) {
-    let (replica, mut partial_snapshot) = (&node.consensus.shared.replica, None);
+    let replica = &node.consensus.shared.replica;
+    let mut partial_snapshot = None;
     let mut intake = Intake::new(replica, &mut partial_snapshot);
     let prev_log_id = index.checked_sub(1).map(|index| id(3, index));
     let entry = AppendEntriesRequest { prev_log_id, ..request(term, &[(3, index)]) };
@@ -157,7 +159,8 @@ async fn an_observer_accepts_a_frame_from_before_an_election() {
 async fn a_frame_encoded_during_an_election_is_dropped_when_it_is_won() {
     let node = node(&MemoryNetwork::new(1), 1).await;
     let observers = &node.consensus.shared.requests.observers;
-    let (raft, ring) = (observers.replica.raft(), &observers.followers.ring);
+    let raft = observers.replica.raft();
+    let ring = &observers.followers.ring;
     let current_vote = || raft.server_metrics().borrow_watched().vote;
     relay_entry(&node, 3, 0).await;
     relay_entry(&node, 3, 1).await;

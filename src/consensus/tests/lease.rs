@@ -82,7 +82,8 @@ async fn a_leader_gets_no_new_lease_after_starting_a_transfer() {
     network.cut(address_of(leader), address_of(other));
     assert!(leader.consensus.shared.replica.transfer_to(other.candidate.node).await);
     assert!(leader.consensus.shared.requests.confirm_by_lease().await.is_none());
-    let (started, mut confirmed) = (Instant::now(), false);
+    let started = Instant::now();
+    let mut confirmed = false;
     while leads(&leader) && started.elapsed() < Duration::from_secs(1) {
         // A read confirmed by the voters would normally grant a new lease.
         confirmed |= leader.consensus.shared.requests.index_by_majority().await.is_some();

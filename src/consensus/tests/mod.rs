@@ -95,7 +95,8 @@ async fn start_as(
     store: Store,
     (local, host): (LocalSettings, &str),
 ) -> TestNode {
-    let (id, is_durable) = (store.node(), store.is_durable());
+    let id = store.node();
+    let is_durable = store.is_durable();
     let name = format!("node-{number}");
     let secret = Secret::generate([7; 32]);
     let credentials = Credentials::Secret { current: secret, previous: None };
@@ -169,7 +170,8 @@ pub(super) fn hset(field: &str, value: &str) -> Request {
 }
 
 pub(super) fn hget(field: &str) -> Request {
-    let (key, field) = (Bytes::from_static(b"h"), Bytes::from(field.to_owned()));
+    let key = Bytes::from_static(b"h");
+    let field = Bytes::from(field.to_owned());
     let command = Command::Hash(HashCommand::Get { key, field });
     Request::One(Operation::new(0, command))
 }
@@ -201,7 +203,8 @@ async fn failed_bootstrap_attempts_do_not_leak_streams() {
     let network = MemoryNetwork::new(1);
     let nodes = [node(&network, 1).await, node(&network, 2).await];
     let [first, second] = &nodes;
-    let (others, expect) = ([second.candidate.clone()], Some(Expect { nodes: 2, voters: 2 }));
+    let others = [second.candidate.clone()];
+    let expect = Some(Expect { nodes: 2, voters: 2 });
     let shared = &second.consensus.shared;
     let elsewhere = FormationId::first(7);
     let stranger = NodeId::from_random(77);
@@ -329,14 +332,17 @@ async fn a_leader_does_not_reject_a_session_that_it_has_yet_to_apply() {
     nodes.iter().for_each(|node| node.consensus.shared.voters.tracker.pause());
     let (old, mut others): (Vec<_>, Vec<_>) =
         nodes.iter().partition(|node| node.consensus.status().role == Role::Leader);
-    let (old, next, third) = (old[0], others.remove(0), others.remove(0));
-    let (at, interval) =
-        (|node: &TestNode| node.candidate.placement.address, Duration::from_millis(1));
+    let old = old[0];
+    let next = others.remove(0);
+    let third = others.remove(0);
+    let at = |node: &TestNode| node.candidate.placement.address;
+    let interval = Duration::from_millis(1);
     third.consensus.shared.replica.raft().runtime_config().elect(false);
     // The followers receive the entry, but never learn that it is committed.
     network.cut(at(next), at(old));
     network.cut(at(third), at(old));
-    let (id, placement) = (NodeId::from_random(9), Placement::new("guest", address(9)));
+    let id = NodeId::from_random(9);
+    let placement = Placement::new("guest", address(9));
     let proposing = old.consensus.shared.clone();
     let session = SessionId(proposing.replica.log.last_index() + 1);
     tokio::spawn(async move {
@@ -377,7 +383,8 @@ async fn a_session_renewed_while_another_expires_stays_open() {
     let mut guests = Vec::new();
     // Sessions expire in batches of 32, so the last one has to wait for the others.
     for number in 8..=40 {
-        let (id, placement) = (NodeId::from_random(number), Placement::new("guest", address(9)));
+        let id = NodeId::from_random(number);
+        let placement = Placement::new("guest", address(9));
         let opened = shared.requests.open_session(number, id, placement, Default::default()).await;
         let Answer::Opened { session } = opened else { panic!("{opened:?}") };
         guests.push(session);

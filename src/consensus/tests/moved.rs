@@ -20,7 +20,9 @@ async fn durable_node(
 
 #[tokio::test(start_paused = true)]
 async fn a_moved_node_keeps_its_session_and_its_old_lock_proves_nothing() {
-    let (network, host, disk) = (MemoryNetwork::new(1), MemoryHost::default(), SimDisk::new());
+    let network = MemoryNetwork::new(1);
+    let host = MemoryHost::default();
+    let disk = SimDisk::new();
     let mut nodes = vec![
         durable_node(&network, 1, &host, &SimDisk::new()).await,
         durable_node(&network, 2, &MemoryHost::default(), &SimDisk::new()).await,
@@ -29,7 +31,8 @@ async fn a_moved_node_keeps_its_session_and_its_old_lock_proves_nothing() {
     form(&nodes).await;
     let killed = nodes.remove(2);
     write(&killed, "f", "v").await.unwrap();
-    let (id, neighbour) = (killed.candidate.node, &nodes[0].consensus);
+    let id = killed.candidate.node;
+    let neighbour = &nodes[0].consensus;
     until("all sessions", || neighbour.status().sessions == 3).await;
     network.isolate(address(3));
     let disk = disk.power_cut(PowerCut::Everything);
@@ -80,7 +83,8 @@ async fn led_by_a_neighbour(
 
 #[tokio::test(start_paused = true)]
 async fn a_durable_leader_that_dies_right_after_its_election_is_succeeded_without_a_timeout() {
-    let (network, host) = (MemoryNetwork::new(1), MemoryHost::default());
+    let network = MemoryNetwork::new(1);
+    let host = MemoryHost::default();
     let [neighbour, other, killed] = led_by_a_neighbour(&network, &host, &SimDisk::new()).await;
     for node in [&neighbour, &other] {
         node.consensus.shared.replica.raft().runtime_config().elect(false);
@@ -92,9 +96,12 @@ async fn a_durable_leader_that_dies_right_after_its_election_is_succeeded_withou
 
 #[tokio::test(start_paused = true)]
 async fn an_old_lock_forces_no_election_against_a_leader_that_has_moved() {
-    let (network, host, disk) = (MemoryNetwork::new(1), MemoryHost::default(), SimDisk::new());
+    let network = MemoryNetwork::new(1);
+    let host = MemoryHost::default();
+    let disk = SimDisk::new();
     let [neighbour, _other, killed] = led_by_a_neighbour(&network, &host, &disk).await;
-    let (id, term) = (killed.candidate.node, neighbour.consensus.status().term);
+    let id = killed.candidate.node;
+    let term = neighbour.consensus.status().term;
     let neighbour = &neighbour.consensus;
     neighbour.shared.replica.raft().runtime_config().elect(false);
     // Without a quorum, the session of the killed process stays open.

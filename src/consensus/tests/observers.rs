@@ -65,7 +65,8 @@ async fn until_following<'a>(nodes: impl Iterator<Item = &'a TestNode> + Clone) 
 
 /// Spawns a write loop. The returned closure stops it and returns the acknowledged count.
 fn spawn_writer(node: &TestNode) -> impl AsyncFnOnce() -> u64 + use<> {
-    let (consensus, stop) = (node.consensus.clone(), Arc::new(AtomicBool::new(false)));
+    let consensus = node.consensus.clone();
+    let stop = Arc::new(AtomicBool::new(false));
     let stopped = Arc::clone(&stop);
     let writer = tokio::spawn(async move {
         let mut count = 0;
@@ -332,7 +333,8 @@ async fn an_observer_under_load_becomes_a_voter_without_a_snapshot() {
     let stop = spawn_writer(&nodes[0]);
     let stop_observer = spawn_writer(&observer);
     tokio::time::sleep(Duration::from_millis(200)).await;
-    let (id, placement) = (observer.candidate.node, observer.candidate.placement.clone());
+    let id = observer.candidate.node;
+    let placement = observer.candidate.placement.clone();
     let raft = leader(&nodes).consensus.shared.replica.raft();
     let joined = timeout(TEST_TIMEOUT, raft.add_learner(id, placement, true)).await.unwrap();
     joined.unwrap();

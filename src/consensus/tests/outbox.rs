@@ -30,8 +30,8 @@ impl Fixture {
         nodes.sort_by_key(|node| !leads(&node));
         let shared = &nodes[LEADER].consensus.shared;
         let [needed, spare] = [NEEDED, SPARE].map(|index| {
-            let (links, state) =
-                (Arc::clone(&shared.replica.links), Arc::clone(&shared.replica.state));
+            let links = Arc::clone(&shared.replica.links);
+            let state = Arc::clone(&shared.replica.state);
             Outbox::new(links, state, nodes[index].candidate.node, can_commit)
         });
         let sessions = [LEADER, NEEDED, SPARE].map(|i| nodes[i].consensus.session().unwrap());
@@ -48,12 +48,13 @@ impl Fixture {
     /// Builds a request with one entry of about `size` bytes, with all earlier entries committed.
     fn request(&self, index: u64, origin: usize, size: usize) -> AppendEntriesRequest<Types> {
         let id = |index| LogId::new(self.vote.leader_id, index);
-        let (session, requests) = (self.sessions[origin], [hset("f", &"v".repeat(size))].into());
+        let session = self.sessions[origin];
+        let requests = [hset("f", &"v".repeat(size))].into();
         let action = Action::Batch { session, serial: index, acknowledged: 0, requests };
         let payload =
             EntryPayload::Normal(Proposal(Arc::new(Entry { at: Timestamp::ZERO, action })));
-        let (before, entries) =
-            (Some(id(index - 1)), vec![LogEntry { log_id: id(index), payload }]);
+        let before = Some(id(index - 1));
+        let entries = vec![LogEntry { log_id: id(index), payload }];
         AppendEntriesRequest {
             vote: self.vote,
             prev_log_id: before,

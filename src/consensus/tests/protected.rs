@@ -77,7 +77,8 @@ async fn the_leader_evicts_no_record_of_the_adapter() {
 async fn a_flush_keeps_the_records_of_running_processes() {
     let network = MemoryNetwork::new(1);
     let nodes = three_voters(&network).await;
-    let (node, owner) = (&nodes[0], &nodes[2]);
+    let node = &nodes[0];
+    let owner = &nodes[2];
     let keys = || node.consensus.with_state(|it| [0, 15].map(|db| it.sizes()[db].keys));
     run(owner, &[REGISTER, SESSION, "XADD chat:log * m v", "COPY chat:log chat:log DB 15"]).await;
     run(owner, &["bound HSET roomcaches r {}", "bound HSET roomcount p 1,0"]).await;

@@ -69,7 +69,8 @@ async fn the_survivor_of_two_processes_on_a_host_keeps_every_write() {
     for victim in 0..2 {
         let world = World::new();
         let nodes = world.nodes(2).await;
-        let (dead, alive) = (&nodes[victim], &nodes[1 - victim]);
+        let dead = &nodes[victim];
+        let alive = &nodes[1 - victim];
         for round in 0..50 {
             write(&nodes[round % 2], &format!("f{round}"), "v").await.unwrap();
         }
@@ -92,7 +93,8 @@ async fn the_survivor_of_two_processes_on_a_host_keeps_every_write() {
 #[tokio::test(start_paused = true)]
 async fn a_lagging_node_does_not_recover_from_a_stale_voter_set() {
     let world = World::new();
-    let (voter, late) = (world.node(1).await, world.node(2).await);
+    let voter = world.node(1).await;
+    let late = world.node(2).await;
     voter.consensus.form_alone().await.unwrap();
     voter.consensus.shared.voters.tracker.pause();
     let value = "x".repeat(512 * 1024);

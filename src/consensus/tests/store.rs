@@ -91,7 +91,8 @@ async fn populated_disk(first: FormationId, formation: FormationId) -> SimDisk {
 async fn an_interrupted_formation_change_completes_on_open() {
     let first = FormationId::first(7);
     let store = open(&populated_disk(first, first).await).unwrap();
-    let (mut log, node) = (store.log.clone(), store.node());
+    let mut log = store.log.clone();
+    let node = store.node();
     assert_eq!((store.formation(), node), (Some(first), NodeId::from_random(9)));
     assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(id(3, 9)));
 
@@ -128,7 +129,9 @@ async fn a_log_without_its_snapshot_and_a_snapshot_without_its_log_are_refused()
 async fn a_restarted_node_refuses_votes_for_one_election_timeout() {
     let network = MemoryNetwork::new(1);
     let disk = SimDisk::new();
-    let (number, config, locks) = (1, Config::default(), &Place::Nowhere);
+    let number = 1;
+    let config = Config::default();
+    let locks = &Place::Nowhere;
     let first =
         node_with_store(&network, number, config.clone(), locks, open(&disk).unwrap()).await;
     first.consensus.form_alone().await.unwrap();

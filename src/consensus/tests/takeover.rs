@@ -141,7 +141,8 @@ async fn takeover_is_abandoned_if_already_claimed_or_the_vote_may_be_lost() {
     let nodes = world.nodes(2).await;
     let leads = |node: &&TestNode| node.consensus.shared.replica.is_leader();
     let (leaders, others): (Vec<_>, Vec<_>) = nodes.iter().partition(leads);
-    let (leader, other) = (&leaders[0].consensus.shared, &others[0].consensus.shared);
+    let leader = &leaders[0].consensus.shared;
+    let other = &others[0].consensus.shared;
     let before = leader.replica.links.formation();
     leader.voters.tracker.pause();
     let address_of = |shared: &Survival| shared.replica.placement.address;
@@ -174,7 +175,8 @@ async fn either_node_can_take_over_while_the_second_is_being_promoted() {
     for survivor in 0..2 {
         let world = World::new();
         let nodes = [world.node(1).await, world.node(2).await];
-        let (first, second) = (&nodes[0], &nodes[1]);
+        let first = &nodes[0];
+        let second = &nodes[1];
         first.consensus.form_alone().await.unwrap();
         write(first, "f", "v").await.unwrap();
         // Slow the links enough to observe the joint configuration.
@@ -187,7 +189,8 @@ async fn either_node_can_take_over_while_the_second_is_being_promoted() {
         for node in &nodes {
             world.network.isolate(node.candidate.placement.address);
         }
-        let (alone, other) = (&nodes[survivor].consensus, nodes[1 - survivor].candidate.node);
+        let alone = &nodes[survivor].consensus;
+        let other = nodes[1 - survivor].candidate.node;
         let next = alone.shared.replica.links.formation().next(7);
         assert_eq!(alone.shared.take_over(other, next).await, Ok(true));
         assert_eq!(write(&nodes[survivor], "g", "v").await, Ok(vec![Reply::Integer(1)]));
@@ -224,7 +227,8 @@ async fn a_takeover_waits_for_the_lease_that_it_has_just_promised() {
     let nodes = world.nodes(2).await;
     let leads = |node: &&TestNode| node.consensus.shared.replica.is_leader();
     let (leaders, others): (Vec<_>, Vec<_>) = nodes.iter().partition(leads);
-    let (leader, other) = (&leaders[0].consensus.shared, &others[0].consensus.shared);
+    let leader = &leaders[0].consensus.shared;
+    let other = &others[0].consensus.shared;
     leaders[0].consensus.confirm_read().await.unwrap();
     assert!(leader.requests.confirm_by_lease().await.is_some());
     world.network.isolate(leader.replica.placement.address);

@@ -114,7 +114,8 @@ struct Load {
 
 impl Load {
     fn spawn(node: &TestNode) -> Self {
-        let (consensus, stop) = (node.consensus.clone(), Arc::new(AtomicBool::new(false)));
+        let consensus = node.consensus.clone();
+        let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let task = tokio::spawn(async move {
             let mut count = 0;
@@ -203,7 +204,8 @@ async fn kill_leader_in_joint_config() -> (Fleet, NodeId) {
     until("the end of the change before", is_settled).await;
     let old = fleet.voters();
     let spare = fleet.nodes.iter().find(|node| !old.contains(&node.candidate.node)).unwrap();
-    let (id, placement) = (spare.candidate.node, spare.candidate.placement.clone());
+    let id = spare.candidate.node;
+    let placement = spare.candidate.placement.clone();
     raft.add_learner(id, placement, true).await.unwrap();
     let removed = *old.iter().find(|id| **id != leader.candidate.node).unwrap();
     let mut new = old.clone();
@@ -347,7 +349,8 @@ async fn all_leave_at_once_within_bounds() {
 /// Has all three voters leave, `stagger` apart, while three other nodes keep writing.
 async fn all_voters_leave(stagger: Duration, is_leader_first: bool) {
     let mut fleet = Fleet::with_hosts(3, &[""; 6]).await;
-    let (voters, leader) = (fleet.voters(), fleet.leader().candidate.node);
+    let voters = fleet.voters();
+    let leader = fleet.leader().candidate.node;
     let (mut leavers, remaining): (Vec<_>, Vec<_>) =
         fleet.nodes.drain(..).partition(|node| voters.contains(&node.candidate.node));
     fleet.nodes = remaining;
@@ -405,7 +408,8 @@ async fn a_voter_whose_hand_over_timed_out_is_demoted_before_its_session_ends() 
 #[tokio::test(start_paused = true)]
 async fn leaving_an_unreachable_cluster_takes_bounded_time() {
     let mut fleet = Fleet::with_hosts(3, &["", "", ""]).await;
-    let (others, last) = (fleet.nodes.drain(1..).collect::<Vec<_>>(), fleet.nodes.remove(0));
+    let others = fleet.nodes.drain(1..).collect::<Vec<_>>();
+    let last = fleet.nodes.remove(0);
     for other in &others {
         fleet.network.isolate(other.candidate.placement.address);
     }

@@ -48,8 +48,8 @@ impl Voters {
 
     /// Returns `true` if another replica is not leaving, and is not draining unless `may_drain`.
     pub(crate) fn has_other_gateway(&self, may_drain: bool) -> bool {
-        let (replicas, inner) =
-            (self.replica.state.replicas().borrow().clone(), self.tracker.lock());
+        let replicas = self.replica.state.replicas().borrow().clone();
+        let inner = self.tracker.lock();
         let mut others = replicas.values().map(|it| it.node).filter(|it| *it != self.replica.node);
         others.any(|it| {
             !inner.leavers.contains_key(&it) && (may_drain || !inner.draining.contains_key(&it))

@@ -86,9 +86,12 @@ fn formation(nonce: u64) -> FormationId {
 #[track_caller]
 fn check_claims(place: &Place) {
     let hold = |number| place.hold(node(number), false).unwrap();
-    let (one, two, durable) = (hold(1), hold(2), place.hold(node(3), true).unwrap());
+    let one = hold(1);
+    let two = hold(2);
+    let durable = place.hold(node(3), true).unwrap();
     assert!(one.is_in_memory(node(2)) && !one.is_in_memory(node(3)) && !one.is_in_memory(node(9)));
-    let (over, next) = (formation(7), formation(7).next(8));
+    let over = formation(7);
+    let next = formation(7).next(8);
     assert_eq!(one.claim_over(over).unwrap(), None);
     assert!(one.claim(over, next, node(2)).unwrap());
     assert!(!two.claim(over, formation(7).next(9), node(1)).unwrap(), "one is too late");
@@ -146,7 +149,8 @@ fn concurrent_claimants_agree_on_one_winner() {
 fn a_claim_is_kept_while_the_excluded_process_is_alive() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::Folder(folder.path().join("locks"));
-    let (one, two) = (place.hold(node(1), false).unwrap(), place.hold(node(2), false).unwrap());
+    let one = place.hold(node(1), false).unwrap();
+    let two = place.hold(node(2), false).unwrap();
     let over = formation(7);
     one.claim(over, over.next(8), node(2)).unwrap();
     let path = folder.path().join(format!("locks/{over}.claim"));
@@ -214,8 +218,8 @@ fn a_lock_file_is_removed_a_day_after_it_is_marked_dead() {
 fn renew_updates_only_the_modification_time() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::Folder(folder.path().join("locks"));
-    let (prober, live_host) =
-        (place.hold(node(1), false).unwrap(), place.hold(node(2), false).unwrap());
+    let prober = place.hold(node(1), false).unwrap();
+    let live_host = place.hold(node(2), false).unwrap();
     let path = folder.path().join(format!("locks/{}.lock", node(2)));
     let before = fs::read(&path).unwrap();
     backdate(&path, 100);
@@ -265,7 +269,8 @@ fn invalidation_affects_only_a_released_lock() {
     let parent = tempfile::tempdir().unwrap();
     for place in [Place::Folder(parent.path().join("locks")), Place::Memory(MemoryHost::default())]
     {
-        let (local, other) = (NodeId::from_random(1), NodeId::from_random(2));
+        let local = NodeId::from_random(1);
+        let other = NodeId::from_random(2);
         let host = place.hold(local, true).unwrap();
         for _ in 0..2 {
             let lock = place.hold(other, true).unwrap();

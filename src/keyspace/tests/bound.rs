@@ -45,7 +45,8 @@ impl Log {
 
     pub(super) fn open(&mut self, node: u64) -> SessionId {
         let placement = Placement::new(format!("n{node}"), "127.0.0.1:7380".parse().unwrap());
-        let (node, nonce) = (NodeId::from_random(node), self.index + 77);
+        let node = NodeId::from_random(node);
+        let nonce = self.index + 77;
         let Event::Opened { session, .. } =
             self.append(Action::Open { nonce, node, placement }).event
         else {
@@ -105,7 +106,9 @@ impl Log {
     }
 
     fn set_field(&mut self, session: SessionId, field: &'static str, value: &'static str) -> Reply {
-        let (key, field, value) = ("h".into(), field.into(), value.into());
+        let key = "h".into();
+        let field = field.into();
+        let value = value.into();
         self.command(session, BoundCommand::SetField { key, field, value })
     }
 
@@ -153,7 +156,8 @@ fn member(member: &str) -> TakenWhat {
 #[test]
 fn string_is_removed_with_its_last_writer() {
     let mut log = Log::new();
-    let (a, b) = (log.open(1), log.open(2));
+    let a = log.open(1);
+    let b = log.open(2);
     log.expect(
         a,
         NODE,
@@ -215,7 +219,8 @@ fn one_client_can_be_released_alone() {
 #[test]
 fn each_field_is_removed_with_its_owner() {
     let mut log = Log::new();
-    let (a, b) = (log.open(1), log.open(2));
+    let a = log.open(1);
+    let b = log.open(2);
     log.expect(a, NODE, &[("HSET h a 1 both 1 free 1 gone 1", ":4"), ("HSETNX h x 1", ":1")]);
     log.expect(b, NODE, &[("HSET h b 2 both 2", ":1"), ("HSETNX h a 2", ":0")]);
     log.expect(
@@ -236,7 +241,8 @@ fn each_field_is_removed_with_its_owner() {
 #[test]
 fn a_member_stays_while_anyone_holds_it() {
     let mut log = Log::new();
-    let (a, b) = (log.open(1), log.open(2));
+    let a = log.open(1);
+    let b = log.open(2);
     log.expect(a, UNBOUND, &[("SADD s free", ":1")]);
     log.expect(a, NODE, &[("SADD s a both free freed gone moved", ":5")]);
     log.expect(b, NODE, &[("SADD s both b", ":1"), ("SMOVE s other moved", ":1")]);
@@ -260,7 +266,8 @@ fn a_member_stays_while_anyone_holds_it() {
 #[test]
 fn counter_subtracts_the_share_of_an_ended_owner() {
     let mut log = Log::new();
-    let (a, b) = (log.open(1), log.open(2));
+    let a = log.open(1);
+    let b = log.open(2);
     log.expect(a, NODE, &[("INCRBY n 5", ":5"), ("INCRBY only 3", ":3"), ("HINCRBY h f 2", ":2")]);
     log.expect(b, NODE, &[("DECRBY n 2", ":3"), ("HINCRBY h f 10", ":12"), ("INCR base", ":1")]);
     log.expect(a, UNBOUND, &[("SET base 100", "+OK")]);
@@ -299,7 +306,8 @@ fn counter_subtracts_the_share_of_an_ended_owner() {
 #[test]
 fn subtracting_a_share_saturates() {
     let mut log = Log::new();
-    let (a, b) = (log.open(1), log.open(2));
+    let a = log.open(1);
+    let b = log.open(2);
     log.expect(a, NODE, &[("INCRBY n 9223372036854775807", ":9223372036854775807")]);
     log.expect(b, UNBOUND, &[("DECRBY n 9223372036854775807", ":0"), ("DECRBY n 10", ":-10")]);
     log.end(a);
@@ -309,7 +317,8 @@ fn subtracting_a_share_saturates() {
 #[test]
 fn bindings_follow_a_key_and_end_with_it() {
     let mut log = Log::new();
-    let (a, b) = (log.open(1), log.open(2));
+    let a = log.open(1);
+    let b = log.open(2);
     log.expect(a, NODE, &[("SET k v", "+OK"), ("HSET h f v", ":1"), ("SADD s m", ":1")]);
     log.expect(
         b,
@@ -349,7 +358,8 @@ fn bindings_follow_a_key_and_end_with_it() {
 #[test]
 fn removing_bound_state_triggers_watch() {
     let mut log = Log::new();
-    let (a, b) = (log.open(1), log.open(2));
+    let a = log.open(1);
+    let b = log.open(2);
     log.expect(a, NODE, &[("SET k v", "+OK"), ("INCR n", ":1"), ("SADD s m", ":1")]);
     log.expect(b, UNBOUND, &[("INCR n", ":2"), ("SADD s other", ":1"), ("SET quiet v", "+OK")]);
     let revision = log.keyspace.revision();
@@ -382,7 +392,8 @@ fn restarting_a_node_ends_its_previous_session() {
 #[test]
 fn a_served_wait_is_kept_until_its_node_has_seen_it() {
     let mut log = Log::new();
-    let (a, b) = (log.open(1), log.open(2));
+    let a = log.open(1);
+    let b = log.open(2);
     let Reply::Blocked(wait) = log.execute(a, UNBOUND, 0, "BLPOP list 0") else {
         panic!("it waits")
     };
@@ -401,7 +412,8 @@ fn a_served_wait_is_kept_until_its_node_has_seen_it() {
 #[test]
 fn set_field_refuses_a_field_of_another_live_node() {
     let mut log = Log::new();
-    let (a, b) = (log.open(1), log.open(2));
+    let a = log.open(1);
+    let b = log.open(2);
     assert_eq!(log.set_field(a, "f", "1"), Reply::Integer(1));
     assert_eq!(log.set_field(b, "f", "2"), Reply::Nil);
     assert_eq!(log.set_field(a, "f", "3"), Reply::Integer(0));
@@ -427,7 +439,8 @@ fn set_field_refuses_a_field_of_another_live_node() {
 #[test]
 fn exchanged_field_keeps_its_owner() {
     let mut log = Log::new();
-    let (a, b) = (log.open(1), log.open(2));
+    let a = log.open(1);
+    let b = log.open(2);
     log.expect(a, NODE, &[("HSET h mine 1 other 1", ":2"), ("HINCRBY h sum 1", ":1")]);
     log.expect(b, UNBOUND, &[("HSET h free 1", ":1")]);
     let fields = [
@@ -459,7 +472,8 @@ fn from_level_4_a_field_that_awaits_the_sweep_is_neither_owned_nor_exchanged() {
     for (level, expected) in [(Level::V0_3, ["nil", ":1"]), (Level::V0_4, [":1", ":0"])] {
         let mut log = Log::new();
         log.keyspace.level = level;
-        let (one, other) = (log.open(1), log.open(2));
+        let one = log.open(1);
+        let other = log.open(2);
         let backlog: String = (0..2000).map(|field| format!(" {field} v")).collect();
         log.execute(one, Binding::Node, 0, "HSET h lasting v");
         log.execute(one, Binding::Node, 0, "HSETEX h PX 2 FIELDS 2 f v g v");

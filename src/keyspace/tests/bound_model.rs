@@ -511,7 +511,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
     #[test]
     fn bound_state_matches_the_model(steps in prop::collection::vec(step(), 1..120)) {
-        let (mut log, mut model) = (Log::new(), Model::default());
+        let mut log = Log::new();
+        let mut model = Model::default();
         let mut open = [log.open(1), log.open(2)];
         for step in &steps {
             let (actual, expected) = apply_step(&mut log, &mut model, &mut open, step);
@@ -531,8 +532,10 @@ proptest! {
     fn binding_changes_only_ownership(
         steps in prop::collection::vec((0..2_u8, line()), 1..80),
     ) {
-        let (mut free, mut bound) = (Log::new(), Log::new());
-        let (free_id, bound_id) = (free.open(1), bound.open(1));
+        let mut free = Log::new();
+        let mut bound = Log::new();
+        let free_id = free.open(1);
+        let bound_id = bound.open(1);
         for (database, line) in steps {
             let reply = free.execute(free_id, Binding::None, database, &line);
             prop_assert_eq!(bound.execute(bound_id, Binding::Client(3), database, &line), reply);

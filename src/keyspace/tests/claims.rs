@@ -115,7 +115,8 @@ impl Log {
 #[test]
 fn only_the_owner_saves_and_only_under_its_epoch() {
     let mut log = Log::new();
-    let (a, b) = (log.open(), log.open());
+    let a = log.open();
+    let b = log.open();
     let (first, saved, _) = log.take(a);
     assert_eq!(saved, Reply::Nil);
     assert_eq!([log.claim(a, take("n")), log.claim(b, take("n"))], [Reply::Nil, Reply::Nil]);
@@ -156,7 +157,8 @@ fn saved_state_outlives_its_owner_until_it_expires() {
 
 #[test]
 fn saved_state_is_discarded_when_its_owners_keep_dying() {
-    let (mut log, kept) = (Log::new(), (Reply::Bulk("s".into()), false));
+    let mut log = Log::new();
+    let kept = (Reply::Bulk("s".into()), false);
     log.leave_state();
     for _ in 0..2 * FAILURES_MAX {
         assert_eq!(log.take_and_die(Duration::from_secs(60)), kept);
@@ -182,7 +184,8 @@ fn epochs_increase_despite_lost_entries_and_a_clock_set_back() {
 
 #[test]
 fn epochs_increase_when_joining_a_cluster_whose_clock_is_behind() {
-    let (mut left, mut joined) = (Log::new(), Log::new());
+    let mut left = Log::new();
+    let mut joined = Log::new();
     joined.now = Timestamp::from_millis(left.now.as_millis() - 500_000);
     joined.apply(Action::SetUnixTime { offset: UnixOffset::from_millis(500_000) });
     let before = (0..20).map(|_| left.leave_state()).max().unwrap();

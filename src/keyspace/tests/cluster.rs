@@ -102,7 +102,8 @@ fn invalid_settings_are_refused_atomically() {
 
 #[test]
 fn a_value_from_a_command_lasts_until_its_key_changes_in_all_configurations() {
-    let (voters, session) = ((Setting::VotersTarget, "5"), (Setting::SessionTimeout, "3s"));
+    let voters = (Setting::VotersTarget, "5");
+    let session = (Setting::SessionTimeout, "3s");
     let mut keyspace = level_3_keyspace();
     assert_eq!(run(&mut keyspace, "QUORATE.SET voters_target 5"), "");
     agree(&mut keyspace, settings(&[session]));

@@ -109,7 +109,8 @@ fn a_deadline_keeps_its_kind_wherever_the_key_goes() {
     }
     set_unix(&mut runner, HOUR);
     for (key, ttl) in [("after", ":36000"), ("until", ":32400")] {
-        let (copy, moved) = (format!("TTL {key}-copy"), format!("TTL {key}-moved"));
+        let copy = format!("TTL {key}-copy");
+        let moved = format!("TTL {key}-moved");
         runner.expect(&[(&copy, ttl), (&moved, ttl)]);
     }
     runner.run("GETEX until-copy EX 100");
@@ -152,7 +153,8 @@ fn every_read_hides_an_expired_key_and_reports_it_overdue() {
         runner.run(request);
     }
     runner.run(&format!("SET until v PXAT {until}"));
-    let (before, after) = (runner.at, Timestamp::from_millis(until));
+    let before = runner.at;
+    let after = Timestamp::from_millis(until);
     for (request, expected) in [
         ("EXISTS s until", Reply::Integer(0)),
         ("GET s", Reply::Nil),

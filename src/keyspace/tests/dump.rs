@@ -48,7 +48,8 @@ fn restore(runner: &mut Runner, key: &str, payload: Bytes, options: &str) -> Str
 
 #[test]
 fn every_type_round_trips() {
-    let (mut from, mut to) = (Runner::new(), Runner::new());
+    let mut from = Runner::new();
+    let mut to = Runner::new();
     from.run("HSET timed stays v");
     for (key, write, read) in values() {
         from.run(&write);
@@ -64,7 +65,8 @@ fn every_type_round_trips() {
 
 #[test]
 fn stream_round_trips_with_its_groups() {
-    let (mut from, mut to) = (Runner::new(), Runner::new());
+    let mut from = Runner::new();
+    let mut to = Runner::new();
     for number in 1..=250 {
         from.run(&format!("XADD s {number} f{} v g {number}", number % 3 / 2));
     }
@@ -133,7 +135,8 @@ fn an_rdb_file_holds_all_databases_with_their_deadlines() {
 
 #[test]
 fn a_value_above_the_limit_is_refused() {
-    let (mut from, mut to) = (Runner::new(), Runner::with(Limits { value_max: 8 }));
+    let mut from = Runner::new();
+    let mut to = Runner::with(Limits { value_max: 8 });
     from.run("SET k 123456789");
     let payload = dump(&mut from, "k");
     let refused = restore(&mut to, "k", payload, "");

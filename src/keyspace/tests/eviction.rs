@@ -197,11 +197,13 @@ proptest! {
         };
         for (index, entry) in (1..).zip(entries(&steps)) {
             // The restored replica has no access statistics.
-            let (mut other, before) = (restore(&chunks(&one)).unwrap(), records(&one));
+            let mut other = restore(&chunks(&one)).unwrap();
+            let before = records(&one);
             one.begin_committed(true);
             prop_assert_eq!(one.apply(index, &entry).event, other.apply(index, &entry).event);
             prop_assert_eq!(one.snapshot().digest(), other.snapshot().digest());
-            let (changes, after) = (one.take_changes().unwrap(), records(&one));
+            let changes = one.take_changes().unwrap();
+            let after = records(&one);
             for place in before.keys().chain(after.keys()) {
                 let is_listed = changes.is_all || changes.keys.iter().any(|(_, key)| *key == place.0);
                 prop_assert!(is_listed || before.get(place) == after.get(place), "{:?}", place);

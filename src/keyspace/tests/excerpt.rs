@@ -112,7 +112,8 @@ fn open_light() -> Action {
 #[test]
 fn a_role_changes_by_compare_and_set_and_survives_a_retry_and_a_snapshot() {
     let mut log = Log::new();
-    let (opened, session) = (log.append(open_light()).event, SessionId(1));
+    let opened = log.append(open_light()).event;
+    let session = SessionId(1);
     assert!(matches!(opened, Event::Opened { session: SessionId(1), replaced: None, .. }));
     for to in [SessionRole::Replica, SessionRole::Never] {
         log.append(Action::set_role(session, SessionRole::Light, to));

@@ -80,7 +80,8 @@ fn read_reports_field_expiry_that_is_not_yet_in_the_log() {
     runner.run("HSET h f v g w");
     runner.run("HPEXPIRE h 100 FIELDS 1 f");
     runner.run("HSETEX gone PX 100 FIELDS 1 f v");
-    let (before, after) = (runner.at, Timestamp::from_millis(runner.at.as_millis() + 100));
+    let before = runner.at;
+    let after = Timestamp::from_millis(runner.at.as_millis() + 100);
     for (request, expected) in [
         ("HGET h f", Reply::Nil),
         ("HLEN h", Reply::Integer(1)),

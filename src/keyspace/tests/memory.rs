@@ -65,7 +65,8 @@ pub(super) fn check_footprint(keyspace: &Keyspace) {
 }
 
 pub(super) fn agreement(state_max: u64) -> Entry {
-    let (configured, capacity) = (Settings::default(), Capacity { value_max: 31 << 20, state_max });
+    let configured = Settings::default();
+    let capacity = Capacity { value_max: 31 << 20, state_max };
     let agreement = Agreement { level: Level::V0_3, configured, capacity };
     Entry { at: Timestamp::ZERO, action: Action::Agree(Box::new(agreement)) }
 }
@@ -288,7 +289,8 @@ proptest! {
         reference.apply(0, &agreement(limit));
         let mut restored = reference.fork();
         for (index, entry) in (1..).zip(entries(&steps)) {
-            let (one, other) = (reference.apply(index, &entry), restored.apply(index, &entry));
+            let one = reference.apply(index, &entry);
+            let other = restored.apply(index, &entry);
             prop_assert_eq!(format!("{one:?}"), format!("{other:?}"));
             if index == restore_at {
                 restored = restore(&chunks(&restored)).unwrap();

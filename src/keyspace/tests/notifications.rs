@@ -122,7 +122,8 @@ proptest! {
         for (index, entry) in (1..).zip(entries(&steps)) {
             let wanted = if index % 3 == 0 { "Kg$x" } else { "KEAnm" };
             notifying.set_flags(wanted.parse().unwrap());
-            let (one, mut other) = (silent.apply(index, &entry), notifying.apply(index, &entry));
+            let one = silent.apply(index, &entry);
+            let mut other = notifying.apply(index, &entry);
             prop_assert!(one.notifications.is_empty(), "nothing is noted that nobody wants");
             let wanted: Flags = wanted.parse().unwrap();
             prop_assert!(other.notifications.drain(..).all(|event| event.is_in(wanted)));

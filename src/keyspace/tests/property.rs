@@ -61,7 +61,9 @@ impl Step {
     /// Returns a `SET` step. With `repeat`, it reuses the serial of the previous batch.
     pub(super) fn set_key(repeat: bool) -> Self {
         let requests = vec!["SET k v".to_owned()];
-        let (atomic, releases, binding) = (false, false, Binding::None);
+        let atomic = false;
+        let releases = false;
+        let binding = Binding::None;
         Self { session: 1, database: 0, millis: 1, repeat, atomic, binding, releases, requests }
     }
 }
@@ -84,7 +86,8 @@ fn request() -> impl Strategy<Value = String> {
 pub(super) fn step() -> impl Strategy<Value = Step> {
     let requests = prop::collection::vec(request(), 1..4);
     let bindings = vec![Binding::None, Binding::Node, Binding::Client(1), Binding::Client(2)];
-    let (bindings, releases) = (prop::sample::select(bindings), prop::bool::weighted(0.1));
+    let bindings = prop::sample::select(bindings);
+    let releases = prop::bool::weighted(0.1);
     let flags = (prop::bool::weighted(0.1), prop::bool::weighted(0.2), releases);
     (1..3_u64, 0..2_u8, 0..12_u64, flags, bindings, requests).prop_map(
         |(session, database, millis, (repeat, atomic, releases), binding, requests)| Step {
@@ -157,7 +160,8 @@ proptest! {
         let mut restored = Keyspace::new(Limits::default());
         for (index, entry) in (1..).zip(entries) {
             let entry = codec::decode::<Entry>(&codec::encode(&entry)).unwrap();
-            let (one, other) = (reference.apply(index, &entry), restored.apply(index, &entry));
+            let one = reference.apply(index, &entry);
+            let other = restored.apply(index, &entry);
             prop_assert_eq!(format!("{one:?}"), format!("{other:?}"));
             if usize::try_from(index).unwrap() == restore_at {
                 let snapshot = chunks(&restored);
@@ -341,7 +345,8 @@ fn check_stakes(keyspace: &Keyspace) {
                         keyspace.sessions.contains_key(&owner.session),
                         "it outlives its owner"
                     );
-                    let (key, element) = (key.clone(), element.clone());
+                    let key = key.clone();
+                    let element = element.clone();
                     indexed.entry(owner).or_default().insert(ValuePath { database, key, element });
                 }
             }

@@ -160,9 +160,12 @@ fn dangling_stakes_are_refused() {
     let held = Stake::Held([owner].into());
     let none = Stake::Held([].into());
     let no_shares = Stake::Shares { amounts: [].into(), has_rest: true };
-    let (whole, element, other) = (None, Some(key.clone()), Some(Bytes::from_static(b"other")));
+    let whole = None;
+    let element = Some(key.clone());
+    let other = Some(Bytes::from_static(b"other"));
     let load = |before: &[Item], element: &Option<Bytes>, stake: &Stake, after: &[Item]| {
-        let (element, stake) = (element.clone(), stake.clone());
+        let element = element.clone();
+        let stake = stake.clone();
         let stake = Item::Stake { key: key.clone(), element, stake };
         restore_items(&[before, &[stake], after].concat())
     };
@@ -301,7 +304,8 @@ fn invalid_unconfirmed_elements_are_refused() {
 
 /// Sets the Unix time offset and adds keys with absolute deadlines.
 fn with_unix_time(mut keyspace: Keyspace) -> Keyspace {
-    let (mut index, at) = (100, keyspace.now());
+    let mut index = 100;
+    let at = keyspace.now();
     let mut apply = |action| {
         index += 1;
         keyspace.apply(index, &Entry { at, action });

@@ -64,7 +64,8 @@ fn a_player_who_disconnects_leaves_the_queue() {
 #[test]
 fn unconfirmed_members_are_restored_with_score_and_owner() {
     let mut log = Log::new();
-    let (players, worker) = (log.open(1), log.open(2));
+    let players = log.open(1);
+    let worker = log.open(2);
     log.execute(players, Binding::Client(1), 0, "ZADD q 1 ann");
     log.execute(players, Binding::Client(2), 0, "ZADD q 2 bob");
     log.check(players, "ZADD q 3 robot 4 late", ":2");
@@ -82,7 +83,8 @@ fn unconfirmed_members_are_restored_with_score_and_owner() {
 #[test]
 fn re_added_member_keeps_its_new_score() {
     let mut log = Log::new();
-    let (players, worker) = (log.open(1), log.open(2));
+    let players = log.open(1);
+    let worker = log.open(2);
     log.check(players, "ZADD q 1 ann 2 bob", ":2");
     log.claim(worker, "BZPOPMIN q 0");
     log.claim(worker, "BZPOPMAX q 0");

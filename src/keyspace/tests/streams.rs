@@ -77,7 +77,8 @@ proptest! {
     #[test]
     fn stream_matches_model_and_shared_copies_are_unchanged(steps in steps()) {
         let mut next = 1;
-        let (mut stream, mut model) = (Arc::new(Stream::default()), Model::new());
+        let mut stream = Arc::new(Stream::default());
+        let mut model = Model::new();
         let mut shared = Vec::new();
         for step in steps {
             match step {
@@ -196,7 +197,8 @@ fn served(outcome: &Outcome) -> Vec<String> {
 #[test]
 fn a_consumer_that_waits_survives_a_snapshot_and_its_entry_stays_pending() {
     let mut log = Log::new();
-    let (one, two) = (log.open(1), log.open(2));
+    let one = log.open(1);
+    let two = log.open(2);
     submit(&mut log, one, "XGROUP CREATE s g $ MKSTREAM");
     submit(&mut log, one, "XREADGROUP GROUP g a COUNT 1 BLOCK 0 STREAMS s >");
     submit(&mut log, two, "XREADGROUP GROUP g b COUNT 1 BLOCK 0 STREAMS s >");
@@ -229,7 +231,8 @@ fn blocked_consumer_gets_nogroup_when_its_stream_expires() {
 #[test]
 fn pending_entries_of_a_departed_client_are_claimable_at_once() {
     let mut log = Log::new();
-    let (one, two) = (log.open(1), log.open(2));
+    let one = log.open(1);
+    let two = log.open(2);
     let client = Binding::Client(5);
     for line in ["XGROUP CREATE s g $ MKSTREAM", "XADD s 1 f v", "XADD s 2 f v", "XADD s 3 f v"] {
         log.execute(two, Binding::None, 0, line);

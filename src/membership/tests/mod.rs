@@ -352,7 +352,8 @@ async fn traffic_of(network: &Network, number: u8) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn an_inactive_node_is_dropped_and_returns_with_its_new_facts() {
-    let (network, limit) = (Network::default(), Duration::from_secs(10));
+    let network = Network::default();
+    let limit = Duration::from_secs(10);
     let [one, two, three] = start_three(&network).await;
     for pause in ["short", "long"] {
         three.membership.set_active(false).await;

@@ -97,7 +97,8 @@ pub(super) async fn run(node: &Node, mode: BootstrapMode, mut backup: Option<Bac
     let mut stay = Duration::ZERO;
     let search = async {
         loop {
-            let (is_following, backup) = (*following.borrow_and_update(), backup.take());
+            let is_following = *following.borrow_and_update();
+            let backup = backup.take();
             let may_stand_by =
                 backup.is_none() && matches!(mode, BootstrapMode::Any | BootstrapMode::Join);
             let work = async {

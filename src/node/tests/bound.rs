@@ -73,9 +73,12 @@ async fn next_renewal(events: &mut Events) -> (Event, usize) {
 async fn check_removal_and_restore(rank: usize) {
     let network = MemoryNetwork::new(1);
     let (nodes, numbers) = three_leader_last(&network).await;
-    let (writer, other) = (&nodes[rank], &nodes[(rank + 1) % 3]);
-    let (mut writer_events, mut other_events) = (writer.events(), other.events());
-    let (kept_client, dropped_client) = (writer.client(), writer.client());
+    let writer = &nodes[rank];
+    let other = &nodes[(rank + 1) % 3];
+    let mut writer_events = writer.events();
+    let mut other_events = other.events();
+    let kept_client = writer.client();
+    let dropped_client = writer.client();
     for words in ["SET k mine", "HSET h mine 1", "SADD s m", "HINCRBY c f 3", "INCRBY n 5"] {
         write_bound(writer, words).await;
     }
@@ -144,7 +147,8 @@ async fn bound_state_of_an_isolated_leader_is_removed_and_restored() {
 async fn restoring_bound_state_does_not_overwrite_newer_writes() {
     let network = MemoryNetwork::new(1);
     let (nodes, numbers) = three_leader_last(&network).await;
-    let (writer, other) = (&nodes[0], &nodes[1]);
+    let writer = &nodes[0];
+    let other = &nodes[1];
     let mut events = writer.events();
     write_bound(writer, "HSET h f old").await;
     write_bound(writer, "HSET h g old").await;
@@ -189,7 +193,8 @@ async fn bound_state_is_restored_after_catching_up_by_snapshot() {
     let leader = nodes[0].status().raft.leader.unwrap();
     let writer_index = nodes.iter().position(|node| node.id() != leader).unwrap();
     let other = nodes.iter().position(|node| node.id() == leader).unwrap();
-    let (writer, other) = (&nodes[writer_index], &nodes[other]);
+    let writer = &nodes[writer_index];
+    let other = &nodes[other];
     let mut events = writer.events();
     write_bound(writer, "HSET h f v").await;
     write_bound(writer, "INCRBY n 4").await;
@@ -251,7 +256,8 @@ async fn dropping_a_client_removes_its_bound_state_and_notifies_subscribers() {
         assert!(subscriber.subscribe(Kind::Pattern, b"__key*@0__:*").unwrap().is_new());
         subscriber
     };
-    let (local, remote) = (subscribe(&first), subscribe(&second));
+    let local = subscribe(&first);
+    let remote = subscribe(&second);
     let client = first.client();
     write_as(&first, &client, "HSET h f v").await;
     exec(&first, "HSET h g v").await;
@@ -281,7 +287,8 @@ async fn dropping_a_client_removes_its_bound_state_and_notifies_subscribers() {
 async fn events_report_halts_resumes_and_lag() {
     let network = MemoryNetwork::new(1);
     let (nodes, numbers) = three_leader_last(&network).await;
-    let (mut events, mut slow) = (nodes[0].events(), nodes[0].events());
+    let mut events = nodes[0].events();
+    let mut slow = nodes[0].events();
     network.isolate(address(numbers[0]));
     let mut seen = Vec::new();
     while seen.last() != Some(&Event::Halted) {
@@ -304,7 +311,8 @@ async fn a_hung_program_has_its_bound_state_hidden_while_its_node_serves() {
     for rank in [0, 2] {
         let network = MemoryNetwork::new(1);
         let (nodes, _) = three_leader_last(&network).await;
-        let (hung, other) = (&nodes[rank], &nodes[1]);
+        let hung = &nodes[rank];
+        let other = &nodes[1];
         let client = hung.client();
         write_bound(hung, "HSET h room 1").await;
         write_bound(hung, "INCRBY n 5").await;

@@ -143,7 +143,8 @@ async fn an_isolated_node_invalidates_all_cached_keys() {
 
 #[tokio::test(start_paused = true)]
 async fn installing_a_snapshot_invalidates_all_cached_keys() {
-    let (network, mut nodes) = (MemoryNetwork::new(1), Vec::new());
+    let network = MemoryNetwork::new(1);
+    let mut nodes = Vec::new();
     for number in 1..=3 {
         let mut config = config(number, &[1, 2, 3], 3);
         config.consensus.snapshot_log_bytes = ByteSize::kib(64);

@@ -47,8 +47,10 @@ async fn a_causal_subscriber_sees_writes_made_before_the_publish() {
     let (leader, writer, reader) = by_role(&nodes);
     let delay = std::time::Duration::from_millis(20);
     network.set_link(leader.address(), reader.address(), Link { delay, ..Link::default() });
-    let (causal, other) = (listen(reader, true).await, listen(reader, false).await);
-    let (mut seen, mut seen_by_other) = (0, 0);
+    let causal = listen(reader, true).await;
+    let other = listen(reader, false).await;
+    let mut seen = 0;
+    let mut seen_by_other = 0;
     for round in 0..ROUNDS {
         let field = format!("f{round}");
         assert_eq!(run(writer, hset(&field)).await, Ok(Reply::Integer(1)));

@@ -27,8 +27,10 @@ async fn an_isolated_owner_is_replaced_and_cannot_save() {
     for rank in [0, 2] {
         let network = MemoryNetwork::new(1);
         let (nodes, numbers) = three_leader_last(&network).await;
-        let (owner, other) = (&nodes[rank], &nodes[1]);
-        let (first, lock) = (acquire(owner, b"room:1").await, acquire(owner, b"lock").await);
+        let owner = &nodes[rank];
+        let other = &nodes[1];
+        let first = acquire(owner, b"room:1").await;
+        let lock = acquire(owner, b"lock").await;
         first.save("one".into()).await.unwrap();
         assert!(other.claim(b"room:1").await.unwrap().is_none());
         assert!(owner.claim(b"room:1").await.unwrap().is_none(), "nor does its own process get it");

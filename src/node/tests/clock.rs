@@ -20,8 +20,8 @@ const DAY: i64 = 86_400_000;
 
 /// Starts a node whose wall clock is offset by `skew`, which can change later.
 async fn start(network: &MemoryNetwork, number: u8, skew: &Arc<AtomicI64>) -> Node {
-    let (true_clock, skew) =
-        (Clock::simulated(Timestamp::from_millis(1_000_000_000)), Arc::clone(skew));
+    let true_clock = Clock::simulated(Timestamp::from_millis(1_000_000_000));
+    let skew = Arc::clone(skew);
     let clock = Clock::new(move || {
         let offset = skew.load(Ordering::Relaxed);
         Timestamp::from_millis(true_clock.now().as_millis().saturating_add_signed(offset))
@@ -97,7 +97,8 @@ async fn a_ttl_elapses_while_the_machine_is_suspended() {
         let slept = Arc::clone(&slept);
         move || Duration::from_millis(slept.load(Ordering::Relaxed))
     };
-    let (started, steady_sleep_time) = (Instant::now(), sleep_time.clone());
+    let started = Instant::now();
+    let steady_sleep_time = sleep_time.clone();
     let wall = Clock::simulated(Timestamp::from_millis(1_000_000_000));
     let clock = Clock::new(move || wall.now().saturating_add(sleep_time()))
         .with_steady(move || started.elapsed() + steady_sleep_time());

@@ -106,7 +106,8 @@ async fn acknowledged_writes_survive_a_power_cut_on_all_nodes() {
         }
         // Leave some unacknowledged writes in flight during the power cut.
         for (number, node) in nodes.iter().enumerate() {
-            let (node, field) = (node.clone(), format!("unknown {number}"));
+            let node = node.clone();
+            let field = format!("unknown {number}");
             tokio::spawn(async move { run(&node, hset(&field)).await });
         }
         tokio::task::yield_now().await;
@@ -127,7 +128,8 @@ async fn a_ttl_elapses_while_all_nodes_are_down() {
         assert_eq!(exec(&nodes[0], &format!("SET {key} v EX {seconds}")).await, Reply::Ok);
     }
     // Elections take a random time, in both rounds.
-    let (first_round_time, started) = (started.elapsed(), Instant::now());
+    let first_round_time = started.elapsed();
+    let started = Instant::now();
     let disks = Round(0).cut_power(&network, &disks, Survival::Everything);
     // By the wall clock, the next round begins a thousand seconds after this one.
     let nodes = Round(1).start_all(&network, &disks).await;

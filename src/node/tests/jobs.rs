@@ -35,7 +35,8 @@ async fn until_counts(node: &Node, expected: (usize, usize)) {
 async fn the_job_of_an_isolated_worker_goes_to_the_next_worker() {
     let network = MemoryNetwork::new(1);
     let (nodes, numbers) = three_leader_last(&network).await;
-    let (isolated, other) = (nodes[0].clone(), &nodes[1]);
+    let isolated = nodes[0].clone();
+    let other = &nodes[1];
     let pop_task = tokio::spawn(async move { isolated.wait(pop(), pending()).await });
     until_counts(other, (1, 0)).await;
     network.isolate(address(numbers[0]));
@@ -52,7 +53,8 @@ async fn the_job_of_an_isolated_worker_goes_to_the_next_worker() {
 async fn a_job_is_requeued_when_its_future_or_receipt_is_dropped() {
     let network = MemoryNetwork::new(1);
     let (nodes, _) = three_leader_last(&network).await;
-    let (node, other) = (&nodes[0], &nodes[1]);
+    let node = &nodes[0];
+    let other = &nodes[1];
     let mut pending_pop = Box::pin(node.wait(pop(), pending()));
     assert!(timeout(Duration::from_secs(1), &mut pending_pop).await.is_err());
     until_counts(other, (1, 0)).await;
@@ -72,7 +74,8 @@ async fn a_job_is_requeued_when_its_future_or_receipt_is_dropped() {
 async fn a_job_confirmed_before_a_leave_is_not_requeued() {
     let network = MemoryNetwork::new(1);
     let (nodes, _) = three_leader_last(&network).await;
-    let (node, other) = (&nodes[0], &nodes[1]);
+    let node = &nodes[0];
+    let other = &nodes[1];
     exec(other, "RPUSH jobs a b").await;
     let popped = timeout(TEST_TIMEOUT, node.wait(pop(), pending())).await.unwrap();
     assert_eq!(popped, Ok(list(&["jobs", "b"])));

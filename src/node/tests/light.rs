@@ -49,7 +49,8 @@ impl TestFleet {
 }
 
 async fn join(network: &MemoryNetwork, number: u8, mode: CopyMode) -> Node {
-    let (config, parts) = (config(number, &[1, 2, 3], 3), parts(network, number));
+    let config = config(number, &[1, 2, 3], 3);
+    let parts = parts(network, number);
     let node = Box::pin(Node::assemble_with_copy(config, parts, mode)).await.unwrap();
     in_time(node.ready()).await;
     node
@@ -77,7 +78,8 @@ fn request(words: &str) -> Request {
 
 /// Starts a blocking command, and checks that it blocks.
 async fn block(node: &Node, words: &str) -> JoinHandle<Reply> {
-    let (node, operation) = (node.clone(), Operation::new(0, command(words)));
+    let node = node.clone();
+    let operation = Operation::new(0, command(words));
     let mut task = tokio::spawn(async move { node.wait(operation, pending()).await.unwrap() });
     assert!(timeout(Duration::from_millis(200), &mut task).await.is_err());
     task
@@ -92,8 +94,8 @@ async fn check_calls_survive(node: &Node, other: &Node, change: impl Future<Outp
     let room = other.claim(b"room:1").await.unwrap().unwrap();
     let mut vacant = node.vacant(b"room:");
     let vacancy = tokio::spawn(async move { vacant.next().await });
-    let (pop, entries) =
-        (block(node, "BLPOP l 0").await, block(node, "XREAD BLOCK 0 STREAMS s $").await);
+    let pop = block(node, "BLPOP l 0").await;
+    let entries = block(node, "XREAD BLOCK 0 STREAMS s $").await;
 
     let is_over = std::cell::Cell::new(false);
     let count = async {
@@ -186,8 +188,8 @@ async fn rooms_are_searched_at_the_gateway() {
             format!(r#"{{"roomId":"{id}","processId":"p","clients":{clients},"locked":{locked}}}"#);
         other.bound().command(command(&format!("HSET roomcaches {id} {row}"))).await.unwrap();
     }
-    let (open, fullest) =
-        (Conditions::none().and("locked", false), Sort::none().by("clients", Order::Descending));
+    let open = Conditions::none().and("locked", false);
+    let fullest = Sort::none().by("clients", Order::Descending);
     let find = async |search| {
         let rows = light.find_rooms(&search, light.consensus().deadline()).await.unwrap();
         rows.map(|rows| rows.iter().map(Row::room_id).collect::<String>())
@@ -265,8 +267,8 @@ async fn a_cut_ends_claims_and_bound_state_comes_back() {
     let owner = other.owner(b"room:1").await.unwrap().unwrap();
     assert_eq!((owner.node, owner.epoch), (light.id(), claim.epoch()));
     assert_eq!(other.saved(b"room:1").await, Ok(Some("one".into())));
-    let (pop, entries) =
-        (block(&light, "BLPOP l 0").await, block(&light, "XREAD BLOCK 0 STREAMS s $").await);
+    let pop = block(&light, "BLPOP l 0").await;
+    let entries = block(&light, "XREAD BLOCK 0 STREAMS s $").await;
 
     network.isolate(light.address());
     // A caller that only polls must get the name too.

@@ -54,7 +54,8 @@ async fn script_messages_arrive_in_write_order_on_every_node() {
         assert_eq!(replies, (Ok(Reply::Integer(0)), Ok(Reply::Integer(0))));
         let state = exec(leader, "GET k").await;
         for subscriber in &subscribers {
-            let (first, last) = (next(subscriber).await, next(subscriber).await);
+            let first = next(subscriber).await;
+            let last = next(subscriber).await;
             assert_ne!(first, last);
             assert_eq!(Reply::Bulk(last), state);
         }

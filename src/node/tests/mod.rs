@@ -90,7 +90,8 @@ pub(super) fn hset(field: &str) -> Command {
 }
 
 pub(super) fn hget(field: &str) -> Command {
-    let (key, field) = (Bytes::from_static(b"h"), Bytes::from(field.to_owned()));
+    let key = Bytes::from_static(b"h");
+    let field = Bytes::from(field.to_owned());
     Command::Hash(HashCommand::Get { key, field })
 }
 
@@ -235,7 +236,8 @@ impl Witness for EventLog {
 
 #[tokio::test(start_paused = true)]
 async fn a_witness_observes_the_election_and_each_stage_of_an_entry_in_order() {
-    let (network, event_log) = (MemoryNetwork::new(1), Arc::new(EventLog::default()));
+    let network = MemoryNetwork::new(1);
+    let event_log = Arc::new(EventLog::default());
     let witness: Arc<dyn Witness> = Arc::<EventLog>::clone(&event_log);
     let node = start_with_witness(&network, 1, config(1, &[], 1), Some(witness)).await;
     timeout(TEST_TIMEOUT, node.ready()).await.unwrap();

@@ -44,7 +44,8 @@ async fn client_queries_skip_unresponsive_and_portless_nodes() {
         node.add_query_handler(Arc::downgrade(&port));
         port
     };
-    let (origin, _local) = (open_port(&nodes[0], Some("a")), open_port(&nodes[0], Some("b")));
+    let origin = open_port(&nodes[0], Some("a"));
+    let _local = open_port(&nodes[0], Some("b"));
     let _remote = open_port(&nodes[1], Some("c"));
     assert_eq!(nodes[0].query_other_ports(&*origin, &[], 100).await, b"bc");
     let _silent = open_port(&nodes[2], None);

@@ -23,8 +23,8 @@ async fn a_script_that_calls_pubsub_takes_effect_once_and_in_order() {
     let nodes = three_nodes(&network).await;
     let (_, caller, other) = by_role(&nodes);
     let _subscriber = listen(other).await;
-    let (count, increment) =
-        (Operation::new(0, eval(NUMSUB_SCRIPT)), Operation::new(0, command("INCR n")));
+    let count = Operation::new(0, eval(NUMSUB_SCRIPT));
+    let increment = Operation::new(0, command("INCR n"));
     let operations = vec![increment.clone(), count.clone(), increment.clone()];
     let transaction = Request::Transaction { watched: Vec::new(), operations };
     let increment = Request::One(increment);

@@ -47,7 +47,8 @@ async fn a_reader_that_stalls_holds_up_only_its_own_writer() {
     let mut listener = b.listen(b"slow").unwrap();
     let mut stalled = Vec::new();
     for _ in 0..8 {
-        let (mut stream, mut written) = (a.connect(b.id(), b"slow").await.unwrap(), 0);
+        let mut stream = a.connect(b.id(), b"slow").await.unwrap();
+        let mut written = 0;
         while let Ok(count) = timeout(TEST_TIMEOUT / 600, stream.write(&[7; 10_000])).await {
             written += count.unwrap();
         }
@@ -57,7 +58,8 @@ async fn a_reader_that_stalls_holds_up_only_its_own_writer() {
     assert_echo(&a, &b, 100_000).await;
     exec(&a, "SET k v").await;
     drop(stalled);
-    let (mut stream, mut read) = (listener.accept().await.unwrap(), Vec::new());
+    let mut stream = listener.accept().await.unwrap();
+    let mut read = Vec::new();
     timeout(TEST_TIMEOUT, stream.read_to_end(&mut read)).await.unwrap().unwrap();
     assert_eq!((stream.peer(), read.len()), (a.id(), 64 * 1024));
     assert_eq!(stream.write(b"x").await.unwrap_err().kind(), ErrorKind::BrokenPipe);
@@ -74,7 +76,8 @@ async fn failures_report_their_cause_and_the_link_reconnects() {
     assert!(matches!(no_listener, Err(Error::Refused(text)) if text.contains("nobody listens")));
     assert!(matches!(a.connect(NodeId::from_random(5), b"echo").await, Err(Error::Unreachable(_))));
 
-    let (mut stream, mut events) = (a.connect(b.id(), b"echo").await.unwrap(), b.events());
+    let mut stream = a.connect(b.id(), b"echo").await.unwrap();
+    let mut events = b.events();
     network.isolate(address(2));
     let broken = timeout(TEST_TIMEOUT, stream.read_u8()).await.unwrap().unwrap_err();
     assert_eq!(broken.kind(), ErrorKind::ConnectionReset);
@@ -95,7 +98,8 @@ async fn a_link_outside_the_mesh_lasts_as_long_as_its_streams() {
     let network = MemoryNetwork::new(1);
     let [one, two] = [1, 2].map(|number| super::node(&network, number, &[], 1));
     // Two clusters of one node have nothing else to say to each other.
-    let (one, two) = (one.await, two.await);
+    let one = one.await;
+    let two = two.await;
     tokio::join!(one.ready(), two.ready());
     one.0.transport.set_in_mesh(false);
     echo(&two);

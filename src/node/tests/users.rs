@@ -67,7 +67,8 @@ async fn a_node_that_is_cut_off_stops_trusting_its_users() {
 
 #[tokio::test(start_paused = true)]
 async fn a_users_file_takes_effect_once_and_users_are_in_snapshots() {
-    let (network, folder) = (MemoryNetwork::new(1), tempfile::tempdir().unwrap());
+    let network = MemoryNetwork::new(1);
+    let folder = tempfile::tempdir().unwrap();
     let start_with_users = async |number: u8, text: &str| {
         let mut config = config(number, &[1][..usize::from(number > 1)], 1);
         let path = folder.path().join(number.to_string());

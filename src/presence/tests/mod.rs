@@ -52,7 +52,8 @@ async fn local_keys_expire_by_the_given_clock() {
 #[tokio::test(start_paused = true)]
 async fn wall_clock_jump_does_not_affect_relative_expiry() {
     let offset = Arc::new(AtomicU64::new(0));
-    let (right, read) = (Clock::simulated(Timestamp::from_millis(1_000_000)), Arc::clone(&offset));
+    let right = Clock::simulated(Timestamp::from_millis(1_000_000));
+    let read = Arc::clone(&offset);
     let wall =
         move || right.now().saturating_add(Duration::from_millis(read.load(Ordering::Relaxed)));
     let presence = LocalPresence::new(Clock::new(wall));
@@ -101,7 +102,8 @@ async fn without_a_majority(network: &MemoryNetwork) -> (Node, Node) {
         let parts = Parts { socket, clock, rng_seed, locks, disk: None, witness: None };
         Node::assemble(config, parts).await.unwrap()
     };
-    let (one, two) = (start(1).await, start(2).await);
+    let one = start(1).await;
+    let two = start(2).await;
     in_time(async { tokio::join!(one.ready(), two.ready()) }).await;
     network.isolate(address(2));
     (one, two)
@@ -119,9 +121,12 @@ async fn queued_calls_keep_their_own_deadline_without_a_majority() {
     let mut calls = tokio::task::JoinSet::new();
     for round in 0..30 {
         let words = |text: &str| text.split(' ').map(|w| w.to_owned().into()).collect();
-        let (set, get) = (queue.submit(Asked::one(words("SET k v"))), words("GET k"));
+        let set = queue.submit(Asked::one(words("SET k v")));
+        let get = words("GET k");
         let get = queue.submit(Asked::one(get));
-        let (driver, row, called) = (driver.clone(), row.clone(), Instant::now());
+        let driver = driver.clone();
+        let row = row.clone();
+        let called = Instant::now();
         calls.spawn(async move { ("set", set.await.is_err(), called.elapsed()) });
         calls.spawn(async move { ("get", get.await.is_err(), called.elapsed()) });
         calls.spawn(async move {
@@ -137,7 +142,8 @@ async fn queued_calls_keep_their_own_deadline_without_a_majority() {
     while let Some(ended) = calls.join_next().await {
         let (name, is_error, took) = ended.unwrap();
         assert!(is_error, "{name}");
-        let (min, max) = (Duration::from_secs(8), Duration::from_secs(11));
+        let min = Duration::from_secs(8);
+        let max = Duration::from_secs(11);
         assert!((min..max).contains(&took), "{name} took {took:?}");
     }
 }
@@ -230,7 +236,8 @@ async fn queue_keeps_the_order_of_unawaited_calls() {
     }
     open.send(()).unwrap();
     let news = in_time(in_time(listen).await.unwrap().subscribe("news")).await.unwrap();
-    let (set, published) = (submit("SET done 1"), queue.publish("news".into(), "done".into()));
+    let set = submit("SET done 1");
+    let published = queue.publish("news".into(), "done".into());
     for (reply, expected) in replies {
         assert_eq!(in_time(reply).await, Ok(expected));
     }

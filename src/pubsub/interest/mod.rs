@@ -162,8 +162,12 @@ pub(super) struct Interest {
 
 impl Interest {
     pub(super) fn new(limits: Limits) -> Self {
-        let (remote, local, unwanted) = Default::default();
-        Self { limits, remote, local, unwanted }
+        Self {
+            limits,
+            remote: Default::default(),
+            local: Default::default(),
+            unwanted: Default::default(),
+        }
     }
 
     /// Returns the sorted peers that have pruned `channel`. Costs at most one lookup.

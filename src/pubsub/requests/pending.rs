@@ -157,8 +157,13 @@ enum Stage {
 
 impl PendingRequests {
     pub(super) fn new(limits: Limits) -> Self {
-        let (requests, peers, routes) = Default::default();
-        Self { limits, requests, bytes: 0, peers, routes }
+        Self {
+            limits,
+            requests: Default::default(),
+            bytes: 0,
+            peers: Default::default(),
+            routes: Default::default(),
+        }
     }
 
     /// Returns an error if a new request of `size` bytes would exceed a limit.

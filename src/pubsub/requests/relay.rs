@@ -35,13 +35,12 @@ impl Relay {
         let requests = config.requests_max as u64;
         let responders = config.subscriptions_max.saturating_mul(GATEWAY_FACTOR);
         let limits = Limits { name: NAME_MAX_CAP, responders, requests, ..Limits::of(config) };
-        let (by_downlink, downlinks, sent) = Default::default();
         Self {
             responders: Responders::new(limits),
             channels_max: config.subscriptions_max,
-            by_downlink,
-            downlinks,
-            sent,
+            by_downlink: Default::default(),
+            downlinks: Default::default(),
+            sent: Default::default(),
             sent_max: config.requests_max.saturating_mul(GATEWAY_FACTOR),
         }
     }

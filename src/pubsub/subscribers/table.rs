@@ -122,8 +122,15 @@ impl<L: Clone> Table<L> {
     pub(crate) fn add(&mut self, listener: L) -> SubscriberId {
         self.last_id += 1;
         let id = SubscriberId(self.last_id);
-        let (channels, patterns, sharded) = Default::default();
-        self.subscribers.insert(id, SubscriberEntry { listener, channels, patterns, sharded });
+        self.subscribers.insert(
+            id,
+            SubscriberEntry {
+                listener,
+                channels: Default::default(),
+                patterns: Default::default(),
+                sharded: Default::default(),
+            },
+        );
         id
     }
 

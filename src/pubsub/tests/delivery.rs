@@ -161,7 +161,8 @@ async fn long_lists_arrive_complete() {
 #[tokio::test(start_paused = true)]
 async fn unsubscribed_and_dropped_subscribers_get_nothing() {
     let pubsub = PubSub::local(Config::default());
-    let (one, other) = (pubsub.subscriber(), pubsub.subscriber());
+    let one = pubsub.subscriber();
+    let other = pubsub.subscriber();
     one.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
     other.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
     assert_eq!(count(&pubsub, Kind::Channel, "news").await, 2);
@@ -179,7 +180,8 @@ async fn oversized_message_is_refused_with_size_and_limit() {
     let mib = 1024 * 1024;
     let large = Bytes::from(vec![0; 16 * mib]);
     let refused = pubsub.publish(Kind::Channel, b"c", large.clone(), false).err();
-    let (size, limit) = (16 * mib as u64 + 1, 16 * mib as u64);
+    let size = 16 * mib as u64 + 1;
+    let limit = 16 * mib as u64;
     assert_eq!(refused, Some(Error::MessageTooLarge { size, limit }));
     assert!(pubsub.publish(Kind::Channel, b"", large, false).is_ok());
     let name = vec![0; 8 * 1024 + 1];
@@ -194,7 +196,8 @@ fn concurrent_publishers_keep_their_own_order() {
     let pubsub = PubSub::local(Config::default());
     let subscriber = pubsub.subscriber();
     listen(&subscriber, Kind::Pattern, "from *");
-    let (threads, per_thread) = (4_u32, 2_000_u32);
+    let threads = 4_u32;
+    let per_thread = 2_000_u32;
     std::thread::scope(|scope| {
         for thread in 0..threads {
             let pubsub = &pubsub;

@@ -192,7 +192,8 @@ async fn run_scenario(seed: u64) -> crate::transport::Trace {
         match (sent, healed_at) {
             (0..1_000, _) if sent.is_multiple_of(50) => {
                 let mut any = || address(rng.random_range(1..=3));
-                let (from, to) = (any(), any());
+                let from = any();
+                let to = any();
                 match rng.random_range(0..4) {
                     0 => network.isolate(from),
                     1 => network.heal(),
@@ -261,7 +262,8 @@ async fn outbox_of_an_unreachable_peer_is_bounded() {
 #[tokio::test(start_paused = true)]
 async fn slow_subscriber_is_told_and_dropped() {
     let pubsub = PubSub::local(Config::default());
-    let (slow, quick) = (pubsub.subscriber(), pubsub.subscriber());
+    let slow = pubsub.subscriber();
+    let quick = pubsub.subscriber();
     slow.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
     slow.subscribe(Kind::Pattern, b"n*").unwrap().in_effect().await;
     quick.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;

@@ -18,7 +18,8 @@ pub(super) struct Fleet {
 impl Fleet {
     /// Starts nodes 1, 2, … with the given gateways.
     pub(super) async fn start(rng_seed: u64, gateways: &[u8], config: Config) -> Self {
-        let (network, mut nodes) = (MemoryNetwork::new(rng_seed), BTreeMap::new());
+        let network = MemoryNetwork::new(rng_seed);
+        let mut nodes = BTreeMap::new();
         let gateways: BTreeMap<u8, u8> = (1..).zip(gateways.iter().copied()).collect();
         for &number in gateways.keys() {
             let (transport, mut incoming) = bare_transport(&network, number).await;
@@ -243,7 +244,8 @@ async fn a_cut_light_node_still_counts_and_both_directions_count_their_losses() 
     (0..100).for_each(|_| publish(fleet.node(3), "up", vec![0; 2_000]));
     fleet.network.heal();
     for subscriber in [down, up] {
-        let (mut received, mut lost) = (0, 0);
+        let mut received = 0;
+        let mut lost = 0;
         while received + lost < 100 {
             match timeout(TIMEOUT, subscriber.receive()).await.unwrap().unwrap() {
                 Delivery::Message(_) => received += 1,

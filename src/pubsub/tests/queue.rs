@@ -14,7 +14,10 @@ use crate::pubsub::subscribers::queue::{PushOutcome, Queue, Totals};
 
 fn sized_message(channel: &'static str, size: usize) -> Message {
     let (channel, payload) = (Bytes::from_static(channel.as_bytes()), Bytes::from(vec![0; size]));
-    let (pattern, position, is_ahead, replaced) = (None, 0, false, 0);
+    let pattern = None;
+    let position = 0;
+    let is_ahead = false;
+    let replaced = 0;
     Message { kind: Kind::Channel, pattern, channel, payload, position, is_ahead, replaced }
 }
 
@@ -28,7 +31,8 @@ fn numbered(channel: &'static str, number: u64, size: usize) -> Message {
 }
 
 fn queue(hard: u64, soft: u64) -> Queue {
-    let (hard, soft) = (ByteSize::b(hard), ByteSize::b(soft));
+    let hard = ByteSize::b(hard);
+    let soft = ByteSize::b(soft);
     let limits = QueueLimits { hard, soft, soft_time: Duration::from_secs(60) };
     let gate = CausalGate::new(Arc::new(Stateless), Duration::ZERO);
     Queue::new(limits, gate, Arc::new(Totals::default()))
@@ -323,7 +327,9 @@ impl Model {
 fn run_steps(steps: Vec<Step>) -> Result<(), TestCaseError> {
     let queue = queue(HARD_LIMIT, HARD_LIMIT);
     let mut model = Model::default();
-    let (mut pushed, mut accounted, mut last) = (0, 0, 0);
+    let mut pushed = 0;
+    let mut accounted = 0;
+    let mut last = 0;
     for step in steps {
         match step {
             Step::Push { policy, channel, size } => {
@@ -410,7 +416,8 @@ proptest! {
     #[test]
     fn gaps_match_the_reported_losses(sizes in prop::collection::vec((0..400_usize, any::<bool>()), 0..120)) {
         let queue = queue(HARD_LIMIT, 0);
-        let (mut next, mut lost) = (1, 0);
+        let mut next = 1;
+        let mut lost = 0;
         for (number, (size, receives)) in (1..).zip(sizes) {
             queue.push(Policy::DropOldest, numbered("c", number, size));
             while receives && let Some(delivery) = queue.try_receive().unwrap() {

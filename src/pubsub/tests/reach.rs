@@ -21,7 +21,8 @@ const fn complete(count: u64) -> Reach {
 async fn subscriber_count_is_complete_even_when_zero() {
     let network = MemoryNetwork::new(3);
     let nodes = nodes(&network, 3).await;
-    let (near, far) = (nodes[0].subscriber(), nodes[2].subscriber());
+    let near = nodes[0].subscriber();
+    let far = nodes[2].subscriber();
     listen(&near, Kind::Channel, "both");
     listen(&far, Kind::Channel, "both");
     listen(&far, Kind::Channel, "far");
@@ -79,7 +80,8 @@ fn received(nodes: &[PubSub], from: u8, to: u8) -> u64 {
 async fn the_reply_to_a_call_reaches_only_the_node_that_asked() {
     let network = MemoryNetwork::new(3);
     let nodes = nodes(&network, 4).await;
-    let (caller, room) = (nodes[0].subscriber(), nodes[1].subscriber());
+    let caller = nodes[0].subscriber();
+    let room = nodes[1].subscriber();
     listen(&caller, Kind::Channel, "reply");
     listen(&room, Kind::Channel, "room");
     let call = nodes[0].publish_call(b"room", "call".into(), "reply".into()).unwrap();

@@ -132,7 +132,8 @@ async fn dropped_request_is_declined_and_oversized_reply_is_reported() {
         assert!(error == RequestError::Declined && !error.effect_is_none());
         let waiting = spawn_request(node, "jobs");
         let request = next_request(&responder).await;
-        let (size, limit) = (16 * 1024 * 1024 + 1, 16 * 1024 * 1024);
+        let size = 16 * 1024 * 1024 + 1;
+        let limit = 16 * 1024 * 1024;
         let refused = request.reply(vec![0; 16 * 1024 * 1024 + 1].into());
         assert_eq!(refused, Err(Error::MessageTooLarge { size, limit }));
         let error = waiting.await.unwrap().unwrap_err();
@@ -363,7 +364,8 @@ async fn flood_of_requests_is_bounded_by_the_responder() {
     for _ in 0..9 {
         next_request(&responder).await.reply(Bytes::new()).unwrap();
     }
-    let (mut replied, mut busy) = (0, 0);
+    let mut replied = 0;
+    let mut busy = 0;
     for pending in all {
         match pending.await.unwrap() {
             Ok(_) => replied += 1,

@@ -121,7 +121,8 @@ async fn graft_in_flight_survives_unsubscribe_and_drop() {
     let network = MemoryNetwork::new(34);
     let nodes = nodes(&network, 2).await;
     prune(&nodes[1], 1, "busy").await;
-    let (leaver, remaining) = (nodes[0].subscriber(), nodes[0].subscriber());
+    let leaver = nodes[0].subscriber();
+    let remaining = nodes[0].subscriber();
     let first = leaver.subscribe(Kind::Channel, b"busy").unwrap();
     let second = remaining.subscribe(Kind::Channel, b"busy").unwrap();
     assert!(leaver.unsubscribe(Kind::Channel, b"busy"));
@@ -248,7 +249,8 @@ async fn death_of_a_publisher_that_never_connected_is_reported() {
 #[tokio::test(start_paused = true)]
 async fn partitioned_node_reports_loss_from_unknown_publishers() {
     let node = PubSub::local(Config::default());
-    let (subscriber, idle) = (node.subscriber(), node.subscriber());
+    let subscriber = node.subscriber();
+    let idle = node.subscriber();
     listen(&subscriber, Kind::Channel, "news");
     node.was_apart();
     assert_eq!(next_loss(&subscriber).await, Lost { cause: Cause::Links, count: None });
@@ -259,7 +261,8 @@ async fn partitioned_node_reports_loss_from_unknown_publishers() {
 async fn broken_link_reports_the_number_of_lost_messages() {
     let network = MemoryNetwork::new(38);
     let nodes = nodes(&network, 2).await;
-    let (subscriber, idle) = (nodes[0].subscriber(), nodes[0].subscriber());
+    let subscriber = nodes[0].subscriber();
+    let idle = nodes[0].subscriber();
     listen(&subscriber, Kind::Channel, "news");
     network.cut(address(2), address(1));
     for _ in 0..3 {
@@ -288,8 +291,8 @@ async fn full_prune_tables_evict_instead_of_growing() {
                 publish(&publisher, &format!("c{channel}"), "in vain");
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
-            let (prunes_made, prunes_held) =
-                (report(&listener, 2).prunes_made, report(&publisher, 1).prunes_held);
+            let prunes_made = report(&listener, 2).prunes_made;
+            let prunes_held = report(&publisher, 1).prunes_held;
             assert!(
                 prunes_made <= 4 && prunes_held <= 4,
                 "round {round}: {prunes_made} {prunes_held}"

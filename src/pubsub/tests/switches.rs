@@ -40,9 +40,11 @@ impl World {
             let delay = Duration::from_millis(*[1, 1, 5, 60].choose(&mut rng).unwrap());
             fleet.network.set_link(address(from), address(to), Link { delay, ..Link::default() });
         }
-        let (publishers, appliers) = ((0..=6).collect(), (1..=3).collect());
+        let publishers = (0..=6).collect();
+        let appliers = (1..=3).collect();
         let load = Arc::new(Mutex::new(Load { publishers, appliers, ..Load::default() }));
-        let (nodes, shared) = (fleet.nodes.clone(), Arc::downgrade(&load));
+        let nodes = fleet.nodes.clone();
+        let shared = Arc::downgrade(&load);
         tokio::spawn(async move {
             while let Some(load) = shared.upgrade() {
                 sleep(TICK).await;
@@ -138,7 +140,9 @@ async fn run(rng_seed: u64, has_faults: bool) {
     for (node, subscriber, before) in world.subscribers.iter().rev() {
         let what =
             format!("seed {rng_seed}, node {node}, since {:?} of {history:?}", before.get(&0));
-        let (mut last, mut received, mut lost) = (BTreeMap::new(), 0, 0_u64);
+        let mut last = BTreeMap::new();
+        let mut received = 0;
+        let mut lost = 0_u64;
         let start = |publisher: &u8| before.get(publisher).copied().unwrap_or(0);
         while let Some(delivery) = subscriber.try_receive().unwrap() {
             match delivery {

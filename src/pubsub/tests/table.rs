@@ -52,7 +52,8 @@ fn sharded_channels_are_a_separate_namespace() {
 #[test]
 fn limit_errors_report_value_and_limit() {
     let mut table = Table::new(Limits { name: 4, per_subscriber: 2, total: 3 });
-    let (one, other) = (table.add(()), table.add(()));
+    let one = table.add(());
+    let other = table.add(());
     let refused = table.subscribe(one, Kind::Channel, b"12345", ());
     assert_eq!(refused, Err(Error::NameTooLong { size: 5, limit: 4 }));
     table.subscribe(one, Kind::Channel, b"a", ()).unwrap();

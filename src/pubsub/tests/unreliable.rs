@@ -77,7 +77,8 @@ async fn network_faults_never_reorder_a_channel() {
         !messages.iter().map(|(_, number)| number).is_sorted(),
         "channels may overtake each other"
     );
-    let (sent, inbound) = (report(&nodes[0], 2).unreliable, report(&nodes[1], 1).unreliable);
+    let sent = report(&nodes[0], 2).unreliable;
+    let inbound = report(&nodes[1], 1).unreliable;
     assert_eq!((sent.sent, sent.unsent, inbound.malformed), (3_000, 0, 0));
     assert_eq!(inbound.received, messages.len() as u64);
     assert!(inbound.missing > 100 && inbound.stale > 100, "{inbound:?}");

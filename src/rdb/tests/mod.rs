@@ -91,7 +91,8 @@ fn stream() -> impl Strategy<Value = Stream> {
         let consumer = Consumer { name: name.clone(), seen: 9, active: Some(9), pending };
         let group = Group { name, last, read: None, consumers: vec![consumer] };
         let groups = if has_group { vec![group] } else { Vec::new() };
-        let (deleted_max, added) = (StreamId::default(), entries.len() as u64 + 5);
+        let deleted_max = StreamId::default();
+        let added = entries.len() as u64 + 5;
         Stream { entries, last, deleted_max, added, groups }
     })
 }
@@ -223,7 +224,8 @@ fn show(value: &Value) -> String {
 }
 
 fn read(file: &[u8]) -> (BTreeMap<String, String>, Vec<LeftOut>) {
-    let (mut reader, mut keys) = (FileReader::new(file).unwrap(), BTreeMap::new());
+    let mut reader = FileReader::new(file).unwrap();
+    let mut keys = BTreeMap::new();
     while let Some(FileEntry { database, key, deadline, value }) = reader.next_key().unwrap() {
         let key = format!("{database} {}", key.escape_ascii());
         keys.insert(key, format!("{} {}", deadline.unwrap_or(0), show(&value)));

@@ -191,8 +191,8 @@ impl Recorder for Journal {
 
     fn adopt<'a>(&'a self, copy: &'a Record, keyspace: Keyspace) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let (_guard, state) =
-                (self.io_lock.lock().await, Backup::new(copy.position.index, keyspace));
+            let _guard = self.io_lock.lock().await;
+            let state = Backup::new(copy.position.index, keyspace);
             let write = async {
                 let mut writer = self.create_writer(&mut self.inner.lock(), copy, state.level())?;
                 let size = self.dir.write_state(writer.name().base(), state.to_chunks()).await?;

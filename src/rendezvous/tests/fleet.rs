@@ -27,8 +27,11 @@ fn start((_, folder): &(TempDir, PathBuf), url: &Url) -> Process {
 
 #[test]
 fn a_machine_stays_a_seed_when_its_first_process_ends() {
-    let (url, a, b) = (url(1), folder(), folder());
-    let (first, second) = (start(&a, &url), start(&a, &url));
+    let url = url(1);
+    let a = folder();
+    let b = folder();
+    let first = start(&a, &url);
+    let second = start(&a, &url);
     let seed = first.node.address();
     assert_eq!(
         (seed.to_string(), first.node.config().cluster.id.as_str()),
@@ -61,7 +64,8 @@ fn a_machine_stays_a_seed_when_its_first_process_ends() {
 
 #[test]
 fn the_state_outlives_a_kill_and_a_stop_of_the_whole_fleet() {
-    let (url, a) = (url(2), folder());
+    let url = url(2);
+    let a = folder();
     let first = start(&a, &url);
     first.set("killed");
     first.kill();
@@ -74,8 +78,12 @@ fn the_state_outlives_a_kill_and_a_stop_of_the_whole_fleet() {
 
 #[test]
 fn a_crashed_machine_brings_back_the_writes_that_only_its_journals_have() {
-    let (url, a, b) = (url(3), folder(), folder());
-    let (one, two, mut survivor) = (start(&a, &url), start(&a, &url), start(&b, &url));
+    let url = url(3);
+    let a = folder();
+    let b = folder();
+    let one = start(&a, &url);
+    let two = start(&a, &url);
+    let mut survivor = start(&b, &url);
     one.runtime.block_on(until(|| survivor.node.status().voters.len() == 3));
     survivor.set("everywhere");
     survivor.suspend();
@@ -98,7 +106,9 @@ fn a_crashed_machine_brings_back_the_writes_that_only_its_journals_have() {
 
 #[test]
 fn the_state_of_a_machine_that_starts_late_is_merged() {
-    let (url, a, b) = (url(4), folder(), folder());
+    let url = url(4);
+    let a = folder();
+    let b = folder();
     let first = start(&a, &url);
     first.set("kept");
     first.kill();

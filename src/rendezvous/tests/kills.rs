@@ -30,7 +30,8 @@ impl Process {
 
     /// Starts two voters that both keep a journal.
     fn pair(folder: &Path) -> (Self, Self) {
-        let (a, b) = (Self::start(folder), Self::start(folder));
+        let a = Self::start(folder);
+        let b = Self::start(folder);
         let has_two_voters = |process: &Self| process.node.status().voters.len() == 2;
         let has_journals = || cluster_dir(folder).usable_journals(DEFAULT_KEEP_STATE).len() == 2;
         a.runtime.block_on(until(|| has_two_voters(&a) && has_two_voters(&b) && has_journals()));

@@ -62,7 +62,8 @@ async fn concurrent_starts_form_one_cluster() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn leavers_are_unlisted_and_a_start_after_the_last_bootstraps_again() {
     let (_temp, folder) = folder();
-    let (one, two) = (join(&folder).await, join(&folder).await);
+    let one = join(&folder).await;
+    let two = join(&folder).await;
     assert_one_cluster(&[one.clone(), two.clone()]);
     let first = formation(&one);
     let secret = cluster_dir(&folder).secret().unwrap();
@@ -197,7 +198,8 @@ fn a_member_is_listed_while_its_lock_is_held_and_its_files_can_be_rewritten() {
     let (_temp, folder) = folder();
     let dir = cluster_dir(&folder);
     let locks: Place = dir.locks(None);
-    let (node, address) = (ids::NodeId::from_random(7), "127.0.0.1:7400".parse().unwrap());
+    let node = ids::NodeId::from_random(7);
+    let address = "127.0.0.1:7400".parse().unwrap();
     let lock = locks.hold(node, false).unwrap();
     let secret = dir.secret_or_new().unwrap();
     assert!(dir.members(&locks).unwrap().is_empty(), "it lives, but is in no cluster");
@@ -385,7 +387,8 @@ async fn a_saved_state_survives_the_death_of_the_process_loading_it() {
 
 /// Copies the journals of `folder` to `after`, as if all processes had just been killed.
 fn copy_journals(folder: &Path, after: &Path) {
-    let (from, to) = (cluster_dir(folder), cluster_dir(after));
+    let from = cluster_dir(folder);
+    let to = cluster_dir(after);
     for file in from.journals().into_iter().flat_map(|name| [name.base(), name.entries()]) {
         if from.path().join(&file).exists() && !to.path().join(&file).exists() {
             std::fs::copy(from.path().join(&file), to.path().join(&file)).unwrap();
@@ -498,7 +501,8 @@ async fn a_state_above_the_limit_leaves_no_file() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_deleted_folder_is_recreated_with_its_lock_and_journal() {
     let (temp, folder) = folder();
-    let (first, dir) = (join(&folder).await, cluster_dir(&folder));
+    let first = join(&folder).await;
+    let dir = cluster_dir(&folder);
     set(&first, "kept").await;
     std::fs::rename(&folder, temp.path().join("swept")).unwrap();
     let is_member = || dir.members(&dir.locks(None)).is_ok_and(|all| all.len() == 1);
@@ -512,7 +516,8 @@ async fn a_deleted_folder_is_recreated_with_its_lock_and_journal() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_state_that_cannot_be_saved_is_reported_and_keeps_its_journal() {
     let (_temp, folder) = folder();
-    let (node, obstacle) = (join(&folder).await, cluster_dir(&folder).path().join("state.new"));
+    let node = join(&folder).await;
+    let obstacle = cluster_dir(&folder).path().join("state.new");
     set(&node, "kept").await;
     std::fs::create_dir(&obstacle).unwrap();
     node.leave().await;

@@ -46,7 +46,8 @@ impl Fleet {
     }
 
     async fn start(&mut self, machine: u8) -> Node {
-        let (mut config, name) = (Config::default(), format!("machine-{machine}"));
+        let mut config = Config::default();
+        let name = format!("machine-{machine}");
         (config.node.listen, config.node.host) = (address(machine), Some(name.clone()));
         config.node.restore = self.restore.take();
         config.node.resolver = Some(Resolver::new(|seed: &str| {
@@ -75,10 +76,12 @@ impl Fleet {
     /// Takes a backup, writes `early`, stops machine 0, writes `late`, and stops machine 1. Returns
     /// the backup's path.
     async fn run_and_stop(&mut self) -> PathBuf {
-        let (first, last) = (self.start(0).await, self.start(1).await);
+        let first = self.start(0).await;
+        let last = self.start(1).await;
         until_serving(&[&first, &last]).await;
         set(&first, "backed-up").await;
-        let (mut chunks, mut bytes) = (first.backup().await.unwrap(), Vec::new());
+        let mut chunks = first.backup().await.unwrap();
+        let mut bytes = Vec::new();
         while let Some(chunk) = chunks.recv().await {
             bytes.extend(chunk);
         }
@@ -156,7 +159,8 @@ async fn recover_ends_a_wait_and_supersedes_the_state_of_the_missing_machine() {
         until_serving(&[&alone]).await;
         fleet.stop(&alone).await;
     }
-    let (first, last) = (fleet.start(0).await, fleet.start(1).await);
+    let first = fleet.start(0).await;
+    let last = fleet.start(1).await;
     until_serving(&[&last]).await;
     until_reason(&first, "quorate recover").await;
     first.recover().await.unwrap();
@@ -203,7 +207,8 @@ async fn a_restored_backup_replaces_the_copies_of_a_stopped_fleet_only() {
 
 #[tokio::test(start_paused = true)]
 async fn an_empty_node_waits_for_an_unresponsive_address_from_dns() {
-    let (mut fleet, warning) = (Fleet::new("game.test?bootstrap_wait=30s"), "began empty");
+    let mut fleet = Fleet::new("game.test?bootstrap_wait=30s");
+    let warning = "began empty";
     let node = fleet.start(0).await;
     until_reason(&node, "bootstrap_wait").await;
     assert!(timeout(TEST_TIMEOUT, node.ready()).await.is_err());
@@ -223,7 +228,8 @@ async fn a_new_data_folder_yields_to_the_fleet_also_after_a_restart() {
     until_serving(&[&empty]).await;
     set(&empty, "apart").await;
     fleet.stop(&empty).await;
-    let (first, last) = (fleet.start(0).await, fleet.start(1).await);
+    let first = fleet.start(0).await;
+    let last = fleet.start(1).await;
     until_serving(&[&first, &last]).await;
     wait_until("its write", || last.status().keys.values().sum::<u64>() == 4).await;
     fleet.stop(&first).await;

@@ -94,7 +94,8 @@ async fn damage_anywhere_in_a_journal_stops_the_start() {
 async fn a_journal_may_end_at_any_byte_of_an_entry_or_in_zeros() {
     let (_temp, folder, name) = folder_after_kill().await;
     let path = cluster_dir(&folder).path().join(name.entries());
-    let (intact, all) = (fs::read(&path).unwrap(), read_chunks(&path));
+    let intact = fs::read(&path).unwrap();
+    let all = read_chunks(&path);
     for length in Encoder::begin(&all[0]).1.len()..intact.len() {
         fs::write(&path, &intact[..length]).unwrap();
         let read = read_chunks(&path);

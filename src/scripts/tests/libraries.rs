@@ -69,7 +69,8 @@ fn libraries_count_in_the_state_and_travel_in_snapshots_and_files() {
     let mut restored = Harness { keyspace: restore.finish().unwrap(), ..Harness::new() };
     assert_eq!(restored.keyspace.usage(), env.keyspace.usage());
     assert_eq!(restored.line("fcall next 0"), ":1");
-    let (file, mut valkey) = (snapshot.redis_file().collect::<Vec<_>>().concat(), Vec::new());
+    let file = snapshot.redis_file().collect::<Vec<_>>().concat();
+    let mut valkey = Vec::new();
     file_for_valkey(FileReader::new(&file[..]).unwrap(), &mut valkey).unwrap();
     for file in [file, valkey] {
         let mut reader = FileReader::new(&file[..]).unwrap();

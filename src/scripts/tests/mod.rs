@@ -291,7 +291,8 @@ fn the_limit_is_checked_between_calls_that_may_take_long_and_within_a_sort() {
         ("for i = 1, 50 do redis.call('keys', '*') end", 50),
         ("coroutine.wrap(function() for i = 1, 50 do collectgarbage() end end)()", 50),
     ] {
-        let (checks, mut env) = (Arc::new(CheckCounter::default()), Harness::new());
+        let checks = Arc::new(CheckCounter::default());
+        let mut env = Harness::new();
         let limits = Limits::new(&Config::default(), Arc::clone(&checks) as Arc<dyn Watch>);
         env.engine = Some(Box::new(Engine::new(limits)));
         assert_eq!(env.eval(script), "Nil");
@@ -311,7 +312,8 @@ fn each_script_gets_a_new_random_seed() {
 #[test]
 fn script_cache_keeps_recently_used_and_loaded_scripts() {
     let name = |body: &[u8]| crate::command::script::ScriptName::of(body).to_string();
-    let (used, idle) = (name(b"return 1"), name(b"return 2"));
+    let used = name(b"return 1");
+    let idle = name(b"return 2");
     // Below level 3, a loaded script is like any other.
     for (make, idle_is_kept) in [(Keyspace::new as fn(_) -> _, 1), (Keyspace::at_start_of_log, 0)] {
         let mut env = Harness::new();

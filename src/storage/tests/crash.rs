@@ -120,7 +120,8 @@ fn sync_failure_is_sticky_and_a_full_disk_names_its_file() {
         let disk = SimDisk::new();
         disk.set_capacity(capacity);
         let acknowledged = run(&disk);
-        let (disk, context) = (disk.fork(), format!("{capacity} bytes"));
+        let disk = disk.fork();
+        let context = format!("{capacity} bytes");
         assert_recovers(&disk.power_cut(Survival::Nothing), acknowledged, &context);
         if acknowledged < workload().len() {
             let full = SimDisk::new();

@@ -77,7 +77,8 @@ fn every_flipped_bit_and_every_cut_is_an_error() {
     let len = disk.contents(&name).unwrap().len() as u64;
     let open = |disk: &SimDisk| SnapshotFile::newest(disk)?.map(|s| read(&s)).transpose();
     for offset in (0..len).step_by(3) {
-        let (damaged, bit) = (disk.fork(), u8::try_from(offset % 8).unwrap());
+        let damaged = disk.fork();
+        let bit = u8::try_from(offset % 8).unwrap();
         assert!(damaged.flip_bit(&name, offset, bit));
         let error = open(&damaged).unwrap_err().to_string();
         assert!(error.contains(&name), "{error}");

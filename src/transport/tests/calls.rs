@@ -81,7 +81,8 @@ async fn a_handler_may_decline_and_may_panic() {
 #[tokio::test(start_paused = true)]
 async fn server_respects_concurrency_limit() {
     let (_network, one, _two, incoming) = pair(Config::default()).await;
-    let (running, peak) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let running = Arc::new(AtomicUsize::new(0));
+    let peak = Arc::new(AtomicUsize::new(0));
     let counts = (Arc::clone(&running), Arc::clone(&peak));
     serve(incoming, 3, move |request| {
         let (running, peak) = counts.clone();

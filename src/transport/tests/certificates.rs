@@ -27,8 +27,8 @@ pub(crate) fn write(folder: &Path, names: &[&str], expiry: u64) -> Vec<Credentia
             rcgen::ExtendedKeyUsagePurpose::ClientAuth,
         ];
         let leaf = params.signed_by(&pair, &issuer).unwrap();
-        let (certificate, key) =
-            (folder.join(format!("{name}.pem")), folder.join(format!("{name}.key")));
+        let certificate = folder.join(format!("{name}.pem"));
+        let key = folder.join(format!("{name}.key"));
         std::fs::write(&certificate, leaf.pem()).unwrap();
         std::fs::write(&key, pair.serialize_pem()).unwrap();
         Credentials::Pem { certificate, key, authorities: authorities.clone() }
@@ -63,9 +63,11 @@ async fn wait_for_reload(transport: &Transport, expiry: u64) {
 
 #[tokio::test(start_paused = true)]
 async fn reloaded_certificates_apply_only_to_new_links() {
-    let (folder, network) = (tempfile::tempdir().unwrap(), MemoryNetwork::new(1));
+    let folder = tempfile::tempdir().unwrap();
+    let network = MemoryNetwork::new(1);
     let before = write(folder.path(), &[NAME], EXPIRY).remove(0);
-    let (one, two) = (start(&network, 1, &before).await, start(&network, 2, &before).await);
+    let one = start(&network, 1, &before).await;
+    let two = start(&network, 2, &before).await;
     assert_eq!(expires(&one), Some(EXPIRY));
     within_timeout(ping(&one, &PEER_TWO)).await.unwrap();
     let sent = one.links()[0].sent_bytes;
@@ -83,12 +85,14 @@ async fn reloaded_certificates_apply_only_to_new_links() {
 
 #[tokio::test(start_paused = true)]
 async fn unusable_files_keep_previous_certificate() {
-    let (folder, network) = (tempfile::tempdir().unwrap(), MemoryNetwork::new(1));
+    let folder = tempfile::tempdir().unwrap();
+    let network = MemoryNetwork::new(1);
     let [other, third] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let files = write(folder.path(), &[NAME], EXPIRY).remove(0);
     let good = write(other.path(), &[NAME], EXPIRY).remove(0);
     copy(&good, &files);
-    let (one, two) = (start(&network, 1, &good).await, start(&network, 2, &files).await);
+    let one = start(&network, 1, &good).await;
+    let two = start(&network, 2, &files).await;
     let Credentials::Pem { certificate, .. } = &files else { unreachable!() };
     let cases: [(&str, &dyn Fn()); 4] = [
         ("no certificate", &|| std::fs::write(certificate, "junk").unwrap()),

@@ -46,7 +46,8 @@ async fn a_goodbye_is_seen_at_once() {
 #[tokio::test(start_paused = true)]
 async fn close_does_not_wait_for_unanswered_dial() {
     let mut pair = echo_pair().await;
-    let (one, absent) = (pair.one.clone(), peer(9));
+    let one = pair.one.clone();
+    let absent = peer(9);
     tokio::spawn(async move { ping(&one, &absent).await });
     tokio::task::yield_now().await;
     let before = Instant::now();

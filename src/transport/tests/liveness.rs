@@ -123,7 +123,8 @@ fn sent_bytes(nodes: &[Transport]) -> Vec<u64> {
 async fn connections_outlast_a_cut_of_the_whole_fleet() {
     let network = MemoryNetwork::new(1);
     let nodes = fleet(&network).await;
-    let (before, all) = (sent_bytes(&nodes), Vec::from_iter(1..=NODES));
+    let before = sent_bytes(&nodes);
+    let all = Vec::from_iter(1..=NODES);
     all.iter().for_each(|number| network.isolate(address(*number)));
     wait_for_disconnect(&nodes, &all).await;
     sleep(Duration::from_secs(15)).await;

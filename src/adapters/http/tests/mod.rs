@@ -25,7 +25,8 @@ impl StatusSource for Status {
     }
 
     fn extended(&self, _: bool) -> ExtendedStatus {
-        let (status, counts) = (self.clone(), Counts::default());
+        let status = self.clone();
+        let counts = Counts::default();
         ExtendedStatus { status, has_copy: true, gateway: None, counts, light: [].into() }
     }
 }

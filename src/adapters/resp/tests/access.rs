@@ -62,8 +62,10 @@ async fn large_values_and_pipelines_pass_through_tls_whole() {
 
 #[tokio::test]
 async fn client_certificates_are_required_or_optional_and_always_checked() {
-    let (folder, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (mut tls, foreign) = (issue(folder.path()), issue(elsewhere.path()));
+    let folder = tempfile::tempdir().unwrap();
+    let elsewhere = tempfile::tempdir().unwrap();
+    let mut tls = issue(folder.path());
+    let foreign = issue(elsewhere.path());
     tls.authorities_file = Some(folder.path().join("authorities.pem"));
     for (is_optional, without) in [(false, ""), (true, "+PONG")] {
         tls.client_certificate_optional = is_optional;
@@ -80,7 +82,8 @@ async fn client_certificates_are_required_or_optional_and_always_checked() {
 #[tokio::test]
 async fn plaintext_stalled_and_excess_clients_are_rejected() {
     let folder = tempfile::tempdir().unwrap();
-    let (mut tls, client) = (issue(folder.path()), client(folder.path(), None));
+    let mut tls = issue(folder.path());
+    let client = client(folder.path(), None);
     let server = open_tls(&tls, 1).await;
     let _first = connect(&server, &client).await.unwrap();
     assert_eq!(ping(connect(&server, &client).await).await, "-ERR max number of clients reached");

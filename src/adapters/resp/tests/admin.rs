@@ -7,7 +7,8 @@ use super::*;
 #[tokio::test]
 async fn monitor_shows_what_others_send_and_no_secrets() {
     let fixture = Fixture::open().await;
-    let (mut monitor, mut other) = (fixture.connect().await, fixture.connect().await);
+    let mut monitor = fixture.connect().await;
+    let mut other = fixture.connect().await;
     monitor.check("MONITOR", &["+OK"]).await;
     other.check("SELECT 3\nSET k a\"b\nCONFIG GET save\nnosuch", &["+OK", "+OK"]).await;
     other.request("AUTH secret\nMULTI\nGET k\nEXEC").await;
@@ -47,7 +48,8 @@ async fn slowlog_keeps_the_latest_commands_that_took_long() {
     client.check("SET k w", &["+OK"]).await;
     client.check("SLOWLOG LEN", &[":2"]).await;
     client.request("SLOWLOG GET\nSLOWLOG GET 1").await;
-    let (all, last) = (client.next_text().await, client.next_text().await);
+    let all = client.next_text().await;
+    let last = client.next_text().await;
     let address = client.stream.local_addr().unwrap();
     let newest = format!("['SET' 'k' 'w'] '{address}' 'me']");
     assert!(all.contains(&newest) && all.contains("['GET' 'k' '... (1 more commands)']"), "{all}");
@@ -61,7 +63,8 @@ async fn slowlog_keeps_the_latest_commands_that_took_long() {
 #[tokio::test]
 async fn a_pause_holds_up_writes_or_all_until_it_ends() {
     let fixture = Fixture::open().await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     a.check("SET k v\nCLIENT PAUSE 1000000 WRITE", &["+OK", "+OK"]).await;
     b.check("GET k", &["'v'"]).await;
     b.request("GET k\nSET k w\nGET k").await;

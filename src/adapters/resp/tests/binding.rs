@@ -63,7 +63,8 @@ async fn patterns_bind_without_client_opt_in() {
         Bind { key: "roomcount".to_owned(), to: BindTo::Node },
     ];
     let fixture = Fixture::open_with_patterns(&rules, |_| {}).await;
-    let (mut quiet, mut client) = (fixture.connect().await, fixture.connect().await);
+    let mut quiet = fixture.connect().await;
+    let mut client = fixture.connect().await;
     quiet.check("PING", &["+PONG"]).await;
     let request = "HSET roomcaches a {}\nHINCRBY roomcount p 1\nSET other 1\nHDEL roomcaches a";
     client.check(request, &[":1", ":1", "+OK", ":1"]).await;

@@ -7,7 +7,8 @@ use super::*;
 #[tokio::test]
 async fn pipelined_commands_run_after_the_blocking_pop() {
     let fixture = Fixture::open().await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     a.request("SET k v\nBLPOP l 0\nGET k").await;
     assert_eq!(a.next_text().await, "+OK");
     wait_until("a wait", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
@@ -50,7 +51,8 @@ async fn client_unblock_ends_the_wait() {
 #[tokio::test]
 async fn disconnect_cancels_the_wait() {
     let fixture = Fixture::open().await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     a.request("BLPOP l 0").await;
     wait_until("a wait", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
     drop(a);
@@ -86,7 +88,8 @@ async fn pop_read_before_disconnect_is_confirmed() {
 #[tokio::test]
 async fn pop_unread_at_disconnect_is_put_back() {
     let fixture = Fixture::open().await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     a.request("BLPOP l 0").await;
     wait_until("a wait", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
     b.check("RPUSH l x", &[":1"]).await;
@@ -107,7 +110,8 @@ async fn oversized_pop_is_put_back() {
 #[tokio::test]
 async fn blocked_resp3_client_still_receives_messages() {
     let fixture = Fixture::open().await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     a.request("HELLO 3\nSUBSCRIBE c\nBLPOP l 0").await;
     assert!(a.next_text().await.starts_with('{'));
     assert_eq!(a.next_text().await, ">['subscribe' 'c' :1]");
@@ -129,7 +133,8 @@ async fn inside_multi_nothing_waits() {
 #[tokio::test]
 async fn request_returns_reply_or_error_code() {
     let fixture = Fixture::open().await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     a.check("QUORATE.REQUEST jobs hi 1000", &["-NORESPONDERS no responders"]).await;
     let responder = fixture.node.pubsub.respond(b"jobs").unwrap();
     a.request("SET k v\nQUORATE.REQUEST jobs hi 0\nGET k").await;

@@ -171,7 +171,8 @@ async fn info_reports_only_measured_fields() {
     assert_eq!(field("used_memory_dataset"), None, "nobody counts it");
     if cfg!(target_os = "linux") {
         let size = |name| field(name).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
-        let (used, peak) = (size("used_memory"), size("used_memory_peak"));
+        let used = size("used_memory");
+        let peak = size("used_memory_peak");
         assert!((300..1_000).contains(&used) && peak > 1_000_000, "{info}");
         assert!(size("used_memory_rss") > 1_000_000 && size("total_system_memory") > used);
         assert!(field("used_memory_rss_human").is_some_and(|text| text.ends_with('M')), "{info}");

@@ -82,7 +82,8 @@ const ID_PADDING: &str = "000000000000000000000000000";
 
 #[tokio::test]
 async fn sentinel_replies_have_the_shape_of_redis() {
-    let (fixture, other) = (Fixture::open().await, Fixture::open().await);
+    let fixture = Fixture::open().await;
+    let other = Fixture::open().await;
     let port = fixture.server.address().port();
     let other_port = other.server.address().port();
     fixture.set_fleet(&[fixture.own_endpoint(), endpoint(0xb2, other.server.address())]);
@@ -171,7 +172,8 @@ async fn any_master_name_is_accepted_unless_one_is_configured() {
 
 #[tokio::test]
 async fn a_node_that_does_not_answer_is_not_named() {
-    let (fixture, other) = (Fixture::open().await, Fixture::open().await);
+    let fixture = Fixture::open().await;
+    let other = Fixture::open().await;
     let mut client = fixture.connect().await;
     let query = "SENTINEL GET-MASTER-ADDR-BY-NAME m";
     let address =
@@ -249,9 +251,11 @@ async fn cluster_replies_have_the_shape_of_redis() {
     let listeners = ips.map(|ip| std::net::TcpListener::bind((ip, 0)).unwrap());
     let [ip2, ip3] = ips;
     let [second, third] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
-    let (own, dead) = (fixture.own_endpoint(), endpoint(0xd4, dead_address(4)));
+    let own = fixture.own_endpoint();
+    let dead = endpoint(0xd4, dead_address(4));
     fixture.set_fleet(&[own, dead, endpoint(0xb2, second), endpoint(0xc3, third)]);
-    let (second, third) = (second.port(), third.port());
+    let second = second.port();
+    let third = third.port();
     let mut client = fixture.connect().await;
     let [a, b, c] = ["a1", "b2", "c3"].map(|id| format!("{ID_PADDING}00000000000{id}"));
     let slots = format!(
@@ -325,7 +329,8 @@ async fn the_replies_of_all_masters_add_up_to_each_key_and_subscriber_once() {
         fleet.insert(1, endpoint(9, dead_address(1)));
         fixture.set_fleet(&fleet);
         wait_until("the fleet is known", || *fixture.node.discovery.observed.lock() == fleet).await;
-        let (mut client, mut listener) = (fixture.connect().await, fixture.connect().await);
+        let mut client = fixture.connect().await;
+        let mut listener = fixture.connect().await;
         client.check("MSET a 1 b 1 c 1 foo 1 {foo}x 1", &["+OK"]).await;
         let size = format!(":{}", keys.len());
         client.check("DBSIZE", &[&size]).await;

@@ -35,7 +35,8 @@ async fn protocol_error_closes_the_connection() {
 #[tokio::test]
 async fn client_over_the_limit_gets_an_error() {
     let fixture = Fixture::open_with(|config| config.clients_max = 2).await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     a.check("PING", &["+PONG"]).await;
     b.check("PING", &["+PONG"]).await;
     let mut c = fixture.connect().await;
@@ -69,14 +70,16 @@ async fn a_client_that_reads_late_gets_everything() {
 async fn a_reply_above_the_limit_is_an_error_in_its_place() {
     let fixture = Fixture::open_with(|config| config.output_max = ByteSize::kib(1)).await;
     let mut client = fixture.connect().await;
-    let (long, short) = ("v".repeat(2_000), "s".repeat(500));
+    let long = "v".repeat(2_000);
+    let short = "s".repeat(500);
     client.check(&format!("SET k {long}\nSET s {short}"), &["+OK", "+OK"]).await;
     let refused = |size: usize| {
         format!(
             "-ERR reply of {size} bytes exceeds resp.output_max of 1024; the command was executed"
         )
     };
-    let (short, whole) = (format!("'{short}'"), refused(2_024));
+    let short = format!("'{short}'");
+    let whole = refused(2_024);
     client.check("GET s\nGET k\nGET s", &[&short, &whole, &short]).await;
     client.check("MGET s s s", &[&refused(3 * 524 + 24)]).await;
     client.check(&format!("ECHO {long}\nPING"), &[&refused(2_009), "+PONG"]).await;
@@ -86,7 +89,9 @@ async fn a_reply_above_the_limit_is_an_error_in_its_place() {
     for expected in ["+OK"].into_iter().chain(["+QUEUED"; 6]) {
         assert_eq!(client.next_text().await, expected);
     }
-    let (value, echo, second) = (refused(2_048), refused(2_557), refused(1_072));
+    let value = refused(2_048);
+    let echo = refused(2_557);
+    let second = refused(1_072);
     let replies = [":1", &value, &short, &echo, &second, ":2"].join(" ");
     assert_eq!(client.next_text().await, format!("[{replies}]"));
     assert_eq!(client.next_text().await, "+PONG");
@@ -108,7 +113,8 @@ async fn subscriber_that_never_reads_is_disconnected() {
         config.output_pubsub_hard_max = ByteSize::mib(1);
     })
     .await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     a.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
     let request = format!("PUBLISH c {}", "x".repeat(100_000));
     let mut published = 0;
@@ -132,7 +138,8 @@ async fn subscriber_that_never_reads_is_disconnected() {
 async fn idle_timeout_spares_subscribers() {
     let idle = Duration::from_secs(5);
     let fixture = Fixture::open_with(|config| config.timeout_idle = idle).await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     a.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
     b.check("PING", &["+PONG"]).await;
     assert_eq!(b.next_text().await, "closed");

@@ -21,7 +21,8 @@ async fn saving_in(folder: &std::path::Path) -> Fixture {
 #[tokio::test]
 async fn a_saved_file_has_the_earlier_writes_and_no_client_chooses_its_path() {
     let folder = tempfile::tempdir().unwrap();
-    let (fixture, path) = (saving_in(folder.path()).await, folder.path().join("dump.rdb"));
+    let fixture = saving_in(folder.path()).await;
+    let path = folder.path().join("dump.rdb");
     let mut client = fixture.connect().await;
     client.check("SET a 1\nSAVE\nLASTSAVE", &["+OK", "+OK", ":7"]).await;
     assert_eq!(key_count(&std::fs::read(&path).unwrap()), 1);
@@ -70,7 +71,8 @@ async fn stalled_sync_blocks_no_writes_and_times_out() {
     for has_long_timeout in [true, false] {
         let limit = if has_long_timeout { TIMEOUT * 10 } else { Duration::from_millis(50) };
         let fixture = Fixture::open_with(|config| config.timeout_write = limit).await;
-        let (mut reader, mut other) = (fixture.connect().await, fixture.connect().await);
+        let mut reader = fixture.connect().await;
+        let mut other = fixture.connect().await;
         for key in 0..64 {
             other.check(&format!("SETRANGE {key} 499999 x"), &[":500000"]).await;
         }

@@ -16,7 +16,8 @@ async fn call(client: &mut Client, words: &[&str]) -> String {
 #[tokio::test]
 async fn noloop_hides_only_the_own_run_of_a_script() {
     let (node, server) = open(None).await;
-    let (mut own, mut other) = (connect(server.address()).await, connect(server.address()).await);
+    let mut own = connect(server.address()).await;
+    let mut other = connect(server.address()).await;
     call(&mut own, &["hello", "3"]).await;
     own.check("client tracking on noloop", &["+OK"]).await;
     let script = "eval return(redis.call('incr',KEYS[1])) 1 k";
@@ -66,7 +67,8 @@ async fn a_master_repeats_a_change_of_libraries_once() {
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
     let config = Config { listen, cluster: true, ..Config::default() };
     let master = Server::bind(node.clone(), config).await.unwrap();
-    let (mut first, mut next) = (connect(plain.address()).await, connect(master.address()).await);
+    let mut first = connect(plain.address()).await;
+    let mut next = connect(master.address()).await;
     let other_code = format!("{LIBRARY} ");
     for (verb, same, other, reply) in
         [("load", LIBRARY, other_code.as_str(), "'game'"), ("delete", "game", "unknown", "+OK")]

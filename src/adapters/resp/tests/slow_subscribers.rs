@@ -66,7 +66,9 @@ async fn oldest_policy_keeps_the_connection_and_reports_gaps() {
     fixture.flood("c", 0..COUNT).await;
     let report = fixture.subscribers();
     assert!(report.queues.queued_bytes <= 1 << 20, "{report:?}");
-    let (mut next, mut lost, mut all_lost) = (0, 0, 0);
+    let mut next = 0;
+    let mut lost = 0;
+    let mut all_lost = 0;
     while next < COUNT {
         match a.next_push().await {
             PushEvent::Lost(count) => {
@@ -104,7 +106,8 @@ async fn losses_are_only_counted_on_resp2_or_when_they_are_off() {
         a.request("SUBSCRIBE c").await;
         a.next().await.unwrap();
         fixture.flood("c", 0..COUNT).await;
-        let (mut next, mut received) = (0, 0);
+        let mut next = 0;
+        let mut received = 0;
         while next < COUNT {
             let PushEvent::Number(number) = a.next_push().await else { panic!("a loss is told") };
             assert!(number >= next);
@@ -128,7 +131,8 @@ async fn latest_policy_delivers_the_newest_per_channel() {
         fixture.flood("a", 2 * step..2 * step + 1).await;
         fixture.flood("b", 2 * step + 1..2 * step + 2).await;
     }
-    let (mut last, mut received) = (0, 0);
+    let mut last = 0;
+    let mut received = 0;
     while last < COUNT - 1 {
         let PushEvent::Number(number) = a.next_push().await else { panic!("nothing is lost") };
         assert!(number >= last);

@@ -8,7 +8,8 @@ use super::*;
 #[tokio::test]
 async fn resp2_subscriber_mode_restricts_commands() {
     let fixture = Fixture::open().await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     a.check("SUBSCRIBE a b", &["['subscribe' 'a' :1]", "['subscribe' 'b' :2]"]).await;
     a.check("SUBSCRIBE a", &["['subscribe' 'a' :2]"]).await;
     a.check("PSUBSCRIBE a*", &["['psubscribe' 'a*' :3]"]).await;
@@ -41,7 +42,8 @@ async fn resp2_subscriber_mode_restricts_commands() {
 #[tokio::test]
 async fn sharded_channels_are_a_separate_namespace() {
     let fixture = Fixture::open().await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     a.check(
         "SUBSCRIBE c\nSSUBSCRIBE c d",
         &["['subscribe' 'c' :1]", "['ssubscribe' 'c' :1]", "['ssubscribe' 'd' :2]"],
@@ -94,7 +96,8 @@ async fn unsubscribe_takes_effect_before_its_confirmation() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn earlier_messages_precede_a_reply() {
     let fixture = Fixture::open().await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     let message = "['message' 'c' 'x']";
     for (request, reply) in [("PING", "['pong' '']"), ("RESET", "+RESET")] {
         for _ in 0..300 {
@@ -113,7 +116,8 @@ async fn resp3_pushes_follow_the_reply_and_never_split_exec() {
     assert!(a.next_text().await.starts_with('{'));
     assert_eq!(a.next_text().await, ">['subscribe' 'c' :1]");
     assert_eq!(a.next_text().await, ">['psubscribe' 'c*' :2]");
-    let (message, by_pattern) = (">['message' 'c' 'self']", ">['pmessage' 'c*' 'c' 'self']");
+    let message = ">['message' 'c' 'self']";
+    let by_pattern = ">['pmessage' 'c*' 'c' 'self']";
     a.check("SET k v\nPUBLISH c self", &["+OK", ":2", message, by_pattern]).await;
     a.check("PING\nPING x", &["+PONG", "'x'"]).await;
     a.check("MULTI\nPUBLISH c self\nSET k w\nGET k", &["+OK", "+QUEUED", "+QUEUED", "+QUEUED"])
@@ -127,7 +131,8 @@ async fn resp3_pushes_follow_the_reply_and_never_split_exec() {
 #[tokio::test]
 async fn subscribing_inside_multi_confirms_in_exec() {
     let fixture = Fixture::open().await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     a.check("MULTI\nSUBSCRIBE ch\nEXEC", &["+OK", "+QUEUED", "[['subscribe' 'ch' :1]]"]).await;
     b.check("PUBLISH ch x", &[":1"]).await;
     assert_eq!(a.next_text().await, "['message' 'ch' 'x']");
@@ -136,7 +141,8 @@ async fn subscribing_inside_multi_confirms_in_exec() {
 #[tokio::test]
 async fn messages_stay_in_order_through_a_pipeline_of_publishes() {
     let fixture = Fixture::open().await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     a.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
     let lines: Vec<String> = (0..500).map(|n| format!("PUBLISH c {n}")).collect();
     b.check(&lines.join("\n"), &[":1"; 500]).await;
@@ -149,7 +155,8 @@ async fn messages_stay_in_order_through_a_pipeline_of_publishes() {
 #[tokio::test]
 async fn publish_comes_after_the_writes_before_it() {
     let fixture = Fixture::open().await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     a.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
     b.check("SET k v\nPUBLISH c go\nSET k w\nPUBLISH c on", &["+OK", ":1", "+OK", ":1"]).await;
     assert_eq!(*fixture.node.batches.lock(), [1, 1]);
@@ -160,7 +167,8 @@ async fn publish_comes_after_the_writes_before_it() {
 #[tokio::test]
 async fn binary_channels_and_payloads_pass_as_they_are() {
     let fixture = Fixture::open().await;
-    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
+    let mut a = fixture.connect().await;
+    let mut b = fixture.connect().await;
     a.send(b"*2\r\n$9\r\nSUBSCRIBE\r\n$4\r\n\r\n\0\xff\r\n").await;
     assert!(a.next().await.is_some());
     b.send(b"*3\r\n$7\r\nPUBLISH\r\n$4\r\n\r\n\0\xff\r\n$0\r\n\r\n").await;

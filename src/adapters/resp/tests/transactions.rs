@@ -96,7 +96,8 @@ async fn a_refused_command_makes_exec_fail() {
 #[tokio::test]
 async fn exec_aborts_if_a_watched_key_changed() {
     let fixture = Fixture::open().await;
-    let (mut client, mut other) = (fixture.connect().await, fixture.connect().await);
+    let mut client = fixture.connect().await;
+    let mut other = fixture.connect().await;
     client.check("SET a 1\nWATCH a", &["+OK", "+OK"]).await;
     other.check("SET a 2", &["+OK"]).await;
     client.check("MULTI\nSET a mine\nEXEC\nGET a", &["+OK", "+QUEUED", "nil", "'2'"]).await;

@@ -32,7 +32,8 @@ fn request_of(spec: &Spec) -> String {
 
 /// Expects the refusal of a request when it comes alone, in a transaction, and from a script.
 async fn check_refused(client: &mut Client, spec: &Spec, message: &str) {
-    let (request, refusal) = (request_of(spec), format!("-NOPERM {message}"));
+    let request = request_of(spec);
+    let refusal = format!("-NOPERM {message}");
     client.check(&request, &[&refusal]).await;
     let aborted = "-EXECABORT Transaction discarded because of previous errors.";
     client.check(&format!("multi\n{request}\nexec"), &["+OK", &refusal, aborted]).await;
@@ -48,8 +49,8 @@ async fn check_refused(client: &mut Client, spec: &Spec, message: &str) {
 #[tokio::test]
 async fn no_command_bypasses_the_acl() {
     let (node, server) = open(None).await;
-    let (mut admin, mut client) =
-        (connect(server.address()).await, connect(server.address()).await);
+    let mut admin = connect(server.address()).await;
+    let mut client = connect(server.address()).await;
     admin.check("acl setuser u on nopass ~* &* -@all +multi +exec +eval", &["+OK"]).await;
     client.check("auth u x", &["+OK"]).await;
     let runs = |spec: &&Spec| spec.name == "command" || table::subcommands(spec.name).count() == 0;
@@ -88,8 +89,8 @@ async fn port_password_applies_to_default_user_and_private_port_ignores_acl() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let password = Password::new("own".to_owned());
     let private = Server::private(listener, node.clone(), Config::default(), password).unwrap();
-    let (mut admin, mut client) =
-        (connect(server.address()).await, connect(server.address()).await);
+    let mut admin = connect(server.address()).await;
+    let mut client = connect(server.address()).await;
     let wrong = "-WRONGPASS invalid username-password pair or user is disabled.";
     admin.check("auth port\nacl setuser default nopass", &["+OK", "+OK"]).await;
     client.check("ping\nauth x", &["-NOAUTH Authentication required.", wrong]).await;
@@ -104,8 +105,8 @@ async fn port_password_applies_to_default_user_and_private_port_ignores_acl() {
 #[tokio::test]
 async fn monitor_redacts_passwords_and_closes_when_revoked() {
     let (node, server) = open(None).await;
-    let (mut admin, mut client) =
-        (connect(server.address()).await, connect(server.address()).await);
+    let mut admin = connect(server.address()).await;
+    let mut client = connect(server.address()).await;
     admin.check("acl setuser u on >p +monitor", &["+OK"]).await;
     client.check("auth u p\nmonitor", &["+OK", "+OK"]).await;
     admin.check("acl setuser v >hunter2\nauth default hunter2", &["+OK", "+OK"]).await;
@@ -119,13 +120,14 @@ async fn monitor_redacts_passwords_and_closes_when_revoked() {
 #[tokio::test]
 async fn requests_racing_a_user_change_apply_once_and_in_order() {
     let (node, server) = open(None).await;
-    let (mut admin, mut client) =
-        (connect(server.address()).await, connect(server.address()).await);
+    let mut admin = connect(server.address()).await;
+    let mut client = connect(server.address()).await;
     admin.check("acl setuser u on nopass +@all ~n ~l", &["+OK"]).await;
     client.check("auth u x", &["+OK"]).await;
     for round in 0..100 {
         let n = |step: u32| format!(":{}", round * 3 + step);
-        let (read, in_exec) = (format!("'{}'", round * 3 + 1), format!("[{}]", n(3)));
+        let read = format!("'{}'", round * 3 + 1);
+        let in_exec = format!("[{}]", n(3));
         let (request, replies): (_, &[&str]) = match round % 2 {
             0 => (
                 "incr n\nget n\neval return(redis.call('incr','n')) 0\nmulti\nincr n\nexec",

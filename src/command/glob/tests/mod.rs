@@ -205,7 +205,9 @@ fn in_class(mut class: &[u8], byte: u8) -> (bool, &[u8]) {
             [b']', rest @ ..] => return (is_in != is_negated, rest),
             [] => return (is_in != is_negated, class),
             [one, b'-', other, ..] => {
-                let (one, other, byte) = (*one as i8, *other as i8, byte as i8);
+                let one = *one as i8;
+                let other = *other as i8;
+                let byte = byte as i8;
                 is_in |= (one.min(other)..=one.max(other)).contains(&byte);
                 3
             }

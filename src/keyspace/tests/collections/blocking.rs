@@ -51,7 +51,8 @@ impl Log {
     pub(crate) fn submit(&mut self, session: SessionId, request: Request) -> (Reply, Vec<String>) {
         let last =
             self.keyspace.sessions().get(&session).map_or(0, |session| session.last_serial());
-        let (serial, requests) = (last + 1, vec![request]);
+        let serial = last + 1;
+        let requests = vec![request];
         let batch =
             Action::Batch { session, serial, acknowledged: serial - 1, requests: requests.into() };
         let (event, served) = self.apply(batch);

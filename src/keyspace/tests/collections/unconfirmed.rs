@@ -28,7 +28,8 @@ impl Log {
         confirmed: &[WaitId],
         abandoned: &[WaitId],
     ) -> (String, Vec<String>) {
-        let (confirmed, abandoned) = (confirmed.to_vec(), abandoned.to_vec());
+        let confirmed = confirmed.to_vec();
+        let abandoned = abandoned.to_vec();
         let command = Command::List(ListCommand::Settle { confirmed, abandoned });
         self.request(session, Request::One(Operation::new(0, command)))
     }
@@ -198,7 +199,8 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let (session, which) = (0..3_usize, 0..64_usize);
+    let session = 0..3_usize;
+    let which = 0..64_usize;
     prop_oneof![
         4 => (any::<bool>(), 1..4_u8).prop_map(|(left, count)| Step::Push { left, count }),
         4 => (session.clone(), any::<bool>(), 1..4_u8)
@@ -220,8 +222,10 @@ proptest! {
     #[test]
     fn no_element_is_lost_or_doubled(steps in prop::collection::vec(step(), 1..80)) {
         let mut log = Log::new();
-        let (mut sessions, pusher) = ([ONE, TWO, log.open(3)], log.open(4));
-        let (mut pushed, mut confirmed) = (0_u64, BTreeSet::new());
+        let mut sessions = [ONE, TWO, log.open(3)];
+        let pusher = log.open(4);
+        let mut pushed = 0_u64;
+        let mut confirmed = BTreeSet::new();
         let mut held: BTreeMap<WaitId, Vec<u64>> = BTreeMap::new();
         for step in steps {
             let served = match step {

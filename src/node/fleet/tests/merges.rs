@@ -57,8 +57,8 @@ fn state(node: &Node) -> Keyspace {
 }
 
 fn copy_of(node: &Node) -> DivergedState {
-    let (formation, applied) =
-        (node.consensus().formation().unwrap(), node.consensus().applied_index());
+    let formation = node.consensus().formation().unwrap();
+    let applied = node.consensus().applied_index();
     DivergedState {
         formation,
         applied,
@@ -86,12 +86,15 @@ async fn a_healed_split_merges_new_items_and_revives_no_deleted_ones() {
     let mut world = World::new(&[1, 2, 3]);
     world.config.cluster.lost_majority = LostMajority::Continue;
     let nodes = world.fleet(&[1, 2, 3]).await;
-    let (loser, winner) = (&nodes[0], &nodes[1]);
+    let loser = &nodes[0];
+    let winner = &nodes[1];
     for name in ["untouched", "touched", "revoked"] {
         create(loser, name).await;
     }
-    let (running, ending) = (loser.claim(b"running").await, loser.claim(b"revoked").await);
-    let (running, ending) = (running.unwrap().unwrap(), ending.unwrap().unwrap());
+    let running = loser.claim(b"running").await;
+    let ending = loser.claim(b"revoked").await;
+    let running = running.unwrap().unwrap();
+    let ending = ending.unwrap().unwrap();
     running.save("before".into()).await.unwrap();
     world.cut(&[1], &[2, 3]);
     wait_until("both sides serve", || formations(&nodes).len() == 2 && nodes.iter().all(is_ready))
@@ -194,7 +197,8 @@ async fn the_port_of_a_node_that_yields_to_an_open_cluster_stays_closed() {
         let mut world = World::new(&[1, 2, 3]);
         world.config.cluster.lost_majority = LostMajority::Continue;
         let nodes = world.fleet(&[1, 2, 3]).await;
-        let (loser, winner) = (&nodes[0], &nodes[1]);
+        let loser = &nodes[0];
+        let winner = &nodes[1];
         exec(loser, "QUORATE.UPGRADE").await;
         set_user(loser, "admin", "on >secret ~* &* +@all").await;
         if winner_changes {
@@ -275,7 +279,8 @@ async fn a_replaced_copy_is_only_saved_and_a_failed_save_is_repeated() {
     let mut config = Config::default();
     config.node.lock_dir = Some(folder.path().to_owned());
     let start = || Node::start(config.clone());
-    let (winner, loser) = (start().await.unwrap(), start().await.unwrap());
+    let winner = start().await.unwrap();
+    let loser = start().await.unwrap();
     tokio::join!(winner.ready(), loser.ready());
     create(&loser, "old").await;
     exec(&loser, "SET equal 1").await;

@@ -44,9 +44,11 @@ struct World {
 
 impl World {
     fn new(seeds: &[u8]) -> Self {
-        let (network, config) = (MemoryNetwork::new(1), config(1, seeds, 0));
+        let network = MemoryNetwork::new(1);
+        let config = config(1, seeds, 0);
         let machines = (0..16).map(MemoryHost::booted).collect();
-        let (started, copy) = (Instant::now(), CopyMode::Always);
+        let started = Instant::now();
+        let copy = CopyMode::Always;
         Self {
             network,
             started,
@@ -150,7 +152,8 @@ async fn concurrent_starts_bootstrap_one_cluster_with_or_without_bootstrap_expec
         world.config.cluster.bootstrap_expect = expect;
         // The nodes of each half discover each other first.
         world.set_round_trip(&[1, 2, 3], &[4, 5, 6], 200);
-        let (mut nodes, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut nodes = Vec::new();
+        let mut seen = BTreeSet::new();
         for machine in 1..=6 {
             nodes.push(world.start((machine, 0)).await);
         }
@@ -201,7 +204,8 @@ async fn a_node_does_not_bootstrap_with_unreachable_seeds_or_join_only() {
 async fn the_younger_of_two_clusters_yields_with_its_keys_and_its_bound_state() {
     let mut world = World::new(&[1, 3]);
     world.cut(&[1, 2], &[3, 4, 5]);
-    let (old, young) = (world.fleet(&[1, 2]).await, world.fleet(&[3, 4, 5]).await);
+    let old = world.fleet(&[1, 2]).await;
+    let young = world.fleet(&[3, 4, 5]).await;
     let original = formations(&old);
     for (node, side) in [(&old[1], "old"), (&young[1], "young")] {
         exec(node, &format!("SET both {side}")).await;
@@ -228,7 +232,8 @@ async fn the_younger_of_two_clusters_yields_with_its_keys_and_its_bound_state() 
 async fn a_cluster_that_yields_keeps_its_saves_and_epochs_still_grow() {
     let mut world = World::new(&[1, 3]);
     world.cut(&[1, 2], &[3, 4, 5]);
-    let (old, young) = (world.fleet(&[1, 2]).await, world.fleet(&[3, 4, 5]).await);
+    let old = world.fleet(&[1, 2]).await;
+    let young = world.fleet(&[3, 4, 5]).await;
     // Simulate a clock that is a century ahead.
     let above = 1 << 52;
     young[0].command(Command::Claim(ClaimCommand::RaiseEpochs { above })).await.unwrap();

@@ -143,7 +143,8 @@ async fn a_node_that_cannot_take_a_copy_makes_complete_backups() {
     let path = folder.path().join("backup");
     for (chunks, is_rdb) in [(light.backup().await, false), (light.backup_for_redis().await, true)]
     {
-        let (mut chunks, mut bytes) = (chunks.unwrap(), Vec::new());
+        let mut chunks = chunks.unwrap();
+        let mut bytes = Vec::new();
         while let Some(chunk) = chunks.recv().await {
             bytes.extend(chunk);
         }

@@ -29,7 +29,8 @@ fn listener(limits: Limits, publishers: &[u64]) -> Interest {
 }
 
 fn unwanted(interest: &mut Interest, publisher: u64, channel: &str) -> Vec<Action> {
-    let (kind, publisher) = (Kind::Channel, peer(publisher));
+    let kind = Kind::Channel;
+    let publisher = peer(publisher);
     interest.handle(Event::Unwanted { publisher, kind, channel: channel.as_bytes() })
 }
 
@@ -53,7 +54,8 @@ fn subscribe(interest: &mut Interest, kind: Kind, text: &str) -> Vec<Action> {
 #[test]
 fn publisher_withholds_what_is_pruned_until_it_is_grafted() {
     let mut interest = Interest::new(LIMITS);
-    let (one, other) = (peer(1), peer(2));
+    let one = peer(1);
+    let other = peer(2);
     assert!(interest.pruners(Kind::Channel, b"c").is_empty());
     for peer in [other, one] {
         let event = Event::Pruned { peer, names: vec![name("c"), name("d")] };
@@ -138,7 +140,8 @@ fn broken_stream_reports_loss_immediately_and_on_reconnect() {
     let mut interest = listener(LIMITS, &[1]);
     prune(&mut interest, 1, "c");
     subscribe(&mut interest, Kind::Channel, "c");
-    let (publisher, subscriber) = (peer(1), subscriber());
+    let publisher = peer(1);
+    let subscriber = subscriber();
     let report = Action::ReportLoss { subscriber, publisher };
     let closed = interest.handle(Event::Closed { publisher, is_clean: false });
     assert_eq!(closed, [Action::Resolved(Ticket(2)), report.clone()]);

@@ -92,7 +92,9 @@ enum Step {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let (node, channel, which) = (0..NODES, 0..CHANNELS.len(), 0..4_usize);
+    let node = 0..NODES;
+    let channel = 0..CHANNELS.len();
+    let which = 0..4_usize;
     let pair = (0..NODES, 0..NODES);
     let step = prop_oneof![
         6 => (node.clone(), channel.clone()).prop_map(|(node, channel)| Step::Ask { node, channel }),
@@ -325,7 +327,8 @@ impl World {
     fn close(&mut self, node: usize, which: usize) -> TestCaseResult {
         let Node { responders, queues, names, .. } = &mut self.nodes[node];
         let Some(responder) = queues.keys().nth(which).copied() else { return Ok(()) };
-        let (queue, name) = (queues.remove(&responder).unwrap(), names.remove(&responder).unwrap());
+        let queue = queues.remove(&responder).unwrap();
+        let name = names.remove(&responder).unwrap();
         responders.close(responder);
         self.update_available();
         for request in queue {
@@ -358,7 +361,8 @@ impl World {
         let link = self.link(from, to);
         let Some(stream) = link.attempt else { return Ok(()) };
         let frame = if is_back { link.return_path.pop_front() } else { link.outbox.pop_front() };
-        let (peer, site) = (id(to), ResponderSite::Peer(id(to)));
+        let peer = id(to);
+        let site = ResponderSite::Peer(id(to));
         match frame {
             None => Ok(()),
             Some(Frame::Seek { id, channel }) => {
@@ -435,7 +439,8 @@ proptest! {
 #[test]
 fn unexpected_answers_are_ignored() {
     let mut pending = PendingRequests::new(pending::Limits { requests: 1, bytes: 1 });
-    let (peer, site) = (id(1), ResponderSite::Peer(id(1)));
+    let peer = id(1);
+    let site = ResponderSite::Peer(id(1));
     for id in 0..3 {
         assert_eq!(pending.handle(Event::SeekReply { peer, id, has_responder: true }), []);
         assert_eq!(pending.handle(Event::Replied { site, id, payload: Bytes::new() }), []);
@@ -445,7 +450,8 @@ fn unexpected_answers_are_ignored() {
     pending.handle(Event::Linked(peer));
     pending.handle(Event::Linked(id(2)));
     pending.handle(Event::Up { peer, attempt: 1 });
-    let (channel, payload) = (Bytes::from_static(b"jobs"), Bytes::new());
+    let channel = Bytes::from_static(b"jobs");
+    let payload = Bytes::new();
     pending.handle(Event::Asked { id: 1, channel: channel.clone(), payload });
     let refusal = Refusal::NoResponder;
     let seek = Action::Seek { peer, id: 1, channel };

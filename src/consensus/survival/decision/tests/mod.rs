@@ -88,7 +88,8 @@ fn resume_plan(view: &View) -> (u64, bool) {
 
 #[test]
 fn only_the_machine_that_left_last_starts_alone() {
-    let (first, second) = (restarted(1, 10, &[2, 3]), restarted(2, 20, &[3]));
+    let first = restarted(1, 10, &[2, 3]);
+    let second = restarted(2, 20, &[3]);
     let last = restarted(3, 30, &[3]);
     assert_waits(&view(std::slice::from_ref(&first)), "m2 (10.0.0.2:7370), m3");
     assert_waits(&view(&[first.clone(), second]), "for m3 (10.0.0.3:7370), which may");
@@ -114,7 +115,8 @@ fn a_wait_ends_with_keep_state_unless_the_cluster_still_runs() {
 #[test]
 fn a_member_that_has_joined_a_halted_fleet_needs_no_proof_from_a_wiped_machine() {
     let voters = [1, 2, 3];
-    let (first, second) = (restarted(1, 9, &voters), restarted(2, 9, &voters));
+    let first = restarted(1, 9, &voters);
+    let second = restarted(2, 9, &voters);
     let mut view = view(&[survivor(4, 10, &voters), first, second, peer(13, &[])]);
     assert_waits(&view, "for m3");
     view.local.report.is_current = false;
@@ -138,7 +140,8 @@ fn a_light_node_on_the_port_of_a_wiped_voter_accounts_for_it() {
 
 #[test]
 fn a_later_term_in_a_file_beats_a_longer_log_in_memory() {
-    let (stale, newer) = (survivor(1, 99, &[1, 2]), peer(12, &[stored(2, (2, 20), &[2])]));
+    let stale = survivor(1, 99, &[1, 2]);
+    let newer = peer(12, &[stored(2, (2, 20), &[2])]);
     assert_waits(&view(&[stale.clone(), newer.clone()]), "which has the newest state");
     assert_eq!(resume_plan(&view(&[newer, stale])), (20, false));
 }
@@ -255,7 +258,8 @@ fn one_of_two_clusters_yields_unless_both_are_pinned() {
         all.flat_map(|it| kinds.map(|(origin, is_pinned)| (History::new(it, origin), is_pinned)));
     for one in sides.clone() {
         for other in sides.clone().filter(|other| other.0.formation != one.0.formation) {
-            let (mut first, mut second) = (leader(1, &one.0), leader(2, &other.0));
+            let mut first = leader(1, &one.0);
+            let mut second = leader(2, &other.0);
             (first.report.is_pinned, second.report.is_pinned) = (one.1, other.1);
             let views = [view(&[first.clone(), second.clone()]), view(&[second, first])];
             let count = views.iter().filter(|it| matches!(decide(it), Verdict::Join(_))).count();

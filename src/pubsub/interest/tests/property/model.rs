@@ -117,9 +117,12 @@ pub(crate) fn node(limits: Limits, generation: u64) -> Node {
     let table_limits = TableLimits { name: 16, per_subscriber: 16, total: 64 };
     let mut table = Table::new(table_limits);
     let subscribers = (0..SUBSCRIBERS).map(|_| table.add(())).collect();
-    let (interest, arrivals) = (Interest::new(limits), InboundStreams::default());
-    let (is_stopped, last_number, return_paths, generations) =
-        (false, 0, BTreeMap::new(), BTreeMap::new());
+    let interest = Interest::new(limits);
+    let arrivals = InboundStreams::default();
+    let is_stopped = false;
+    let last_number = 0;
+    let return_paths = BTreeMap::new();
+    let generations = BTreeMap::new();
     Node {
         generation,
         is_stopped,

@@ -32,7 +32,8 @@ impl<'a> World<'a> {
     pub(crate) fn new(limits: Limits, coverage: &'a Coverage) -> Self {
         let nodes = (0..NODES).map(|_| node(limits, 1)).collect();
         let (peer_streams, streams, statuses, obligations) = Default::default();
-        let (serial, loss_reports) = (0, 0);
+        let serial = 0;
+        let loss_reports = 0;
         let mut world = Self {
             limits,
             coverage,
@@ -170,7 +171,9 @@ impl<'a> World<'a> {
                 Kind::Channel | Kind::Sharded => subscribed == kind && text == channel,
             };
             if is_match && is_linked && *status == Status::Resolved {
-                let (listener, subscriber, serial) = (*listener, *subscriber, self.serial);
+                let listener = *listener;
+                let subscriber = *subscriber;
+                let serial = self.serial;
                 self.obligations.insert(Obligation { listener, subscriber, publisher, serial });
                 increment(&self.coverage.obligations);
             }
@@ -247,7 +250,11 @@ impl<'a> World<'a> {
             return;
         }
         let number = self.next_number(from);
-        let (attempt, next, announced, queue, stream) = (0, 0, 0, VecDeque::new(), None);
+        let attempt = 0;
+        let next = 0;
+        let announced = 0;
+        let queue = VecDeque::new();
+        let stream = None;
         self.peer_streams.insert(
             (from, to),
             ModelPeerStream { number, attempt, next, announced, queue, stream },
