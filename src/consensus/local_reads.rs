@@ -110,6 +110,11 @@ impl Consensus {
         state.with(|keyspace| state.key_followers.add(keyspace, key))
     }
 
+    /// Returns `true` if `key` has a follower that reads from this node's state.
+    pub(crate) fn is_followed(&self, key: &FollowedKey) -> bool {
+        self.shared.replica.state.key_followers.contains(key)
+    }
+
     /// Replaces each `$` in a stream read with the last ID of that stream.
     pub fn fix_last_ids(&self, operation: &mut Operation) {
         self.shared.replica.state.with(|keyspace| keyspace.fix_last_ids(operation));

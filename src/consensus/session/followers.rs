@@ -84,6 +84,10 @@ impl KeyFollowers {
         (keyspace.contents(&key), ChangeQueue { followers: Arc::clone(self), key, inbox })
     }
 
+    pub(crate) fn contains(&self, key: &FollowedKey) -> bool {
+        self.table.lock().inboxes.contains_key(key)
+    }
+
     /// Makes `keyspace` record what its next entry does to the followed keys.
     pub(crate) fn before_entry(&self, keyspace: &mut Keyspace) {
         if self.is_active.load(Ordering::SeqCst) {

@@ -50,13 +50,15 @@ impl Query for AwaitCounts {
 
 impl Node {
     /// Returns `true` if counts were read here lately, or if somebody may see them without a recall:
-    /// a node of an earlier release, a caching client, or a subscriber of keyspace notifications.
+    /// a node of an earlier release, a caching client, a follower, or a subscriber of keyspace
+    /// notifications.
     pub(in crate::node) fn has_count_readers(&self) -> bool {
         let read_at = *self.0.count_readers.read_at.lock();
         let change = Notification { database: 0, key: ROOMS_KEY.into(), what: What::SetFields };
         read_at.is_some_and(|at| at.elapsed() < READER_TTL)
             || self.level() < Level::V0_5
             || self.consensus().trackers().has_clients()
+            || self.consensus().is_followed(&(0, ROOMS_KEY.into()))
             || change.is_in(self.notify_flags())
     }
 

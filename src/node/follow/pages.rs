@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::consensus::{ChangeQueue, CopyGuard, EntryChanges};
 use crate::keyspace::follow::{Contents, FieldChange, FollowedKey};
 use crate::node::{Error, Node};
+use crate::rooms::ROOMS_KEY;
 
 /// A page ends once its fields have reached this size in memory.
 const PAGE_BYTES: usize = 128 * 1024;
@@ -52,7 +53,11 @@ impl Pages {
         _copy: CopyGuard,
         key: FollowedKey,
     ) -> Result<Self, Error> {
-        node.confirm(node.consensus().deadline()).await?;
+        let deadline = node.consensus().deadline();
+        node.confirm(deadline).await?;
+        if key.0 == 0 && key.1 == ROOMS_KEY {
+            node.await_counts(deadline).await?;
+        }
         let (contents, queue) = node.consensus().follow_key(key);
         Ok(Self { contents: Some(contents), queue, taken: VecDeque::new(), position: 0 })
     }
