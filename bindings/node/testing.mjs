@@ -1,4 +1,4 @@
-// A fleet for a game's own tests, for ESM.
+// The ESM entry point of `quorate/testing`. `Fleet` runs a cluster of a game's server processes for its tests.
 import testing from "./testing.cjs";
 
 export const { Fleet } = testing;

@@ -130,7 +130,7 @@ class Admission {
   #fastest = { ms: 0, at: -Infinity };
   #patienceMs;
   #isTicking = false;
-  /** These two hold until the queue is empty. */
+  /** Once set, `#isNewestFirst` and `#isOverloaded` stay true until `#waiting` is empty. */
   #isNewestFirst = false;
   #isOverloaded = false;
   /** Shared by all refusals until the queue is empty, because a stack is costly. @type {Error | undefined} */
@@ -194,7 +194,7 @@ class Admission {
   }
 
   #hasRoom() {
-    // One join at a time goes on, even if the connections never end.
+    // While the kernel's accept queue is backed up, admit one join at a time, so that joins are never starved.
     if (backlog?.exists) return this.#steps.size === 0;
     return this.#steps.size < Math.max(WINDOW_MIN, this.#endedLately());
   }

@@ -95,8 +95,8 @@ impl<R: Room> Rooms<R> {
         listing::find(&self.kind, id).await
     }
 
-    /// Deletes the save of a room that no process runs, such as one that no host can read.
-    /// Returns `false` if the room runs or does not exist.
+    /// Deletes the saved state of a room that is not running, e.g. when no process can load it.
+    /// Returns `false` if the room is running or does not exist.
     ///
     /// # Errors
     /// Fails if the cluster does not reply.

@@ -1,7 +1,8 @@
-//! The users by which this node checks its clients.
+//! The ACL users that this node uses to authenticate and authorize clients.
 //!
-//! Invariant: they become open to all only through a log entry, or through [`KnownUsers::release`].
-//! A node that skips entries may have entered a cluster that never had its users.
+//! The users are *open* if a client can do everything without a password. Invariant: only a log
+//! entry or [`KnownUsers::release`] can make them open. Skipping entries, e.g. by installing a
+//! snapshot, cannot: the new state may come from a cluster that never had this node's passwords.
 
 use std::sync::Arc;
 

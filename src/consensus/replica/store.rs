@@ -89,7 +89,8 @@ impl Store {
         self.snapshots.is_on_disk()
     }
 
-    /// Returns the formation that the node was in when it stopped, if any.
+    /// Returns the formation that the node was in when it stopped, if any. A formation is one
+    /// incarnation of the cluster; each bootstrap or recovery starts a new one.
     #[must_use]
     pub fn formation(&self) -> Option<FormationId> {
         self.log.is_used().then(|| self.log.formation())

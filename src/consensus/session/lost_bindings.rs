@@ -1,8 +1,9 @@
-//! The bound state that this process lost with its session, until it is restored.
+//! Keeps this process's bound state after its session is lost, so that `pending` can restore it in
+//! the next session. Bound state is data that the cluster deletes when its owner's session ends.
 //!
-//! Keeps the items from the end of one session until `pending` sends them in the next. An item
-//! is restored at most once, and only if nothing has replaced it. A counter's share is added again
-//! only if the end of a session removed it. An item that another client deleted stays deleted.
+//! An item is restored at most once, and only if nothing has replaced it. This process's
+//! contribution to a counter is added back only if the end of a session subtracted it. An item
+//! that another client deleted stays deleted.
 
 use crate::codec;
 use crate::command::entry::Binding;

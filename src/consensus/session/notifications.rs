@@ -28,7 +28,7 @@ const IS_SET_BIT: u32 = 1 << 16;
 pub enum Announcement {
     /// Keyspace notifications of one entry.
     Noted {
-        /// The flags in effect when the entry was applied.
+        /// The `notify-keyspace-events` setting in effect when the entry was applied.
         flags: Flags,
         /// The notifications, in order.
         notifications: Vec<Notification>,

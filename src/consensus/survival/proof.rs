@@ -40,8 +40,9 @@ impl Proofs {
         suspects: &[(NodeId, Placement)],
         witnesses: impl Iterator<Item = &'a Peer> + Clone,
     ) -> BTreeSet<NodeId> {
-        // A promoted node may die before it gossips its traits. If its role lets it give up its
-        // copy (it is unpinned), it has no data folder.
+        // A node that has just become a replica may die before it gossips its `NodeTraits`. Assume
+        // that it was in-memory if it is unpinned (allowed to drop its copy of the state), because
+        // such nodes have no data folder.
         let in_memory = NodeTraits {
             is_durable: false,
             may_vote: true,

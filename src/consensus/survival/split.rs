@@ -55,7 +55,8 @@ struct Inner {
     /// Other formations with live nodes: when each was first seen, and one node's address.
     rivals: OrdMap<FormationId, (Instant, SocketAddr)>,
     former: VecDeque<FormationId>,
-    /// The branch whose ancestry this node knows.
+    /// The branch last recorded by `learn_history`. A branch is a series of incarnations of the
+    /// cluster (formations), each of which has every write that the previous one acknowledged.
     known_branch: Branch,
     diverged: Vec<DivergedState>,
     /// Cloned into each [`DivergedState`], so that its count shows the unfinished merges.

@@ -422,8 +422,8 @@ impl Restore {
         }
     }
 
-    /// Restores the owners of a bound value after checking that the value exists and has a matching
-    /// type.
+    /// Restores the record of which sessions or clients own a value (it is removed when they end).
+    /// First checks that the value exists and that its type matches the record.
     fn stake(&mut self, path: ValuePath, stake: Stake) -> Result<(), &'static str> {
         let db = self.keyspace.databases.get(usize::from(path.database));
         let record = db.and_then(|db| db.get(&path.key));

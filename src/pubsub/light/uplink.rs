@@ -86,7 +86,7 @@ pub(crate) struct Uplink {
     pub(super) unacked: VecDeque<(u64, Call)>,
     /// The approximate memory of `queue` and `unacked`.
     pub(super) bytes: u64,
-    /// The value of `outbox_max`.
+    /// The maximum number of bytes queued for one peer, from `Config::outbox_max`.
     pub(super) limit: u64,
     pub(super) callers: OrdMap<u64, Caller>,
     /// Whether a wait for the gateway has timed out, and no frame has come since.

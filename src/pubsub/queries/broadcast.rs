@@ -205,7 +205,7 @@ impl Drop for PendingQuery {
     }
 }
 
-/// An attach request in flight, cancelled on drop.
+/// A pending request for a peer to open its stream to this node. Cancelled on drop.
 pub(crate) struct PendingAttach {
     hub: Arc<Hub>,
     id: u64,

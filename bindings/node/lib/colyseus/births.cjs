@@ -34,7 +34,12 @@ const SHORT_PERIOD_MS = 1_000;
 /** @param {Task} task */
 const isTimer = ({ type }) => type.endsWith("timer");
 
-/** Gives each task a key that is the same in each process of one release. Release 0.4 has the same keys. @param {Task[]} tasks */
+/**
+ * Gives each task a key that is the same in every process running the same release of the game. The keys are
+ * compatible with those of quorate 0.4.
+ *
+ * @param {Task[]} tasks
+ */
 function keysByOrder(tasks) {
   /** @type {Map<string, Task[]>} */
   const namesakes = new Map();

@@ -420,7 +420,13 @@ class Internals {
     ref.removeListener("close", ref.onleave);
   }
 
-  /** Returns the client of a room that has joined over a socket. @param {Room} room @param {string} sessionId @param {unknown} socket */
+  /**
+   * Returns the room's client with this session id, if it has finished joining and is connected through `socket`.
+   *
+   * @param {Room} room
+   * @param {string} sessionId
+   * @param {unknown} socket
+   */
   clientOn(room, sessionId, socket) {
     const client = room?.clients.getById(sessionId);
     return client?.ref._socket === socket && client?.state === this.core.ClientState.JOINED ? client : undefined;

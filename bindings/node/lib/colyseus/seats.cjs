@@ -207,7 +207,7 @@ class Seats {
     return isBack;
   }
 
-  /** Has a connection that closed during its reconnection count as dropped. @param {Client} client */
+  /** Marks the client as dropped if its connection closed while it was reconnecting. @param {Client} client */
   checkOpen(client) {
     if (client.readyState !== OPEN) this.internals.countAsDropped(client);
   }

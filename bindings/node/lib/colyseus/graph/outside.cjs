@@ -196,7 +196,13 @@ class Outside {
     return parts.some(hasIdentity) && parts.every((part) => this.#isInert(part, depth + 1));
   }
 
-  /** Returns whether a value holds an object or a callback of a room, through which it can act on that. @param {any} value @returns {boolean} */
+  /**
+   * Returns whether a value could be used to modify a room: it is, or contains, a room or a function from the game's
+   * code.
+   *
+   * @param {any} value
+   * @returns {boolean}
+   */
   #leadsToRoom(value, depth = 0) {
     if (typeof value === "function")
       return this.classes.closures.siteOf(textOf(value)).homes.some(({ library }) => !library);
