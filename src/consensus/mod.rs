@@ -499,17 +499,28 @@ impl Consensus {
     /// final. So it is released last, when nothing can apply an entry or start an engine.
     pub(crate) async fn abort(&self) {
         let replica = &self.shared.replica;
-        let mut tasks = std::mem::take(&mut *self.tasks.lock());
-        tasks.shutdown().await;
-        self.close_streams();
+        self.stop_tasks().await;
         replica.state.pending.fail_all();
         survival::reform::fail(&self.shared, "this node has failed".to_owned()).await;
         replica.engines.gate.lock().close();
-        replica.links.host.release(false);
+        self.release_host(false);
     }
 
-    /// Ends the streams to the gateway, to light nodes and to the listeners of notifications.
-    fn close_streams(&self) {
+    /// Releases this process's lock, once its engine has stopped.
+    ///
+    /// The other nodes of this machine then elect a leader without waiting for a lease. Reads under
+    /// a lease need no engine, so they would be stale if the lease did not end first.
+    fn release_host(&self, is_leave_confirmed: bool) {
+        let replica = &self.shared.replica;
+        replica.lease.renounce(replica.log.vote());
+        replica.links.host.release(is_leave_confirmed);
+    }
+
+    /// Ends the tasks, and the streams to the gateway, to light nodes and to the listeners of
+    /// notifications.
+    async fn stop_tasks(&self) {
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
+        tasks.shutdown().await;
         self.shared.replica.uplink.stop();
         self.shared.replica.state.role.apply(RoleEvent::CopyNotNeeded);
         self.shared.replica.state.feeds.close_all();
@@ -518,15 +529,15 @@ impl Consensus {
 
     /// Stops the engine. Pending calls fail.
     pub async fn stop(&self) {
-        self.tasks.lock().abort_all();
-        self.close_streams();
+        self.stop_tasks().await;
         if let Err(error) = self.shared.replica.raft().shutdown().await {
             tracing::warn!(%error, "consensus did not stop cleanly");
         }
+        self.shared.replica.state.pending.fail_all();
         // This node may be a voter without knowing it yet. Unless the leader has released it, leave
         // proof of its death, or the other voters could wait for it forever.
         let is_alone = !self.is_light()
             && self.shared.replica.voters().iter().all(|voter| *voter == self.shared.replica.node);
-        self.shared.replica.links.host.release(is_alone || self.shared.voters.is_leave_confirmed());
+        self.release_host(is_alone || self.shared.voters.is_leave_confirmed());
     }
 }

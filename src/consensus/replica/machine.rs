@@ -44,30 +44,41 @@ pub(crate) struct StateMachine {
 /// openraft's apply task can outlive the shutdown of its engine. Without the fence, it could apply
 /// an entry while a recovery or the next engine changes the same state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ApplyGate(Arc<watch::Sender<bool>>);
+pub(crate) struct ApplyGate {
+    is_closed: Arc<watch::Sender<bool>>,
+    /// Stays set if a change panics.
+    is_changing: Arc<AtomicBool>,
+}
 
 impl ApplyGate {
     /// Closes the gate, blocking until a change in progress has finished.
     pub(crate) fn close(&self) {
-        self.0.send_replace(true);
+        self.is_closed.send_replace(true);
     }
 
     /// Runs `change`, or fails if the gate is closed.
-    fn if_open(&self, change: impl FnOnce()) -> Result<(), io::Error> {
+    pub(crate) fn if_open(&self, change: impl FnOnce()) -> Result<(), io::Error> {
         // The borrow holds a read lock, so `close` blocks until `change` returns.
-        let is_closed = self.0.borrow();
+        let is_closed = self.is_closed.borrow();
         if *is_closed {
             return Err(io::Error::other("another engine has taken over"));
         }
+        self.is_changing.store(true, Ordering::Relaxed);
         change();
+        self.is_changing.store(false, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Returns `true` if a panic has left the state half changed. Call this after [`Self::close`].
+    pub(crate) fn is_poisoned(&self) -> bool {
+        self.is_changing.load(Ordering::Relaxed)
     }
 
     /// Runs `work` while no change is in progress. Returns `None` if the gate is closed.
     pub(super) fn exclusive<R>(&self, work: impl FnOnce() -> R) -> Option<R> {
         let mut result = None;
         // Used only for its write lock, which excludes `if_open`. Returning `false` wakes no task.
-        self.0.send_if_modified(|is_closed| {
+        self.is_closed.send_if_modified(|is_closed| {
             result = (!*is_closed).then(work);
             false
         });
@@ -76,7 +87,7 @@ impl ApplyGate {
 
     async fn closed(&self) {
         // Cannot fail: `self` owns the sender.
-        let _closed = self.0.subscribe().wait_for(|is_closed| *is_closed).await.is_ok();
+        let _closed = self.is_closed.subscribe().wait_for(|is_closed| *is_closed).await.is_ok();
     }
 }
 

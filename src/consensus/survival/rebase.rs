@@ -408,7 +408,11 @@ impl Survival {
     /// A dead leader may have committed and acknowledged entries without telling this node.
     /// Stopping at the known commit index would lose those writes.
     async fn apply_rest(&self) -> Result<(), Error> {
-        // Light nodes must not take these entries as committed in the old formation.
+        if self.replica.engines.gate.lock().is_poisoned() {
+            return Err(Error::Fatal("a panic has left the state half changed".to_owned()));
+        }
+        // Light nodes and followers must not take these entries as committed in the old formation.
+        self.replica.state.key_followers.close_all();
         self.replica.state.feeds.close_all();
         let mut log = self.replica.log.clone();
         let state = log.get_log_state().await.map_err(|e| fatal(&e))?;

@@ -24,7 +24,7 @@ pub(super) fn address_of(node: &TestNode) -> SocketAddr {
     node.candidate.placement.address
 }
 
-async fn acquire_lease(leader: &TestNode) {
+pub(super) async fn acquire_lease(leader: &TestNode) {
     leader.consensus.confirm_read().await.unwrap();
     assert!(leader.consensus.shared.requests.confirm_by_lease().await.is_some());
 }

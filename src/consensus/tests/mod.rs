@@ -18,6 +18,7 @@ mod protected;
 mod read_index;
 mod recovery;
 mod scripts;
+mod stop;
 mod store;
 mod takeover;
 mod voters;
