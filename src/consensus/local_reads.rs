@@ -5,39 +5,18 @@
 //! same instant.
 
 use std::ops::ControlFlow;
-use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::command::{Operation, Reply, Request};
 use crate::consensus::error::Error;
-use crate::consensus::replica::state::State;
 use crate::consensus::{ChangeQueue, Consensus, StreamWait};
-use crate::ids::NodeId;
 use crate::keyspace::follow::{Contents, FollowedKey};
 use crate::keyspace::{Answer, ELEMENTS_MAX, KeyStats, Notification, Seen, too_many_elements};
 use crate::time::Timestamp;
 
-/// Looks up the owners of bound fields, without keeping the state or its tasks alive.
-#[derive(Debug)]
-pub(crate) struct FieldOwners(Weak<State>);
-
-impl FieldOwners {
-    /// Returns the node to which a field in database 0 is bound, according to this node's copy.
-    pub(crate) fn get(&self, key: &[u8], field: &[u8]) -> Option<NodeId> {
-        self.0.upgrade()?.with(|keyspace| {
-            let owners = keyspace.element_owners(0, key, Bytes::copy_from_slice(field));
-            Some(keyspace.sessions().get(&owners.first()?.session)?.node)
-        })
-    }
-}
-
 impl Consensus {
-    pub(crate) fn field_owners(&self) -> FieldOwners {
-        FieldOwners(Arc::downgrade(&self.shared.replica.state))
-    }
-
     /// Answers read-only requests from one instant of this node's state.
     ///
     /// Linearizable only after [`Consensus::confirm_read`] or a write by the same caller, and only

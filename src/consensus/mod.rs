@@ -51,7 +51,6 @@ pub use self::config::{Config, Timing, Voting};
 pub use self::error::Error;
 pub(crate) use self::fleet::probe;
 use self::light::shared::Light;
-pub(crate) use self::local_reads::FieldOwners;
 pub use self::observers::lag::Lag;
 use self::observers::shared::Observers;
 pub(crate) use self::replica::budget::Budget;

@@ -10,15 +10,12 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::Node;
-use crate::consensus::{Consensus, FieldOwners, Notifications, Progress};
-use crate::ids::NodeId;
+use crate::consensus::{Consensus, Notifications, Progress};
 use crate::pubsub::{Draft, Error, Kind, Positions, PubSub, RequestError, Responder, Subscriber};
-use crate::rooms::ROOMS_KEY;
 
 /// The progress of the log. A light node's reads are linearizable, so it never has to catch up.
 #[derive(Debug)]
 pub(super) struct LogPositions {
-    owners: FieldOwners,
     progress: Progress,
     notifications: Arc<Notifications>,
     is_light: watch::Receiver<bool>,
@@ -27,12 +24,7 @@ pub(super) struct LogPositions {
 impl LogPositions {
     pub(super) fn new(consensus: &Consensus) -> Self {
         let notifications = Arc::clone(consensus.notifications());
-        Self {
-            owners: consensus.field_owners(),
-            progress: consensus.progress(),
-            notifications,
-            is_light: consensus.watch_light(),
-        }
+        Self { progress: consensus.progress(), notifications, is_light: consensus.watch_light() }
     }
 
     /// Waits until `position` is applied here. Returns `false` as soon as this node is light.
@@ -48,10 +40,6 @@ impl LogPositions {
 }
 
 impl Positions for LogPositions {
-    fn room_owner(&self, room_id: &[u8]) -> Option<NodeId> {
-        self.owners.get(ROOMS_KEY.as_bytes(), room_id)
-    }
-
     fn written(&self) -> u64 {
         self.progress.written()
     }

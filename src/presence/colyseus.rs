@@ -94,10 +94,9 @@ impl Calls {
     /// Publishes a message. If it is a remote call, the local caller gets an error as soon as no
     /// subscriber is left to answer. The reply is sent to this node only.
     ///
-    /// Cost: a remote call needs a subscriber count from the peers that get it, which is usually
-    /// only the room's owner. Other messages cost nothing extra. While calls are pending, each
-    /// receiver is polled every 100 ms. All peers are queried only once a receiver has unsubscribed
-    /// from the target.
+    /// Cost: a remote call needs a subscriber count from the peers; other messages cost nothing
+    /// extra. While calls are pending, each receiver is polled every 100 ms. All peers are queried
+    /// only once a receiver has unsubscribed from the target.
     ///
     /// # Errors
     /// As [`PubSub::publish`].

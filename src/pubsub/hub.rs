@@ -22,7 +22,6 @@ use super::queries::gather::Collector;
 use super::queries::tally::Tally;
 use super::replies::ReplyRoutes;
 use super::requests::Requests;
-use super::room_calls::RoomCalls;
 use super::subscribers::causal::{CausalGate, Positions};
 use super::subscribers::queue::{Queue, Totals};
 use super::subscribers::subscriber::Subscriber;
@@ -72,7 +71,6 @@ pub(super) struct State {
     pub(super) pending_attaches: OrdMap<u64, (NodeId, oneshot::Sender<()>)>,
     pub(super) requests: Requests,
     pub(super) replies: ReplyRoutes,
-    pub(super) room_calls: RoomCalls,
     /// The last id assigned to a request, a peer stream or a QUIC stream.
     last_number: u64,
     pub(super) fleet: Fleet,
@@ -115,7 +113,6 @@ impl Hub {
             pending_attaches: OrdMap::new(),
             requests: Requests::new(&config),
             replies: ReplyRoutes::default(),
-            room_calls: RoomCalls::new(Arc::clone(&positions)),
             last_number: 0,
             fleet: Fleet::default(),
             intake: Intake::default(),

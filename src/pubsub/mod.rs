@@ -25,7 +25,6 @@ mod queries;
 mod replies;
 mod report;
 mod requests;
-mod room_calls;
 mod subscribers;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -16,7 +16,6 @@ use super::peers::wire::{self, Control, Publication};
 use super::queries::count::Counts;
 use super::queries::gather::Aggregate;
 use super::queries::tally::Tally;
-use super::room_calls::RoutedCall;
 use super::subscribers::deliver::{MessageRef, detach_run};
 use super::{Draft, Error, Kind};
 use crate::ids::NodeId;
@@ -29,15 +28,6 @@ const RUN_MAX: usize = 256;
 /// Maximum total payload size of a run with more than one message.
 const RUN_BYTES_MAX: usize = 64 * 1024;
 
-/// Where a call and its reply go. The default is for an ordinary message.
-#[derive(Debug, Default)]
-pub(super) struct Addressing {
-    /// The channel on which the publisher awaits one reply.
-    pub(super) reply: Option<Bytes>,
-    /// The only replica that needs the call; see `room_calls.rs`.
-    pub(super) replica: Option<NodeId>,
-}
-
 impl State {
     /// Queues a run for the light nodes that want it, and for every peer that has not opted out of
     /// its channel. A reply goes only to its caller. If `id` is nonzero, the returned tally lists
@@ -48,7 +38,7 @@ impl State {
         id: u64,
         run: &[MessageRef<'_>],
         stamp: Option<Stamp>,
-        to: &Addressing,
+        reply: Option<&Bytes>,
     ) -> Aggregate<Tally> {
         self.has_forwarded = true;
         let frames = LazyCell::new(|| {
@@ -61,7 +51,7 @@ impl State {
         let publisher = stamp.and_then(Stamp::publisher);
         self.downlinks.send(kind, channel, publisher, || frames.to_vec(), &mut sums);
         let receiver = sums.iter().any(|sum| *sum > 0).then_some(self.node);
-        let reply_to = to.reply.as_ref().map(|reply| {
+        let reply_to = reply.map(|reply| {
             if self.fleet.has_light_nodes() && self.listeners(kind, channel) > 0 {
                 self.replies.expect(reply, self.node);
             }
@@ -85,7 +75,7 @@ impl State {
                 peer_stream.withheld += run.len() as u64;
                 continue;
             }
-            if caller.or(to.replica).is_some_and(|only| only != *peer) {
+            if caller.is_some_and(|caller| caller != *peer) {
                 peer_stream.withheld += 1;
                 continue;
             }
@@ -105,11 +95,7 @@ impl State {
 
     /// Returns the id under which peers report the counts of a run, or 0 for no counts.
     fn count_id(&mut self, want_count: bool) -> u64 {
-        if want_count && self.has_room_for_counts() { self.counts.next_id() } else { 0 }
-    }
-
-    pub(super) fn has_room_for_counts(&self) -> bool {
-        self.counts.len() < COUNTS_MAX
+        if want_count && self.counts.len() < COUNTS_MAX { self.counts.next_id() } else { 0 }
     }
 }
 
@@ -123,8 +109,7 @@ impl Hub {
     ) -> Result<Counts, Error> {
         self.check(channel, &payload)?;
         let post = MessageRef { channel, payload: &payload, position: 0 };
-        let to = Addressing::default();
-        self.publish_run(&mut self.state(), (kind, channel), &mut [post], want_count, to)
+        self.publish_run(kind, channel, &mut [post], want_count, None)
     }
 
     /// Publishes a message whose receiver answers on `reply`, to which only this node listens.
@@ -140,10 +125,7 @@ impl Hub {
         let size = (channel.len() + payload.len() + reply.len()) as u64;
         let is_valid = self.check(&reply, b"").is_ok() && size <= self.config.message_max.as_u64();
         let post = MessageRef { channel, payload: &payload, position: 0 };
-        let state = &mut *self.state();
-        let replica = state.route_call(channel, state.node);
-        let to = Addressing { reply: is_valid.then_some(reply), replica };
-        self.publish_run(state, (Kind::Channel, channel), &mut [post], true, to)
+        self.publish_run(Kind::Channel, channel, &mut [post], true, is_valid.then_some(reply))
     }
 
     /// Publishes messages in order. Returns counts per run and an error per rejected message.
@@ -174,10 +156,7 @@ impl Hub {
             {
                 run.push(MessageRef { channel, payload, position: 0 });
             }
-            let to = Addressing::default();
-            let published =
-                self.publish_run(&mut self.state(), (*kind, channel), &mut run, want_count, to);
-            match published {
+            match self.publish_run(*kind, channel, &mut run, want_count, None) {
                 Ok(run) => counts.push(Ok(run)),
                 Err(error) => counts.extend(run.iter().map(|_| Err(error.clone()))),
             }
@@ -186,19 +165,20 @@ impl Hub {
     }
 
     /// Stamps a run of messages with the current log position and publishes it.
-    pub(super) fn publish_run(
+    fn publish_run(
         self: &Arc<Self>,
-        state: &mut State,
-        (kind, channel): (Kind, &[u8]),
+        kind: Kind,
+        channel: &[u8],
         run: &mut [MessageRef<'_>],
         want_count: bool,
-        to: Addressing,
+        reply: Option<Bytes>,
     ) -> Result<Counts, Error> {
+        let mut state = self.state();
         if state.is_stopped {
             return Err(Error::Closed);
         }
         // Read under the lock, so that positions only grow along a peer stream.
-        let position = self.positions.written().max(run.first().map_or(0, |post| post.position));
+        let position = self.positions.written();
         run.iter_mut().for_each(|post| post.position = position);
         let number = state.traffic.published + 1;
         let resumed_at = state.uplink.resumed_at();
@@ -207,19 +187,18 @@ impl Hub {
             let mut sums = vec![0; run.len()];
             state.deliver_run(kind, run, &mut sums);
             let (channel, payloads) = detach_run(channel, run);
-            let reply = to.reply;
             let run =
                 Run { kind, channel, payloads, position, number, resumed_at, want_count, reply };
-            return Ok(Counts::relayed(sums, self.publish_up(state, run)));
+            return Ok(Counts::relayed(sums, self.publish_up(&mut state, run)));
         }
         let publisher = state.node;
         let generation = state.generation;
         let stamp = Stamp::Direct { publisher, generation, number, resumed_at };
         let id = state.count_id(want_count);
         let stamp = state.fleet.roster.has_stamps.then_some(stamp);
-        let mut tally = state.forward((kind, channel), id, run, stamp, &to);
+        let mut tally = state.forward((kind, channel), id, run, stamp, reply.as_ref());
         state.deliver_run(kind, run, &mut tally.sum.sums);
-        Ok(Counts::begin(self, state, id, tally).or_broadcast(RoutedCall::new(self, run, &to)))
+        Ok(Counts::begin(self, &mut state, id, tally))
     }
 
     /// Publishes a light node's run to all other nodes. Returns its counts if they are wanted.
@@ -246,16 +225,12 @@ impl Hub {
         };
         let messages: Vec<_> = run.payloads.iter().enumerate().map(message).collect();
         let posts: Vec<_> = messages.iter().map(Publication::as_message).collect();
-        let reply = run.reply.clone().filter(|reply| self.check(reply, b"").is_ok());
-        let is_call = reply.is_some() && want_count && kind == Kind::Channel && posts.len() == 1;
-        let replica = if is_call { state.route_call(channel, publisher) } else { None };
-        let to = Addressing { reply, replica };
+        let reply = run.reply.as_ref().filter(|reply| self.check(reply, b"").is_ok());
         let id = state.count_id(want_count);
-        let mut tally = state.forward((kind, channel), id, &posts, Some(first), &to);
+        let mut tally = state.forward((kind, channel), id, &posts, Some(first), reply);
         state.accept_run(Path::Mesh, &messages, &mut tally.sum.sums);
         tally.sum.receiver = tally.sum.sums.iter().any(|sum| *sum > 0).then_some(state.node);
-        let routed = RoutedCall::new(self, &posts, &to);
-        want_count.then(|| Counts::begin(self, state, id, tally).or_broadcast(routed))
+        want_count.then(|| Counts::begin(self, state, id, tally))
     }
 
     pub(super) fn check(&self, channel: &[u8], payload: &[u8]) -> Result<(), Error> {

@@ -130,27 +130,6 @@ async fn check_calls_survive(node: &Node, other: &Node, change: impl Future<Outp
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_to_a_listed_room_skips_the_other_replicas() {
-    let mut fleet = TestFleet::start(CopyMode::Never).await;
-    let _gateway = fleet.take_gateway();
-    let caller = &fleet.replicas[0];
-    let rooms = fleet.light.subscriber();
-    // Each room is called once, so that no replica prunes its channel.
-    for number in 0..12 {
-        let listing = command(&format!("HSET roomcaches r{number} row"));
-        fleet.light.bound().command(listing).await.unwrap();
-        let channel = format!("$r{number}");
-        rooms.subscribe(Kind::Channel, channel.as_bytes()).unwrap().in_effect().await;
-        exec(caller, "HLEN roomcaches").await;
-        let call = caller.pubsub().publish_call(channel.as_bytes(), "call".into(), "reply".into());
-        assert_eq!(call.unwrap().await.0.count, 1);
-        assert!(in_time(rooms.receive()).await.unwrap().message().is_some());
-    }
-    let withheld: u64 = caller.pubsub().peer_stream_report().iter().map(|it| it.withheld).sum();
-    assert_eq!(withheld, 12 - u64::from(crate::pubsub::Config::default().prune_after));
-}
-
-#[tokio::test(start_paused = true)]
 async fn reads_and_transactions_run_at_the_gateway() {
     let TestFleet { replicas, light, other, .. } = TestFleet::start(CopyMode::Never).await;
     exec(&replicas[0], "SET k 1").await;

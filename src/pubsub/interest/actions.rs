@@ -16,7 +16,6 @@ use crate::pubsub::light::wire::Loss;
 use crate::pubsub::peers::arrivals::{Gap, SequenceError, StreamId};
 use crate::pubsub::peers::outbox::Outbox;
 use crate::pubsub::peers::wire::{self, Control, Hello};
-use crate::pubsub::room_calls::ALL_CALLS;
 use crate::pubsub::subscribers::table::SubscriberId;
 use crate::pubsub::{Cause, Kind};
 
@@ -188,8 +187,7 @@ impl State {
         if self.is_stopped {
             return None;
         }
-        let implied = self.record_if_outside(subscriber, kind, name).then_some(ALL_CALLS);
-        let actions = self.interest.handle(Event::Subscribed { subscriber, kind, name, implied });
+        let actions = self.interest.handle(Event::Subscribed { subscriber, kind, name });
         let ticket = self.execute(actions).ok()?.ticket?;
         let (done_tx, done) = oneshot::channel();
         self.graft_waiters.insert(ticket, done_tx);
@@ -205,7 +203,7 @@ impl State {
         is_awaited: bool,
         prunes: &mut Vec<Name>,
     ) {
-        if self.is_wanted(kind, channel) || (kind, channel) == ALL_CALLS && self.wants_all_calls() {
+        if self.is_wanted(kind, channel) {
             return;
         }
         let actions = self.interest.handle(if is_awaited {

@@ -97,8 +97,6 @@ pub(super) enum Event<'a> {
         subscriber: SubscriberId,
         kind: Kind,
         name: &'a [u8],
-        /// A further channel that must be grafted before the subscription is in effect.
-        implied: Option<(Kind, &'a [u8])>,
     },
     /// The wait for this ticket was cancelled.
     Cancelled(Ticket),
@@ -206,8 +204,8 @@ impl Interest {
             Event::Acknowledged { publisher, id } => {
                 return self.local.on_acknowledged(publisher, id);
             }
-            Event::Subscribed { subscriber, kind, name, implied } => {
-                return self.local.on_subscribed(subscriber, kind, name, implied);
+            Event::Subscribed { subscriber, kind, name } => {
+                return self.local.on_subscribed(subscriber, kind, name);
             }
             Event::Cancelled(ticket) => self.local.cancel(ticket),
             Event::Dropped(subscriber) => self.local.remove_subscriber(subscriber),

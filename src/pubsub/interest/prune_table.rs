@@ -235,7 +235,6 @@ impl PruneTable {
         subscriber: SubscriberId,
         kind: Kind,
         name: &[u8],
-        implied: Option<(Kind, &[u8])>,
     ) -> Vec<Action> {
         let mut actions = Vec::new();
         if self.len == 0 {
@@ -244,11 +243,7 @@ impl PruneTable {
         let mut to_graft: OrdMap<NodeId, Vec<Name>> = OrdMap::new();
         let mut graft_ids: OrdSet<u64> = OrdSet::new();
         let mut broken: BTreeSet<NodeId> = BTreeSet::new();
-        let mut records = self.matching(kind, name);
-        if let Some((kind, name)) = implied {
-            records.append(&mut self.matching(kind, name));
-        }
-        for (name, record) in records {
+        for (name, record) in self.matching(kind, name) {
             match record.graft {
                 Some(id) => {
                     graft_ids.insert(id);

@@ -64,12 +64,6 @@ impl Fleet {
         self.roster.members.contains(&node) && !self.roster.replicas.contains_key(&node)
     }
 
-    /// Returns the replica that delivers to the subscribers of `node`: its gateway, or itself.
-    pub(crate) fn replica_for(&self, node: NodeId) -> Option<NodeId> {
-        let gateway = self.gateways.get(&node).map(|(_, gateway)| *gateway);
-        gateway.or_else(|| self.roster.replicas.contains_key(&node).then_some(node))
-    }
-
     pub(crate) const fn is_in_mesh(&self) -> bool {
         self.linked.is_some()
     }

@@ -18,7 +18,6 @@ use crate::pubsub::interest::actions::{ProtocolError, ReturnPath};
 use crate::pubsub::interest::{Event, Name};
 use crate::pubsub::light::intake::Path;
 use crate::pubsub::light::wire::Loss;
-use crate::pubsub::room_calls::{ALL_CALLS, ROOM_PREFIX};
 use crate::pubsub::{Config, Kind};
 use crate::transport::{FrameReceiver, FrameSender, Inbound, Remote};
 
@@ -253,7 +252,7 @@ impl Reader<'_> {
                     batch.fence = Some(position);
                     break;
                 }
-                Frame::Control(control) => self.handle_control(state, control, batch)?,
+                Frame::Control(control) => self.handle_control(state, control)?,
                 // The sender has already failed any request that it queued for an earlier stream.
                 Frame::Request(request) if request.attempt == self.stream.attempt() => {
                     state.on_request(request, &self.return_path.outbox);
@@ -289,12 +288,7 @@ impl Reader<'_> {
         links.and_then(|links| links.transport.min_rtt(&self.remote.peer())) > Some(DISTANT_RTT)
     }
 
-    fn handle_control(
-        &self,
-        state: &mut State,
-        control: Control,
-        batch: &mut FrameBatch,
-    ) -> Result<(), ServeError> {
+    fn handle_control(&self, state: &mut State, control: Control) -> Result<(), ServeError> {
         match control {
             Control::Run { first } => {
                 let gap = state.arrivals.start_run(self.remote.id, self.stream, first)?;
@@ -320,9 +314,6 @@ impl Reader<'_> {
             Control::ReplyTo { channel, reply } => {
                 if state.listeners(Kind::Channel, &channel) > 0 {
                     state.replies.expect(&reply, self.remote.id);
-                }
-                if channel.starts_with(ROOM_PREFIX) {
-                    state.on_unwanted(self.remote.id, ALL_CALLS, false, &mut batch.prunes);
                 }
             }
             Control::Serves { node, attachment } => {

@@ -14,7 +14,6 @@ use crate::pubsub::Reach;
 use crate::pubsub::hub::{Hub, State};
 use crate::pubsub::light::calls::PendingCall;
 use crate::pubsub::light::wire::Outcome;
-use crate::pubsub::room_calls::RoutedCall;
 
 impl State {
     /// Adds a peer's `(run id, count)` pairs to the pending tallies.
@@ -32,7 +31,6 @@ impl State {
 pub(crate) struct Counts {
     len: usize,
     stage: Stage,
-    routed: Option<Box<RoutedCall>>,
 }
 
 #[derive(Debug)]
@@ -69,7 +67,7 @@ impl Counts {
     ) -> Self {
         let len = initial.sum.sums.len();
         if initial.sum.pending.is_empty() {
-            return Self { len, stage: Stage::Ready(initial), routed: None };
+            return Self { len, stage: Stage::Ready(initial) };
         }
         let peers = initial.sum.pending.iter().map(|(peer, _)| *peer).collect();
         let tally = state.counts.begin(id, initial, peers);
@@ -77,18 +75,12 @@ impl Counts {
         Self {
             len,
             stage: Stage::Pending(PendingCounts { hub: Arc::clone(hub), id, tally, deadline }),
-            routed: None,
         }
     }
 
     /// Starts waiting for the gateway's counts. Without a `call`, the counts stay incomplete.
     pub(in crate::pubsub) const fn relayed(local: Vec<u64>, call: Option<PendingCall>) -> Self {
-        Self { len: local.len(), stage: Stage::Relayed(local, call), routed: None }
-    }
-
-    /// Makes the wait publish a routed call to all nodes, should it reach nobody.
-    pub(in crate::pubsub) fn or_broadcast(self, call: Option<RoutedCall>) -> Self {
-        Self { routed: call.map(Box::new), ..self }
+        Self { len: local.len(), stage: Stage::Relayed(local, call) }
     }
 
     /// Waits for the counts of a run that a light node has published.
@@ -124,20 +116,10 @@ impl Counts {
     }
 
     async fn wait(self) -> Option<Aggregate<Tally>> {
-        let result = self.stage.wait().await?;
-        match self.routed.filter(|_| result.is_complete && result.sum.sums == [0]) {
-            Some(call) => call.broadcast()?.stage.wait().await,
-            None => Some(result),
-        }
-    }
-}
-
-impl Stage {
-    async fn wait(self) -> Option<Aggregate<Tally>> {
-        let mut pending = match self {
-            Self::Ready(result) => return Some(result),
-            Self::Pending(pending) => pending,
-            Self::Relayed(local, call) => return Some(add_relayed(local, call).await),
+        let mut pending = match self.stage {
+            Stage::Ready(result) => return Some(result),
+            Stage::Pending(pending) => pending,
+            Stage::Relayed(local, call) => return Some(add_relayed(local, call).await),
         };
         if let Ok(Ok(result)) = timeout_at(pending.deadline, &mut pending.tally).await {
             return Some(result);

@@ -43,7 +43,6 @@ impl PubSub {
 
     /// Publishes a call whose receiver sends one reply on `reply`. The reply is routed only to this
     /// node and the receiver's own. The future also yields a peer that has received the call.
-    /// It must be awaited, because it sends the call again if its room has just moved.
     pub(crate) fn publish_call(
         &self,
         channel: &[u8],

@@ -18,8 +18,6 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use crate::ids::NodeId;
-
 /// Reports the progress of this node's replicated state to pub/sub.
 pub trait Positions: fmt::Debug + Send + Sync {
     /// Returns the log position of this node's last acknowledged write, or 0 if there is none.
@@ -40,12 +38,6 @@ pub trait Positions: fmt::Debug + Send + Sync {
     /// this node does not deliver the log.
     fn notified(&self, position: u64) -> BoxFuture<'_, bool> {
         Box::pin(self.announced(position).map(|()| true))
-    }
-
-    /// Returns the node that has listed a Colyseus room, if this node's copy of the state shows one.
-    #[doc(hidden)]
-    fn room_owner(&self, _room_id: &[u8]) -> Option<NodeId> {
-        None
     }
 }
 

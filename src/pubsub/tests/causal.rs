@@ -11,8 +11,6 @@ use super::*;
 pub(super) struct MockPositions {
     written: watch::Sender<u64>,
     pub(super) applied: watch::Sender<u64>,
-    /// The owner of the room with the id `room`.
-    pub(super) room_owner: watch::Sender<Option<NodeId>>,
 }
 
 impl Positions for MockPositions {
@@ -22,10 +20,6 @@ impl Positions for MockPositions {
 
     fn applied(&self) -> u64 {
         *self.applied.borrow()
-    }
-
-    fn room_owner(&self, room_id: &[u8]) -> Option<NodeId> {
-        self.room_owner.borrow().filter(|_| room_id == b"room")
     }
 
     fn reached(&self, position: u64) -> BoxFuture<'_, ()> {

@@ -9,7 +9,6 @@ mod patterns;
 mod queue;
 mod reach;
 mod requests;
-mod room_calls;
 mod routes;
 mod switches;
 mod table;

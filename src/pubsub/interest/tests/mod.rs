@@ -43,12 +43,7 @@ fn prune(interest: &mut Interest, publisher: u64, channel: &'static str) {
 }
 
 fn subscribe(interest: &mut Interest, kind: Kind, text: &str) -> Vec<Action> {
-    interest.handle(Event::Subscribed {
-        subscriber: subscriber(),
-        kind,
-        name: text.as_bytes(),
-        implied: None,
-    })
+    interest.handle(Event::Subscribed { subscriber: subscriber(), kind, name: text.as_bytes() })
 }
 
 #[test]

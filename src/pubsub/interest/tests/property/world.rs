@@ -96,7 +96,7 @@ impl<'a> World<'a> {
         let subscriber = self.nodes[node].subscribers[slot];
         let (kind, text) = SUBSCRIPTIONS[name];
         self.nodes[node].table.subscribe(subscriber, kind, text, ()).unwrap();
-        let event = Event::Subscribed { subscriber, kind, name: text, implied: None };
+        let event = Event::Subscribed { subscriber, kind, name: text };
         let ticket = self.handle(node, event);
         let status = ticket.map_or(Status::Resolved, Status::Pending);
         self.statuses.insert((node, subscriber, name), status);
