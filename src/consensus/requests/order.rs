@@ -97,7 +97,11 @@ impl Requests {
 
     /// Takes the fork and applies `entry` to it. Drops the fork instead if it is idle, or if
     /// `entry` is long or opens a session.
-    fn advance_fork(&self, order: &mut SequencerState, entry: &Entry) -> Option<SpeculativeFork> {
+    fn advance_fork(
+        &self,
+        order: &mut SequencerState,
+        entry: &Entry,
+    ) -> Option<Box<SpeculativeFork>> {
         let mut fork = order.fork.take()?;
         // A session's id is the index of its entry, which only the log assigns.
         let is_open = entry.action.opens().is_some();
@@ -137,7 +141,7 @@ impl Requests {
         loop {
             let fork = match order.fork.take() {
                 Some(fork) if self.is_fork_valid(&fork).await => fork,
-                _ => self.new_fork().await?,
+                _ => Box::new(self.new_fork().await?),
             };
             let engine = order.engine.take().unwrap_or_else(|| {
                 let watch = Arc::clone(&self.order.script_timer) as Arc<dyn scripts::Watch>;

@@ -41,7 +41,8 @@ impl Default for Settings {
 
 #[derive(Debug, Default)]
 pub(super) struct SequencerState {
-    pub(super) fork: Option<SpeculativeFork>,
+    /// Boxed, because it is large and each proposal moves it out and back, even if it is `None`.
+    pub(super) fork: Option<Box<SpeculativeFork>>,
     pub(super) engine: Option<Box<dyn Interpreter>>,
 }
 
