@@ -127,8 +127,9 @@ impl Node {
         let trailing = requests.split_off(writes_end);
         let mut freshness = Freshness::Confirmed;
         if let Some(first_write) = first_write {
-            let writes = requests.split_off(first_write);
-            self.read_into(caller, &requests, freshness, &mut deadline, &mut replies).await;
+            let leading: Vec<_> = requests.drain(..first_write).collect();
+            let writes = requests;
+            self.read_into(caller, &leading, freshness, &mut deadline, &mut replies).await;
             // The port retries from the first outdated reply, so no later request may take effect.
             if replies.iter().flatten().any(users::is_outdated) {
                 replies.extend(writes.iter().chain(&trailing).map(|_| Ok(users::outdated())));

@@ -49,14 +49,20 @@ impl CallerShare {
 /// Concatenates the requests of several callers. Neighbours with the same ACL user share one guard,
 /// which halves the requests of clients that do not pipeline.
 pub(crate) fn combine(submissions: Vec<Submission>) -> (Arc<[Request]>, Vec<CallerShare>) {
-    let mut all = Vec::with_capacity(submissions.iter().map(|it| it.requests.len()).sum());
+    let total: usize = submissions.iter().map(|it| it.requests.len()).sum();
+    let mut all = Vec::new();
     let mut shares = Vec::<CallerShare>::with_capacity(submissions.len());
     let mut guard_at = 0;
     for Submission { requests, deadline, done, .. } in submissions {
         let caller = sole_caller(&requests).cloned();
         let start = all.len();
         let is_merged = caller.is_some() && shares.last().is_some_and(|last| last.caller == caller);
-        all.extend(requests.into_iter().skip(is_merged.into()));
+        if shares.is_empty() {
+            all = requests;
+            all.reserve_exact(total - all.len());
+        } else {
+            all.extend(requests.into_iter().skip(is_merged.into()));
+        }
         match &caller {
             Some(caller) if is_merged => all[guard_at] = caller.guard(all.len() - guard_at - 1),
             Some(_) | None => guard_at = start,
