@@ -53,7 +53,7 @@ impl Delta {
             let skipped = &state[done..at];
             let rest = &state[at..];
             let match_at = |start: usize| {
-                let len = common_len(base.get(start..)?.iter(), rest.iter());
+                let len = common_prefix_len(base.get(start..)?, rest);
                 (len >= MATCH_MIN).then_some((start, len))
             };
             // Try a change in place, then an unchanged end, then moved data.
@@ -105,6 +105,14 @@ impl Piece {
     fn new(literal: &[u8], start: usize, len: usize) -> Self {
         Self { literal: Bytes::copy_from_slice(literal), start: start as u64, len: len as u64 }
     }
+}
+
+/// Compares whole blocks first, because most of a state is usually unchanged.
+fn common_prefix_len(one: &[u8], other: &[u8]) -> usize {
+    const BLOCK: usize = 32;
+    let blocks = one.chunks_exact(BLOCK).zip(other.chunks_exact(BLOCK));
+    let len = blocks.take_while(|(one, other)| one == other).count() * BLOCK;
+    len + common_len(one[len..].iter(), other[len..].iter())
 }
 
 fn common_len<'a>(one: impl Iterator<Item = &'a u8>, other: impl Iterator<Item = &'a u8>) -> usize {
