@@ -96,16 +96,17 @@ impl State {
             return;
         }
         let is_current = self.intake.current == path;
-        let are_new: Vec<bool> = run.iter().map(|it| is_current && self.is_new(it.stamp)).collect();
-        if !are_new.contains(&false) {
+        let is_skipped = |at: &usize| !(is_current && self.is_new(run[*at].stamp));
+        let skipped: Vec<usize> = (0..run.len()).filter(is_skipped).collect();
+        if skipped.is_empty() {
             let posts: Vec<_> = run.iter().map(Publication::as_message).collect();
             return self.deliver_run(first.kind, &posts, reached);
         }
         let mut matches = 0;
         self.table.matching(first.kind, &first.channel, |_| matches += 1);
         reached.iter_mut().for_each(|count| *count = count.saturating_add(matches));
-        for (message, is_new) in run.iter().zip(are_new) {
-            if is_new {
+        for (at, message) in run.iter().enumerate() {
+            if skipped.binary_search(&at).is_err() {
                 self.deliver(message.kind, message.as_message());
             } else if matches > 0 && self.intake.next == Some(path) {
                 self.intake.hold(message, self.uplink.limit);

@@ -52,7 +52,10 @@ struct PendingCounts {
 
 impl Drop for PendingCounts {
     fn drop(&mut self) {
-        // `None` if the count has already completed.
+        if self.tally.is_terminated() {
+            return;
+        }
+        // `None` if the count has completed, but was not awaited.
         let _given_up = self.hub.state().counts.give_up(self.id);
     }
 }
