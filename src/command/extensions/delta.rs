@@ -160,6 +160,16 @@ mod tests {
         (0..500_u32).flat_map(|id| player(id).into_bytes()).collect()
     }
 
+    #[test]
+    fn a_common_prefix_ends_at_the_first_difference_or_the_shorter_end() {
+        for at in 0..100 {
+            let mut other = [0; 100];
+            other[at] = 1;
+            assert_eq!(common_prefix_len(&[0; 100], &other), at);
+            assert_eq!(common_prefix_len(&other[..at], &other), at);
+        }
+    }
+
     proptest! {
         #[test]
         fn a_few_edits_give_a_small_delta(edits in vec((0..19_000_usize, 0..50_usize, vec(any::<u8>(), 0..50)), 0..8)) {
