@@ -31,6 +31,8 @@ const SERVICE_LEN_MAX: usize = 255;
 const BACKLOG_MAX: usize = 4096;
 /// How long another node may take to accept or refuse a stream.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Other nodes recognize the refusal by these words, so they must not change.
+const NO_LISTENER: &str = "nobody listens to";
 
 /// An error from opening a stream or listening on a service.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,6 +44,13 @@ pub enum Error {
     /// The other node is gone or does not answer. Look up the destination again before retrying.
     #[error("{0}")]
     Unreachable(String),
+}
+
+impl Error {
+    /// Returns `true` if the other node has answered that the service has no listener.
+    pub(crate) fn is_no_listener(&self) -> bool {
+        matches!(self, Self::Refused(reason) if reason.contains(NO_LISTENER))
+    }
 }
 
 /// Accepts the streams opened to one service.
@@ -78,7 +87,7 @@ impl Services {
     fn reserve(&self, service: &[u8]) -> Result<mpsc::OwnedPermit<ByteStream>, String> {
         let name = || String::from_utf8_lossy(service);
         let listener = self.0.lock().get(service).cloned();
-        let listener = listener.ok_or_else(|| format!("nobody listens to '{}'", name()))?;
+        let listener = listener.ok_or_else(|| format!("{NO_LISTENER} '{}'", name()))?;
         let permit = listener.try_reserve_owned();
         permit.map_err(|_| format!("{BACKLOG_MAX} streams wait for '{}' already", name()))
     }

@@ -1,6 +1,7 @@
 //! Rooms and singletons on whole nodes, on an in-memory network under a paused clock.
 #![cfg(test)]
 
+mod faults;
 mod moves;
 mod ownership;
 mod seats;
@@ -18,11 +19,16 @@ use quorate::{Config, Node, Result};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
+/// How long the input `nap` takes. It is less than the interval of saves.
+const NAP: Duration = Duration::from_millis(500);
+
 /// Reports each event to all players, and obeys some inputs. It counts the others.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Echo {
     count: u64,
     ratio: f64,
+    #[serde(default)]
+    trap: faults::Trap,
 }
 
 impl Room for Echo {
@@ -38,6 +44,10 @@ impl Room for Echo {
             "timer" => room.after("bell", Duration::from_secs(20)),
             "label" => room.set_metadata(&"open")?,
             "spoil" => self.ratio = f64::NAN,
+            "trap" => self.trap.0 = true,
+            "nap" => sleep(NAP).await,
+            "sleep" => sleep(Duration::from_secs(20)).await,
+            "hang" => std::future::pending().await,
             "panic" => panic!("planted"),
             "dismiss" | "finish" => {}
             _ => self.count += 1,

@@ -157,10 +157,59 @@ async fn a_seat_outlasts_a_long_time_without_a_leader() {
     let (network, [owner, front]) = fleet().await;
     open(&owner).await;
     let mut seat = join(&front, "ann").await;
+    network.isolate(owner.address());
+    sleep(Echo::SEAT_TIMEOUT * 7).await;
     let outage = async {
-        network.isolate(owner.address());
-        sleep(Echo::SEAT_TIMEOUT * 2).await;
+        sleep(Echo::SEAT_TIMEOUT).await;
         network.heal();
     };
     assert_eq!(play_through(&mut seat, outage).await, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_room_stays_paused_while_its_release_is_in_doubt() {
+    let (network, mut nodes) = fleet().await;
+    nodes.sort_by_key(|node| node.status().raft.role == quorate::node::status::Role::Leader);
+    let [old, other, leader] = nodes;
+    open(&old).await;
+    let mut seat = join(&old, "ann").await;
+    // The release follows the nap at once.
+    seat.send("nap".into()).await.unwrap();
+    let lose_the_answer = async {
+        sleep(NAP - Duration::from_millis(10)).await;
+        network.cut(leader.address(), old.address());
+        network.cut(other.address(), old.address());
+        assert_eq!(hear(&mut seat).await, "nap 0");
+        sleep(Duration::from_millis(100)).await;
+        assert_eq!(leader.owner(b"room:echo/1").await, Ok(None));
+        seat.send("a".into()).await.unwrap();
+        assert_eq!(seat.next().await.unwrap().unwrap_err().kind(), ErrorKind::Stopped);
+    };
+    in_time(async { tokio::join!(old.leave(), lose_the_answer) }).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_whose_start_was_cancelled_is_not_waited_for() {
+    let (_network, [old, other]) = fleet().await;
+    open(&old).await;
+    // This row is what such a start leaves behind.
+    other.db().bound().hset("quorate:hosts:echo", other.id(), 0_usize).await.unwrap();
+    in_time(old.leave()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_room_outlasts_a_stop_of_all_processes() {
+    let mut fleet = quorate::testing::Fleet::start(3).await.unwrap();
+    let nodes = [0, 1, 2].map(|machine| fleet.node(machine));
+    open(&nodes[0]).await;
+    host(&nodes[1]).await;
+    let mut seat = join(&nodes[2], "ann").await;
+    assert_eq!(ask(&mut seat, "a").await, "a 1");
+    in_time(join_all(nodes.iter().map(Node::leave))).await;
+    for machine in 0..3 {
+        fleet.restart(machine).await.unwrap();
+    }
+    let node = fleet.node(fleet.settle().await.unwrap());
+    host(&node).await;
+    assert_eq!(ask(&mut join(&node, "ann").await, "b").await, "b 2");
 }

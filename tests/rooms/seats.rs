@@ -22,7 +22,6 @@ async fn each_end_of_a_seat_is_told_to_both_sides() {
     for expected in events.split(',') {
         assert_eq!(hear(&mut ann).await, expected);
     }
-    ann.send("panic".into()).await.unwrap();
     assert_eq!(ask(&mut ann, "finish").await, "finish 1");
     assert_eq!(in_time(ann.next()).await, None);
     assert_eq!(rooms.join("1", "ann").await.unwrap_err().code(), Some("NOROOM"));

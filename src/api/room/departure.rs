@@ -4,6 +4,7 @@
 //! Invariant: a room that every other host refuses stays, and its process waits for it.
 
 use std::future::pending;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -18,6 +19,8 @@ use crate::ordered::OrdMap;
 
 /// How many rooms move at a time. More would lengthen the pause of each.
 const MOVES_MAX: usize = 16;
+/// After this long, a room that is stuck in an event lets the next room move.
+const TURN_MAX: Duration = Duration::from_secs(3);
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// A process that waits this long may be killed soon, so it gives its vote away.
@@ -77,13 +80,20 @@ async fn try_move(
     mailbox: &mpsc::Sender<Mail>,
     turns: &Semaphore,
 ) -> Result<()> {
-    let _turn = turns.acquire().await;
+    let turn = turns.acquire().await;
     let save = kind.node.saved(&kind.claim_name(id)).await?;
     let save = save.ok_or_else(|| Error::new(ErrorKind::Unavailable, "it has no save yet"))?;
     let successor = kind.find_host(id, &save, Some(kind.node.id())).await?;
     let (sender, failure) = oneshot::channel();
-    if mailbox.send(Mail::HandOver(successor, sender)).await.is_err() {
-        return Ok(());
+    let mut outcome = pin!(async {
+        // A room that has ended drops the sender.
+        drop(mailbox.send(Mail::HandOver(successor, sender)).await);
+        failure.await.map_or(Ok(()), Err)
+    });
+    if let Ok(outcome) = timeout(TURN_MAX, &mut outcome).await {
+        return outcome;
     }
-    failure.await.map_or(Ok(()), Err)
+    tracing::warn!(room = kind.path(id), "the leave waits for an event or a write of a room");
+    drop(turn);
+    outcome.await
 }

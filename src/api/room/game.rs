@@ -1,6 +1,8 @@
 //! The trait that a game implements, and the adapter that hides its types from the runner.
 
+use std::any::Any;
 use std::marker::PhantomData;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,15 +25,19 @@ pub trait Room: Serialize + DeserializeOwned + Send + 'static {
 
     /// How soon after an event the room is saved. A crash takes the room back to its last save.
     const SAVE_INTERVAL: Duration = Duration::from_secs(1);
-    /// How long the room keeps a seat whose process is dead or cut off. It waits up to a minute
-    /// more while that process is still in the cluster.
+    /// How long the room keeps a seat whose process has dropped out of the cluster. A seat whose
+    /// process is still in it is kept however slow it is.
     const SEAT_TIMEOUT: Duration = Duration::from_secs(15);
 
     /// Handles one event. Until this returns, the room gets no other event, sends nothing, and is
     /// neither saved nor moved. The call is cancelled if this process loses the room.
     ///
     /// # Errors
-    /// An error or a panic is logged. The room goes on, with the changes made up to that point.
+    /// An error is logged. The room goes on, with the changes made up to that point.
+    ///
+    /// # Panics
+    /// A panic deletes the room, and its seats end with the code `FAILED`. After a panic in
+    /// [`Event::Moved`] or [`Event::Restored`], the save stays and is offered to the hosts again.
     fn handle(
         &mut self,
         room: &mut Context<Self>,
@@ -141,7 +147,7 @@ impl<R: Room> Context<R> {
     /// Ends the room after this event. Its players receive the outputs sent so far, and then its
     /// save is deleted.
     pub fn finish(&mut self) {
-        self.stage.finish();
+        self.stage.finish(&Ending::Done);
     }
 }
 
@@ -160,7 +166,7 @@ impl<R: Room> Game for (R, Context<R>) {
     }
 
     fn state(&self) -> Result<Bytes> {
-        Json(&self.0).to_bytes()
+        contain(|| Json(&self.0).to_bytes())
     }
 
     fn handle(&mut self, step: Step) -> BoxFuture<'_, Result<()>> {
@@ -213,6 +219,20 @@ impl Rules {
 
 pub(super) fn from_json<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
     let name = std::any::type_name::<T>();
-    serde_json::from_slice(json)
-        .map_err(|error| Error::conversion(format!("cannot read {name}: {error}")))
+    contain(|| {
+        serde_json::from_slice(json)
+            .map_err(|error| Error::conversion(format!("cannot read {name}: {error}")))
+    })
+}
+
+/// Turns a panic in the game's `Serialize` or `Deserialize` into an error.
+fn contain<T>(convert: impl FnOnce() -> Result<T>) -> Result<T> {
+    catch_unwind(AssertUnwindSafe(convert))
+        .unwrap_or_else(|panic| Err(Error::conversion(describe_panic(&*panic))))
+}
+
+pub(super) fn describe_panic(panic: &(dyn Any + Send)) -> String {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    let text = formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
+    format!("the game has panicked: {text}")
 }

@@ -3,10 +3,12 @@
 //! Invariant: a room is in the table from the offer on. So seats can queue for it while it is
 //! claimed, and a process that leaves also hands over the rooms that are just arriving.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep, timeout};
@@ -21,9 +23,11 @@ use super::{departure, recovery};
 use crate::api::{Error, ErrorKind, Result};
 use crate::node::LeaveStep;
 use crate::ordered::OrdMap;
-use crate::task;
 
 const MAILBOX_LEN: usize = 64;
+/// How long a seat queues at a full mailbox before it must try again. Without this, the streams of
+/// abandoned joins would pile up at a room that is stuck in an event.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The least time between two writes of the number of rooms.
 const ADVERTISE_INTERVAL: Duration = Duration::from_millis(20);
 /// How often a host checks that its row has not been deleted.
@@ -68,7 +72,14 @@ impl Host {
         let acceptor = Arc::clone(&host);
         node.spawn("rooms", async move {
             while let Some(stream) = listener.accept().await {
-                task::spawn(Arc::clone(&acceptor).serve(Wire::new(stream)));
+                // The game's `Drop` runs in this task, and must not fail the node.
+                let serve =
+                    AssertUnwindSafe(Arc::clone(&acceptor).serve(Wire::new(stream)).boxed());
+                acceptor.kind.node.spawn("room", async move {
+                    if serve.catch_unwind().await.is_err() {
+                        tracing::error!("a room has panicked outside of an event");
+                    }
+                });
             }
         });
         node.spawn_until_end("departure of rooms", async move {
@@ -104,7 +115,8 @@ impl Host {
                 // The row was missing, so the listing probably is too.
                 Ok(true) => {
                     for mailbox in self.rooms().into_values() {
-                        task::spawn(async move { drop(mailbox.send(Mail::Relist).await) });
+                        let relist = async move { drop(mailbox.send(Mail::Relist).await) };
+                        node.spawn("relisting of a room", relist);
                     }
                 }
                 Ok(false) => {}
@@ -123,7 +135,7 @@ impl Host {
                 let mailbox = self.table.lock().rooms.get(&ticket.room).cloned();
                 // If the room is not here, the stream closes and the seat looks for it again.
                 if let Some(mailbox) = mailbox {
-                    let _has_gone = mailbox.send(Mail::Attach(ticket, wire)).await;
+                    drop(timeout(ATTACH_TIMEOUT, mailbox.send(Mail::Attach(ticket, wire))).await);
                 }
             }
             Some(Request::Offer { room, save }) => {

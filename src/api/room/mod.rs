@@ -11,6 +11,7 @@
 // `placement` chooses a host: for new rooms (`handle`), in a deploy (`departure`), and after a
 // crash (`recovery`).
 
+mod absence;
 mod departure;
 mod game;
 mod handle;

@@ -8,9 +8,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::task::JoinSet;
 
+use super::absence;
 use super::save::{Progress, SavedSeat};
-use super::wire::{BACKLOG_MAX, FromSeat, OutputId, RETURN_TIMEOUT, ToSeat, Wire, cost};
+use super::wire::{BACKLOG_MAX, FromSeat, OutputId, ToSeat, Wire, cost};
 use crate::ids::NodeId;
 use crate::node::Node;
 use crate::ordered::OrdMap;
@@ -18,8 +20,6 @@ use crate::ordered::OrdMap;
 /// A seat's inputs wait while this much output is unconfirmed. Otherwise a burst of inputs could
 /// cause outputs faster than they can be sent.
 const CONGESTED: usize = 64 * 1024;
-/// How often the session of an overdue seat is looked up.
-const SESSION_CHECK: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Occupant {
@@ -28,10 +28,11 @@ pub(super) struct Occupant {
     /// Whether the game has been told of this seat.
     pub(super) has_joined: bool,
     /// Whether the seat has said that it will not connect again.
-    pub(super) is_gone: bool,
+    is_gone: bool,
     /// The node that holds the other end.
     node: NodeId,
-    absent_since: Option<Duration>,
+    /// While there is no connection, the task that finds out whether the seat has ended.
+    absence: JoinSet<()>,
     pub(super) progress: Progress,
     /// The progress in the latest save that was begun, and in the latest that succeeded.
     saving: Option<Progress>,
@@ -58,12 +59,11 @@ impl Occupant {
         Self { seat, player, ..Self::default() }
     }
 
-    pub(super) fn restore(saved: SavedSeat, all: &OrdMap<OutputId, Bytes>, now: Duration) -> Self {
+    pub(super) fn restore(saved: SavedSeat, all: &OrdMap<OutputId, Bytes>) -> Self {
         let outputs: VecDeque<_> =
             saved.outputs.iter().filter_map(|id| Some((*id, all.get(id)?.clone()))).collect();
         Self {
             has_joined: true,
-            absent_since: Some(now),
             node: saved.node,
             saved: Some(saved.progress.clone()),
             progress: saved.progress,
@@ -93,21 +93,29 @@ impl Occupant {
         self.has_joined && self.progress.ending.is_none()
     }
 
-    /// Returns when the seat is given up, if it is absent. The answer may change at that time.
-    ///
-    /// A seat whose node still has a session is kept for as long as it tries to return. Otherwise
-    /// an overload, or a time without a leader, would remove players who are still there.
-    pub(super) fn expiry(&self, host: &Node, timeout: Duration, now: Duration) -> Option<Duration> {
-        let expiry = self.absent_since?.saturating_add(timeout);
-        let is_awaited = expiry <= now
-            && self.is_seated()
-            && host.consensus().sessions().borrow().values().any(|peer| peer.node == self.node);
-        Some(if is_awaited { (expiry + RETURN_TIMEOUT).min(now + SESSION_CHECK) } else { expiry })
+    /// Is ready once it is known that the seat will not connect again.
+    pub(super) fn poll_gone(
+        &mut self,
+        context: &mut Context<'_>,
+        host: &Node,
+        timeout: Duration,
+    ) -> Poll<()> {
+        if self.is_gone {
+            return Poll::Ready(());
+        }
+        if self.connection.is_some() {
+            return Poll::Pending;
+        }
+        if self.absence.is_empty() {
+            let end = absence::await_end(host.clone(), self.node, self.seat, timeout);
+            self.absence.spawn(host.task("absent seat").watch(end));
+        }
+        self.absence.poll_join_next(context).map(drop)
     }
 
     pub(super) fn attach(&mut self, wire: Wire, received: OutputId) {
         self.confirm_outputs(received);
-        self.absent_since = None;
+        self.absence = JoinSet::new();
         self.node = wire.peer();
         self.connection = Some(Connection {
             wire,
@@ -159,7 +167,7 @@ impl Occupant {
     }
 
     /// Reads what has arrived, and writes what is due unless the room `is_held`.
-    pub(super) fn exchange(&mut self, context: &mut Context<'_>, is_held: bool, now: Duration) {
+    pub(super) fn exchange(&mut self, context: &mut Context<'_>, is_held: bool) {
         if !is_held {
             self.write();
         }
@@ -175,10 +183,7 @@ impl Occupant {
                 Some(FromSeat::Received(id)) => self.confirm_outputs(id),
                 Some(FromSeat::Leave) => connection.is_leaving = true,
                 Some(FromSeat::Gone) => self.is_gone = true,
-                Some(FromSeat::Input(_)) | None => {
-                    self.connection = None;
-                    self.absent_since = Some(now);
-                }
+                Some(FromSeat::Input(_)) | None => self.connection = None,
             }
         }
     }

@@ -83,8 +83,13 @@ impl Kind {
         let mut outcome = Ok(None);
         while let Some(host) = self.pick(id, &tried, started).await? {
             tried.insert(host);
+            let stream = match self.node.connect(host, self.hosts.as_bytes()).await {
+                // A host whose start has failed or was cancelled may have left its row behind.
+                Err(error) if error.is_no_listener() => continue,
+                stream => stream,
+            };
             let offer = async {
-                let mut successor = Successor(self.connect(host).await?);
+                let mut successor = Successor(Wire::new(stream?));
                 successor.offer(id, save.clone()).await.map(|rooms| (successor, rooms))
             };
             match offer.await {

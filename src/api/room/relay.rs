@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use super::absence;
 use super::placement::Kind;
 use super::seat::Queues;
-use super::wire::{
-    BACKLOG_MAX, Ending, FromSeat, RETURN_TIMEOUT, Request, SEATS_MAX, Ticket, ToSeat, Wire, cost,
-};
+use super::wire::{BACKLOG_MAX, Ending, FromSeat, Request, SEATS_MAX, Ticket, ToSeat, Wire, cost};
 use crate::api::{Effect, Error, ErrorKind, Result};
 use crate::ids::NodeId;
 use crate::node::{self, LeaveDelay, LeaveStep};
+use crate::tunnel::Listener;
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a node that leaves waits for the rooms to save the last inputs of its seats.
@@ -63,13 +63,14 @@ pub(super) fn start(kind: &Arc<Kind>, id: &str, player: &str, queues: Arc<Queues
         is_returning: false,
         received: (0, 0),
     };
-    kind.node
-        .spawn("seat", Relay { kind: Arc::clone(kind), queues, ticket, leave, saved: 0 }.run());
+    let listener = kind.node.listen(&absence::service(ticket.seat))?;
+    let relay = Relay { kind: Arc::clone(kind), queues, ticket, leave, saved: 0 };
+    kind.node.spawn("seat", relay.run(listener));
     Ok(())
 }
 
 impl Relay {
-    async fn run(mut self) {
+    async fn run(mut self, mut listener: Listener) {
         let node = self.kind.node.clone();
         let queues = Arc::clone(&self.queues);
         let mut leave = self.leave.clone();
@@ -78,10 +79,12 @@ impl Relay {
             queues.close();
             sleep(LEAVE_TIMEOUT).await;
         };
+        let show_existence = async { while listener.accept().await.is_some() {} };
         let outcome = tokio::select! {
             biased;
             outcome = self.follow_room() => Some(outcome),
             () = closed_by_leave => None,
+            () = show_existence => None,
             _reason = node.stopped() => None,
         };
         // A node that leaves ends its seats with an error, so that their players join elsewhere.
@@ -101,13 +104,17 @@ impl Relay {
     async fn follow_room(&mut self) -> Result<()> {
         let mut owner = None;
         loop {
-            let limit = if self.ticket.is_returning { RETURN_TIMEOUT } else { JOIN_TIMEOUT };
-            let mut connection = match timeout(limit, Box::pin(self.connect(owner))).await {
+            // A seat that has joined waits for as long as its room exists.
+            let has_joined = self.ticket.is_returning;
+            let connect = Box::pin(self.connect(owner));
+            let answer =
+                if has_joined { Ok(connect.await) } else { timeout(JOIN_TIMEOUT, connect).await };
+            let mut connection = match answer {
                 Ok(Ok(connection)) => connection,
                 Ok(Err(ending)) => return self.outcome(ending),
                 Err(_) => {
                     let room = self.kind.path(&self.ticket.room);
-                    let text = format!("the room '{room}' has not answered in {limit:?}");
+                    let text = format!("the room '{room}' has not answered in {JOIN_TIMEOUT:?}");
                     let error = Error::new(ErrorKind::Unavailable, text);
                     return Err(error.with_effect(Effect::Unknown));
                 }
@@ -152,8 +159,12 @@ impl Relay {
             Ok(None) => {}
             Err(_) => return Ok(None),
         }
-        // The last process of a fleet must not wait for a room that nobody will take.
-        if self.leave.has_begun() && self.queues.state.lock().inputs.is_empty() {
+        // A seat that leaves and has nothing to deliver must not wait for a room without a host.
+        let is_done = {
+            let state = self.queues.state.lock();
+            state.inputs.is_empty() && (state.is_dropped || self.leave.has_begun())
+        };
+        if is_done {
             return Err(Ending::Done);
         }
         if self.kind.exists(id).await == Ok(false) { Err(Ending::NoRoom) } else { Ok(None) }
@@ -239,6 +250,7 @@ impl Relay {
             }
             Ending::Forgotten => (MessagesLost, format!("'{room}' has gone on without this seat")),
             Ending::Diverged => (MessagesLost, format!("the cluster has lost saves of '{room}'")),
+            Ending::Failed(why) => (Refused, format!("FAILED '{room}' has ended: {why}")),
             Ending::Unreadable(why) => (Conversion, format!("'{room}' refuses an input: {why}")),
         };
         Err(Error::new(kind, text))

@@ -16,20 +16,22 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Sleep, sleep};
 
-use super::game::{Game, Rules};
+use super::game::{Game, Rules, describe_panic};
 use super::listing::{self, Listing};
 use super::occupant::Occupant;
 use super::placement::{Kind, Successor};
 use super::save::{Notice, Save};
-use super::stage::{RoomClock, Stage};
-use super::wire::{Ticket, Wire};
+use super::stage::{RoomClock, Stage, Step};
+use super::wire::{Ending, Ticket, Wire};
 use crate::api::{Error, ErrorKind, Result};
+use crate::codec;
 use crate::node::Claim;
-use crate::{codec, task};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How many events are handled before their outputs are written.
 const BATCH_MAX: usize = 16;
+/// The reason for a failure is saved once for each seat.
+const REASON_CHARS_MAX: usize = 300;
 
 /// A message to a room's task.
 pub(super) enum Mail {
@@ -110,12 +112,29 @@ impl Runner {
             save_failure: None,
             move_failure: None,
         };
-        if is_new {
-            runner.handle_events().await;
-            runner.begin_write();
-            runner.await_write().await;
+        let lost = runner.claim.lost();
+        tokio::select! {
+            biased;
+            () = lost => return Err(refused("the room was lost as it arrived")),
+            outcome = runner.arrive(is_new) => outcome?,
         }
         Ok(runner)
+    }
+
+    /// Passes the first event on this process to the game.
+    async fn arrive(&mut self, is_new: bool) -> Result<()> {
+        if is_new {
+            self.handle_events().await;
+            self.begin_write();
+            self.await_write().await;
+            return Ok(());
+        }
+        let Some(step) = self.game.stage().next_step() else { return Ok(()) };
+        // If this panic ended the room, one faulty release would delete all rooms in its deploy.
+        self.handle_event(step).await.map_err(|reason| {
+            tracing::error!(room = self.path, reason, "a room cannot start here; its save remains");
+            Error::new(ErrorKind::Refused, reason)
+        })
     }
 
     /// Runs the room until it has finished or moved, or its claim is lost.
@@ -174,18 +193,31 @@ impl Runner {
 
     async fn handle_events(&mut self) {
         for _ in 0..BATCH_MAX {
-            let stage = self.game.stage();
-            let Some(step) = stage.next_step() else { return };
-            let interval = self.rules.save_interval;
-            self.save_at.get_or_insert_with(|| stage.clock.now().saturating_add(interval));
-            // Going back to the last save would replay the same input, and panic again.
-            match AssertUnwindSafe(self.game.handle(step)).catch_unwind().await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(room = self.path, %error, "an event has failed"),
-                Err(_) => tracing::error!(room = self.path, "an event has panicked"),
+            let Some(step) = self.game.stage().next_step() else { return };
+            if let Err(reason) = self.handle_event(step).await {
+                self.fail(&reason);
             }
         }
         tokio::task::yield_now().await;
+    }
+
+    /// Fails only if the game panics.
+    async fn handle_event(&mut self, step: Step) -> Result<(), String> {
+        let clock = self.game.stage().clock;
+        let interval = self.rules.save_interval;
+        self.save_at.get_or_insert_with(|| clock.now().saturating_add(interval));
+        let outcome = AssertUnwindSafe(self.game.handle(step)).catch_unwind().await;
+        if let Err(error) = outcome.map_err(|panic| describe_panic(&*panic))? {
+            tracing::warn!(room = self.path, %error, "an event has failed");
+        }
+        Ok(())
+    }
+
+    /// Ends a room whose state is damaged. Going back to its last save would not help, because the
+    /// seats would send the same inputs again.
+    fn fail(&mut self, reason: &str) {
+        tracing::error!(room = self.path, reason, "a room has failed, and is deleted");
+        self.game.stage().finish(&Ending::Failed(reason.chars().take(REASON_CHARS_MAX).collect()));
     }
 
     /// Serves the seats until there is mail, an event to handle, or something to write.
@@ -243,16 +275,21 @@ impl Runner {
         let obstacle = self.save_failure.clone().or_else(|| self.move_failure.clone());
         let row = Listing::row(&self.kind.name, stage, self.claim.epoch(), obstacle);
         let ends_hold = stage.is_held;
+        let is_awaited = stage.needs_save() && !stage.is_finished;
         let mut snapshot = None;
         if stage.needs_save() || self.save_at.is_some_and(|time| time <= now) {
             self.save_at = None;
             snapshot = Some(self.snapshot(false));
         }
+        // A later event may repair the state, but the game and the seats cannot wait for that.
+        if is_awaited && let Some(Err(error)) = &snapshot {
+            return self.fail(&format!("it cannot be saved: {error}"));
+        }
         let is_listed = row.as_ref().ok() == self.listed.as_ref();
         let claim = Arc::clone(&self.claim);
         let node = self.kind.node.clone();
         let path = self.path.clone();
-        self.write = Some(task::spawn(async move {
+        self.write = Some(self.kind.node.task("save of a room").spawn(async move {
             let saved = match snapshot {
                 Some(Ok((state, save))) => {
                     Some(claim.save(save).await.map(|()| state).map_err(Error::from))
@@ -310,12 +347,18 @@ impl Runner {
 
     /// Releases the room with its present state. The room is paused meanwhile.
     async fn hand_over(&mut self, mut successor: Option<Successor>) -> Result<()> {
-        let (_, save) = self.snapshot(successor.is_some())?;
+        let save = match self.snapshot(successor.is_some()) {
+            Ok((_, save)) => save,
+            Err(error) => {
+                tracing::error!(room = self.path, %error, "a room goes back to its last save");
+                return release(&self.claim, None).await;
+            }
+        };
         if let Some(successor) = &mut successor {
             // It has accepted an earlier save, and may be unable to read this one.
             successor.offer(&self.game.stage().id, save.clone()).await?;
         }
-        self.claim.release(Some(save)).await?;
+        release(&self.claim, Some(save)).await?;
         for seat in &mut self.game.stage().seats {
             seat.confirm_save();
             seat.redirect(successor.as_ref().map(Successor::node));
@@ -339,4 +382,20 @@ impl Runner {
             sleep(RETRY_DELAY).await;
         }
     }
+}
+
+/// Releases `claim`. After an error, the claim is either certainly held or known to be lost.
+///
+/// A release without an answer may have taken effect. If the room played on, it could run on two
+/// processes, and its players would get outputs twice.
+async fn release(claim: &Claim, save: Option<Bytes>) -> Result<()> {
+    let mut is_in_doubt = false;
+    while let Err(error) = claim.release(save.clone()).await.map_err(Error::from) {
+        is_in_doubt |= !error.effect_is_none();
+        if !is_in_doubt || claim.is_lost() {
+            return Err(error);
+        }
+        sleep(RETRY_DELAY).await;
+    }
+    Ok(())
 }

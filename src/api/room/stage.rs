@@ -80,7 +80,7 @@ impl Stage {
         epoch: u64,
         save: Save,
     ) -> Self {
-        let restore = |seat| Occupant::restore(seat, &save.outputs, clock.now());
+        let restore = |seat| Occupant::restore(seat, &save.outputs);
         Self {
             node,
             id,
@@ -154,12 +154,12 @@ impl Stage {
         }
     }
 
-    pub(super) fn finish(&mut self) {
+    pub(super) fn finish(&mut self, ending: &Ending) {
         self.is_finished = true;
         self.is_held = true;
         self.seats.retain(|seat| seat.has_joined);
         for index in 0..self.seats.len() {
-            self.end_seat(index, Ending::Done);
+            self.end_seat(index, ending.clone());
         }
     }
 
@@ -201,18 +201,15 @@ impl Stage {
         seat_timeout: Duration,
     ) -> Option<Duration> {
         let now = self.clock.now();
-        let mut next_expiry = None;
         for index in (0..self.seats.len()).rev() {
             let seat = &mut self.seats[index];
-            seat.exchange(context, self.is_held, now);
-            let expiry = seat.expiry(&self.node, seat_timeout, now);
-            next_expiry = expiry.into_iter().chain(next_expiry).min();
-            if seat.is_gone || expiry.is_some_and(|time| time <= now) {
+            seat.exchange(context, self.is_held);
+            if seat.poll_gone(context, &self.node, seat_timeout).is_ready() {
                 self.end_seat(index, Ending::Forgotten);
                 self.seats.remove(index);
             }
         }
-        let next_event = if self.is_held || self.is_finished {
+        if self.is_held || self.is_finished {
             None
         } else if !self.notices.is_empty()
             || self.seats.iter().any(|seat| !seat.has_joined || seat.has_request())
@@ -220,8 +217,7 @@ impl Stage {
             Some(now)
         } else {
             self.timers.values().map(|timer| timer.due).min()
-        };
-        next_expiry.into_iter().chain(next_event).min()
+        }
     }
 
     /// Takes the next event, which the caller must pass to the game before it saves.

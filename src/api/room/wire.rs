@@ -6,7 +6,6 @@ use std::future::poll_fn;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
-use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::de::DeserializeOwned;
@@ -23,8 +22,6 @@ pub(super) const MESSAGE_MAX: usize = 256 * 1024;
 /// The limit on the [`cost`] of each queue of a seat.
 pub(super) const BACKLOG_MAX: usize = 1024 * 1024;
 pub(super) const SEATS_MAX: usize = 1024;
-/// How long a seat looks for a room that it has lost.
-pub(super) const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 const HEADER_LEN: usize = 4;
 
 /// Returns about how much memory a queued message takes.
@@ -102,11 +99,13 @@ pub(super) enum Ending {
     Full,
     Replaced,
     TooSlow,
-    /// The seat was away for too long.
+    /// The seat was out of the cluster for too long.
     Forgotten,
     /// The room lacks what the seat was told is saved, after a split or the loss of a majority.
     Diverged,
     Unreadable(String),
+    /// The game has panicked, or its state cannot be saved.
+    Failed(String),
 }
 
 /// A byte stream that carries messages, each behind its length.

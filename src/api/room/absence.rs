@@ -1,0 +1,40 @@
+//! Finds out whether a seat that has lost its stream will return.
+//!
+//! A slow seat and an ended one are equally silent. So each seat listens on a service of its own for
+//! as long as it exists, and the room asks for that service. Invariant: time alone never removes a
+//! seat whose node is in the cluster, or an overload would remove players who are still there.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::ids::NodeId;
+use crate::node::Node;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns the name of the service on which `seat` listens.
+pub(super) fn service(seat: u64) -> Vec<u8> {
+    format!("quorate:seat:{seat}").into_bytes()
+}
+
+/// Returns once `holder` says that it lacks `seat`, or has been out of the cluster for `timeout`.
+pub(super) async fn await_end(host: Node, holder: NodeId, seat: u64, timeout: Duration) {
+    let mut last_seen = Instant::now();
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let is_member = host.consensus().sessions().borrow().values().any(|it| it.node == holder);
+        if is_member {
+            let answer = Box::pin(host.connect(holder, &service(seat))).await;
+            if answer.is_err_and(|error| error.is_no_listener()) {
+                return;
+            }
+        }
+        // Without a leader, a node cannot open a new session.
+        if is_member || !host.consensus().has_leader() {
+            last_seen = Instant::now();
+        } else if last_seen.elapsed() >= timeout {
+            return;
+        }
+    }
+}
