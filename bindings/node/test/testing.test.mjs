@@ -56,6 +56,12 @@ describe("a test fleet", { concurrency: true }, () => {
     await assert.rejects(Fleet.start(["sleep", "60"], { timeoutMs: 200 }), /not settled within 200ms/);
   });
 
+  it("ends the game's processes on SIGQUIT", async () => {
+    const game = ["sh", "-c", "kill -QUIT $PPID; sleep 20"];
+    const { stderr } = await chaos("--machines=1", "--faults=kill", "--", ...game);
+    assert.match(stderr, /a signal has ended the run/);
+  });
+
   it("prints a timeline of seeded faults, until the check fails", async () => {
     const file = `${place()}/checks`;
     const check = `echo $PORTS >> ${file}; [ $(wc -w < ${file}) -lt 9 ]`;
