@@ -40,6 +40,8 @@ async fn watch_staleness(node: Node) {
         let deadline = fresh_at + STALENESS_MAX;
         if let Ok(Ok(_)) = timeout_at(deadline, consensus.confirm_read_by(deadline)).await {
             fresh_at = started;
+            // A client that tracks by prefix hears of listings without reading them.
+            node.request_counts();
         } else {
             // After the flush, clients can cache only reads confirmed after this instant.
             fresh_at = Instant::now();
@@ -54,6 +56,7 @@ async fn watch_staleness(node: Node) {
 pub(super) async fn run(node: Node) {
     let consensus = node.consensus();
     while node.life().is_running() {
+        node.request_counts_for_notifications();
         // A gateway reports the reads of its light nodes as its own.
         if consensus.is_light() || !consensus.is_eviction_enabled() {
             beat::next(POLICY_POLL_INTERVAL).await;

@@ -214,7 +214,7 @@ pub(super) struct CopyReader<'a> {
 
 impl CopyReader<'_> {
     /// Executes reads. If they show listings whose counts may be deferred, waits for those
-    /// first. A local read only asks for them.
+    /// first. A local read waits only briefly.
     pub(super) async fn read(
         &self,
         requests: &[Request],
@@ -237,7 +237,7 @@ impl CopyReader<'_> {
             Freshness::Confirmed => self.node.confirm(deadline).await?,
             Freshness::AfterWrite => Timestamp::ZERO,
             Freshness::Unconfirmed => {
-                self.node.request_counts();
+                self.node.await_counts_briefly().await;
                 return Ok(self.read_local(requests).await);
             }
         };

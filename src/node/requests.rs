@@ -42,7 +42,8 @@ pub enum Consistency {
     #[default]
     Linearizable,
     /// Reads this node's possibly stale state, even without a leader. Waits only for a key that has
-    /// just expired. A light node takes a copy, and reads that of its gateway until then.
+    /// just expired, or briefly for deferred counts in room listings. A light node takes a copy,
+    /// and reads that of its gateway until then.
     Local,
 }
 

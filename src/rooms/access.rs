@@ -6,7 +6,12 @@
 use bytes::Bytes;
 
 use super::{ROOMS_KEY, Search};
-use crate::command::{BoundCommand, Command, HashCommand, KeyCommand, Request, ScriptCommand};
+use crate::command::entry::Binding;
+use crate::command::function::FunctionCommand;
+use crate::command::{
+    BoundCommand, ClusterCommand, Command, HashCommand, KeyCommand, Operation, Request,
+    ScriptCommand, SortCommand,
+};
 
 /// How a listing of Colyseus begins. Source: `@colyseus/core` 0.15 to 0.18.
 const COUNT_PREFIX: &[u8] = br#"{"clients":"#;
@@ -34,13 +39,60 @@ fn commands(requests: &[Request]) -> impl Iterator<Item = &Command> {
     operations.filter(|operation| operation.database == 0).map(|operation| &operation.command)
 }
 
-/// Returns `true` if a request may return or copy the text of a listing.
+/// Returns `true` if Lua source contains the key of the listings.
+pub(crate) fn names_rooms(code: &Bytes) -> bool {
+    memchr::memmem::find(code, ROOMS_KEY.as_bytes()).is_some()
+}
+
+/// Storing code counts too, because a later call by name shows nothing of it.
+fn script_names_rooms(command: &ScriptCommand) -> bool {
+    if let ScriptCommand::Run(run) = command {
+        return run.keys.iter().chain(&run.arguments).any(|word| word == ROOMS_KEY)
+            || run.body.as_ref().is_some_and(names_rooms);
+    }
+    if let ScriptCommand::Function(FunctionCommand::Restore { codes, .. }) = command {
+        return codes.iter().any(names_rooms);
+    }
+    matches!(
+        command,
+        ScriptCommand::Load { body: code }
+        | ScriptCommand::Function(FunctionCommand::Load { code, .. }) if names_rooms(code)
+    )
+}
+
+/// Returns `true` if a pattern of `SORT`, `prefix*suffix->field`, could lead to a listing.
+fn may_name_listing(pattern: &[u8]) -> bool {
+    let prefix = pattern.split(|byte| *byte == b'*').next().unwrap_or_default();
+    ROOMS_KEY.as_bytes().starts_with(prefix) && memchr::memmem::find(pattern, b"->").is_some()
+}
+
+/// Returns `true` if a request sets a listing without being a driver's, as `HSET` at a port does.
+pub(crate) fn overwrites_listing(requests: &[Request]) -> bool {
+    requests.iter().flat_map(Request::as_slice).any(|Operation { database, binding, command }| {
+        matches!(command, Command::Hash(HashCommand::Set { key, .. }) if key == ROOMS_KEY)
+            && *database == 0
+            && *binding != Binding::Node
+    })
+}
+
+/// Returns `true` if a request may return or copy the text of a listing, or prepares a later look at
+/// it.
 pub(crate) fn reads_counts(requests: &[Request]) -> bool {
-    commands(requests).any(|command| {
-        if let Command::Script(ScriptCommand::Run(run)) = command {
-            let is_named = |body: &Bytes| memchr::memmem::find(body, ROOMS_KEY.as_bytes());
-            return run.keys.iter().chain(&run.arguments).any(|word| word == ROOMS_KEY)
-                || run.body.as_ref().and_then(is_named).is_some();
+    let mut operations = requests.iter().flat_map(Request::as_slice);
+    operations.any(|Operation { database, command, .. }| {
+        if let Command::Script(script) = command {
+            return script_names_rooms(script);
+        }
+        if let Command::Cluster(ClusterCommand::Notify(1..)) = command {
+            return true;
+        }
+        if *database != 0 {
+            return false;
+        }
+        if let Command::Sort(SortCommand::Give { query } | SortCommand::Store { query, .. }) =
+            command
+        {
+            return query.by.iter().chain(&query.gets).any(|pattern| may_name_listing(pattern));
         }
         if let Command::Hash(timed @ HashCommand::Timed(_)) = command {
             return timed.named().0 == ROOMS_KEY;

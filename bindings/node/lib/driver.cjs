@@ -69,6 +69,8 @@ class ClusterDriver {
     this.booted = false;
     /** Whether the game may look at `clients` in the results of Colyseus' own searches, as a subclass can. */
     this.showsCounts = this.findOne !== ClusterDriver.prototype.findOne;
+    /** Set by a benchmark that wraps `findOne` only to time it. Any other wrapper counts as a reader of `clients`. */
+    this.wrappersIgnoreCounts = false;
   }
 
   /** Resolves when the node is in sync. Colyseus 0.15 and 0.16 know no `boot`: there the first calls wait instead. */
@@ -104,7 +106,7 @@ class ClusterDriver {
 
   /** Every join begins here. Colyseus 0.15 gives the order afterwards, by a call of `sort` on the result. */
   findOne(conditions = {}, sort) {
-    const needsCount = !this.booted || this.showsCounts || !isSearchOfJoin();
+    const needsCount = !this.booted || this.showsCounts || !isSearchOfJoin(this.wrappersIgnoreCounts);
     const search = () => this.search(conditions, sort, needsCount).catch(throwWithStatus);
     if (this.booted || sort !== undefined || conditions?.roomId !== undefined) return search();
     const found = Promise.resolve().then(search);
@@ -212,7 +214,7 @@ async function byIds(driver, roomIds, read) {
   return found;
 }
 
-/** Returns `row`. If something reads its `clients` after all, such as a wrapper of the driver, later searches get exact counts. */
+/** Returns `row`. If something reads its `clients` after all, such as a later Colyseus, later searches get exact counts. */
 function watchCount(driver, row) {
   if (!row) return row;
   let { clients } = row;

@@ -53,9 +53,11 @@ const callingFiles = () => callSites().map((site) => String(site.getFileName()))
 
 /**
  * Returns the names of the matchmaker's functions that have led to this call, the innermost first. An anonymous one
- * is "". Wrappers of the presence or the driver are skipped, and the list ends at a caller outside the matchmaker.
+ * is "". The list ends at a caller outside the matchmaker.
+ *
+ * @param {boolean} skipsWrappers whether to look past the game's functions around the presence or the driver
  */
-function matchmakerCallers() {
+function matchmakerCallers(skipsWrappers) {
   const names = [];
   for (const site of callSites()) {
     const file = String(site.getFileName());
@@ -63,24 +65,27 @@ function matchmakerCallers() {
     if (/** @type {any} */ (site).isAsync?.()) break;
     if (MATCHMAKER_FILE.test(file)) names.push(site.getFunctionName() ?? "");
     else if (names.length > 0 || CORE_FILE.test(file)) break;
+    else if (!skipsWrappers && !file.startsWith(__dirname)) break;
   }
   return names;
 }
 
 /**
  * Returns whether Colyseus is looking for the room of a join. From 0.17 on, it shows that listing to nobody, and does
- * not read its `clients`. A game that calls `findOneRoomAvailable` itself may do so. Source: `@colyseus/core` 0.17 and
- * 0.18, `MatchMaker.ts`.
+ * not read its `clients`. A game that calls `findOneRoomAvailable` itself may do so, and so may a function around
+ * `findOne`. Source: `@colyseus/core` 0.17 and 0.18, `MatchMaker.ts`.
+ *
+ * @param {boolean} skipsWrappers whether such functions are known to ignore `clients`
  */
-function isSearchOfJoin() {
-  const [caller, outer] = matchmakerCallers();
+function isSearchOfJoin(skipsWrappers) {
+  const [caller, outer] = matchmakerCallers(skipsWrappers);
   if (caller === "findOneRoomAvailable") return outer !== undefined;
   return caller === "joinById" || caller === "reconnect" || (caller === "" && outer === "fulfill");
 }
 
 /** Returns whether Colyseus is releasing the lock of `joinOrCreate`. */
 function isUnlockOfJoin() {
-  const [caller] = matchmakerCallers();
+  const [caller] = matchmakerCallers(true);
   return caller === "fulfill";
 }
 

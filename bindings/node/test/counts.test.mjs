@@ -48,6 +48,16 @@ for (const [name, read] of Object.entries(readers)) {
   });
 }
 
+test("a deferred count outlasts the commands that empty a database but keep the listings", async (t) => {
+  for (const words of [["FLUSHALL"], ["SWAPDB", 0, 1]]) {
+    const { presence, driver } = await start(t);
+    const room = await deferredRoom(driver);
+    await new Node(presence).command(...words);
+    assert.equal((await driver.query())[0].clients, room.clients);
+    await presence.handle.shared.leave();
+  }
+});
+
 test("a lock and a removal are written at once", async (t) => {
   const { driver } = await start(t);
   const room = await deferredRoom(driver);

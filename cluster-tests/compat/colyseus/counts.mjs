@@ -10,6 +10,7 @@ const readers = {
   query: async ({ side }) => (await side.ask("query", { name: "game" }))[0],
   getRoomById: ({ side, roomId }) => side.ask("matchMaker", "getRoomById", [roomId]),
   findOneRoomAvailable: ({ side }) => side.ask("matchMaker", "findOneRoomAvailable", ["game", {}]),
+  "a function around findOne": ({ side }) => side.ask("joinThroughWrapper"),
   "a lobby": async ({ side }) =>
     (await heard(fragile(quiet(await side.client.joinOrCreate("lobby"))), "rooms")).find(({ name }) => name === "game"),
   async "a join that filters by clients"({ side, clients }) {
@@ -50,4 +51,15 @@ for (const [name, read] of Object.entries(readers)) {
   });
   for (const game of [owner, side]) game.kill();
 }
+
+await step("a subscription overtakes the unlock of a creation, but no write of the game", async () => {
+  const place = embedded().place();
+  await start(place);
+  const side = await start(place);
+  await side.ask("configure", "filterBy", ["mode"]);
+  await until(() => side.ask("overtakesUnlock", true));
+  // A message waits at most a second for a write, which a loaded machine may exceed now and then.
+  let inOrder = 0;
+  await until(async () => (inOrder = (await side.ask("overtakesUnlock", false)) ? 0 : inOrder + 1) === 10);
+});
 finish();

@@ -3,6 +3,7 @@
 // (`place.mjs`). Invariant: the packages of Colyseus are unmodified, and presence and driver get nothing but their options.
 import { createRequire } from "node:module";
 import { createServer } from "node:net";
+import { setImmediate } from "node:timers/promises";
 import { services } from "./place.mjs";
 
 // Node.js cannot load the ESM of this version.
@@ -55,6 +56,33 @@ const answers = {
   matchMaker: (method, args) => matchMaker[method](...args),
   configure: (method, value) => void matchMaker.getHandler("game")[method](value),
   loggedClients: async (roomId) => (await matchMaker.driver.locateByIds([roomId])).get(roomId).clients,
+  // Joins, and returns the listing that a function around `findOne` has seen.
+  async joinThroughWrapper() {
+    const { driver } = matchMaker;
+    const findOne = driver.findOne.bind(driver);
+    let seen;
+    driver.findOne = async (...args) => (seen = await findOne(...args));
+    await matchMaker.join("game", {});
+    return seen;
+  },
+  // Creates a room, and returns whether a subscription made right after the unlock was ready before it.
+  overtakesUnlock(byColyseus) {
+    const { presence } = matchMaker;
+    const { hincrbyex } = presence;
+    return new Promise((resolve, reject) => {
+      presence.hincrbyex = (...args) => {
+        const written = hincrbyex.apply(presence, args);
+        if (args[2] !== -1) return written;
+        presence.hincrbyex = hincrbyex;
+        const subscribed = presence.subscribe(`ipc:${Math.random()}`, () => {});
+        // Two answers of one turn can settle their promises in either order.
+        resolve(Promise.race([written.then(() => false), subscribed.then(() => setImmediate(true))]));
+        return written;
+      };
+      if (byColyseus) matchMaker.joinOrCreate("game", { mode: `${Math.random()}` }).catch(reject);
+      else presence.hincrbyex("ch:game", "own", -1, 1).catch(reject);
+    });
+  },
   listen: async (topic) => {
     heard.set(topic, []);
     await matchMaker.presence.subscribe(topic, (message) => heard.get(topic).push(message));

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::command::script::ScriptName;
+use crate::keyspace::Keyspace;
 use crate::ordered::OrdMap;
 
 const SCRIPTS_MAX: usize = 10_000;
@@ -82,6 +83,13 @@ impl ScriptStore {
     /// Returns the scripts stored by `SCRIPT LOAD`, oldest first.
     pub(crate) fn loaded(&self) -> impl Iterator<Item = &Bytes> {
         self.0.loaded.order.values().filter_map(|name| self.get(*name))
+    }
+}
+
+impl Keyspace {
+    /// Returns the source of every stored script and library.
+    pub(crate) fn stored_code(&self) -> Vec<Bytes> {
+        self.scripts.bodies().chain(self.libraries.iter().map(|it| &it.code)).cloned().collect()
     }
 }
 

@@ -24,6 +24,10 @@ pub(super) use self::table::Table;
 /// restores Colyseus' keys in the order of their names, so this one must sort before `roomcaches`.
 /// Otherwise the old counts would be back before the marker.
 const MARKERS_KEY: &str = "colyseus:deferred";
+/// The value of a marker as its owner sets it.
+const DEFERRING: &str = "0";
+/// The value of a marker that a reader has recalled through the log.
+const RECALLED: &str = "1";
 
 /// Asks a replica whether it has had readers of counts lately. Needs feature level 5.
 pub(super) const READERS_QUERY: &[u8] = b"count readers";
@@ -31,5 +35,5 @@ pub(super) const READERS_QUERY: &[u8] = b"count readers";
 pub(super) const RECALL_QUERY: &[u8] = b"recall counts";
 
 /// How long a count stays out of the log at most. This limits the lag for readers that cannot be
-/// recognized, such as a stored script that does not declare its keys.
+/// recognized, such as a script that computes the name of the key.
 const DEFER_MAX: Duration = Duration::from_secs(5);

@@ -9,17 +9,20 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::table::Mode;
-use super::{AwaitCounts, DEFER_MAX, MARKERS_KEY, READERS_QUERY};
+use super::{DEFER_MAX, DEFERRING, MARKERS_KEY, READERS_QUERY};
 use crate::command::bound::Exchange;
 use crate::command::entry::Binding;
 use crate::command::settings::Setting;
 use crate::command::users::Caller;
-use crate::command::{HashCommand, Level, Operation, Reply, Request};
+use crate::command::{HashCommand, Operation, Reply, Request};
 use crate::node::{Error, Node};
 use crate::rooms::{ROOMS_KEY, Row, access};
+use crate::time::beat;
 
 /// How often a busy owner asks the replicas whether the readers have gone.
 const START_INTERVAL: Duration = Duration::from_secs(10);
+/// How often an owner looks at its marker, and at the age of its counts.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Node {
@@ -91,10 +94,7 @@ impl Node {
         rooms: Vec<Bytes>,
         deadline: &mut Instant,
     ) -> Vec<Result<Reply, Error>> {
-        if access::reads_counts(&requests)
-            && self.level() >= Level::V0_5
-            && let Err(error) = self.query_by(&AwaitCounts, *deadline).await
-        {
+        if let Err(error) = self.await_counts_for(&requests, *deadline).await {
             return vec![Err(error); requests.len()];
         }
         let Ok(write) = timeout_at(*deadline, self.0.deferred.begin_write(rooms)).await else {
@@ -146,14 +146,25 @@ fn bound(command: HashCommand) -> Request {
 
 async fn defer_until_stopped(node: &Node) {
     let table = &node.0.deferred;
-    let pairs = vec![(node.marker(), Bytes::new())];
+    let session = node.consensus().session();
+    let pairs = vec![(node.marker(), DEFERRING.into())];
     let mark = bound(HashCommand::Set { key: MARKERS_KEY.into(), pairs, reply_ok: false });
-    // Ask again: a reader that came just before the marker has not seen it, and may now be waiting
-    // for a notification instead of reading.
-    if node.consensus().submit(vec![mark]).await.is_err() || !is_unread(node).await {
+    if node.consensus().submit(vec![mark]).await.is_err() {
         return;
     }
-    loop {
+    // Ask again: a reader that came just before the marker has not seen it, and may now be waiting
+    // for a notification instead of reading.
+    let mut goes_on = tokio::select! {
+        biased;
+        () = table.until_stopping() => false,
+        answer = is_unread(node) => answer,
+    };
+    while goes_on {
+        // A follower that came between two sessions has seen no marker, and will not recall this one.
+        let marker = node.consensus().owned_field(MARKERS_KEY, node.marker());
+        if marker.is_some_and(|it| it != DEFERRING || node.consensus().session() != session) {
+            return;
+        }
         let waited = {
             let mut state = table.state.lock();
             if state.mode == Mode::Stopping {
@@ -162,11 +173,15 @@ async fn defer_until_stopped(node: &Node) {
             state.mode = Mode::On;
             state.longest_wait()
         };
-        if waited < DEFER_MAX {
-            let _is_due = timeout(DEFER_MAX - waited, table.changed.notified()).await.is_err();
-        } else if write_counts(node, None).await.is_err() {
-            return;
-        }
+        goes_on = if waited + CHECK_INTERVAL < DEFER_MAX {
+            tokio::select! {
+                biased;
+                () = table.until_stopping() => false,
+                () = beat::next(CHECK_INTERVAL) => true,
+            }
+        } else {
+            write_counts(node, None).await.is_ok()
+        };
     }
 }
 

@@ -5,24 +5,28 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::{MARKERS_KEY, RECALL_QUERY};
-use crate::command::Level;
+use super::{DEFERRING, MARKERS_KEY, RECALL_QUERY, RECALLED};
+use crate::command::bound::Exchange;
+use crate::command::{BoundCommand, Level, Operation, Request};
 use crate::ids::NodeId;
-use crate::keyspace::{Notification, What};
+use crate::keyspace::{Keyspace, Notification, What};
 use crate::node::queries::Query;
 use crate::node::{Error, Node};
-use crate::rooms::ROOMS_KEY;
+use crate::rooms::{ROOMS_KEY, access};
 
 /// How long owners write every count after the last read. It covers a reader that comes once a
 /// minute.
 const READER_TTL: Duration = Duration::from_secs(90);
 /// How often a recall is repeated, since it can be lost.
 const RECALL_INTERVAL: Duration = Duration::from_millis(250);
+/// For how long after the first read a local one waits for the owners.
+const LOCAL_WAIT: Duration = Duration::from_millis(250);
 const RECALLS_AT_ONCE: usize = 256;
 /// The pause between two looks at the markers begins with this, and doubles.
 const POLL_MIN: Duration = Duration::from_millis(1);
@@ -32,7 +36,11 @@ const POLL_MAX: Duration = Duration::from_millis(32);
 #[derive(Debug, Default)]
 pub(in crate::node) struct Readers {
     pub(super) read_at: Mutex<Option<Instant>>,
+    /// When the first reader came after a time without any.
+    first_read_at: Mutex<Option<Instant>>,
     recalled_at: Mutex<Option<Instant>>,
+    /// When a write last waited for the counts. A light node notes this too.
+    pub(super) awaited_at: Mutex<Option<Instant>>,
 }
 
 /// Waits until the log has every count that was acknowledged before. Needs feature level 5.
@@ -54,19 +62,74 @@ impl Node {
     /// notifications.
     pub(in crate::node) fn has_count_readers(&self) -> bool {
         let read_at = *self.0.count_readers.read_at.lock();
-        let change = Notification { database: 0, key: ROOMS_KEY.into(), what: What::SetFields };
         read_at.is_some_and(|at| at.elapsed() < READER_TTL)
             || self.level() < Level::V0_5
             || self.consensus().trackers().has_clients()
             || self.consensus().is_followed(&(0, ROOMS_KEY.into()))
-            || change.is_in(self.notify_flags())
+            || self.notifies_of_counts()
+    }
+
+    fn notifies_of_counts(&self) -> bool {
+        let change = Notification { database: 0, key: ROOMS_KEY.into(), what: What::SetFields };
+        change.is_in(self.notify_flags())
+    }
+
+    /// Returns `true` if a stored script or library names the listings. This searches all their
+    /// code, so it is asked before deferring begins and not for each count.
+    pub(in crate::node) fn has_reading_code(&self) -> bool {
+        let Some(_copy) = self.consensus().hold_copy() else { return false };
+        self.consensus().with_state(Keyspace::stored_code).iter().any(access::names_rooms)
+    }
+
+    /// Recalls the markers if this node sends notifications of hashes. It is called regularly,
+    /// because [`Node::set_notify_flags`] may run outside the runtime, where it can send nothing.
+    pub(in crate::node) fn request_counts_for_notifications(&self) {
+        if self.notifies_of_counts()
+            && let Some(_copy) = self.consensus().hold_copy()
+        {
+            self.request_counts();
+        }
+    }
+
+    /// Waits for the counts if `writes` read listings or overwrite one.
+    ///
+    /// An owner's compare-and-swap cannot tell that its listing was overwritten with the same text.
+    /// So such a writer counts as a reader. It asks only now and then, since readers are remembered.
+    pub(super) async fn await_counts_for(
+        &self,
+        writes: &[Request],
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let awaited_at = &self.0.count_readers.awaited_at;
+        let is_due = || awaited_at.lock().is_none_or(|at| at.elapsed() >= READER_TTL / 9);
+        if (access::reads_counts(writes) || access::overwrites_listing(writes) && is_due())
+            && self.level() >= Level::V0_5
+        {
+            self.query_by(&AwaitCounts, deadline).await?;
+            *awaited_at.lock() = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    /// Gives the owners a moment to write their counts, for a read that must work without them.
+    pub(in crate::node) async fn await_counts_briefly(&self) {
+        if self.request_counts() {
+            return;
+        }
+        let first_read_at = *self.0.count_readers.first_read_at.lock();
+        if let Some(at) = first_read_at {
+            let _is_late = self.await_counts(at + LOCAL_WAIT).await.is_err();
+        }
     }
 
     /// Notes a reader, and recalls the markers in this node's copy. Returns `true` if it has none.
     pub(in crate::node) fn request_counts(&self) -> bool {
         let readers = &self.0.count_readers;
-        *readers.read_at.lock() = Some(Instant::now());
-        let owners = self.marked_owners();
+        let earlier = readers.read_at.lock().replace(Instant::now());
+        if earlier.is_none_or(|at| at.elapsed() >= READER_TTL) {
+            *readers.first_read_at.lock() = Some(Instant::now());
+        }
+        let owners: Vec<_> = self.markers().into_iter().map(|(owner, _)| owner).collect();
         if owners.is_empty() {
             return true;
         }
@@ -74,12 +137,13 @@ impl Node {
         if recalled_at.is_none_or(|at| at.elapsed() >= RECALL_INTERVAL) {
             *recalled_at = Some(Instant::now());
             self.spawn("recall of counts", recall(self.clone(), owners));
+            self.spawn("recall of counts", recall_through_log(self.clone()));
         }
         false
     }
 
     /// Waits until this node's copy has no marker. Call this after the read has been confirmed.
-    pub(in crate::node) async fn await_counts(&self, deadline: Instant) -> Result<(), Error> {
+    pub(crate) async fn await_counts(&self, deadline: Instant) -> Result<(), Error> {
         let mut pause = POLL_MIN;
         while !self.request_counts() {
             if Instant::now() >= deadline {
@@ -91,16 +155,16 @@ impl Node {
         Ok(())
     }
 
-    /// Returns the nodes with a marker. Other fields of the hash are ignored, because no recall
-    /// would remove them.
-    fn marked_owners(&self) -> Vec<NodeId> {
+    /// Returns the owner and the value of each marker. Other fields of the hash are ignored,
+    /// because no recall would remove them.
+    fn markers(&self) -> Vec<(NodeId, Bytes)> {
         self.consensus().with_state(|state| {
             let fields = state.owners(0, MARKERS_KEY.as_bytes()).into_iter();
             let marked = fields.filter_map(|(field, owners)| {
                 let session = owners.first()?.session;
                 let node = state.sessions().get(&session)?.node;
                 let field = field.filter(|field| *field == node.to_string())?;
-                state.owned_field(session, MARKERS_KEY, field).map(|_| node)
+                state.owned_field(session, MARKERS_KEY, field).map(|value| (node, value))
             });
             marked.collect()
         })
@@ -115,4 +179,26 @@ async fn recall(node: Node, owners: Vec<NodeId>) {
         }
     };
     stream::iter(owners).for_each_concurrent(RECALLS_AT_ONCE, ask).await;
+}
+
+/// Changes the markers that outlast a recall. An owner that reaches the leader but not this node
+/// keeps its session, so without this the readers here would fail for as long as that lasts.
+async fn recall_through_log(node: Node) {
+    sleep(RECALL_INTERVAL).await;
+    let markers = node.consensus().hold_copy().map(|_copy| node.markers()).unwrap_or_default();
+    let mut fields = Vec::new();
+    for (owner, held) in markers {
+        if held == DEFERRING {
+            let field = owner.to_string().into();
+            fields.push(Exchange { field, held, value: Some(RECALLED.into()) });
+        }
+    }
+    if fields.is_empty() {
+        return;
+    }
+    let command = BoundCommand::Exchange { key: MARKERS_KEY.into(), fields };
+    let request = Request::One(Operation::new(0, command.into()));
+    if let Err(error) = node.consensus().submit(vec![request]).await {
+        tracing::debug!(%error, "a recall of counts was lost, and is repeated while readers wait");
+    }
 }

@@ -98,6 +98,13 @@ impl Table {
         }
     }
 
+    /// Waits for [`Table::stop`]. Only the task of `owner.rs` may call this.
+    pub(super) async fn until_stopping(&self) {
+        while self.state.lock().mode != Mode::Stopping {
+            self.changed.notified().await;
+        }
+    }
+
     /// Notes whether this node's listings are hidden because its program hangs. A count that is
     /// written meanwhile finds no listing, so it must be written again afterwards.
     pub(in crate::node) fn set_hidden(&self, is_hidden: bool) {

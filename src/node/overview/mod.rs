@@ -187,7 +187,7 @@ impl Node {
             HISTORY_QUERY => to_raw_value(&self.local_history()),
             MOVES_QUERY => to_raw_value(&self.0.history.moves()),
             POSITION_QUERY => to_raw_value(&self.position()),
-            READERS_QUERY => to_raw_value(&self.has_count_readers()),
+            READERS_QUERY => to_raw_value(&(self.has_count_readers() || self.has_reading_code())),
             RECALL_QUERY => {
                 self.recall_counts();
                 to_raw_value(&())

@@ -1,5 +1,7 @@
 //! No reader sees a deferred count as outdated, whatever happens to its owner.
 
+mod indirect;
+
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -61,6 +63,7 @@ async fn forget_readers(nodes: &[Node]) {
     sleep(PAUSE).await;
     for node in nodes {
         *node.0.count_readers.read_at.lock() = None;
+        *node.0.count_readers.awaited_at.lock() = None;
         node.0.deferred.state.lock().stopped_at = None;
     }
 }
@@ -107,6 +110,8 @@ async fn the_first_read_of_each_kind_sees_a_deferred_count() {
             "SET a 1;HGET roomcaches r",
             "SET a 1;HGET roomcaches r;SET a 2",
             "COPY roomcaches copy REPLACE;HGET copy r",
+            "SADD s caches;SORT s ALPHA GET room*->r",
+            "SORT s ALPHA GET room*->r STORE sorted;LINDEX sorted 0",
             "HGETDEL roomcaches FIELDS 1 r",
         ] {
             assert!(defers(owner, 777).await, "{pipeline}");
@@ -198,6 +203,45 @@ async fn a_cut_off_owner_is_listed_with_its_last_count_or_not_at_all() {
         assert_eq!(queried(&nodes[0]).await, []);
         network.heal();
         assert_eq!(until_listed(&nodes[0], true).await, [row(3)]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overwrite_with_the_logged_text_stays() {
+    let nodes = fleet(&MemoryNetwork::new(1)).await;
+    for writer in [&nodes[0], &nodes[4]] {
+        assert!(defers(&nodes[3], 2).await);
+        exec(writer, &format!("HSET roomcaches r {}", row(1).json())).await;
+        assert_eq!(queried(&nodes[1]).await, [row(1)]);
+        forget_readers(&nodes).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_needs_no_link_to_the_owner() {
+    for light_owner in [None, Some(3)] {
+        let network = MemoryNetwork::new(1);
+        let nodes = fleet(&network).await;
+        let followers: Vec<_> =
+            nodes[..3].iter().filter(|it| it.consensus().leader() != Some(it.id())).collect();
+        let owner = light_owner.map_or(followers[0], |at: usize| &nodes[at]);
+        let reader = followers[1];
+        assert!(defers(owner, 2).await);
+        network.cut(owner.address(), reader.address());
+        network.cut(reader.address(), owner.address());
+        assert_eq!(until_listed(reader, true).await, [row(2)]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_that_leaves_takes_its_marker_along() {
+    let nodes = fleet(&MemoryNetwork::new(1)).await;
+    for owner in [&nodes[3], &nodes[2]] {
+        assert!(defers(owner, 2).await);
+        owner.leave().await;
+        assert_eq!(exec(&nodes[0], &format!("HLEN {MARKERS_KEY}")).await, Reply::Integer(0));
+        sleep(DEFER_MAX).await;
+        assert_eq!(logged(&nodes[0]).await, []);
     }
 }
 
