@@ -1,9 +1,10 @@
 // Joins keep their counts of clients out of the log, and the first reader of each kind still sees them: `node counts.mjs`.
 // Each reader gets a new fleet, because the owners write at once for a while after a read.
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
 import { RedisDriver } from "@colyseus/redis-driver";
 import { finish, fragile, heard, quiet, start, step, until } from "./harness.mjs";
-import { embedded, freePort } from "./place.mjs";
+import { embedded, freePort, redisServer } from "./place.mjs";
 
 /** Each returns the listing of the only room, which has so many `clients`. */
 const readers = {
@@ -29,6 +30,21 @@ const readers = {
     const driver = new RedisDriver({ host: "127.0.0.1", port });
     return Promise.resolve(driver.findOne({ name: "game" })).finally(() => driver.shutdown());
   },
+  async "a Redis that is written back to"({ place }) {
+    const redis = await redisServer();
+    const url = `redis://${redis.address}`;
+    const options = ["--rendezvous", place.cluster.cluster, "--resp", "127.0.0.1:0", "--http", "127.0.0.1:0"];
+    const bridge = spawn(process.env.QUORATE_BIN, ["follow", url, "--write-back", ...options], { stdio: "ignore" });
+    process.once("exit", () => bridge.kill("SIGKILL"));
+    const driver = new RedisDriver(url);
+    try {
+      return await until(() => driver.findOne({ name: "game" }));
+    } finally {
+      bridge.kill("SIGKILL");
+      await driver.shutdown();
+      await redis.close();
+    }
+  },
 };
 
 for (const [name, read] of Object.entries(readers)) {
@@ -46,7 +62,7 @@ for (const [name, read] of Object.entries(readers)) {
       if ((await side.ask("loggedClients", roomId)) < 3) return true;
       await player.leave();
     });
-    const found = await read({ side, roomId, port, clients: 3 });
+    const found = await read({ side, place, roomId, port, clients: 3 });
     assert.deepEqual([found.roomId, found.clients], [roomId, 3]);
   });
   for (const game of [owner, side]) game.kill();
