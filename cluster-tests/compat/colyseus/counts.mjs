@@ -1,15 +1,17 @@
 // Joins keep their counts of clients out of the log, and the first reader of each kind still sees them: `node counts.mjs`.
 // Each reader gets a new fleet, because the owners write at once for a while after a read.
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
 import { RedisDriver } from "@colyseus/redis-driver";
 import { finish, fragile, heard, quiet, start, step, until } from "./harness.mjs";
-import { embedded, freePort } from "./place.mjs";
+import { embedded, freePort, redisServer } from "./place.mjs";
 
 /** Each returns the listing of the only room, which has so many `clients`. */
 const readers = {
   query: async ({ side }) => (await side.ask("query", { name: "game" }))[0],
   getRoomById: ({ side, roomId }) => side.ask("matchMaker", "getRoomById", [roomId]),
   findOneRoomAvailable: ({ side }) => side.ask("matchMaker", "findOneRoomAvailable", ["game", {}]),
+  "a function around findOne": ({ side }) => side.ask("joinThroughWrapper"),
   "a lobby": async ({ side }) =>
     (await heard(fragile(quiet(await side.client.joinOrCreate("lobby"))), "rooms")).find(({ name }) => name === "game"),
   async "a join that filters by clients"({ side, clients }) {
@@ -28,6 +30,21 @@ const readers = {
     const driver = new RedisDriver({ host: "127.0.0.1", port });
     return Promise.resolve(driver.findOne({ name: "game" })).finally(() => driver.shutdown());
   },
+  async "a Redis that is written back to"({ place }) {
+    const redis = await redisServer();
+    const url = `redis://${redis.address}`;
+    const options = ["--rendezvous", place.cluster.cluster, "--resp", "127.0.0.1:0", "--http", "127.0.0.1:0"];
+    const bridge = spawn(process.env.QUORATE_BIN, ["follow", url, "--write-back", ...options], { stdio: "ignore" });
+    process.once("exit", () => bridge.kill("SIGKILL"));
+    const driver = new RedisDriver(url);
+    try {
+      return await until(() => driver.findOne({ name: "game" }));
+    } finally {
+      bridge.kill("SIGKILL");
+      await driver.shutdown();
+      await redis.close();
+    }
+  },
 };
 
 for (const [name, read] of Object.entries(readers)) {
@@ -45,9 +62,20 @@ for (const [name, read] of Object.entries(readers)) {
       if ((await side.ask("loggedClients", roomId)) < 3) return true;
       await player.leave();
     });
-    const found = await read({ side, roomId, port, clients: 3 });
+    const found = await read({ side, place, roomId, port, clients: 3 });
     assert.deepEqual([found.roomId, found.clients], [roomId, 3]);
   });
   for (const game of [owner, side]) game.kill();
 }
+
+await step("a subscription overtakes the unlock of a creation, but no write of the game", async () => {
+  const place = embedded().place();
+  await start(place);
+  const side = await start(place);
+  await side.ask("configure", "filterBy", ["mode"]);
+  await until(() => side.ask("overtakesUnlock", true));
+  // A message waits at most a second for a write, which a loaded machine may exceed now and then.
+  let inOrder = 0;
+  await until(async () => (inOrder = (await side.ask("overtakesUnlock", false)) ? 0 : inOrder + 1) === 10);
+});
 finish();
