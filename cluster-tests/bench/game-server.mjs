@@ -85,7 +85,6 @@ control({
     }
   },
   record() {
-    driver.wrappersIgnoreCounts = true;
     for (const [owner, object] of Object.entries({ presence, driver })) {
       for (const name of RECORDED[owner].split(" ")) record(owner, object, name);
     }

@@ -6,7 +6,7 @@
 "use strict";
 
 const { isOutage } = require("./bookkeeping.cjs");
-const { isSearchOfJoin, meetColyseus, throwWithStatus } = require("./matchmaker.cjs");
+const { isSearchOfJoin, meetColyseus, promiseForColyseus, throwWithStatus } = require("./matchmaker.cjs");
 
 /**
  * What the driver asks of the handle around the native node. Every call waits by itself until the node is ready.
@@ -69,8 +69,6 @@ class ClusterDriver {
     this.booted = false;
     /** Whether the game may look at `clients` in the results of Colyseus' own searches, as a subclass can. */
     this.showsCounts = this.findOne !== ClusterDriver.prototype.findOne;
-    /** Set by a benchmark that wraps `findOne` only to time it. Any other wrapper counts as a reader of `clients`. */
-    this.wrappersIgnoreCounts = false;
   }
 
   /** Resolves when the node is in sync. Colyseus 0.15 and 0.16 know no `boot`: there the first calls wait instead. */
@@ -106,8 +104,12 @@ class ClusterDriver {
 
   /** Every join begins here. Colyseus 0.15 gives the order afterwards, by a call of `sort` on the result. */
   findOne(conditions = {}, sort) {
-    const needsCount = !this.booted || this.showsCounts || !isSearchOfJoin(this.wrappersIgnoreCounts);
-    const search = () => this.search(conditions, sort, needsCount).catch(throwWithStatus);
+    const search = (needsCount = true) => this.search(conditions, sort, needsCount).catch(throwWithStatus);
+    if (this.booted && !this.showsCounts && isSearchOfJoin()) {
+      // A function around `findOne` that awaits the listing may read its count, so it gets a second, exact search.
+      const listing = search(false).then((row) => (row && this.showsCounts ? search() : row));
+      return promiseForColyseus(listing, () => (this.showsCounts = true));
+    }
     if (this.booted || sort !== undefined || conditions?.roomId !== undefined) return search();
     const found = Promise.resolve().then(search);
     return Object.assign(found, { sort: (wanted) => ((sort = wanted), found) });

@@ -53,11 +53,9 @@ const callingFiles = () => callSites().map((site) => String(site.getFileName()))
 
 /**
  * Returns the names of the matchmaker's functions that have led to this call, the innermost first. An anonymous one
- * is "". The list ends at a caller outside the matchmaker.
- *
- * @param {boolean} skipsWrappers whether to look past the game's functions around the presence or the driver
+ * is "". Wrappers of the presence or the driver are skipped, and the list ends at a caller outside the matchmaker.
  */
-function matchmakerCallers(skipsWrappers) {
+function matchmakerCallers() {
   const names = [];
   for (const site of callSites()) {
     const file = String(site.getFileName());
@@ -65,27 +63,24 @@ function matchmakerCallers(skipsWrappers) {
     if (/** @type {any} */ (site).isAsync?.()) break;
     if (MATCHMAKER_FILE.test(file)) names.push(site.getFunctionName() ?? "");
     else if (names.length > 0 || CORE_FILE.test(file)) break;
-    else if (!skipsWrappers && !file.startsWith(__dirname)) break;
   }
   return names;
 }
 
 /**
  * Returns whether Colyseus is looking for the room of a join. From 0.17 on, it shows that listing to nobody, and does
- * not read its `clients`. A game that calls `findOneRoomAvailable` itself may do so, and so may a function around
- * `findOne`. Source: `@colyseus/core` 0.17 and 0.18, `MatchMaker.ts`.
- *
- * @param {boolean} skipsWrappers whether such functions are known to ignore `clients`
+ * not read its `clients`. A game that calls `findOneRoomAvailable` itself may do so. Source: `@colyseus/core` 0.17 and
+ * 0.18, `MatchMaker.ts`.
  */
-function isSearchOfJoin(skipsWrappers) {
-  const [caller, outer] = matchmakerCallers(skipsWrappers);
+function isSearchOfJoin() {
+  const [caller, outer] = matchmakerCallers();
   if (caller === "findOneRoomAvailable") return outer !== undefined;
   return caller === "joinById" || caller === "reconnect" || (caller === "" && outer === "fulfill");
 }
 
 /** Returns whether Colyseus is releasing the lock of `joinOrCreate`. */
 function isUnlockOfJoin() {
-  const [caller] = matchmakerCallers(true);
+  const [caller] = matchmakerCallers();
   return caller === "fulfill";
 }
 
@@ -179,4 +174,32 @@ function isCalledByColyseus() {
   return CORE_FILE.test(callingFiles().find((file) => !file.startsWith(__dirname)) ?? "");
 }
 
-module.exports = { isCalledByColyseus, isSearchOfJoin, isUnlockOfJoin, meetColyseus, throwWithStatus, versionOf };
+/**
+ * A promise that notices who waits for it. `await`, `then` and `Promise.resolve` all read its `constructor`, while their
+ * caller is on the stack. The getter needs a subclass: on a plain promise, it would make V8 slow down all promises.
+ *
+ * @extends {Promise<any>}
+ */
+class WatchedPromise extends Promise {
+  onOtherReader = () => {};
+}
+Object.defineProperty(WatchedPromise.prototype, "constructor", {
+  get() {
+    if (!isCalledByColyseus()) this.onOtherReader?.();
+    return Promise;
+  },
+});
+
+/**
+ * Returns a promise of `result` that calls `onOtherReader` when other code than Colyseus begins to wait for it.
+ *
+ * @template T
+ * @param {Promise<T>} result
+ * @param {() => void} onOtherReader
+ * @returns {Promise<T>}
+ */
+function promiseForColyseus(result, onOtherReader) {
+  return Object.assign(new WatchedPromise((resolve) => resolve(result)), { onOtherReader });
+}
+
+module.exports = { isCalledByColyseus, isSearchOfJoin, isUnlockOfJoin, meetColyseus, promiseForColyseus, throwWithStatus, versionOf };
